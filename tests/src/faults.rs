@@ -1,13 +1,13 @@
 //! What goes wrong during a run: a schedule drawn from the seed, and how each fault is done to a cluster.
 
-use crate::client::slot_map;
-use crate::history::Recorder;
-use crate::process::{Cluster, Signal, name};
 use anyhow::{Context, Result, anyhow, ensure};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
+use weir_checker::history::Recorder;
+use weir_harness::client::slot_map;
+use weir_harness::process::{Cluster, Signal, name};
 
 /// A kind of fault; each is over, and every node runs again, before its phase ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

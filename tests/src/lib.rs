@@ -1,21 +1,13 @@
-//! Tests that need whole processes: a harness that starts, kills and pauses three `weir` nodes, a workload of
-//! ordinary clients whose every call is written down, and a checker that knows only that history.
+//! Fault injection against real `weir` processes.
 //!
-//! Reading order: [`process`] (the nodes), [`client`] (what a caller can know about a call), [`history`] (what is
-//! written down), [`workload`] (who calls), [`faults`] (what goes wrong meanwhile), [`check`] (what must hold); [`chaos`] does all that in
-//! network namespaces, with many more faults.
+//! A [`workload`] records every call while [`faults`] kills and pauses nodes; [`weir_checker`] checks the history and
+//! [`report`] summarizes it. [`chaos`] adds network, disk and clock faults, using Linux namespaces.
 
-pub mod certificates;
 pub mod chaos;
-pub mod check;
-pub mod client;
-pub mod connection;
 pub mod faults;
-pub mod history;
-pub mod ports;
-pub mod process;
+mod moved;
 pub mod report;
-pub mod slots;
-pub mod slow;
-pub mod testing;
 pub mod workload;
+
+#[doc(hidden)]
+pub use moved::*;

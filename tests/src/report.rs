@@ -1,9 +1,9 @@
 //! The table of a run: one row a phase.
 
-use crate::check::Violation;
 use crate::faults::Fault;
-use crate::history::{History, Outcome, What};
 use std::fmt::Write;
+use weir_checker::check::Violation;
+use weir_checker::history::{History, Outcome, What};
 
 /// A phase that is over. Times are microseconds since the start of the run.
 #[derive(Debug, Clone, Copy)]

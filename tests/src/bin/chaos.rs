@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use weir_harness::process::weir_binary;
 use weir_tests::chaos::fault::{Fault, Need, of_round};
 use weir_tests::chaos::planted::{self, Planted};
 use weir_tests::chaos::round::{self, Setting};
 use weir_tests::chaos::sandbox;
 use weir_tests::chaos::table::{self, Run};
 use weir_tests::chaos::world::{Plan, World};
-use weir_tests::process::weir_binary;
 use weir_tests::report::print_violations;
 
 #[derive(Parser)]

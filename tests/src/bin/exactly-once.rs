@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use weir_client::{Client, EntryId, Producer};
-use weir_tests::process::{Cluster, ClusterOptions, weir_binary};
+use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
 
 #[derive(Parser)]
 #[command(about = "Exactly-once appends through failovers of three weir processes")]

@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use weir_tests::check::{self, Violation};
+use weir_checker::check::{self, Violation};
+use weir_checker::history::{Disturbance, History, Outcome, What};
+use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
 use weir_tests::faults::{self, Fault};
-use weir_tests::history::{Disturbance, History, Outcome, What};
-use weir_tests::process::{Cluster, ClusterOptions, weir_binary};
 use weir_tests::report::{self, Phase};
 use weir_tests::workload::{self, Clients, Crowd, Stage};
 

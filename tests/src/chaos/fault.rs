@@ -4,14 +4,14 @@ use super::network::Link;
 use super::proxy::Weather;
 use super::world::World;
 use crate::faults;
-use crate::history::Recorder;
-use crate::process::Signal;
 use anyhow::Result;
 use clap::ValueEnum;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::sleep;
+use weir_checker::history::Recorder;
+use weir_harness::process::Signal;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -9,10 +9,10 @@
 //! delays what passes. The range is the one set aside for tests of networks.
 
 use super::sandbox;
-use crate::process::{Host, name};
 use anyhow::{Context, Result};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use weir_harness::process::{Host, name};
 
 /// Client port of every node.
 pub const PORT: u16 = 7001;

@@ -8,9 +8,6 @@
 use super::fault::{self, Fault};
 use super::table::Row;
 use super::world::World;
-use crate::check::{self, Violation};
-use crate::client::ClusterClient;
-use crate::history::{Disturbance, History, Op, Outcome, What};
 use crate::report::longest_gap;
 use crate::workload::{self, Clients, Crowd, Stage};
 use anyhow::{Context, Result, anyhow, bail};
@@ -18,6 +15,9 @@ use rand::Rng;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use weir_checker::check::{self, Violation};
+use weir_checker::history::{Disturbance, History, Op, Outcome, What};
+use weir_harness::client::ClusterClient;
 
 /// How long after the end of the faults every slot must take writes. Ten times the longest election timeout is what
 /// the nodes need; the rest is for a machine that has other work, and for connections that back off.

@@ -3,13 +3,13 @@
 use super::network::{Link, Network};
 use super::proxy::{Proxies, Weather};
 use super::sandbox;
-use crate::client::slot_map;
-use crate::process::{Cluster, ClusterOptions, name};
 use anyhow::{Context, Result, anyhow, ensure};
 use rand::{Rng, rngs::StdRng};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use weir_harness::client::slot_map;
+use weir_harness::process::{Cluster, ClusterOptions, name};
 
 /// Bytes of a node's disk, where it has one of its own.
 const DISK_BYTES: u64 = 256 << 20;

@@ -2,11 +2,11 @@
 //! what others left behind.
 
 use super::{GROUPS, Stage, line, pause_after, pick};
-use crate::client::ClusterClient;
-use crate::history::{Id, Outcome, What};
 use rand::{Rng, rngs::StdRng};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+use weir_checker::history::{Id, Outcome, What};
+use weir_harness::client::ClusterClient;
 
 pub(super) async fn run(stage: Arc<Stage>, number: u32, group: u8, stop: watch::Receiver<bool>) {
     let mut rng = stage.rng(number);

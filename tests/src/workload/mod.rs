@@ -6,11 +6,6 @@ mod reader;
 mod stubborn;
 mod waiter;
 
-use crate::client::{ClusterClient, Fate, is_passing, slot_map};
-use crate::history::{
-    History, Id, LastState, Op, Outcome, Recorder, Token, What, read_entries, read_stream_entries,
-};
-use crate::slots::slot_of;
 use anyhow::{Context, Result, anyhow};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::collections::BTreeMap;
@@ -18,6 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
+use weir_checker::history::{History, Id, LastState, Op, Outcome, Recorder, Token, What, read_entries};
+#[doc(hidden)]
+pub use weir_checker::{
+    history::LAST_CONSUMER,
+    reply::{pending_row, read_outcome, time_limit},
+};
+use weir_harness::client::{ClusterClient, Fate, is_passing, slot_map};
+use weir_harness::slots::slot_of;
 use weir_resp::Value;
 
 /// Consumer groups of every stream.
@@ -169,62 +172,6 @@ impl Stage {
     }
 }
 
-/// The time that a command gives the server, in microseconds: BLOCK's or WAIT's; 0: none.
-pub fn time_limit(command: &[String]) -> u64 {
-    let ms = match command.first().map(String::as_str) {
-        Some("WAIT") => command.get(2),
-        _ => command.iter().position(|word| word == "BLOCK").and_then(|at| command.get(at + 1)),
-    };
-    ms.and_then(|ms| ms.parse::<u64>().ok()).map_or(0, |ms| ms * 1000)
-}
-
-/// What a reply that is no error says about the call.
-///
-/// # Errors
-/// A reply of another shape.
-pub fn read_outcome(what: &What, reply: &Value) -> Result<Outcome, String> {
-    match what {
-        What::Add { .. } => {
-            let id = reply
-                .bytes()
-                .and_then(|b| std::str::from_utf8(b).ok())
-                .ok_or_else(|| format!("{reply:?}"))?;
-            Ok(Outcome::Added(id.parse()?))
-        }
-        What::AddAll { .. } => match reply {
-            Value::Array(ids) => {
-                let id = |id: &Value| std::str::from_utf8(id.bytes()?).ok()?.parse().ok();
-                let ids: Option<Vec<Id>> = ids.iter().map(id).collect();
-                ids.map(Outcome::AddedAll).ok_or_else(|| format!("{reply:?}"))
-            }
-            other => Err(format!("{other:?}")),
-        },
-        What::Deliver { .. } | What::Take { .. } | What::Pending { .. } => {
-            read_stream_entries(reply).map(Outcome::Entries)
-        }
-        What::Claim { .. } => match reply {
-            // XAUTOCLAIM wraps what XCLAIM answers bare.
-            Value::Array(parts)
-                if matches!(parts.as_slice(), [Value::Bulk(_), Value::Array(_), Value::Array(_)]) =>
-            {
-                read_entries(&parts[1]).map(Outcome::Entries)
-            }
-            other => read_entries(other).map(Outcome::Entries),
-        },
-        What::Read { .. } => match reply {
-            // XREAD wraps the entries once more than XRANGE.
-            Value::Array(rows) if matches!(rows.first(), Some(Value::Array(one)) if matches!(one.get(1), Some(Value::Array(e)) if matches!(e.first(), Some(Value::Array(_))))) => {
-                read_stream_entries(reply).map(Outcome::Entries)
-            }
-            other => read_entries(other).map(Outcome::Entries),
-        },
-        What::Ack { .. } | What::Wait { .. } => match reply {
-            Value::Int(n) => u64::try_from(*n).map(Outcome::Count).map_err(|e| e.to_string()),
-            other => Err(format!("{other:?}")),
-        },
-    }
-}
-
 fn line(words: &[&str]) -> Vec<String> {
     words.iter().map(|&w| w.to_owned()).collect()
 }
@@ -341,9 +288,6 @@ pub async fn every_stream_answers(stage: &Stage, within: Duration) -> Result<()>
     Ok(())
 }
 
-/// Number of the consumer that [`read_back`] uses.
-pub const LAST_CONSUMER: u16 = u16::MAX;
-
 async fn drain(stage: &Stage, client: &mut ClusterClient, key: usize, group: usize) -> Result<()> {
     let consumer = format!("c{LAST_CONSUMER}");
     let command = line(&[
@@ -398,19 +342,11 @@ async fn pending_of(client: &mut ClusterClient, key: &str, group: &str) -> Resul
     }
 }
 
-/// A row of XPENDING's long form: id, owner, deliveries. Consumers are named `c` and a number.
-pub fn pending_row(row: &Value) -> Option<(Id, u16, u64)> {
-    let Value::Array(row) = row else { return None };
-    let text = |at: usize| std::str::from_utf8(row.get(at)?.bytes()?).ok();
-    let Value::Int(count) = row.get(3)? else { return None };
-    Some((text(0)?.parse().ok()?, text(1)?.strip_prefix('c')?.parse().ok()?, u64::try_from(*count).ok()?))
-}
-
 /// Puts a run together for the checker.
 pub fn history(
     stage: &Stage,
     ops: Vec<Op>,
-    outages: Vec<crate::history::Outage>,
+    outages: Vec<weir_checker::history::Outage>,
     last: Vec<LastState>,
 ) -> History {
     History {

@@ -2,12 +2,12 @@
 //! application without idempotent adds would do; the checker follows each attempt.
 
 use super::{Stage, add_line, pause_after, pick};
-use crate::client::ClusterClient;
-use crate::history::What;
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use weir_checker::history::What;
+use weir_harness::client::ClusterClient;
 
 pub(super) async fn run(stage: Arc<Stage>, number: u32, pace: Duration, stop: watch::Receiver<bool>) {
     let mut rng = stage.rng(number);

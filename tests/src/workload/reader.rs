@@ -2,11 +2,11 @@
 //! may be behind, but see no holes.
 
 use super::{Stage, line, pause_after, pick};
-use crate::client::{ClusterClient, Fate};
-use crate::history::{Id, Outcome, What};
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+use weir_checker::history::{Id, Outcome, What};
+use weir_harness::client::{ClusterClient, Fate};
 
 pub(super) async fn run(stage: Arc<Stage>, number: u32, follower: bool, stop: watch::Receiver<bool>) {
     let mut rng = stage.rng(number);

@@ -3,9 +3,6 @@
 //! in the middle of a pause is answered when the pause is over, and must be as fresh as the moment it was sent.
 
 use super::{GROUPS, Stage, add_line, line, pick};
-use crate::client::Fate;
-use crate::connection::Connection;
-use crate::history::{Id, Outcome, What};
 use rand::{Rng, rngs::StdRng};
 use std::collections::VecDeque;
 use std::io;
@@ -13,6 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use weir_checker::history::{Id, Outcome, What};
+use weir_harness::client::Fate;
+use weir_harness::connection::Connection;
 
 /// Between two calls, whether or not the first was answered.
 const PACE: Duration = Duration::from_millis(15);

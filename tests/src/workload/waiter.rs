@@ -1,11 +1,11 @@
 //! XADD, then WAIT on the same connection: the number answered must be true.
 
 use super::{Stage, add_line, line, pause_after, pick};
-use crate::client::{ClusterClient, Fate};
-use crate::history::{Outcome, What};
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+use weir_checker::history::{Outcome, What};
+use weir_harness::client::{ClusterClient, Fate};
 
 pub(super) async fn run(stage: Arc<Stage>, number: u32, stop: watch::Receiver<bool>) {
     let mut rng = stage.rng(number);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 use weir_client::FromValue;
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
 use weir_resp::Value;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{show, words};
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, start};
 
 const WITHIN: Duration = Duration::from_secs(20);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use weir_client::{AddId, Client, EntryId, Error, GroupStart, Nack, Refs, Removal, Trim};
-use weir_tests::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start};
 
 #[tokio::test]
 async fn every_typed_command_is_answered_in_its_type() {

@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use weir_client::{Client, EntryId};
-use weir_tests::process::example_binary;
-use weir_tests::testing::{leader_of, start};
+use weir_harness::process::example_binary;
+use weir_harness::testing::{leader_of, start};
 
 #[tokio::test]
 async fn the_survivor_goes_on_when_the_leader_of_its_stream_dies() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 use weir_client::{Client, GroupStart};
-use weir_tests::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start};
 
 const EACH: usize = 300;
 

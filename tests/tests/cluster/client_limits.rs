@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+use weir_harness::connection::{Connection, show};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, metric, start};
 use weir_resp::{Value, encode_command};
-use weir_tests::connection::{Connection, show};
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, metric, start};
 
 const MB: usize = 1 << 20;
 /// Only a deadlock takes this long.

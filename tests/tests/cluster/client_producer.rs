@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use weir_client::{Client, EntryId};
-use weir_tests::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start};
 
 const ENTRIES: usize = 4000;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use weir_client::{Client, Error, Topic, TopicConsumer};
-use weir_tests::testing::start;
+use weir_harness::testing::start;
 
 const PARTITIONS: u32 = 8;
 const KEYS: usize = 40;

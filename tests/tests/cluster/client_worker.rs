@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_client::{Client, Delivery, EntryId, GroupStart, Observer, Options, WorkDone};
-use weir_tests::testing::{TestCluster, key_led_by, start};
+use weir_harness::testing::{TestCluster, key_led_by, start};
 
 const WITHIN: Duration = Duration::from_secs(30);
 

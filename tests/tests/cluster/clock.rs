@@ -4,9 +4,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{show, words};
-use weir_tests::testing::{TestCluster, ask, connect, metric, prepare};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::testing::{TestCluster, ask, connect, metric, prepare};
 
 const HOUR_MS: i64 = 3_600_000;
 const TIMEOUT: Duration = Duration::from_secs(30);

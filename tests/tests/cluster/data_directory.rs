@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use weir_tests::process::{Process, weir_binary};
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, prepare, start};
+use weir_harness::process::{Process, weir_binary};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare, start};
 
 /// Starts node `node` with changed arguments; its last line must hold all of `texts`, its exit must not be 0.
 async fn refuses(cluster: &TestCluster, node: usize, change: impl Fn(&mut Vec<String>), texts: &[&str]) {
@@ -34,14 +34,14 @@ fn set(arguments: &mut [String], flag: &str, value: &str) {
 }
 
 async fn add(cluster: &TestCluster, key: &str) {
-    let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     client.insist(key, &["XADD", key, "*", "a", "1"], Duration::from_secs(20)).await.expect("added");
 }
 
 async fn length(cluster: &TestCluster, key: &str) -> String {
-    let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let length = client.insist(key, &["XLEN", key], Duration::from_secs(20)).await.expect("read");
-    weir_tests::connection::show(&length)
+    weir_harness::connection::show(&length)
 }
 
 #[tokio::test]
@@ -49,7 +49,7 @@ async fn a_directory_that_does_not_fit_is_refused_and_stays_as_it_is() {
     let mut cluster = start(1, "").await;
     add(&cluster, "s").await;
     // In use.
-    let port = weir_tests::ports::free_ports(1).to_string();
+    let port = weir_harness::ports::free_ports(1).to_string();
     let used = |arguments: &mut Vec<String>| set(arguments, "--port", &port);
     refuses(&cluster, 0, used, &["in use"]).await;
     cluster.terminate(0).await.expect("a clean end");
@@ -144,7 +144,7 @@ async fn nodes_whose_lists_disagree_found_no_cluster() {
     let mut cluster = prepare(3, "");
     cluster.spawn(0).expect("it starts");
     cluster.spawn(1).expect("it starts");
-    let elsewhere = weir_tests::ports::free_ports(1);
+    let elsewhere = weir_harness::ports::free_ports(1);
     let members = format!("n1={},n2={},n3=127.0.0.1:{elsewhere}", cluster.address(0), cluster.address(1));
     let mut arguments = cluster.arguments(2);
     set(&mut arguments, "--cluster", &members);

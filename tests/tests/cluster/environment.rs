@@ -7,12 +7,12 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use weir_tests::certificates::{Authority, Good};
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::ports::{OFFSETS, free_ports};
-use weir_tests::process::{Cluster, ClusterOptions, Host, Process, READY_WITHIN, name, weir_binary};
-use weir_tests::testing::{ask, ask_until, connect, http_get, metric};
+use weir_harness::certificates::{Authority, Good};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::ports::{OFFSETS, free_ports};
+use weir_harness::process::{Cluster, ClusterOptions, Host, Process, READY_WITHIN, name, weir_binary};
+use weir_harness::testing::{ask, ask_until, connect, http_get, metric};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -166,7 +166,7 @@ async fn a_node_serves_and_stops_while_its_output_pipe_is_full() {
 
 #[tokio::test]
 async fn signals_from_terminals_and_log_rotation_do_not_end_a_node() {
-    let mut cluster = weir_tests::testing::start(3, "").await;
+    let mut cluster = weir_harness::testing::start(3, "").await;
     let pid = cluster.process(0).expect("runs").pid().to_string();
     for signal in ["-HUP", "-PIPE", "-USR1", "-USR2", "-XFSZ"] {
         assert!(Command::new("kill").args([signal, &pid]).status().expect("kill runs").success());

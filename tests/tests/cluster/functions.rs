@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show};
-use weir_tests::testing::{TestCluster, ask, connect, key_led_by, start};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show};
+use weir_harness::testing::{TestCluster, ask, connect, key_led_by, start};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const LIBRARY: &str = "#!lua name=lib

@@ -3,10 +3,10 @@
 //! that they read.
 
 use std::collections::BTreeSet;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::slots::SLOTS;
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
 use weir_resp::Value;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::slots::SLOTS;
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, start};
 
 /// Sends all of it at once, as StackExchange.Redis does, and answers one reply a line.
 async fn together(c: &mut Connection, lines: &str) -> Vec<(String, Value)> {

@@ -1,9 +1,9 @@
 //! A producer that does not know whether it added something adds it again.
 
 use std::time::Duration;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{show, words};
-use weir_tests::testing::{key_led_by, start};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::testing::{key_led_by, start};
 
 const WITHIN: Duration = Duration::from_secs(20);
 

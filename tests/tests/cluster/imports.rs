@@ -1,8 +1,8 @@
 //! HIMPORT: what a connection prepared, and the hashes that it makes of it.
 
 use std::time::Duration;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::testing::{ask, connect, key_led_by, script, start};
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{ask, connect, key_led_by, script, start};
 
 /// Sends all lines at once.
 async fn pipelined(c: &mut Connection, lines: &[String]) -> Vec<String> {

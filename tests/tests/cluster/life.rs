@@ -1,12 +1,12 @@
 //! A node's and a cluster's life as an operator sees it: start, serve, hand over, stop, come back.
 
 use std::time::{Duration, Instant};
-use weir_tests::client::{ClusterClient, parse_moved, slot_map};
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::ports::free_ports;
-use weir_tests::process::{Process, READY_WITHIN, Signal, weir_binary};
-use weir_tests::slots::slot_of;
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, http_get, key_led_by, metric, start};
+use weir_harness::client::{ClusterClient, parse_moved, slot_map};
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Process, READY_WITHIN, Signal, weir_binary};
+use weir_harness::slots::slot_of;
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, http_get, key_led_by, metric, start};
 
 fn dev(dir: &std::path::Path, port: u16, more: &str) -> Process {
     let mut arguments = words("dev --port");
@@ -29,8 +29,8 @@ async fn dev_is_a_whole_cluster_in_one_process() {
         for _ in 0..2 {
             let fate = client.attempt(&key, &["XADD", &key, "*", "a", "1"]).await;
             match fate {
-                weir_tests::client::Fate::Done(_) => break,
-                weir_tests::client::Fate::Refused(error) if error.starts_with("MOVED") => {}
+                weir_harness::client::Fate::Done(_) => break,
+                weir_harness::client::Fate::Refused(error) if error.starts_with("MOVED") => {}
                 other => panic!("{key}: {other:?}"),
             }
         }

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 use std::time::Duration;
-use weir_tests::connection::show;
-use weir_tests::testing::{
+use weir_harness::connection::show;
+use weir_harness::testing::{
     TestCluster, ask, ask_until, ask_value, connect, http_get, key_led_by, metric_in, start,
 };
 
 /// XINFO STREAM FULL without what passes with time: idle and seen times.
 async fn state_of(cluster: &TestCluster, key: &str) -> String {
-    let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let within = Duration::from_secs(20);
     let full =
         client.insist(key, &["XINFO", "STREAM", key, "FULL", "COUNT", "0"], within).await.expect("answered");
@@ -20,10 +20,10 @@ async fn state_of(cluster: &TestCluster, key: &str) -> String {
 #[tokio::test]
 async fn streams_groups_and_pending_lists_survive_kill_9_of_all() {
     let mut cluster = start(3, "--snapshot-log-bytes 100000 --wal-segment-bytes 262144").await;
-    let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let within = Duration::from_secs(20);
     let mut run = async |key: &str, line: &str| {
-        let words = weir_tests::connection::words(line);
+        let words = weir_harness::connection::words(line);
         client.insist(key, &words, within).await.unwrap_or_else(|error| panic!("{line}: {error}"))
     };
     let keys = ["a", "b", "c", "d", "e"];
@@ -101,7 +101,8 @@ fn disk_usage(dir: &Path) -> u64 {
 async fn each_durability_serves_survives_kill_9_and_says_what_it_may_lose() {
     for mode in ["always", "everysec", "os"] {
         let mut cluster = start(3, &format!("--durability {mode}")).await;
-        let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+        let mut client =
+            weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
         let within = Duration::from_secs(20);
         for n in 0..20 {
             let key = format!("k{n}");
@@ -162,7 +163,7 @@ async fn at_maxmemory_adds_are_refused_and_what_frees_memory_works() {
 #[tokio::test]
 async fn metrics_name_streams_groups_and_followers() {
     let cluster = start(3, "").await;
-    let mut client = weir_tests::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let within = Duration::from_secs(20);
     for line in [
         "XADD orders 1000-0 a 1",
@@ -178,7 +179,7 @@ async fn metrics_name_streams_groups_and_followers() {
         // From here on XINFO GROUPS does not know the lag of `workers`.
         "XDEL orders 3000-0",
     ] {
-        client.insist("orders", &weir_tests::connection::words(line), within).await.expect(line);
+        client.insist("orders", &weir_harness::connection::words(line), within).await.expect(line);
     }
     let leader = client.leader_of("orders").and_then(|at| cluster.node_at(at)).expect("a leader");
     let (_, metrics) = http_get(cluster.port(leader) + 20_000, "/metrics").await;

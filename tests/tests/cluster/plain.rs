@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{TestCluster, ask, ask_until, ask_value, connect, key_led_by, prepare, start};
 use weir_resp::Value;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::testing::{TestCluster, ask, ask_until, ask_value, connect, key_led_by, prepare, start};
 
 const WITH_PLAIN: &str = "--plain-port {plain-port}";
 /// Longer than the write timeout and two elections.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 use tokio::time::timeout;
-use weir_tests::connection::{Connection, show};
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, start};
+use weir_harness::connection::{Connection, show};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, start};
 
 /// Sends bytes on a connection of their own; all that is answered, and whether the server then closed it.
 async fn spit(cluster: &TestCluster, bytes: &[u8]) -> (Vec<String>, bool) {

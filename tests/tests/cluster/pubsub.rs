@@ -1,9 +1,9 @@
 //! Messages between clients of different nodes.
 
 use std::time::Duration;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, start};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
 
 async fn next(c: &mut Connection) -> String {
     let value = tokio::time::timeout(Duration::from_secs(15), c.receive()).await.expect("a message in time");

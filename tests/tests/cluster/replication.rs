@@ -1,11 +1,11 @@
 //! One shard on three nodes: what a follower may answer, what waits for a majority, and what the next leader knows.
 
 use std::time::{Duration, Instant};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::slots::slot_of;
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, key_led_by, metric, script, start};
 use weir_resp::Value;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::slots::slot_of;
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, key_led_by, metric, script, start};
 
 const WITHIN: Duration = Duration::from_secs(20);
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{ask_until, ask_value, connect, start};
 use weir_resp::Value;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::testing::{ask_until, ask_value, connect, start};
 
 const WITHIN: Duration = Duration::from_secs(20);
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use weir_harness::connection::{Connection, show};
+use weir_harness::testing::{TestCluster, ask, connect, leader_of, start};
 use weir_resp::Value;
-use weir_tests::connection::{Connection, show};
-use weir_tests::testing::{TestCluster, ask, connect, leader_of, start};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const ONE_SHARD: &str = "--shards 1";

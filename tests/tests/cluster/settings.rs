@@ -3,11 +3,11 @@
 use crate::environment::{PATIENCE, on_each_shard, prepare_with, wait_for_log};
 use std::process::Command;
 use tokio::net::TcpStream;
-use weir_tests::client::{ClusterClient, slot_map};
-use weir_tests::connection::{Connection, words};
-use weir_tests::ports::free_ports;
-use weir_tests::process::{Process, READY_WITHIN, weir_binary};
-use weir_tests::testing::{ask, connect, http_get, prepare, script, start};
+use weir_harness::client::{ClusterClient, slot_map};
+use weir_harness::connection::{Connection, words};
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Process, READY_WITHIN, weir_binary};
+use weir_harness::testing::{ask, connect, http_get, prepare, script, start};
 
 /// Runs `weir` to a successful exit and returns its standard output and standard error.
 fn run(arguments: &str) -> (String, String) {
@@ -143,7 +143,7 @@ async fn ipv6_forms_give_clients_an_address_to_dial() {
 async fn dev_follows_bind_and_the_admin_port_has_its_own_address() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(3);
-    let admin = port + weir_tests::ports::TLS_OFFSET;
+    let admin = port + weir_harness::ports::TLS_OFFSET;
     let line = format!(
         "dev --port {port} --plain-port 0 --bind 127.0.0.2 --admin-bind 127.0.0.1 --admin-port {admin} --dir {}/data",
         dir.path().display()

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use weir_tests::connection::{show, words};
-use weir_tests::ports::free_ports;
-use weir_tests::process::{Cluster, ClusterOptions, Host, name, weir_binary};
-use weir_tests::slow::{Conditions, Quality};
-use weir_tests::testing::{TestCluster, ask, connect, http_get, key_led_by, leader_of, prepare, start};
+use weir_harness::connection::{show, words};
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Cluster, ClusterOptions, Host, name, weir_binary};
+use weir_harness::slow::{Conditions, Quality};
+use weir_harness::testing::{TestCluster, ask, connect, http_get, key_led_by, leader_of, prepare, start};
 
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -228,7 +228,7 @@ async fn three_of_five_elect_while_the_old_leader_still_reaches_one_of_them() {
 
 /// The term of the first shard, whose preferred leader is node 0.
 async fn first_shard_term(cluster: &Cluster, node: usize) -> f64 {
-    weir_tests::testing::metric(cluster, node, "weir_raft_term", &[]).await.unwrap()
+    weir_harness::testing::metric(cluster, node, "weir_raft_term", &[]).await.unwrap()
 }
 
 #[tokio::test]

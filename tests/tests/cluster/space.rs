@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::process::Cluster;
+use weir_harness::testing::{TestCluster, ask, connect, http_get, leader_of, metric, prepare, start};
 use weir_tests::chaos::sandbox::mount_tmpfs;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{show, words};
-use weir_tests::process::Cluster;
-use weir_tests::testing::{TestCluster, ask, connect, http_get, leader_of, metric, prepare, start};
 
 const MIB: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -197,7 +197,7 @@ async fn deleting_frees_a_volume_that_another_program_filled_to_the_last_byte() 
 #[cfg(debug_assertions)]
 #[tokio::test]
 async fn a_volume_that_fixed_thresholds_filled_recovers() {
-    use weir_tests::process::{Process, weir_binary};
+    use weir_harness::process::{Process, weir_binary};
 
     let mut cluster = prepare(3, "");
     let Some(_mounts) = mount_volumes(&cluster, 256 * MIB) else { return };

@@ -2,10 +2,10 @@
 //! one stream. Where one node is enough, the same lines hold on any Redis 7.4.
 
 use std::time::{Duration, Instant};
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::slots::slot_of;
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, prepare, script, start};
 use weir_resp::Value;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::slots::slot_of;
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, prepare, script, start};
 
 #[tokio::test]
 async fn a_pending_entry_is_claimed_and_acknowledged() {

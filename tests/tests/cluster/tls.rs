@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_client::{Client, EntryId, Error, Options, Tls, TlsReason};
-use weir_tests::certificates::{Authority, Good};
-use weir_tests::process::Signal;
-use weir_tests::testing::{TestCluster, ask, ask_until, connect, prepare};
+use weir_harness::certificates::{Authority, Good};
+use weir_harness::process::Signal;
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare};
 
 const HERE: &str = "127.0.0.1";
 

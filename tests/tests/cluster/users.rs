@@ -3,8 +3,8 @@
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use weir_client::{Client, Error, Options};
-use weir_tests::connection::Connection;
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, start};
+use weir_harness::connection::Connection;
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
 
 #[tokio::test]
 async fn a_user_made_on_one_node_is_known_on_all_and_survives_restarts_and_snapshots() {
@@ -67,7 +67,7 @@ async fn a_removed_user_is_disconnected_on_every_node_and_a_changed_one_is_check
     assert_eq!(ask(&mut admin, "ACL SETUSER bob resetkeys ~else").await, "OK");
     let refused =
         timeout(Duration::from_secs(5), bobs[2].receive()).await.expect("in time").expect("a reply");
-    let refused = weir_tests::connection::show(&refused);
+    let refused = weir_harness::connection::show(&refused);
     assert_eq!(refused, "-NOPERM No permissions to access a key", "the wait ends with the right");
     assert_eq!(ask(&mut bobs[2], "PING").await, "PONG");
 

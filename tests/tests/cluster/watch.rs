@@ -2,9 +2,9 @@
 //! compares.
 
 use std::time::Duration;
-use weir_tests::client::ClusterClient;
-use weir_tests::connection::{Connection, show, words};
-use weir_tests::testing::{ask, ask_until, connect, key_led_by, script, start};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, script, start};
 
 const WITHIN: Duration = Duration::from_secs(20);
 

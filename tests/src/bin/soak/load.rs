@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use weir_harness::client::ClusterClient;
+use weir_harness::process::Cluster;
+use weir_harness::testing::key_led_by;
 use weir_resp::Value;
-use weir_tests::client::ClusterClient;
-use weir_tests::process::Cluster;
-use weir_tests::testing::key_led_by;
 
 pub(crate) const NODE_CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/node");
 

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use weir_harness::process::{Cluster, ClusterOptions, Host, name, weir_binary};
 use weir_tests::chaos::sandbox;
-use weir_tests::process::{Cluster, ClusterOptions, Host, name, weir_binary};
 
 const NODES: usize = 3;
 const MIB: u64 = 1 << 20;

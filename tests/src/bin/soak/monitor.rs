@@ -5,8 +5,8 @@ use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use weir_tests::process::Cluster;
-use weir_tests::testing::{http_get, metric_in};
+use weir_harness::process::Cluster;
+use weir_harness::testing::{http_get, metric_in};
 
 const ADMIN_PORT_OFFSET: u16 = 20_000;
 const META: &str = "meta";

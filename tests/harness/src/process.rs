@@ -41,7 +41,7 @@ fn built(arguments: &[&str], file: &str) -> Result<PathBuf> {
         Some("debug") | None => "dev",
         Some(name) => name,
     };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the workspace")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).context("the workspace")?;
     let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // What a test is told about its own package: build scripts that look at it would run again, and all that
     // depends on them would be built again, here and by the next cargo outside a test.

@@ -2,8 +2,8 @@
 //! errors: a NOGROUP or WRONGTYPE would mean that state was lost, and a reply of a wrong shape is no answer.
 
 use super::Violation;
-use crate::client::is_passing;
 use crate::history::{History, Outcome};
+use crate::reply::is_passing;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -48,6 +48,9 @@ impl FromStr for Id {
 /// The unique content of an added entry: one a call, so also a repeated call has its own.
 pub type Token = u64;
 
+/// Number of the consumer that drains every group at the end of a run.
+pub const LAST_CONSUMER: u16 = u16::MAX;
+
 /// A call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum What {

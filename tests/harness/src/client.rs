@@ -1,37 +1,11 @@
 //! A cluster client that never repeats a call by itself, because a history needs to know each attempt's fate.
 
 use crate::connection::{Connection, show};
-use crate::slots::{SLOTS, slot_of};
+use crate::slots::slot_of;
 use std::{collections::HashMap, io, time::Duration};
 use tokio::time::Instant;
+pub use weir_checker::reply::{Fate, is_passing, parse_moved};
 use weir_resp::Value;
-
-/// What a caller knows after one attempt.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Fate {
-    /// The server answered, and not with an error.
-    Done(Value),
-    /// An error reply other than UNKNOWN: the server says that nothing was done.
-    Refused(String),
-    /// UNKNOWN, a timeout or a lost connection: it may or may not have been done.
-    Unknown(String),
-    /// No connection could be made; nothing was sent.
-    Unreachable,
-}
-
-impl Fate {
-    /// What the end of an exchange that began to be sent tells.
-    pub fn of(reply: io::Result<Value>) -> Fate {
-        match reply {
-            Ok(Value::Error(text)) => {
-                let text = String::from_utf8_lossy(&text).into_owned();
-                if text.starts_with("UNKNOWN") { Fate::Unknown(text) } else { Fate::Refused(text) }
-            }
-            Ok(value) => Fate::Done(value),
-            Err(error) => Fate::Unknown(error.to_string()),
-        }
-    }
-}
 
 /// Follows `MOVED`; one connection a node; not shared between tasks.
 #[derive(Debug)]
@@ -163,19 +137,6 @@ impl ClusterClient {
         self.next_seed = (self.next_seed + 1) % self.seeds.len();
         self.seeds[self.next_seed].clone()
     }
-}
-
-/// Whether an error reply speaks of the cluster's state, not of the command: a redirect or an outage.
-pub fn is_passing(error: &str) -> bool {
-    let word = error.split(' ').next().unwrap_or_default();
-    ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "BUSY"].contains(&word)
-}
-
-/// Slot and address of a `MOVED` error.
-pub fn parse_moved(error: &str) -> Option<(u16, String)> {
-    let mut parts = error.strip_prefix("MOVED ")?.split(' ');
-    let slot = parts.next()?.parse().ok().filter(|&slot| slot < SLOTS)?;
-    Some((slot, parts.next()?.to_owned()))
 }
 
 /// Who leads what, by the first node that answers `CLUSTER SLOTS`: (first slot, last slot, address of the leader).

@@ -1,0 +1,14 @@
+//! Runs `weir` nodes as real processes, for tests and benchmarks.
+//!
+//! [`process`] starts, pauses and kills nodes on [`ports`] reserved for them. [`connection`] and [`client`] talk to
+//! them. [`testing`] wraps these in short calls that panic on failure; start there to write a test.
+
+pub mod certificates;
+pub mod client;
+pub mod connection;
+pub mod ports;
+pub mod process;
+pub mod slow;
+pub mod testing;
+
+pub use weir_checker::slots;
