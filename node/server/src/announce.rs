@@ -113,7 +113,9 @@ async fn round(node: &Node, failing: &mut BTreeSet<NodeId>) -> bool {
     let all_replied = results.iter().all(Result::is_ok);
     for (peer, result) in others.zip(results) {
         match result {
-            Ok(()) if failing.remove(&peer.number) => tracing::info!(peer = ?peer.name, "peer replies again"),
+            Ok(()) if failing.remove(&peer.number) => {
+                tracing::info!(peer = ?peer.name, "connection to peer restored")
+            }
             Err(error) if !node.topology.view().reachable(peer.number) && failing.insert(peer.number) => {
                 tracing::warn!(peer = ?peer.name, %error, "cannot reach peer");
             }

@@ -31,10 +31,10 @@ pub async fn run(node: Arc<Node>) {
                 tracing::info!(
                     shard = shard.id().0,
                     to = preferred,
-                    "leadership goes back to the preferred leader"
+                    "transferring leadership to the preferred leader"
                 );
                 if let Err(e) = shard.group().transfer_leader(preferred).await {
-                    tracing::debug!(shard = shard.id().0, error = %e, "leadership stays");
+                    tracing::debug!(shard = shard.id().0, error = %e, "leadership transfer to the preferred leader failed");
                 }
                 seen.not_before = Instant::now() + PAUSE_AFTER_FAILURE;
                 seen.looks = 0;

@@ -108,7 +108,7 @@ pub async fn found(dir: &DataDir, introduction: &Introduction, peers: &Peers) ->
                 if due {
                     // The first round often comes before the other nodes have started; that is not news.
                     if told.is_some() {
-                        tracing::info!("waiting for {missing} before the cluster can be founded");
+                        tracing::info!("waiting for {missing} before bootstrapping the cluster");
                     }
                     told = Some(Instant::now());
                 }
@@ -164,7 +164,7 @@ fn decide(me: &Hello, answers: &[(Member, Option<Hello>)]) -> Step {
     match (prepared, all_prepared) {
         (false, _) => write(Phase::Prepared),
         (true, true) => write(Phase::Member),
-        (true, false) => Step::Wait("the other nodes to write down the same".to_owned()),
+        (true, false) => Step::Wait("the other nodes to store the initial membership".to_owned()),
     }
 }
 
@@ -173,7 +173,7 @@ fn adopt(me: &Hello, member: &Member, hello: &Hello) -> Step {
     let name = &me.identity.name;
     let Some(founding) = &hello.identity.founding else {
         return Step::Refuse(format!(
-            "{member} belongs to a cluster and does not say to which: look at its log"
+            "{member} is a cluster member but did not identify its cluster: check its log"
         ));
     };
     match founding.nodes.iter().find(|n| n.member.name == *name) {
@@ -183,11 +183,13 @@ fn adopt(me: &Hello, member: &Member, hello: &Hello) -> Step {
             ..me.identity.clone()
         }),
         Some(_) => Step::Refuse(format!(
-            "{name} lost its data and cannot rejoin as {name}: the cluster at {member} knows another identity under that name; \
-             restore its data directory"
+            "{name} lost its data and cannot rejoin as {name}: the cluster at {member} has a \
+             different node ID for that name. Check that --dir is the directory this node last ran \
+             with and that its volume is mounted. Otherwise keep this node stopped: restoring an \
+             older copy can lose acknowledged writes; see docs/failures.md"
         )),
         None => Step::Refuse(format!(
-            "{name} is not a node of the cluster at {member}: look at --cluster and --name"
+            "{name} is not a member of the cluster at {member}: check --cluster and --name"
         )),
     }
 }
@@ -197,20 +199,23 @@ fn mismatch(me: &Hello, member: &Member, hello: &Hello) -> Option<String> {
     if *other != member.name {
         let Member { host, port, .. } = member;
         return Some(format!(
-            "--cluster says that {host}:{port} is {}, but {other} answers there: look at the lists",
+            "--cluster lists {host}:{port} as {}, but that address belongs to {other}: check \
+             --cluster and --name on both nodes",
             member.name
         ));
     }
     if !same_members(&me.list, &hello.list) {
         let (ours, theirs) = (list(&me.list), list(&hello.list));
         return Some(format!(
-            "{} and {other} were started with different --cluster lists: {ours} here, {theirs} there; give every node the same",
+            "{} and {other} were started with different --cluster lists: {ours} here, {theirs} there; \
+             use the same list on every node",
             me.identity.name
         ));
     }
     let differs = |what: &str, ours: &dyn std::fmt::Display, theirs: &dyn std::fmt::Display| {
         format!(
-            "{} and {other} were started with different --{what}: {ours} here, {theirs} there; give every node the same",
+            "{} and {other} were started with different --{what}: {ours} here, {theirs} there; use \
+             the same value on every node",
             me.identity.name
         )
     };
@@ -414,7 +419,7 @@ mod tests {
         let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))]) else { panic!() };
         assert!(why.starts_with("n1 and n2 were started with different --cluster lists: n1=h:7001"), "{why}");
         let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(hello("n3")))]) else { panic!() };
-        assert!(why.starts_with("--cluster says that h:7002 is n2, but n3 answers there"), "{why}");
+        assert!(why.starts_with("--cluster lists h:7002 as n2, but that address belongs to n3"), "{why}");
         let mut other = hello("n2");
         other.durability = Durability::Os;
         let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))]) else { panic!() };

@@ -267,7 +267,7 @@ impl Connection {
         tracing::warn!(
             client = %self.session.client.addr,
             bytes,
-            "closing a client that does not read its answers (client-output-buffer-limit)"
+            "closing client connection: unread replies exceed client-output-buffer-limit"
         );
     }
 

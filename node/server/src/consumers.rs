@@ -7,8 +7,8 @@ use std::time::Duration;
 use weir_client::{Client, ConsumerInfo, Options, Tls};
 
 const EXAMPLES: &str = "Examples:
-  weir consumers orders billing                       who works for the group `billing` of the stream `orders`
-  weir consumers orders billing --delete worker-7     take one out that never returns; refused while it holds entries
+  weir consumers orders billing                     # list the consumers of group billing on stream orders
+  weir consumers orders billing --delete worker-7   # delete a retired consumer
   weir consumers orders billing --at 10.0.0.1:7001 --user ops --json";
 
 /// A longer name overflows its column instead of widening every row.
@@ -17,13 +17,17 @@ const NAME_COLUMN_MAX: usize = 80;
 pub(super) fn command() -> Command {
     let text = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
     Command::new("consumers")
-        .about("List the consumers of a group, or delete one that holds nothing")
-        .arg(Arg::new("stream").value_name("STREAM").required(true).help("Key of the stream"))
-        .arg(Arg::new("group").value_name("GROUP").required(true).help("Name of the group"))
-        .arg(text("delete", "CONSUMER", "Delete this consumer, unless entries are pending for it"))
-        .arg(text("at", "HOST:PORT", "Any node of the cluster").default_value("127.0.0.1:7001"))
-        .arg(text("user", "NAME", "User to log in as; the password is read from WEIR_PASSWORD"))
-        .arg(text("tls-ca-cert", "FILE", "Speak TLS with nodes whose certificates these authorities signed"))
+        .about("List the consumers of a group, or delete one that has no pending entries")
+        .arg(Arg::new("stream").value_name("STREAM").required(true).help("Stream key"))
+        .arg(Arg::new("group").value_name("GROUP").required(true).help("Consumer group name"))
+        .arg(text("delete", "CONSUMER", "Delete this consumer, unless it has pending entries"))
+        .arg(text("at", "HOST:PORT", "Address of any node in the cluster").default_value("127.0.0.1:7001"))
+        .arg(text("user", "NAME", "User to authenticate as; the password is read from WEIR_PASSWORD"))
+        .arg(text(
+            "tls-ca-cert",
+            "FILE",
+            "Connect with TLS and verify nodes against this CA certificate (PEM)",
+        ))
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON"))
         .after_help(EXAMPLES)
 }
@@ -42,9 +46,10 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<()> {
             Some(0) if json => print(&json_text(&serde_json::json!({ "deleted": consumer }))),
             Some(0) => print(&format!("{} is deleted", printable(consumer.as_bytes()))),
             Some(pending) => anyhow::bail!(
-                "{consumer} holds {pending} entries: let others claim them first (XAUTOCLAIM {stream} {group} ...)"
+                "{consumer} has {pending} pending entries: claim them for another consumer first \
+                 (XAUTOCLAIM {stream} {group} ...)"
             ),
-            None => anyhow::bail!("the group {group} of {stream} has no consumer {consumer}"),
+            None => anyhow::bail!("group {group} of stream {stream} has no consumer {consumer}"),
         }
     })
 }

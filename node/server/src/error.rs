@@ -32,19 +32,24 @@ pub(crate) fn data_dir_error(path: &Path, what: &str, e: &io::Error) -> Error {
     Error::Disk(match e.kind() {
         io::ErrorKind::ResourceBusy => {
             format!(
-                "data directory {path} is in use by another running process: stop that one, or give another --dir"
+                "data directory {path} is in use by another running process: stop that process, or \
+                 check --dir"
             )
         }
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             format!(
-                "{path} {what}: it is read-only for this user ({e}); give --dir a place that can be written"
+                "{path} {what}: it is read-only for this user ({e}); check its owner, permissions and \
+                 mount options, and --dir"
             )
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            format!("{path} {what}: the disk is full; free some space and start again")
+            format!(
+                "{path} {what}: the disk is full; enlarge the volume or free space outside the data \
+             directory, then restart"
+            )
         }
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            format!("{path} {what}: there is a file in the way; give --dir another path")
+            format!("{path} {what}: part of the path is a file, not a directory; check --dir")
         }
         _ => format!("{path} {what}: {e}"),
     })

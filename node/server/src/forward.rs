@@ -255,7 +255,7 @@ async fn there(node: &Arc<Node>, leader: NodeId, shard: ShardId, work: Vec<Work>
                 weir_env::in_place_if_large(bytes.len(), || told.into_iter().map(Tried::from).collect())
             }
             other => {
-                tracing::warn!(leader, error = ?other.err(), "forwarded commands have an answer that means nothing");
+                tracing::warn!(leader, error = ?other.err(), "invalid reply to forwarded commands");
                 work.iter().map(|_| Tried::Answered(Answer::Unknown)).collect()
             }
         },
@@ -267,7 +267,7 @@ async fn there(node: &Arc<Node>, leader: NodeId, shard: ShardId, work: Vec<Work>
             | weir_raft::Error::Remote { .. },
         ) => work.iter().map(nobody).collect(),
         Err(error) => {
-            tracing::info!(%error, leader, "forwarded commands have no answer");
+            tracing::info!(%error, leader, "no reply to forwarded commands");
             work.iter().map(lost).collect()
         }
     }

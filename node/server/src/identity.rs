@@ -111,7 +111,7 @@ impl DataDir {
         env.disk.create_dir_durable(path).map_err(|e| data_dir_error(path, "cannot be created", &e))?;
         // Before the claim leaves a file in what may be somebody else's.
         check_ours(env, path)?;
-        let lock = env.disk.lock_dir(path).map_err(|e| data_dir_error(path, "cannot be claimed", &e))?;
+        let lock = env.disk.lock_dir(path).map_err(|e| data_dir_error(path, "cannot be locked", &e))?;
         Ok(DataDir { env: env.clone(), path: path.to_owned(), _lock: lock })
     }
 
@@ -157,7 +157,7 @@ impl DataDir {
         let identity = read_identity(&file, &bytes)?;
         if identity.name != config.name {
             return Err(Error::Refused(format!(
-                "{} holds the data of node {}, not of {}: give that node's --name or another --dir",
+                "{} holds the data of node {}, not of {}: check --name and --dir",
                 self.path.display(),
                 identity.name,
                 config.name
@@ -194,7 +194,9 @@ fn check_ours(env: &Env, path: &Path) -> Result<(), Error> {
     match names.iter().find(|name| !ours(name)) {
         None => Ok(()),
         Some(other) => Err(Error::Refused(format!(
-            "{} has no {FILE} but is not empty (it holds {other}): give an empty directory, or the right one",
+            "{} has no {FILE} but is not empty (it contains {other}): check --dir. A node of a new \
+             cluster needs an empty directory; if this node has run here before, delete nothing and \
+             see docs/failures.md",
             path.display()
         ))),
     }
@@ -223,7 +225,8 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
     }
     let damaged = |e: &dyn std::fmt::Display| {
         Error::Refused(format!(
-            "{} is damaged ({e}): restore it from a backup, this node cannot start without it",
+            "{} is damaged ({e}): the node cannot start without it. Do not delete the data directory \
+             or replace it with an older copy; see docs/failures.md",
             file.display()
         ))
     };
@@ -235,7 +238,7 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
         )));
     }
     if !checksum_is_right(bytes) {
-        return Err(damaged(&"its checksum is wrong"));
+        return Err(damaged(&"checksum mismatch"));
     }
     let identity: Identity = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
     let founder =
@@ -244,7 +247,7 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
         && founder.id != identity.id
     {
         return Err(damaged(&format!(
-            "it calls this node {}, its cluster was founded with {} as {}",
+            "the node ID is {}, but the cluster was bootstrapped with {} as {}",
             identity.id, identity.name, founder.id
         )));
     }
@@ -256,7 +259,8 @@ fn check_against_founding(config: &Config, founding: &Founding) -> Result<(), Er
     let stored: Vec<Member> = founding.nodes.iter().map(|n| n.member.clone()).collect();
     if !same_members(&stored, &config.cluster) {
         return Err(Error::Refused(format!(
-            "--cluster {} disagrees with what {} has stored, {}: start it with the stored list",
+            "--cluster {} does not match the list stored by {}, which is {}: membership cannot \
+             change, so use the stored list",
             list(&config.cluster),
             config.name,
             list(&stored)
@@ -264,7 +268,8 @@ fn check_against_founding(config: &Config, founding: &Founding) -> Result<(), Er
     }
     if config.durability != founding.durability {
         return Err(Error::Refused(format!(
-            "--durability {} disagrees with the cluster, which was founded with {}: it is the same on every node",
+            "--durability {} does not match the cluster, which was bootstrapped with {}: it cannot \
+             change, so use the original value",
             config.durability.name(),
             founding.durability.name()
         )));
@@ -274,7 +279,8 @@ fn check_against_founding(config: &Config, founding: &Founding) -> Result<(), Er
     {
         if given != 0 && given != stored {
             return Err(Error::Refused(format!(
-                "--{flag} {given} disagrees with the cluster, which was founded with {stored}: leave the flag out"
+                "--{flag} {given} does not match the cluster, which was bootstrapped with {stored}: \
+                 it cannot change, so use the original value"
             )));
         }
     }
@@ -366,7 +372,7 @@ mod tests {
         assert!(again.contains("in use by another running process"), "{again}");
 
         env.disk.write_atomic(&temp.path().join("photo.jpg"), b"x").unwrap();
-        assert!(refused(&[("name", "n1")]).contains("is not empty (it holds photo.jpg)"));
+        assert!(refused(&[("name", "n1")]).contains("is not empty (it contains photo.jpg)"));
         env.disk.remove_file(&temp.path().join("photo.jpg")).unwrap();
 
         member(&dir, &config(&[("name", "n1"), ("cluster", LIST)]));
@@ -374,9 +380,14 @@ mod tests {
             refused(&[("name", "n2"), ("cluster", LIST)]).contains("holds the data of node n1, not of n2")
         );
         let text = refused(&[("name", "n1"), ("cluster", "n1=h:7001,n2=h:7002,n3=h:7009")]);
-        assert!(text.contains("disagrees with what n1 has stored, n1=h:7001,n2=h:7002,n3=h:7003"), "{text}");
+        assert!(
+            text.contains("does not match the list stored by n1, which is n1=h:7001,n2=h:7002,n3=h:7003"),
+            "{text}"
+        );
         let text = refused(&[("name", "n1"), ("cluster", LIST), ("durability", "os")]);
-        assert!(text.contains("--durability os disagrees with the cluster, which was founded with always"));
+        assert!(
+            text.contains("--durability os does not match the cluster, which was bootstrapped with always")
+        );
         assert!(
             refused(&[("name", "n1"), ("cluster", LIST), ("shards", "5")]).contains("--shards 5 disagrees")
         );
@@ -407,6 +418,6 @@ mod tests {
         // A file that fits itself, and not the cluster that it names.
         dir.save(&Identity { id: "2".repeat(40), ..stored }).unwrap();
         let text = dir.identity(&config).unwrap_err().to_string();
-        assert!(text.contains("it calls this node 2222"), "{text}");
+        assert!(text.contains("the node ID is 2222"), "{text}");
     }
 }

@@ -101,7 +101,7 @@ pub async fn serve(node: Arc<Node>, listener: Box<dyn Listener>, kind: Kind) {
         let (stream, addr) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "accepting a client failed");
+                tracing::warn!(%error, "cannot accept a client connection");
                 weir_env::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }

@@ -121,7 +121,7 @@ fn dev(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
     let last = first.port.checked_add(nodes - 1).filter(|port| *port <= config::PORT_MAX);
     anyhow::ensure!(
         last.is_some(),
-        "--port {} leaves no room for {nodes} nodes below {}",
+        "--port {} is too high for {nodes} nodes: the highest client port is {}",
         first.port,
         config::PORT_MAX
     );
@@ -156,7 +156,9 @@ fn dev(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         for (key, base) in [("tls-port", first.tls_port), ("admin-port", first.admin_port)] {
             if base != 0 {
                 let own = base.checked_add(port - first.port);
-                let own = own.ok_or_else(|| anyhow::anyhow!("--{key} leaves no room for {nodes} nodes"))?;
+                let own = own.ok_or_else(|| {
+                    anyhow::anyhow!("--{key} is too high for {nodes} nodes on consecutive ports")
+                })?;
                 sources.flags.insert(key.to_owned(), own.to_string());
             }
         }
@@ -187,7 +189,10 @@ async fn leave_out_taken_port(first: &mut Config) {
     let ip = local_host(&first.bind).parse().unwrap_or_else(|_| std::net::Ipv4Addr::LOCALHOST.into());
     let address = std::net::SocketAddr::new(ip, first.plain_port);
     if first.plain_port != 0 && Env::system().net.bind(address).await.is_err() {
-        tracing::warn!(port = first.plain_port, "the plain port is taken by another process: there is none");
+        tracing::warn!(
+            port = first.plain_port,
+            "the default plain port is in use; starting without one (set --plain-port)"
+        );
         first.plain_port = 0;
     }
 }
@@ -208,8 +213,8 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
         }
         let shown: Vec<String> = ports.iter().map(u16::to_string).collect();
         let data = match temporary {
-            true => format!("the data in {} goes with it; --dir DIR keeps it", dir.display()),
-            false => format!("the data stays in {}", dir.display()),
+            true => format!("deletes the data in {}; use --dir DIR to keep data", dir.display()),
+            false => format!("data is kept in {}", dir.display()),
         };
         let ready = format!("ready {} nodes on {host}, client ports {}", nodes.len(), shown.join(", "));
         announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data})"));
@@ -236,7 +241,7 @@ fn hints(config: &Config) -> String {
     let mut text = format!("  try:  redis-cli -c {client} XADD s '*' a 1\n");
     if config.plain_port != 0 {
         let plain = target(config.plain_port, config.plain_port_tls);
-        text.push_str(&format!("  or:   redis-cli {plain}, for clients that know no cluster\n"));
+        text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
     }
     let host = local_host(config.effective_admin_bind());
     let host = if host == "127.0.0.1" { "localhost" } else { &host };
@@ -246,7 +251,7 @@ fn hints(config: &Config) -> String {
 /// The world of a node. What is not as it should be there is said.
 fn world(hooks: &Hooks) -> Env {
     if hooks.any() {
-        tracing::warn!(?hooks, "hooks for tests are set: this node keeps no promises");
+        tracing::warn!(?hooks, "test hooks are enabled: durability and consistency are not guaranteed");
     }
     hooks.env()
 }
@@ -274,7 +279,7 @@ async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
         }
     }));
     if tokio::time::timeout(STOP_MAX, all).await.is_err() {
-        tracing::warn!("stopping took too long; what was answered is safe");
+        tracing::warn!("shutdown timed out; acknowledged writes are unaffected");
     }
     Ok(())
 }

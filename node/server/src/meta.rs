@@ -373,7 +373,9 @@ impl StateMachine for MetaMachine {
 
     fn finish_restore(&mut self, sink: Box<dyn SnapshotSink>, _at: LogPosition) -> Result<(), String> {
         let sink: Box<dyn Any> = sink;
-        let sink = sink.downcast::<MetaSink>().map_err(|_| "not a sink of the meta group".to_owned())?;
+        let sink = sink
+            .downcast::<MetaSink>()
+            .map_err(|_| "snapshot sink does not belong to the meta group".to_owned())?;
         let map = decode_map(&sink.0)?;
         self.publish(map);
         Ok(())

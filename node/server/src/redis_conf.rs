@@ -5,24 +5,24 @@ use toml::Value;
 
 /// Names that have no setting here, and why that is right.
 const LEFT_OUT: [(&str, &str); 18] = [
-    ("aclfile", "make users with ACL SETUSER; the cluster keeps them"),
-    ("appendonly", "always yes: every write goes through a log"),
-    ("auto-aof-rewrite-percentage", "the log is cut by its bytes: snapshot-log-bytes"),
+    ("aclfile", "create users with ACL SETUSER; they are stored in the cluster"),
+    ("appendonly", "always on: every write goes to the write-ahead log"),
+    ("auto-aof-rewrite-percentage", "the log is compacted by size; see snapshot-log-bytes"),
     ("client-output-buffer-limit", "only non-zero normal and pubsub limits carry over; the default applies"),
-    ("cluster-config-file", "the cluster keeps its map itself"),
-    ("cluster-enabled", "always yes; clients that know no cluster use the plain port"),
+    ("cluster-config-file", "the cluster map is stored in the data directory"),
+    ("cluster-enabled", "always on; clients without cluster support use plain-port"),
     ("cluster-node-timeout", "see election-timeout-ms-max"),
-    ("databases", "there is one"),
-    ("dir", "a node wants a directory of its own: --dir"),
-    ("include", "translate that file too"),
-    ("loadmodule", "there are no modules"),
-    ("masterauth", "nodes replicate among themselves: --cluster"),
-    ("maxmemory-policy", "nothing is evicted: writes that add are refused instead"),
-    ("rename-command", "take commands from users with ACL SETUSER"),
-    ("replicaof", "nodes replicate among themselves: --cluster"),
-    ("save", "snapshots follow from snapshot-log-bytes"),
-    ("slaveof", "nodes replicate among themselves: --cluster"),
-    ("user", "make users with ACL SETUSER; the cluster keeps them"),
+    ("databases", "only database 0 exists"),
+    ("dir", "give each node its own data directory with --dir"),
+    ("include", "translate the included file separately"),
+    ("loadmodule", "modules are not supported"),
+    ("masterauth", "replication is configured with --cluster"),
+    ("maxmemory-policy", "keys are never evicted; writes that add data are rejected at maxmemory"),
+    ("rename-command", "restrict commands with ACL SETUSER"),
+    ("replicaof", "replication is configured with --cluster"),
+    ("save", "snapshots are triggered by snapshot-log-bytes"),
+    ("slaveof", "replication is configured with --cluster"),
+    ("user", "create users with ACL SETUSER; they are stored in the cluster"),
 ];
 
 /// Directives whose loss changes who has access or how clients connect.
@@ -116,7 +116,7 @@ impl Output {
             return Err(format!("{name} takes one value; put it in quotes if it contains spaces"));
         }
         let value = value::convert(setting.key, &default, &text.as_str().into(), &mut self.warnings)
-            .map_err(|_| format!("`{text}` is no value for {name}"))?;
+            .map_err(|_| format!("`{text}` is not a valid value for {name}"))?;
         match &*name {
             "tls-replication" => self.tls_replication = value == true.into(),
             _ => self.set(setting.key, value),
@@ -126,7 +126,7 @@ impl Output {
 
     fn leave_out(&mut self, name: &str, values: &[String], line: &str) {
         let known = LEFT_OUT.iter().find(|(known, _)| *known == name).map(|(_, why)| *why);
-        let why = known.unwrap_or("nothing here answers to it");
+        let why = known.unwrap_or("no equivalent setting");
         let evicts = name == "maxmemory-policy" && !values.concat().eq_ignore_ascii_case("noeviction");
         if evicts || WARN_IF_LEFT_OUT.contains(&name) {
             self.warnings.push(format!(
@@ -165,8 +165,9 @@ impl Output {
         }
         if let Some(mode @ ("everysec" | "os")) = self.get("durability").and_then(Value::as_str) {
             self.warnings.push(format!(
-                "appendfsync became durability = \"{mode}\", which can lose acknowledged writes when most nodes \
-                 lose power and cannot be changed later; delete that line to keep the default, \"always\""
+                "appendfsync became durability = \"{mode}\", which can lose acknowledged writes when \
+                 a majority of a shard's replicas lose power and cannot be changed later; delete that \
+                 line to keep the default, \"always\""
             ));
         }
         let render = |line: &Line| match line {
@@ -261,10 +262,10 @@ maxclients 200
         assert_eq!((config.pubsub_output_buffer_limit, config.stream_node_max_bytes), (32 << 20, 4096));
         assert_eq!(config.slowlog_log_slower_than, -1);
         for line in [
-            "# save 900 1: snapshots follow from snapshot-log-bytes",
-            "# appendonly yes: always yes: every write goes through a log",
-            "# tcp-backlog 511: nothing here answers to it",
-            "# dir /var/lib/redis: a node wants a directory of its own: --dir",
+            "# save 900 1: snapshots are triggered by snapshot-log-bytes",
+            "# appendonly yes: always on: every write goes to the write-ahead log",
+            "# tcp-backlog 511: no equivalent setting",
+            "# dir /var/lib/redis: give each node its own data directory with --dir",
         ] {
             assert!(settings.lines().any(|found| found == line), "{line}\n{settings}");
         }
@@ -289,6 +290,9 @@ maxclients 200
     fn a_line_that_no_redis_takes_is_named() {
         let refused = |text| translate(text).unwrap_err().0;
         assert_eq!(refused("port 1\nrequirepass \"open"), "redis.conf line 2: unbalanced quotes");
-        assert_eq!(refused("maxclients many"), "redis.conf line 1: `many` is no value for maxclients");
+        assert_eq!(
+            refused("maxclients many"),
+            "redis.conf line 1: `many` is not a valid value for maxclients"
+        );
     }
 }

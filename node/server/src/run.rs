@@ -186,7 +186,7 @@ async fn start(env: Env, config: Config, stop: &Arc<Stop>) -> Result<RunningNode
         Ok(map) => map.clone(),
         Err(_) => {
             return Err(Error::Refused(
-                "the meta group stopped before it had a map: see the log above".into(),
+                "the meta group stopped before the cluster map was available: see the log above".into(),
             ));
         }
     };
@@ -306,10 +306,10 @@ impl RunningNode {
         let groups = self.peers_served.all();
         let saved = futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(START_LOG_BYTES)));
         if timeout(SAVE_MAX, saved).await.is_err() {
-            tracing::info!("the state was not saved in time; the next start applies the log instead");
+            tracing::info!("shutdown snapshot timed out; the next start will replay the WAL");
         }
         if timeout(HANDOVER_MAX, self.hand_over()).await.is_err() {
-            tracing::warn!("not all leadership could be handed over in time");
+            tracing::warn!("leadership transfer timed out for some shards");
         }
         self.close().await;
     }
@@ -325,11 +325,11 @@ impl RunningNode {
                 group.shutdown().await;
             }
             if let Err(e) = self.node.wal.close().await {
-                tracing::warn!(error = %e, "the log was not closed in order");
+                tracing::warn!(error = %e, "cannot close the WAL cleanly");
             }
         };
         if timeout(CLOSE_MAX, close).await.is_err() {
-            tracing::warn!("closing took too long; what was answered is safe");
+            tracing::warn!("timed out closing the node; acknowledged writes are unaffected");
         }
         for task in self.stop.tasks.lock().drain(..) {
             task.abort();
@@ -353,7 +353,7 @@ impl RunningNode {
                 if let Some((to, _)) = others.into_iter().max_by_key(|(_, matched)| *matched)
                     && let Err(e) = group.transfer_leader(to).await
                 {
-                    tracing::info!(group = group.id().0, to, error = %e, "leadership was not handed over");
+                    tracing::info!(group = group.id().0, to, error = %e, "leadership transfer failed");
                 }
             }
         });
@@ -363,8 +363,10 @@ impl RunningNode {
 
 async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity) -> Result<Wal, Error> {
     let path = dir.path().join("wal");
-    let total =
-        env.disk.total_bytes(dir.path()).map_err(|e| data_dir_error(dir.path(), "cannot be measured", &e))?;
+    let total = env
+        .disk
+        .total_bytes(dir.path())
+        .map_err(|e| data_dir_error(dir.path(), "cannot be checked for free space", &e))?;
     let options = WalOptions {
         segment_bytes: config.wal_segment_bytes,
         cache_bytes: config.wal_cache_bytes,
@@ -389,7 +391,7 @@ async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity
         let torn = found
             .torn
             .map_or_else(|| "nowhere".to_owned(), |(file, at)| format!("{} at {at}", file.display()));
-        tracing::info!(entries = found.entries, torn, "the log was not closed in order and is recovered");
+        tracing::info!(entries = found.entries, torn, "recovered WAL after unclean shutdown");
     }
     Ok(wal)
 }
@@ -419,7 +421,8 @@ fn check_map(map: &ClusterMap, identity: &Identity) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "the cluster map does not know {} as {}: this data directory belongs to another cluster",
+        "the cluster map has no node {} with ID {}: this data directory belongs to another cluster; \
+         check --dir",
         identity.name, identity.id
     )))
 }

@@ -108,12 +108,12 @@ impl Tls {
         match self.take(&files, &current.material) {
             Ok(material) => {
                 *current = Current { files, material, trouble: None };
-                tracing::info!("new certificates are in use");
+                tracing::info!("reloaded TLS certificates");
                 Ok(true)
             }
             Err(error) => {
                 if current.trouble.as_ref() != Some(&error) {
-                    tracing::warn!(%error, "changed certificates cannot be used, the old ones stay");
+                    tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
                 }
                 current.trouble = Some(error.clone());
                 Err(error)
@@ -131,7 +131,7 @@ impl Tls {
         change(&mut files);
         let material = self.take(&files, &current.material)?;
         *current = Current { files, material, trouble: None };
-        tracing::info!("new certificates are in use");
+        tracing::info!("reloaded TLS certificates");
         Ok(())
     }
 

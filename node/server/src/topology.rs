@@ -163,7 +163,7 @@ impl Topology {
     pub fn heard_from(&self, node: NodeId) {
         self.0.soft.lock().misses.remove(&node);
         if !self.0.view.read().reachable(node) {
-            tracing::info!(peer = self.name_of(node), "a node answers again");
+            tracing::info!(peer = self.name_of(node), "peer is reachable again");
             self.update(|view| {
                 view.unreachable.retain(|n| *n != node);
             });
@@ -195,7 +195,7 @@ impl Topology {
         }
         drop(soft);
         if self.0.view.read().reachable(node) {
-            tracing::warn!(peer = self.name_of(node), "a node does not answer any more");
+            tracing::warn!(peer = self.name_of(node), "peer stopped responding");
             self.update(|view| {
                 view.unreachable.push(node);
             });

@@ -16,13 +16,13 @@ pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
     // Of a copy: what is counted here must not hold up the shard.
     let machine = shard.machine(Machine::clone);
     let (stats, streams) = (machine.stats(), machine.stream_stats(now_ms, None, streams_max));
-    page.gauge("weir_keys", "Keys.", labels, stats.keys);
-    page.gauge("weir_streams", "Streams.", labels, stats.streams);
-    page.gauge("weir_entries", "Stream entries.", labels, stats.entries);
-    page.gauge("weir_groups", "Consumer groups.", labels, stats.groups);
-    page.gauge("weir_consumers", "Consumers.", labels, stats.consumers);
-    page.gauge("weir_pending", "Pending entries over all groups.", labels, stats.pending);
-    page.gauge("weir_data_bytes", "Bytes of data.", labels, stats.memory_bytes);
+    page.gauge("weir_keys", "Keys in the shard.", labels, stats.keys);
+    page.gauge("weir_streams", "Streams in the shard.", labels, stats.streams);
+    page.gauge("weir_entries", "Stream entries in the shard.", labels, stats.entries);
+    page.gauge("weir_groups", "Consumer groups in the shard.", labels, stats.groups);
+    page.gauge("weir_consumers", "Consumers in the shard.", labels, stats.consumers);
+    page.gauge("weir_pending", "Pending entries in all consumer groups of the shard.", labels, stats.pending);
+    page.gauge("weir_data_bytes", "Memory used by the shard's data.", labels, stats.memory_bytes);
     if !shard.serving() {
         return;
     }
@@ -38,12 +38,27 @@ pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
                 let consumer = String::from_utf8_lossy(&member.name);
                 let labels: &Labels<'_> =
                     &[("shard", &id), ("stream", &key), ("group", &name), ("consumer", &consumer)];
-                page.gauge("weir_consumer_pending", "Pending entries of a consumer.", labels, member.pending);
+                page.gauge(
+                    "weir_consumer_pending",
+                    "Entries pending for the consumer.",
+                    labels,
+                    member.pending,
+                );
                 let idle = now_ms.saturating_sub(member.seen_ms);
-                page.gauge("weir_consumer_idle_ms", "Since a consumer last asked for entries.", labels, idle);
+                page.gauge(
+                    "weir_consumer_idle_ms",
+                    "Time since the consumer last requested entries.",
+                    labels,
+                    idle,
+                );
                 if let Some(active_ms) = member.active_ms {
                     let inactive = now_ms.saturating_sub(active_ms);
-                    page.gauge("weir_consumer_inactive_ms", "Since it last got any.", labels, inactive);
+                    page.gauge(
+                        "weir_consumer_inactive_ms",
+                        "Time since the consumer last received entries.",
+                        labels,
+                        inactive,
+                    );
                 }
             }
         }
@@ -51,36 +66,51 @@ pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
 }
 
 fn stream(page: &mut Page, labels: &Labels<'_>, stats: &StreamStats) {
-    page.gauge("weir_stream_length", "Entries of a stream.", labels, stats.length);
+    page.gauge("weir_stream_length", "Entries in the stream.", labels, stats.length);
     page.counter(
         "weir_stream_entries_added_total",
-        "Entries ever added to a stream.",
+        "Entries added to the stream since its creation.",
         labels,
         stats.entries_added,
     );
-    page.gauge("weir_stream_bytes", "Bytes of a stream.", labels, stats.memory_bytes);
+    page.gauge(
+        "weir_stream_bytes",
+        "Memory used by the stream, including its pending lists.",
+        labels,
+        stats.memory_bytes,
+    );
     page.gauge(
         "weir_stream_pending_bytes",
-        "Bytes of the pending lists among them.",
+        "Memory used by the stream's pending lists.",
         labels,
         stats.pending_bytes,
     );
 }
 
 fn group(page: &mut Page, labels: &Labels<'_>, stats: &GroupStats, now_ms: u64) {
-    page.gauge("weir_group_pending", "Pending entries of a group.", labels, stats.pending);
+    page.gauge(
+        "weir_group_pending",
+        "Entries delivered to the group but not acknowledged.",
+        labels,
+        stats.pending,
+    );
     for (age_ms, count) in AGES_MS.iter().zip(stats.pending_older) {
         let seconds = age_ms / 1000;
         let mut labels = labels.to_vec();
         labels.push(("seconds", &seconds));
-        page.gauge("weir_group_pending_older", "Of them, delivered so long ago.", &labels, count);
+        page.gauge(
+            "weir_group_pending_older",
+            "Pending entries whose last delivery is older than the seconds label.",
+            &labels,
+            count,
+        );
     }
     if let Some(lag) = stats.lag {
-        page.gauge("weir_group_lag", "Entries that a group has not read.", labels, lag);
+        page.gauge("weir_group_lag", "Entries not yet delivered to the group.", labels, lag);
     }
     page.gauge(
         "weir_group_distance_ms",
-        "Time from the id that a group read last to the newest id of its stream.",
+        "Time between the group's last delivered ID and the stream's newest ID.",
         labels,
         stats.distance_ms,
     );

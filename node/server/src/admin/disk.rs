@@ -7,7 +7,12 @@ use std::fmt::Display;
 pub(super) fn metrics(node: &Node, page: &mut Page) {
     let usage = node.wal.disk_usage();
     let full = u8::from(*node.wal.space_low().borrow());
-    page.gauge("weir_disk_full", "1 while writes that add data are refused.", &[], full);
+    page.gauge(
+        "weir_disk_full",
+        "1 while writes that add data are rejected for lack of disk space.",
+        &[],
+        full,
+    );
     page.gauge("weir_disk_free_bytes", "Free space on the data volume.", &[], usage.free_bytes);
     page.gauge(
         "weir_disk_capacity_bytes",
@@ -22,11 +27,21 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
         let waited = node.metrics.shard(shard.id()).disk_wait_us.get() as f64 * 1e-6;
         let caught_up = u8::from(shard.group().is_caught_up());
         page.counter("weir_snapshot_bytes_total", "Bytes of snapshots built.", labels, stats.written_bytes);
-        page.counter("weir_snapshot_failures_total", "Snapshots that did not fit.", labels, stats.failed);
-        page.counter("weir_disk_wait_seconds_total", "Time that writes waited for space.", labels, waited);
+        page.counter(
+            "weir_snapshot_failures_total",
+            "Snapshots that did not fit on the disk.",
+            labels,
+            stats.failed,
+        );
+        page.counter(
+            "weir_disk_wait_seconds_total",
+            "Time that writes waited for disk space.",
+            labels,
+            waited,
+        );
         page.gauge(
             "weir_raft_caught_up",
-            "1 while this replica keeps up with its leader.",
+            "1 while this replica is caught up with its leader.",
             labels,
             caught_up,
         );

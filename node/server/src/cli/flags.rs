@@ -5,30 +5,35 @@ use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Arg, ArgAction, Command};
 use weir_server::config;
 
-const ABOUT: &str = "Weir: a replicated cluster of stream nodes that speaks the Redis protocol.
-A write, a delivery or an acknowledgement that was answered is never lost.";
+const ABOUT: &str = "Weir: a replicated Redis Streams cluster.
+By default, a write is acknowledged only after a majority of its shard's replicas have it on disk.";
 
 const EXAMPLES: &str = "Examples:
-  weir dev                                  a whole cluster in this terminal, on ports 7001, 7002, 7003
-  redis-cli -c -p 7001 XADD s '*' a 1       talk to it with any Redis client that knows clusters
-  weir start --name n1 --dir /var/lib/weir --port 7001 \\
-      --cluster n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001 --bind 0.0.0.0
-  weir config > weir.toml                   every setting with its meaning and default
-  weir consumers orders billing             who works for the group `billing` of the stream `orders`";
+  weir dev                              # run a local cluster on ports 7001, 7002 and 7003
+  redis-cli -c -p 7001 XADD s '*' a 1   # connect with any Redis Cluster client
+  weir config > weir.toml               # write a commented configuration file
+  weir start --config weir.toml --name n1 --dir /var/lib/weir --bind 10.0.0.1 \\
+      --cluster n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
+  weir consumers orders billing         # list the consumers of group billing on stream orders";
 
 const START_EXAMPLES: &str = "Examples:
-  weir start --name n1 --dir data/n1 --port 7001 --cluster n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003
-  weir start --config n2.toml               flags, WEIR_... variables and the file take the same names
+  weir start --name n1 --dir data/n1 --port 7001 \\
+      --cluster n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003
+  weir start --config n2.toml
   WEIR_NAME=n3 WEIR_DIR=data/n3 weir start --config weir.toml
 
-Start the same with every node's own --name and --dir; the cluster is founded once all of them are there.
-Peers use --port + 10000 and the admin pages (/healthz, /readyz, /safe-to-stop, /metrics)
---port + 20000 or --admin-port.";
+Start each node with the same --cluster and its own --name and --dir. The cluster bootstraps
+once all nodes are running. Peers connect to --port + 10000. The admin endpoints (/healthz,
+/readyz, /safe-to-stop, /metrics) are on --port + 20000, or on --admin-port.";
 
 const DEV_EXAMPLES: &str = "Examples:
-  weir dev                     three nodes on 7001, 7002, 7003; the data goes when you stop it
-  weir dev --dir data          keep the data, and find it again next time
-  weir dev --port 7101 --nodes 5";
+  weir dev                         # three nodes on ports 7001-7003; data is deleted on exit
+  weir dev --dir data              # keep data across restarts
+  weir dev --port 7101 --nodes 5   # five nodes on ports 7101-7105";
+
+const CONFIG_EXAMPLES: &str = "Examples:
+  weir config > weir.toml                           # start from the defaults
+  weir config --redis-conf redis.conf > weir.toml   # translate a Redis configuration";
 
 pub(crate) fn command() -> Command {
     let styles = Styles::styled()
@@ -45,14 +50,14 @@ pub(crate) fn command() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommand(
-            with_settings(Command::new("dev").about("Start a whole local cluster in this process"), true)
+            with_settings(Command::new("dev").about("Run a local development cluster in one process"), true)
                 .arg(
                     Arg::new("nodes")
                         .long("nodes")
                         .value_name("N")
                         .default_value("3")
                         .value_parser(clap::value_parser!(u16).range(1..=9))
-                        .help("How many nodes; their ports follow --port"),
+                        .help("Number of nodes, on consecutive ports starting at --port"),
                 )
                 .after_help(DEV_EXAMPLES),
         )
@@ -63,12 +68,12 @@ pub(crate) fn command() -> Command {
         .subcommand(consumers::command())
         .subcommand(
             Command::new("config")
-                .about("Print every setting with its meaning and default, as a TOML file")
+                .about("Print all settings with their defaults and descriptions, as TOML")
+                .after_help(CONFIG_EXAMPLES)
                 .arg(
-                    Arg::new("redis-conf")
-                        .long("redis-conf")
-                        .value_name("FILE")
-                        .help("Print what a redis.conf stands for instead, and what has no setting here"),
+                    Arg::new("redis-conf").long("redis-conf").value_name("FILE").help(
+                        "Translate a redis.conf to TOML and list the directives that have no equivalent",
+                    ),
                 ),
         )
 }
@@ -79,7 +84,7 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
         Arg::new("config")
             .long("config")
             .value_name("FILE")
-            .help("TOML file with settings; flags and WEIR_... variables win over it [env: WEIR_CONFIG]"),
+            .help("TOML configuration file; flags and WEIR_* variables override it [env: WEIR_CONFIG]"),
     );
     for setting in config::manual() {
         if dev && ["name", "cluster"].contains(&setting.key) {
@@ -100,8 +105,10 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
         let default = setting.default.trim_matches('"').to_owned();
         let first = setting.help.lines().next().unwrap_or_default().to_owned();
         let help = match (dev, setting.key) {
-            (true, "dir") => "Keep the data here; without it the data goes when the process stops".to_owned(),
-            (true, "port") => "Client port of the first node; the others follow".to_owned(),
+            (true, "dir") => "Data directory [default: a temporary directory, deleted on exit]".to_owned(),
+            (true, "port") => {
+                "Client port of the first node; the other nodes use the following ports".to_owned()
+            }
             _ if default.is_empty() || default == "false" => first,
             _ => format!("{first} [default: {default}]"),
         };

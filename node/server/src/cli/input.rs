@@ -22,7 +22,7 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
     }
     let (environment, others) = Sources::environment_of(variables());
     for name in others {
-        report(&format!("{name} names no setting and is ignored; `weir config` lists them all"));
+        report(&format!("{name} is not a setting and is ignored; `weir config` lists all settings"));
     }
     for (name, _) in std::env::vars_os().filter(|(_, value)| value.to_str().is_none()) {
         let name = name.to_string_lossy();

@@ -141,7 +141,7 @@ pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
             if save && !saves::save(node).await {
                 return error("ERR Errors trying to SHUTDOWN. Check logs.");
             }
-            tracing::info!("a client asked this node to stop");
+            tracing::info!("shutdown requested by a client");
             node.asked_to_stop.send_replace(true);
             // The connection ends with the node, without an answer.
             std::future::pending().await

@@ -1,4 +1,4 @@
-//! `docs/commands.md`: every command of Redis and what becomes of it here, made from the table of commands and from what was
+//! `docs/reference/commands.md`: every command of Redis and what becomes of it here, made from the table of commands and from what was
 //! recorded of Redis. How answers differ is told in `docs/compatibility.md` alone; the page points there.
 
 use super::table;
@@ -7,11 +7,12 @@ use std::fmt::Write;
 use std::path::Path;
 use weir_env::Env;
 
-const HEAD: &str = "# Commands
+const HEAD: &str = "# Command reference
 
-Every command of Redis 8.10 and what becomes of it here. This page is made from the table of commands
-(`node/server/src/command/table`): `just commands-page` writes it anew. A command that is there answers as Redis does, but
-for what [compatibility.md](compatibility.md) tells.
+<!-- Generated from the command table by `just reference`. Do not edit. -->
+
+This page lists every Redis 8.10 command and whether Weir supports it. Supported commands behave as in Redis,
+except as described in [Compatibility](../compatibility.md).
 ";
 
 /// Families of Redis in the order of the page.
@@ -23,12 +24,12 @@ const FAMILIES: [(&str, &str); 18] = [
     ("list", "Lists"),
     ("set", "Sets"),
     ("sorted-set", "Sorted sets"),
-    ("pubsub", "Publish and subscribe"),
+    ("pubsub", "Pub/Sub"),
     ("transactions", "Transactions"),
     ("scripting", "Scripts and functions"),
     ("bitmap", "Bitmaps"),
     ("hyperloglog", "HyperLogLog"),
-    ("geo", "Places"),
+    ("geo", "Geospatial"),
     ("connection", "Connections"),
     ("server", "Server"),
     ("cluster", "Cluster"),
@@ -39,30 +40,30 @@ const FAMILIES: [(&str, &str); 18] = [
 /// Why Weir lacks a command or what to use instead, by its name or that of what holds it, or by its family.
 const ABSENT: [(&str, &str); 25] = [
     ("array", "use a list, or a string with SETRANGE and GETRANGE"),
-    ("backup", "copy the data directory of a stopped node, or use DUMP"),
-    ("bgrewriteaof", "the log is cut after each snapshot"),
+    ("backup", "there is no cluster backup; DUMP exports individual keys"),
+    ("bgrewriteaof", "the log is truncated after each snapshot"),
     ("bitmap", "use a set of numbers"),
-    ("client|no-evict", "clients are not closed for the memory of others"),
-    ("client|no-touch", "keys carry no access time"),
+    ("client|no-evict", "there is no client eviction"),
+    ("client|no-touch", "access times are not tracked"),
     ("cluster", "use CLUSTER SHARDS and `/metrics`"),
-    ("failover", "SIGTERM of a node hands its leadership over"),
-    ("geo", "use a sorted set of geohashes that the client makes"),
+    ("failover", "a node transfers its leadership on SIGTERM"),
+    ("geo", "use a sorted set of geohashes computed by the client"),
     ("hotkeys", "use `/metrics`"),
     ("hyperloglog", "use a set"),
     ("list", "use LRANGE"),
-    ("lolwut", "there is no art"),
+    ("lolwut", "use INFO for the server version"),
     ("memory|malloc-stats", "use MEMORY STATS"),
-    ("module", "there are no modules"),
-    ("psync", "nodes replicate by Raft"),
-    ("replconf", "nodes replicate by Raft"),
-    ("replicaof", "nodes replicate by Raft"),
+    ("module", "modules cannot be loaded"),
+    ("psync", "replication uses Raft"),
+    ("replconf", "replication uses Raft"),
+    ("replicaof", "replication uses Raft"),
     ("restore-asking", "use RESTORE"),
     ("set", "use SMEMBERS"),
-    ("slaveof", "nodes replicate by Raft"),
+    ("slaveof", "replication uses Raft"),
     ("sorted-set", "use ZRANGE"),
-    ("sync", "nodes replicate by Raft"),
-    ("trimslots", "a shard keeps its slots"),
-    ("vector", "there are no vectors"),
+    ("sync", "replication uses Raft"),
+    ("trimslots", "slot assignments are fixed"),
+    ("vector", "there is no vector type"),
 ];
 
 fn absent(name: &str, group: &str) -> Option<&'static str> {
@@ -90,15 +91,15 @@ fn is_told(refusals: &[&str], name: &str) -> bool {
 
 /// What becomes of a command here.
 fn fate(name: &str, group: &str, refusals: &[&str]) -> String {
-    let told = "[compatibility.md](compatibility.md#what-weir-does-not-do)";
+    let told = "[Compatibility](../compatibility.md#what-weir-does-not-do)";
     let Some(row) = table::find_full(name.as_bytes()) else {
         return format!("no: {}", absent(name, group).unwrap_or_else(|| panic!("ABSENT lacks {name}")));
     };
     let why = row.summary.trim_end_matches('.').split_once(": ");
     match (why, is_told(refusals, name)) {
-        (Some(("Refused" | "Not supported", why)), _) => format!("refused: {why}"),
-        _ if row.summary.starts_with("Refused") => format!("refused: {told}"),
-        (_, true) => format!("yes, but see {told}"),
+        (Some(("Refused" | "Not supported", why)), _) => format!("returns an error: {why}"),
+        _ if row.summary.starts_with("Refused") => format!("returns an error; see {told}"),
+        (_, true) => format!("yes, with restrictions; see {told}"),
         (_, false) => "yes".to_owned(),
     }
 }
@@ -110,7 +111,7 @@ fn page(compatibility: &str) -> String {
         section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next()).collect();
     let mut page = HEAD.to_owned();
     for (group, title) in FAMILIES {
-        let _ = write!(page, "\n## {title}\n\n| command | since Redis | here |\n|---|---|---|\n");
+        let _ = write!(page, "\n## {title}\n\n| Command | Since Redis | Supported |\n|---|---|---|\n");
         for (name, fact) in facts::all().iter().filter(|(_, fact)| fact.group == group) {
             // What only holds others is told by them.
             if !facts::has_subcommands(name) || *name == "command" {
@@ -129,11 +130,11 @@ fn the_page_of_commands_is_what_the_table_says() {
     let read = |name: &str| String::from_utf8(disk.read(&docs.join(name)).unwrap_or_default()).unwrap();
     let wanted = page(&read("compatibility.md"));
     if std::env::var_os("WEIR_WRITE_PAGES").is_some() {
-        disk.write_atomic(&docs.join("commands.md"), wanted.as_bytes()).unwrap();
+        disk.write_atomic(&docs.join("reference/commands.md"), wanted.as_bytes()).unwrap();
     }
     assert!(
-        read("commands.md") == wanted,
-        "docs/commands.md is out of date: `just commands-page` writes it anew"
+        read("reference/commands.md") == wanted,
+        "docs/reference/commands.md is out of date: run `just reference`"
     );
 }
 

@@ -100,7 +100,8 @@ impl Config {
         };
         if unreachable {
             self.warnings.push(format!(
-                "clients are sent to {}, but this node listens only on {}; set bind unless that host leads there",
+                "clients are sent to {}, but this node listens only on {}; set bind unless that \
+                 address is forwarded to this node",
                 self.advertise, self.bind
             ));
         }

@@ -10,22 +10,20 @@ impl Config {
         let fail = |text: String| Err(ConfigError(text));
         if self.port == 0 || self.port > PORT_MAX {
             return fail(format!(
-                "port {} does not fit: peers use port+10000 and admin port+20000, so choose 1..={PORT_MAX}",
+                "port {} is out of range: peers use port+10000 and admin port+20000, so choose \
+                 1..={PORT_MAX}",
                 self.port
             ));
         }
         for member in &self.cluster {
             if member.port == 0 || member.port > PORT_MAX {
-                return fail(format!("cluster: port of {member} does not fit, choose 1..={PORT_MAX}"));
+                return fail(format!("cluster: port of {member} is out of range; choose 1..={PORT_MAX}"));
             }
             if self.cluster.iter().filter(|m| m.name == member.name).count() > 1 {
-                return fail(format!("cluster: the name {} stands there twice", member.name));
+                return fail(format!("cluster: the name {} is listed twice", member.name));
             }
             if self.cluster.iter().filter(|m| m.host == member.host && m.port == member.port).count() > 1 {
-                return fail(format!(
-                    "cluster: the address {}:{} stands there twice",
-                    member.host, member.port
-                ));
+                return fail(format!("cluster: the address {}:{} is listed twice", member.host, member.port));
             }
         }
         let taken = [self.port + PEER_PORT_OFFSET, self.effective_admin_port()];
@@ -37,7 +35,7 @@ impl Config {
         }
         if self.plain_port != 0 && [taken[0], taken[1], self.port, self.tls_port].contains(&self.plain_port) {
             return fail(format!(
-                "plain-port {} is another port of this node, choose another",
+                "plain-port {} conflicts with another port of this node; choose a different one",
                 self.plain_port
             ));
         }
@@ -49,25 +47,25 @@ impl Config {
         }
         if ![0, 1, 3, 5].contains(&self.replicas) {
             return fail(format!(
-                "replicas = {} is not possible: choose 1, 3 or 5, or 0 for the default",
+                "replicas = {} is not supported: choose 1, 3 or 5, or 0 for the default",
                 self.replicas
             ));
         }
         if !self.cluster.is_empty() && self.replicas as usize > self.cluster.len() {
             return fail(format!(
-                "replicas = {} needs as many nodes, `cluster` names {}",
+                "replicas = {} needs at least that many nodes, but `cluster` lists {}",
                 self.replicas,
                 self.cluster.len()
             ));
         }
         if self.shards > 1024 {
             return fail(format!(
-                "shards = {} is too many: each is a Raft group of its own, choose at most 1024",
+                "shards = {} is too many: each shard is a Raft group; choose at most 1024",
                 self.shards
             ));
         }
         if self.heartbeat_ms == 0 {
-            return fail("heartbeat-ms = 0 would send heartbeats without a pause, choose at least 1".into());
+            return fail("heartbeat-ms = 0 would send heartbeats continuously; choose at least 1".into());
         }
         if self.election_timeout_ms_min < 2 * self.heartbeat_ms {
             return fail(format!(
@@ -96,12 +94,12 @@ impl Config {
             ("client-output-buffer-limit", self.client_output_buffer_limit),
         ] {
             if value == 0 {
-                return fail(format!("{key} = 0 would let nothing through, choose at least 1"));
+                return fail(format!("{key} = 0 is out of range; choose at least 1"));
             }
         }
         if self.write_timeout_ms == 0 {
             return fail(
-                "write-timeout-ms = 0 would answer every write with UNKNOWN, choose at least 1".into(),
+                "write-timeout-ms = 0 would make every write return UNKNOWN; choose at least 1".into(),
             );
         }
         if self.snapshot_log_bytes == 0 {
@@ -111,7 +109,7 @@ impl Config {
         }
         if !WAL_SEGMENT_BYTES.contains(&self.wal_segment_bytes) {
             return fail(format!(
-                "wal-segment-bytes = {} does not fit: choose {} to {}",
+                "wal-segment-bytes = {} is out of range: choose {} to {}",
                 self.wal_segment_bytes,
                 WAL_SEGMENT_BYTES.start(),
                 WAL_SEGMENT_BYTES.end()
@@ -127,10 +125,10 @@ impl Config {
     pub fn check_start(&self) -> Result<(), ConfigError> {
         let fail = |text: String| Err(ConfigError(text));
         if self.name.is_empty() {
-            return fail("--name is missing: which node of --cluster is this one?".into());
+            return fail("--name is missing: set it to this node's name in --cluster".into());
         }
         if self.dir.as_os_str().is_empty() {
-            return fail("--dir is missing: where may this node keep its data?".into());
+            return fail("--dir is missing: set it to this node's data directory".into());
         }
         if self.cluster.is_empty() {
             return fail(
@@ -155,7 +153,7 @@ impl Config {
     pub fn check_port(&self) -> Result<(), ConfigError> {
         match self.me() {
             Some(me) if me.port != self.port => {
-                Err(ConfigError(format!("--port {} disagrees with --cluster, which lists {me}", self.port)))
+                Err(ConfigError(format!("--port {} does not match --cluster, which lists {me}", self.port)))
             }
             _ => Ok(()),
         }

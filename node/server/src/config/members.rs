@@ -47,7 +47,7 @@ fn parse_member(part: &str) -> Result<Member, String> {
     let port = match port.parse() {
         Ok(port) => port,
         Err(_) if !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit()) => {
-            return Err(format!("port of {part} does not fit, choose 1..={PORT_MAX}"));
+            return Err(format!("port of {part} is out of range; choose 1..={PORT_MAX}"));
         }
         Err(_) => return Err(wrong()),
     };

@@ -28,8 +28,7 @@ fn the_manual_names_every_setting_once_and_explains_it() {
     let keys: Vec<&str> = manual.iter().map(|s| s.key).collect();
     assert_eq!(keys, config.pairs().iter().map(|(k, _)| *k).collect::<Vec<_>>());
     for setting in &manual {
-        let second_of_two = setting.key == "election-timeout-ms-max";
-        assert!(second_of_two || !setting.help.is_empty(), "{} has no comment", setting.key);
+        assert!(!setting.help.is_empty(), "{} has no comment", setting.key);
     }
 }
 
@@ -72,7 +71,7 @@ fn a_wrong_value_is_blamed_on_the_place_it_came_from() {
     );
     assert!(
         error("", &[], &[("cluster", "n1=h:70000")])
-            .starts_with("flag --cluster: port of n1=h:70000 does not fit, choose 1..=45535")
+            .starts_with("flag --cluster: port of n1=h:70000 is out of range; choose 1..=45535")
     );
 }
 
@@ -135,7 +134,7 @@ fn start_says_what_is_missing() {
     assert_eq!(config.check_start(), Ok(()));
     assert_eq!(
         config.check_port().unwrap_err().0,
-        "--port 7001 disagrees with --cluster, which lists n2=h:7002"
+        "--port 7001 does not match --cluster, which lists n2=h:7002"
     );
 }
 

@@ -95,7 +95,7 @@ impl Connection {
     /// Takes one received command: starts it, answers it, queues it in a transaction, or holds it back.
     pub(super) fn receive(&mut self, args: Vec<Bytes>) {
         if is_http(&args[0]) {
-            tracing::warn!(client = %self.session.client.addr, "closing a client that speaks HTTP");
+            tracing::warn!(client = %self.session.client.addr, "closing client connection: received HTTP on a RESP port");
             self.session.closing = true;
             return;
         }

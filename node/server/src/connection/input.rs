@@ -146,7 +146,7 @@ impl Connection {
             return;
         }
         if std::mem::take(&mut self.fresh) && self.speaks_tls() {
-            tracing::warn!(client = %self.session.client.addr, "closing a client that speaks TLS on a port without");
+            tracing::warn!(client = %self.session.client.addr, "closing client connection: received a TLS handshake on a plaintext port");
             self.input.clear();
             self.answer("unknown", error("ERR this port does not speak TLS"));
             self.session.closing = true;
@@ -186,7 +186,8 @@ impl Connection {
             tracing::warn!(
                 client = %self.session.client.addr,
                 bytes,
-                "closing a client that sent too much behind a command that waits (client-query-buffer-limit, maxmemory)"
+                "closing client connection: too much input after a blocked command \
+                 (client-query-buffer-limit, maxmemory)"
             );
             return Err(io::ErrorKind::OutOfMemory.into());
         }
@@ -198,7 +199,8 @@ impl Connection {
             client = %self.session.client.addr,
             input_bytes,
             output_bytes = self.output.len(),
-            "closing a client that keeps sending without reading its replies (client-query-buffer-limit)"
+            "closing client connection: it keeps sending without reading its replies \
+             (client-query-buffer-limit)"
         );
         let rejected = Flow { rejected: true, charged_bytes: self.flow.charged_bytes, ..Flow::default() };
         in_place(|| self.flow = rejected);

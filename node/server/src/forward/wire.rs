@@ -379,9 +379,9 @@ fn encode<T: Serialize>(value: &T) -> Bytes {
 fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&VERSION, body)) => in_place_if_large(body.len(), || postcard::from_bytes(body))
-            .map_err(|e| format!("forwarded work is unreadable: {e}")),
-        Some((other, _)) => Err(format!("forwarded work has version {other}, this build reads {VERSION}")),
-        None => Err("forwarded work is empty".to_owned()),
+            .map_err(|e| format!("cannot decode forwarded commands: {e}")),
+        Some((other, _)) => Err(format!("forwarded request has version {other}, this build reads {VERSION}")),
+        None => Err("forwarded request is empty".to_owned()),
     }
 }
 

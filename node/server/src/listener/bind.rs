@@ -78,14 +78,14 @@ impl Port<'_> {
                 }
                 Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
                     return Err(Error::Listen(format!(
-                        "{role} port {addr} is taken by another process: stop that one, or choose another --{key} \
-                         (peers use --port + 10000, admin by default --port + 20000)"
+                        "{role} port {addr} is in use by another process: stop that process, or \
+                         choose another --{key} (peers use --port + 10000, admin by default --port + \
+                         20000; --port cannot change after bootstrap)"
                     )));
                 }
                 Err(e) => {
-                    let text = format!(
-                        "cannot listen on {role} port {addr}: {e}; look at --{hosts_key} and --{key}"
-                    );
+                    let text =
+                        format!("cannot listen on {role} port {addr}: {e}; check --{hosts_key} and --{key}");
                     result = result.map_err(|_| Error::Listen(text));
                 }
             }

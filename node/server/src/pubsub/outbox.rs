@@ -88,7 +88,7 @@ async fn send_all(node: Arc<Node>, to: NodeId) {
             weir_env::in_place_if_large(batch.messages.iter().map(bytes_of).sum(), || wire::encode(&batch));
         // Not on the connection of the heartbeats, which would queue behind a large message.
         if let Err(error) = node.peers.call_work(to, KIND_PUBLISH, payload, CALL_TIMEOUT).await {
-            tracing::debug!(to, %error, messages = batch.messages.len(), "messages to a node may be lost");
+            tracing::debug!(to, %error, messages = batch.messages.len(), "Pub/Sub messages to a peer may have been dropped");
             node.metrics.pubsub_dropped.add(batch.messages.len() as u64);
         }
     }

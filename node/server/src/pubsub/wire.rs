@@ -44,13 +44,17 @@ pub(super) fn encode(batch: &Batch) -> Bytes {
 }
 
 pub(super) fn decode(mut bytes: Bytes) -> Result<Batch, String> {
-    let short = || "messages end early".to_owned();
+    let short = || "truncated Pub/Sub batch".to_owned();
     if bytes.len() < HEAD_BYTES {
         return Err(short());
     }
     match bytes.get_u8() {
         VERSION => {}
-        other => return Err(format!("messages of version {other}: a newer version of weir?")),
+        other => {
+            return Err(format!(
+                "unknown Pub/Sub batch version {other}; the peer may run a newer version of weir"
+            ));
+        }
     }
     let (start, number) = (bytes.get_u64_le(), bytes.get_u64_le());
     let mut messages = Vec::new();
@@ -62,7 +66,11 @@ pub(super) fn decode(mut bytes: Bytes) -> Result<Batch, String> {
             0 => Scope::Cluster,
             1 => Scope::Shard,
             2 => Scope::Keyspace,
-            other => return Err(format!("a message of kind {other}: a newer version of weir?")),
+            other => {
+                return Err(format!(
+                    "unknown Pub/Sub message kind {other}; the peer may run a newer version of weir"
+                ));
+            }
         };
         let (channel, payload) = (bytes.get_u32_le() as usize, bytes.get_u32_le() as usize);
         if bytes.len() < channel + payload {

@@ -87,7 +87,7 @@ pub(crate) async fn wait_for_map(node: &Node, epoch: u64) {
     let asked = others.map(|to| node.peers.call(to, KIND_HAS_MAP, payload.clone(), HAS_MAP_MAX));
     for answer in join_all(asked).await {
         if let Err(e) = answer {
-            tracing::info!(error = %e, epoch, "a node may not have the newest map yet");
+            tracing::info!(error = %e, epoch, "a peer may not have the latest cluster map yet");
         }
     }
 }
@@ -124,11 +124,13 @@ impl Desk {
 }
 
 async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, String> {
-    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "an epoch has eight bytes")?);
+    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "the epoch must be eight bytes long")?);
     let mut changed = topology.changed();
     let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
     let in_time = timeout(HAS_MAP_MAX, reached).await;
-    in_time.map(|()| Bytes::new()).map_err(|_| "the map is older".to_owned())
+    in_time
+        .map(|()| Bytes::new())
+        .map_err(|_| "the cluster map has not reached the requested epoch".to_owned())
 }
 
 #[async_trait::async_trait]
@@ -154,7 +156,7 @@ impl PeerHandler for Desk {
             (announce::KIND_ANNOUNCE | KIND_CHANGE_MAP | KIND_HAS_MAP | KIND_FORWARD | KIND_PUBLISH, _) => {
                 Err("not a member of this cluster yet".to_owned())
             }
-            (other, _) => Err(format!("unknown call {other}: a newer version of weir?")),
+            (other, _) => Err(format!("unknown call {other}; the peer may run a newer version of weir")),
         }
     }
 }

@@ -61,7 +61,7 @@ impl Starter {
             Ok(map) if map.cluster_id == identity.cluster_id() => Arc::new(map),
             Ok(_) => Arc::default(),
             Err(e) => {
-                tracing::warn!(error = %e, "the copy of the map is unreadable; asking the cluster");
+                tracing::warn!(error = %e, "cannot read the local copy of the cluster map; fetching it from peers");
                 Arc::default()
             }
         }
@@ -116,7 +116,7 @@ impl Starter {
         }
         let mut shards = Vec::new();
         for result in starting {
-            let stopped = |_| Error::Refused("the node was stopped while it started".into());
+            let stopped = |_| Error::Refused("the node was stopped during start-up".into());
             shards.push(result.await.map_err(stopped)??);
         }
         Ok(shards)
@@ -183,7 +183,7 @@ impl Starter {
                 return;
             }
             if let Err(e) = group.initialize(members).await {
-                tracing::warn!(group = group.id().0, error = %e, "a new group did not take its members");
+                tracing::warn!(group = group.id().0, error = %e, "cannot initialize the membership of a new Raft group");
             }
         });
     }

@@ -22,7 +22,7 @@ pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
         if let Ok(error) = failed.wait_for(Option::is_some).await
             && let Some(error) = &*error
         {
-            told.fail(format!("the log failed, this node stops: {error}"));
+            told.fail(format!("WAL failure, stopping the node: {error}"));
         }
     });
 }
@@ -36,7 +36,7 @@ pub(super) fn group(env: &Env, stop: &Arc<Stop>, group: Group, what: &'static st
         if let Some(why) = stopped
             && !*told.closing.borrow()
         {
-            told.fail(format!("{what} (Raft group {}) stopped, this node stops: {why}", group.id().0));
+            told.fail(format!("{what} (Raft group {}) failed, stopping the node: {why}", group.id().0));
         }
     });
 }
@@ -64,9 +64,9 @@ pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
         let serves = leads && shard.serving() && shard.machine(|m| !m.owned_ranges().is_empty());
         if (leads, serves) != (led, served) {
             let state = match (leads, serves) {
-                (true, true) => "this node leads and serves",
-                (true, false) => "this node leads, and waits until a majority has confirmed it",
-                _ => "this node no longer leads",
+                (true, true) => "serving as leader",
+                (true, false) => "leader is waiting for quorum confirmation",
+                _ => "no longer the leader",
             };
             tracing::info!(node = node.identity.name, shard = shard.id().0, term, "{state}");
             (led, served) = (leads, serves);
@@ -92,9 +92,10 @@ pub(super) async fn space(node: Arc<Node>) {
         if now != node.topology.view().space_low(node.number()) {
             match now {
                 true => tracing::warn!(
-                    "disk full: writes that add data are refused; delete data or enlarge the volume"
+                    "disk full: rejecting writes that add data; delete keys, trim streams or enlarge \
+                     the volume"
                 ),
-                false => tracing::info!("the disk has room again"),
+                false => tracing::info!("disk space recovered; accepting writes again"),
             }
             node.topology.set_space_low(node.number(), now);
         }

@@ -40,6 +40,6 @@ pub(super) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, String> {
             super::planted::forget(&mut machine);
             Ok(machine)
         }
-        Err(_) => Err("a sink of another kind was handed back".to_owned()),
+        Err(_) => Err("unexpected snapshot sink type".to_owned()),
     }
 }

@@ -137,7 +137,7 @@ async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
     drop(elsewhere);
 
     let text = place.refused(2, &[("durability", "os")]).await;
-    assert!(text.contains("--durability os disagrees with the cluster"), "{text}");
+    assert!(text.contains("--durability os does not match the cluster"), "{text}");
     wipe(&place.path(2));
     let text = place.refused(2, &[]).await;
     assert!(text.starts_with("n2 lost its data and cannot rejoin as n2"), "{text}");
@@ -159,5 +159,5 @@ async fn a_port_that_stays_taken_is_named() {
     let place = Place::new();
     let _taken = TcpListener::bind(("127.0.0.1", place.ports[0] + 10_000)).unwrap();
     let text = place.refused(1, &[]).await;
-    assert!(text.contains(&format!("peer port 127.0.0.1:{} is taken", place.ports[0] + 10_000)), "{text}");
+    assert!(text.contains(&format!("peer port 127.0.0.1:{} is in use", place.ports[0] + 10_000)), "{text}");
 }

@@ -62,7 +62,10 @@ impl StepDetector {
         let (gap_us, step_us) = (majority_us - cluster_us, majority_us - pending.from_us);
         // The margin keeps measurement error from refusing a step of exactly the maximum.
         if step_us <= self.step_us_max.saturating_add(STEP_US_MIN) {
-            tracing::warn!(step_ms = gap_us / 1000, "a majority of wall clocks stepped forward; following");
+            tracing::warn!(
+                step_ms = gap_us / 1000,
+                "a majority of wall clocks stepped forward; advancing cluster time"
+            );
             self.pending = None;
             return Some(gap_us);
         }
