@@ -59,7 +59,7 @@ pub trait Disk: Send + Sync {
     /// all the old bytes or all the new ones. Returns once the new ones survive a power loss.
     fn write_atomic(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a path of a file"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file path"));
         };
         let mut temp_name = name.to_owned();
         temp_name.push(".tmp");

@@ -180,7 +180,10 @@ impl Disk for ForgetfulDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if dir_of(from) != dir_of(to) {
-            return Err(io::Error::new(ErrorKind::Unsupported, "this disk renames within a directory"));
+            return Err(io::Error::new(
+                ErrorKind::Unsupported,
+                "the test disk only supports renames within a directory",
+            ));
         }
         let mut names = self.names.lock();
         let inode = names.find(from)?;

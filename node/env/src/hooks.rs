@@ -39,19 +39,20 @@ impl Hooks {
         for (name, value) in variables.filter(|(name, _)| name.starts_with(PREFIX)) {
             if !cfg!(debug_assertions) {
                 return Err(format!(
-                    "{name} is a hook for tests and this build has none; builds with debug assertions have \
-                     (cargo profiles dev and ci)"
+                    "{name} is a test hook and this build has none; unset it, or use a build with \
+                     debug assertions (cargo profile dev or ci)"
                 ));
             }
             match (name.as_str(), value.as_str()) {
                 ("WEIR_TEST_CLOCK", file) if !file.is_empty() => hooks.clock = Some(file.into()),
                 ("WEIR_TEST_DISK", "forgetful") => hooks.disk = Some(false),
                 ("WEIR_TEST_DISK", "torn") => hooks.disk = Some(true),
-                ("WEIR_TEST_DISK", _) => return Err(format!("{name}={value}: forgetful or torn")),
+                ("WEIR_TEST_DISK", _) => return Err(format!("{name}={value}: expected forgetful or torn")),
                 ("WEIR_TEST_BUG", bug) => {
                     let known = || Bug::ALL.map(|(name, _)| name).join(", ");
                     let bug = Bug::ALL.iter().find(|(name, _)| *name == bug);
-                    hooks.bug = Some(bug.ok_or_else(|| format!("{name}={value}: one of {}", known()))?.1);
+                    hooks.bug =
+                        Some(bug.ok_or_else(|| format!("{name}={value}: expected one of {}", known()))?.1);
                 }
                 _ => {
                     return Err(format!(

@@ -320,7 +320,12 @@ impl Compactor {
                 if !self.shared.stats().last_failed {
                     let bytes = self.shared.sizes.lock().state;
                     let group = self.log.id().0;
-                    tracing::warn!(group, bytes, "no room for a snapshot; delete data or enlarge the volume");
+                    tracing::warn!(
+                        group,
+                        bytes,
+                        "not enough disk space for a snapshot; delete keys, trim streams or enlarge the \
+                     volume"
+                    );
                 }
                 self.shared.build_ended(0, None);
                 return Some(false);

@@ -275,14 +275,16 @@ impl Elector {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Status> {
         if *self.lost_tail.watch().borrow() {
-            return Err(Status::unavailable("it may have lost its log's tail and does not lead yet"));
+            return Err(Status::unavailable(
+                "it may have lost log entries in a power loss and cannot lead yet",
+            ));
         }
         if request.from_leader().leader_id.term == 0 {
             let ballot = self.ballot().await.map_err(unavailable)?;
             let probe = VoteRequest::new(Vote::new(0, self.me), ballot.last);
             return match self.poll(&ballot, &probe, |_| Some(true)).await {
                 true => Ok(Ok(())),
-                false => Err(Status::aborted("it does not reach a majority of the replicas")),
+                false => Err(Status::aborted("it cannot reach a majority of the replicas")),
             };
         }
         self.lease.resign(*request.from_leader(), *request.to_node_id());

@@ -22,7 +22,7 @@ pub enum Error {
         reason: String,
     },
     /// No answer in time; the call may have been carried out.
-    #[error("peer {peer} did not answer in {millis} ms")]
+    #[error("peer {peer} did not reply within {millis} ms")]
     Timeout {
         /// Who was called.
         peer: String,
@@ -30,7 +30,7 @@ pub enum Error {
         millis: u64,
     },
     /// The peer refused the call because it is meant for another cluster or node.
-    #[error("peer {peer} refused the call: {reason}")]
+    #[error("peer {peer} rejected the request: {reason}")]
     Refused {
         /// Who was called.
         peer: String,
@@ -38,7 +38,7 @@ pub enum Error {
         reason: String,
     },
     /// The peer carried the call out and answered with an error.
-    #[error("peer {peer} answered: {reason}")]
+    #[error("peer {peer} returned an error: {reason}")]
     Remote {
         /// Who was called.
         peer: String,

@@ -478,7 +478,7 @@ impl Group {
         let taken = status.wait_for(|status| status.leader == Some(to) || status.stopped.is_some());
         match within(self.0.timings.election_max() * 2, || self.lease().commit_latency() * 8, taken).await {
             Some(Ok(status)) if status.leader == Some(to) => Ok(()),
-            Some(_) => Err(Error::Stopped("while handing over leadership".to_owned())),
+            Some(_) => Err(Error::Stopped("during leadership transfer".to_owned())),
             None => Err(Error::Invalid(format!("node {to} did not take over"))),
         }
     }
@@ -579,7 +579,7 @@ fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Conf
     /// A year. openraft's timeouts cannot change while it runs, so those of `lease.rs` and `network.rs` apply instead.
     const NEVER_MS: u64 = 365 * 24 * 3_600_000;
     if timings.election_min_ms >= timings.election_max_ms {
-        return Err(Error::Invalid("the shortest election timeout must be below the longest".to_owned()));
+        return Err(Error::Invalid("the minimum election timeout must be below the maximum".to_owned()));
     }
     let config = Config {
         cluster_name: format!("group {id}"),

@@ -111,7 +111,7 @@ impl LogPin {
                 break;
             }
         }
-        NetworkError::from_string("the follower lags further than the log can be kept").into()
+        NetworkError::from_string("the follower is behind the retained log").into()
     }
 }
 
@@ -195,7 +195,7 @@ impl NetSnapshot<TypeConfig> for PinningLink {
             biased;
             sent = self.link.full_snapshot(vote, snapshot, cancel, option) => sent,
             Some(()) = outdated => {
-                Err(NetworkError::from_string("the log after this snapshot could not be kept").into())
+                Err(NetworkError::from_string("the log after this snapshot is no longer retained").into())
             }
         }
     }

@@ -79,8 +79,14 @@ impl LostTail {
         }
         match &*self.floor.lock() {
             Some(floor) if last >= floor.as_ref() => Ok(()),
-            Some(_) => Err(format!("a log of another replica is longer, and node {} lost its tail", self.me)),
-            None => Err(format!("node {} lost its log's tail, and not all voters could be asked", self.me)),
+            Some(_) => Err(format!(
+                "node {} may have lost log entries, and another replica has a longer log",
+                self.me
+            )),
+            None => Err(format!(
+                "node {} may have lost log entries, and not all voters have reported their progress",
+                self.me
+            )),
         }
     }
 
@@ -98,7 +104,8 @@ impl LostTail {
         let group = self.log.id();
         tracing::warn!(
             group = group.0,
-            "power failed, and the log's last entries may be lost: this replica elects no leader without them"
+            "unsynced log entries may have been lost in a power loss; voting is restricted until this \
+             replica catches up"
         );
         let term = term_of(&self.log);
         // What a leader had when it was asked.
@@ -127,7 +134,10 @@ impl LostTail {
                 None => false,
             };
             if (mine.leads || caught_up) && self.is_restored().await {
-                tracing::info!(group = group.0, "the log lacks nothing any more");
+                tracing::info!(
+                    group = group.0,
+                    "replica caught up after power loss; voting restrictions lifted"
+                );
                 // So that they need not wait to hear it.
                 self.ask(&peers, group, &voters, pause).await;
                 return;
@@ -193,7 +203,7 @@ impl LostTail {
         match &noted {
             Ok(()) => drop(self.lost.send_replace(false)),
             Err(error) => {
-                tracing::warn!(%error, "cannot note that the log lacks nothing any more; trying again");
+                tracing::warn!(%error, "cannot record that the replica caught up after power loss; retrying");
             }
         }
         noted.is_ok()

@@ -249,13 +249,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
         let Some(last) = meta.last_log_id else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a snapshot without a position"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot has no log position"));
         };
         let file = match data {
             SnapshotData::Stored(file) => file,
             SnapshotData::Received(writing) => writing.finish().await.map_err(io::Error::other)?,
             SnapshotData::NotTaken => {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "a snapshot that was not taken"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot was not built"));
             }
         };
         self.compaction.space.snapshot_installed(file.bytes());
@@ -367,7 +367,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 }
                 // A disk without room for a snapshot is no reason to stop: an older one stands, or else the whole
                 // log. What the library already knows, or a position before all entries, changes nothing there.
-                tracing::warn!(%error, "no snapshot was taken");
+                tracing::warn!(%error, "cannot take a snapshot");
                 let standing = self.current.lock().clone();
                 Ok(standing.map_or_else(not_taken, stored))
             }

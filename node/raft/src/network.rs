@@ -179,14 +179,14 @@ impl Link {
                 BeatStream { requests, answers: answers.map_err(rpc_error)? }
             }
         };
-        let ended = || RpcError::from(NetworkError::from_string("the heartbeat stream ended"));
+        let ended = || RpcError::from(NetworkError::from_string("heartbeat stream closed"));
         stream.requests.send(wire::encode_append(request)).map_err(|_| ended())?;
         let began = Instant::now();
         let answer = match within(timeout, || self.path.reply_slack(), stream.answers.message()).await {
             Some(Ok(Some(answer))) => answer,
             Some(Ok(None)) => return Err(ended()),
             Some(Err(status)) => return Err(rpc_error(peers::refusal(self.path.name(), &status))),
-            None => return Err(NetworkError::from_string("no answer to a heartbeat").into()),
+            None => return Err(NetworkError::from_string("no reply to a heartbeat").into()),
         };
         self.path.replied(began);
         let answer = wire::decode_append_answer(answer).map_err(|error| NetworkError::new(&error))?;
@@ -222,7 +222,7 @@ impl NetStreamAppend<TypeConfig> for Link {
             };
             if self.beats {
                 if self.lease.withholds_heartbeats(self.to) {
-                    return Err(NetworkError::from_string("this leader reaches no quorum").into());
+                    return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
                 }
                 // The library names in a heartbeat what it knows to match.
                 *self.confirmed.last.lock() = first.prev_log_id;
@@ -366,7 +366,7 @@ impl Answers {
             match within(STREAM_IDLE_TIMEOUT, || this.sent.path.backlog(), this.answers.message()).await {
                 Some(message) => break message,
                 None if waiting => {
-                    let error = NetworkError::from_string("no answer on the append stream");
+                    let error = NetworkError::from_string("no reply on the append stream");
                     return Some((Err(error.into()), None));
                 }
                 None => {}
@@ -426,7 +426,7 @@ impl NetSnapshot<TypeConfig> for Link {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let SnapshotData::Stored(file) = snapshot.snapshot else {
-            return Err(NetworkError::from_string("a snapshot that is not installed here").into());
+            return Err(NetworkError::from_string("snapshot is not installed on this node").into());
         };
         let send = snapshot_transfer::send(&self.peers, self.group, self.to, vote, file);
         tokio::select! {

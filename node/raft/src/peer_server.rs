@@ -174,7 +174,7 @@ async fn serve_connection(service: Arc<PeerService>, stream: Connection) {
         .serve_connection(TokioIo::new(stream), serve)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "peer connection ended");
+        tracing::debug!(%error, "peer connection closed");
     }
 }
 
@@ -338,7 +338,7 @@ async fn answer(group: Group, method: UnaryMethod, payload: Bytes) -> Result<Byt
         }
         UnaryMethod::Snapshot => group.receive_snapshot(payload).await?,
         UnaryMethod::Standing => {
-            let question = wire::from_bytes("standing question", &payload).map_err(malformed)?;
+            let question = wire::from_bytes("replica progress request", &payload).map_err(malformed)?;
             wire::to_bytes(&group.standing(question).await?)
         }
     })
@@ -426,14 +426,14 @@ async fn next_request(mut messages: Streaming<Bytes>) -> Option<(AppendRequest, 
     let message = match messages.message().await {
         Ok(message) => message?,
         Err(status) => {
-            tracing::debug!(%status, "an append stream broke");
+            tracing::debug!(%status, "append stream failed");
             return None;
         }
     };
     match wire::decode_append(message) {
         Ok(request) => Some((request, messages)),
         Err(error) => {
-            tracing::error!(%error, "an append request does not decode");
+            tracing::error!(%error, "cannot decode an append request");
             None
         }
     }

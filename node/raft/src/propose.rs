@@ -45,7 +45,7 @@ pub enum ProposeError {
         leader: Option<u64>,
     },
     /// The batch is larger than a log entry can be.
-    #[error("{bytes} bytes in one proposal, at most {max}")]
+    #[error("proposal of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The batch's size.
         bytes: usize,

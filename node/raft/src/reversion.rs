@@ -61,12 +61,13 @@ impl Reversions {
                 group = self.group.0,
                 node = peer,
                 index = confirmed.index,
-                "node {peer} no longer has log entries that it confirmed: its disk lost them or its data directory \
-                 was replaced by an older copy; it is sent nothing more; stop it and let it join again with an \
-                 empty directory"
+                "node {peer} no longer has log entries that it acknowledged: its disk lost them or \
+                 its data directory was replaced by an older copy. Replication to it is suspended. \
+                 Stop that node and keep it stopped, because its vote could lose acknowledged writes; \
+                 see docs/failures.md"
             );
         }
-        Err(format!("node {peer} no longer has entry {}, which it confirmed", confirmed.index))
+        Err(format!("node {peer} no longer has entry {}, which it acknowledged", confirmed.index))
     }
 
     /// Whether an operator was told about the follower.

@@ -96,7 +96,7 @@ impl Receiver {
             (_, None) => return Err(Status::aborted(NO_TRANSFER)),
             (Step::Piece { offset, crc32c }, Some(mut writing)) => {
                 if crc32c::crc32c(&data) != crc32c {
-                    return Err(Status::aborted("the piece arrived damaged"));
+                    return Err(Status::aborted("received a corrupt snapshot chunk"));
                 }
                 if offset == writing.bytes() {
                     self.compaction.space.make_room(data.len() as u64).await;
@@ -106,7 +106,7 @@ impl Receiver {
             }
             (Step::Install { bytes }, Some(mut writing)) => {
                 if writing.bytes() != bytes {
-                    return Err(Status::aborted("the transfer is not complete"));
+                    return Err(Status::aborted("snapshot transfer is incomplete"));
                 }
                 // An installation that finds no space would stop the replica.
                 writing.seal().await.map_err(|error| self.failed(&error))?;

@@ -131,7 +131,7 @@ impl Transfer<'_> {
     async fn step(&self, step: Step, data: &[u8], timeout: Duration) -> Result<Answer, Failure> {
         let answer = self.call(step, data, timeout).await.map_err(rpc_error)?;
         self.file.renew_pin();
-        wire::from_bytes("snapshot answer", &answer).map_err(|error| NetworkError::new(&error).into())
+        wire::from_bytes("snapshot reply", &answer).map_err(|error| NetworkError::new(&error).into())
     }
 
     async fn send_piece(&self, offset: u64, data: Bytes) -> Result<Sent, Failure> {
@@ -212,7 +212,7 @@ pub(crate) async fn send(
             other => Err(unexpected(&other)),
         },
         () = Box::pin(transfer.install_stalled()) => {
-            Err(NetworkError::from_string("the follower's snapshot installation makes no progress").into())
+            Err(NetworkError::from_string("snapshot installation on the follower has stalled").into())
         }
     }
 }

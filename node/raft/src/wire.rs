@@ -37,7 +37,7 @@ const ANSWER_HIGHER_VOTE: u8 = 2;
 /// Bytes that this version cannot read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DecodeError {
-    #[error("ends early")]
+    #[error("truncated message")]
     Short,
     #[error("unknown {0} {1}, written by a newer version?")]
     Unknown(&'static str, u8),
@@ -256,7 +256,7 @@ pub(crate) fn decode_append_answer(mut bytes: Bytes) -> Result<StreamAppendResul
             Ok(Err(StreamAppendError::Conflict(at)))
         }
         ANSWER_HIGHER_VOTE => Ok(Err(StreamAppendError::HigherVote(take_vote(&mut bytes)?))),
-        other => Err(DecodeError::Unknown("append answer", other)),
+        other => Err(DecodeError::Unknown("append reply", other)),
     }
 }
 

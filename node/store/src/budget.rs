@@ -265,7 +265,7 @@ impl Budget {
                 account.wake.notify_one();
             }
         }
-        tracing::debug!(?pressure, slack, free = self.free, log = total, "compacting the log");
+        tracing::debug!(?pressure, slack, free = self.free, log = total, "compacting the WAL");
         self.round = Some(Round { pressure, tail_number: self.files.tail_number, evacuating: false, slack });
         (self.applied, self.exhausted_at) = (0, None);
         true

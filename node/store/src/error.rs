@@ -7,7 +7,10 @@ use std::sync::Arc;
 pub enum Error {
     /// The disk is full but for a reserve that is kept for votes, truncation and purging. Nothing was written or
     /// queued; the log is as before. Try again when [`crate::Wal::space_low`] is false.
-    #[error("disk full: only the reserve for votes and cleaning up is left in {dir}; free space there")]
+    #[error(
+        "disk full: only the reserve for votes and compaction is left in {dir}; enlarge the volume or \
+     free space outside the data directory"
+    )]
     Full {
         /// The log's directory.
         dir: PathBuf,
@@ -26,8 +29,8 @@ pub enum Error {
 
     /// Bytes that were once known to be on disk are not what they were. The node must not serve or vote.
     #[error(
-        "{file} is damaged at byte {offset}: {what}; this node must not go on with it: check the disk, then remove \
-         the node from the cluster and let it join again with an empty directory"
+        "{file} is damaged at byte {offset}: {what}. Keep this node stopped and check its disk. Do \
+         not delete the data directory or replace it with an older copy; see docs/failures.md"
     )]
     Corrupt {
         /// The damaged file, or the directory when a file is missing.
@@ -40,7 +43,8 @@ pub enum Error {
 
     /// Written by a version of this program that knows another format.
     #[error(
-        "{file} has format version {found}, this program knows version {known}: start the version that wrote it"
+        "{file} has format version {found}, this build reads version {known}: run the version of weir \
+         that wrote it"
     )]
     Version {
         /// The file.
@@ -53,7 +57,9 @@ pub enum Error {
 
     /// The directory should hold a log and does not.
     #[error(
-        "{dir} holds no log although this node has had one: its data is lost; let it join again as a new node"
+        "{dir} holds no WAL, but this node has run before: check that its volume is mounted. If \
+         the WAL is lost, keep this node stopped and do not restore an older copy; see \
+         docs/failures.md"
     )]
     Missing {
         /// The log's directory.
@@ -62,8 +68,9 @@ pub enum Error {
 
     /// The log begins behind an entry up to which there must be a snapshot, and there is none.
     #[error(
-        "{dir} holds no snapshot up to entry {index}, and the log before it is gone: the node's data is not whole; \
-         remove the node from the cluster and let it join again with an empty directory"
+        "{dir} holds no snapshot up to entry {index}, and the log up to that entry was compacted: check \
+         that its volume is mounted. If the snapshot is lost, keep this node stopped and do not \
+         restore an older copy; see docs/failures.md"
     )]
     SnapshotMissing {
         /// The directory of the group's snapshots.
@@ -74,8 +81,8 @@ pub enum Error {
 
     /// The log of another node, or of this node in another cluster. It was left as it is.
     #[error(
-        "{dir} holds the log of {found}, not that of {expected}: put this node's own log back, or start the node \
-         that it belongs to"
+        "{dir} holds the log of {found}, not that of {expected}: check --dir and the mounted \
+         volumes. Do not substitute an older copy of this node's WAL; see docs/failures.md"
     )]
     Foreign {
         /// The log's directory.
@@ -91,7 +98,7 @@ pub enum Error {
     Order(String),
 
     /// More bytes than one batch can hold. Nothing was done.
-    #[error("too large: {bytes} bytes in one call, at most {max}")]
+    #[error("write too large: {bytes} bytes exceed the limit of {max}")]
     TooLarge {
         /// What was asked for.
         bytes: u64,
@@ -100,14 +107,14 @@ pub enum Error {
     },
 
     /// Another call's turn: the snapshot is being written already.
-    #[error("a snapshot is being written to {file} already")]
+    #[error("a snapshot is already being written to {file}")]
     Busy {
         /// The file being written.
         file: PathBuf,
     },
 
     /// The log was closed, or its writer is gone.
-    #[error("the log is closed")]
+    #[error("the WAL is closed")]
     Closed,
 }
 

@@ -93,7 +93,7 @@ impl GroupState {
         }
         if logical.purged.is_some_and(|purged| last_kept.is_none_or(|kept| kept < purged.index)) {
             return Err(Error::Order(format!(
-                "cannot keep entries up to {last_kept:?} only: they are purged up to {:?}",
+                "cannot truncate after {last_kept:?}: entries up to {:?} are already purged",
                 logical.purged
             )));
         }
@@ -201,7 +201,7 @@ impl Logical {
             let index = entry.position.index;
             if expected.is_some_and(|expected| expected != index) {
                 return Err(Error::Order(format!(
-                    "entry {index} appended where {} belongs",
+                    "appended entry {index}, expected entry {}",
                     expected.unwrap_or(0)
                 )));
             }

@@ -253,7 +253,7 @@ impl GroupLog {
             let Err(refused) = self.queue_append(entries, done) else {
                 self.handle.shared.wake.wake();
                 if told {
-                    tracing::info!(group = self.group.id.0, "the disk has room for the log again");
+                    tracing::info!(group = self.group.id.0, "disk space is available for the WAL again");
                 }
                 return;
             };
@@ -262,7 +262,11 @@ impl GroupLog {
             }
             if !told {
                 told = true;
-                tracing::error!(group = self.group.id.0, "{}; this replica waits for it", refused.error);
+                tracing::error!(
+                    group = self.group.id.0,
+                    "{}; this replica is paused until space is available",
+                    refused.error
+                );
             }
             (entries, done) = (refused.entries, refused.done);
             // The writer looks at the space from time to time.

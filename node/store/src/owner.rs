@@ -141,7 +141,7 @@ fn crc(bytes: &[u8]) -> u32 {
 
 fn decode(path: &Path, bytes: &[u8]) -> Result<Record, Error> {
     if bytes.len() < HEADER_BYTES || bytes[..8] != MAGIC || u32_at(bytes, 12) != crc(bytes) {
-        return Err(Error::corrupt(path, 0, "its checksum is wrong"));
+        return Err(Error::corrupt(path, 0, "checksum mismatch"));
     }
     let found = u32_at(bytes, 8);
     if found != FORMAT_VERSION {

@@ -112,7 +112,7 @@ impl Readers {
                     Error::corrupt(
                         &self.path(location.segment),
                         offset,
-                        format!("entry {index} of group {group} is not there any more"),
+                        format!("entry {index} of group {group} is missing"),
                     )
                 })?;
             out.push(LogEntry { position: record.position, data: owned(record.data) });

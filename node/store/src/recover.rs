@@ -223,7 +223,7 @@ fn read_header(disk: &dyn Disk, path: &Path, number: u64) -> Result<(u64, Option
     let len = file.len().map_err(|e| Error::io("read", path, e))?;
     if len < SEGMENT_HEADER_BYTES {
         // It got its length before its name.
-        return Err(Error::corrupt(path, len, "the file is shorter than it was made"));
+        return Err(Error::corrupt(path, len, "the file is truncated"));
     }
     let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
     file.read_exact_at(&mut bytes, 0).map_err(|e| Error::io("read", path, e))?;
@@ -272,14 +272,18 @@ fn read_chain(disk: &dyn Disk, dir: &Path, links: &[Link]) -> Result<Contents, E
             && link.header.is_some_and(|header| link.len < header.capacity)
         {
             // It got its length before anything was written to it.
-            return Err(Error::corrupt(&link.path, link.len, "the file is shorter than it was made"));
+            return Err(Error::corrupt(&link.path, link.len, "the file is truncated"));
         }
         damage = walked.bad.map(|what| (i, walked.bad_at, what));
         contents.torn = walked.torn;
     }
     if contents.synced_through > contents.end {
         let (link, offset, what) = damage.unwrap_or_else(|| {
-            (contents.end_link, contents.end.offset, "the log ends before what was on disk".to_owned())
+            (
+                contents.end_link,
+                contents.end.offset,
+                "the WAL ends before its last synced position".to_owned(),
+            )
         });
         return Err(Error::corrupt(&links[link].path, offset, what));
     }
@@ -325,7 +329,7 @@ fn walk(
     let bytes = &bytes[..known_limit.unwrap_or(usize::MAX).min(bytes.len())];
     let mut at = 0;
     if link.header.is_none() {
-        walk.bad = Some("the segment's header is damaged".to_owned());
+        walk.bad = Some("invalid segment header".to_owned());
         walk.torn = bytes.iter().take(SEGMENT_HEADER_BYTES as usize).any(|byte| *byte != 0);
     } else {
         at = SEGMENT_HEADER_BYTES as usize;
@@ -336,14 +340,14 @@ fn walk(
                 return Ok(walk);
             }
             let Some(header) = BatchHeader::decode(bytes, number, at) else {
-                walk.bad = Some("no batch begins here".to_owned());
+                walk.bad = Some("invalid batch header".to_owned());
                 break;
             };
             walk.synced_through = walk.synced_through.max(header.synced_through);
             let records = match header.records(bytes, number, at) {
                 Ok(records) => records,
                 Err(bad_at) => {
-                    walk.bad = Some("a record's checksum is wrong".to_owned());
+                    walk.bad = Some("record checksum mismatch".to_owned());
                     walk.bad_at = bad_at;
                     walk.torn = true;
                     break;

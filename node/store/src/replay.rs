@@ -25,8 +25,7 @@ impl Replay {
         let location = || -> Result<Location, String> {
             Ok(Location {
                 term: record.position.term,
-                segment: u32::try_from(segment)
-                    .map_err(|_| "the segment's number is too large".to_owned())?,
+                segment: u32::try_from(segment).map_err(|_| "the segment number is too large".to_owned())?,
                 offset: u32::try_from(record.offset).map_err(|_| "the file is too large".to_owned())?,
                 len: u32::try_from(record.data.len()).map_err(|_| "the record is too large".to_owned())?,
             })
@@ -37,7 +36,7 @@ impl Replay {
                 let location = location()?;
                 let appended = self.groups.entry(id).or_default().append(index, location);
                 appended.map_err(|expected| {
-                    format!("entry {index} of group {id} follows where {expected} belongs")
+                    format!("found entry {index} of group {id}, expected entry {expected}")
                 })?;
             }
             Kind::Moved => {
@@ -111,7 +110,7 @@ impl Replay {
 }
 
 fn no_next(id: GroupId) -> String {
-    format!("group {id} has no number left for another entry")
+    format!("log index overflow in group {id}")
 }
 
 /// Bytes of live records by segment.

@@ -161,16 +161,16 @@ impl FileReader {
         let mut header = [0; HEADER_BYTES];
         read(&*file, path, &mut header, 0)?;
         if header[..8] != MAGIC {
-            return Err(Error::corrupt(path, 0, "it does not begin like a snapshot"));
+            return Err(Error::corrupt(path, 0, "not a snapshot file"));
         }
         let meta_len = u32_at(&header, 32);
         if meta_len > LENGTH_MAX {
-            return Err(Error::corrupt(path, 32, "the header's checksum is wrong"));
+            return Err(Error::corrupt(path, 32, "header checksum mismatch"));
         }
         let mut meta = vec![0; meta_len as usize];
         read(&*file, path, &mut meta, HEADER_BYTES as u64)?;
         if crc32c::crc32c_append(crc32c::crc32c(&header[16..]), &meta) != u32_at(&header, 12) {
-            return Err(Error::corrupt(path, 12, "the header's checksum is wrong"));
+            return Err(Error::corrupt(path, 12, "header checksum mismatch"));
         }
         let found = u32_at(&header, 8);
         if found != FORMAT_VERSION {
@@ -200,7 +200,7 @@ impl FileReader {
         let mut footer = [0; FOOTER_BYTES];
         read(&*self.file, &self.path, &mut footer, offset)?;
         if u32_at(&footer, 0) != 0 || crc32c::crc32c(&footer[8..]) != u32_at(&footer, 4) {
-            return Err(Error::corrupt(&self.path, offset, "the snapshot has no good end"));
+            return Err(Error::corrupt(&self.path, offset, "missing or invalid snapshot trailer"));
         }
         Ok(footer)
     }
@@ -221,12 +221,12 @@ impl FileReader {
             return self.end().map(|()| None);
         }
         if len > LENGTH_MAX {
-            return Err(Error::corrupt(&self.path, self.offset, "a chunk's length is impossible"));
+            return Err(Error::corrupt(&self.path, self.offset, "invalid chunk length"));
         }
         let mut data = vec![0; len as usize];
         read(&*self.file, &self.path, &mut data, self.offset + CHUNK_HEADER_BYTES as u64)?;
         if chunk_crc(self.chunks, &data) != u32_at(&header, 4) {
-            return Err(Error::corrupt(&self.path, self.offset, "a chunk's checksum is wrong"));
+            return Err(Error::corrupt(&self.path, self.offset, "chunk checksum mismatch"));
         }
         self.offset += (CHUNK_HEADER_BYTES + data.len()) as u64;
         self.chunks += 1;
@@ -241,7 +241,7 @@ impl FileReader {
             || u64_at(&footer, 16) != self.data_bytes
             || len != self.offset + FOOTER_BYTES as u64
         {
-            return Err(Error::corrupt(&self.path, self.offset, "the end does not fit what came before"));
+            return Err(Error::corrupt(&self.path, self.offset, "the trailer does not match the contents"));
         }
         self.ended = true;
         Ok(())

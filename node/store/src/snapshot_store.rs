@@ -201,7 +201,7 @@ impl Inner {
         if (temp == TAKING || error.is_full())
             && let Err(error) = self.remove(temp)
         {
-            tracing::warn!(%error, "an unfinished snapshot stays");
+            tracing::warn!(%error, "cannot remove an incomplete snapshot");
         }
         error
     }
@@ -220,7 +220,11 @@ impl Inner {
                 let path = self.dir.join(name(at));
                 let file = FileReader::open(&*self.env.disk, &path)?;
                 if file.at != at {
-                    return Err(Error::corrupt(&path, 16, "the file's name says another position"));
+                    return Err(Error::corrupt(
+                        &path,
+                        16,
+                        "the file name does not match the snapshot's log position",
+                    ));
                 }
                 Ok(SnapshotInfo { at, bytes: file.promised_bytes()?, meta: file.meta })
             })
@@ -382,7 +386,8 @@ impl SnapshotReader {
     /// # Errors
     /// [`Error::Order`]: it lies behind, or beyond the end.
     pub async fn skip_to(&mut self, offset: u64) -> Result<(), Error> {
-        let behind = |at: u64| Error::Order(format!("cannot go from byte {at} of the snapshot to {offset}"));
+        let behind =
+            |at: u64| Error::Order(format!("cannot seek from byte {at} of the snapshot to {offset}"));
         let mut at = self.offset()?;
         if at > offset {
             return Err(behind(at));

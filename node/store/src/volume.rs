@@ -86,7 +86,7 @@ impl Shared {
             if low {
                 tracing::warn!(free, capacity, dir = %self.dir.display(), "disk space is low");
             } else {
-                tracing::info!(free, "disk space is back");
+                tracing::info!(free, "disk space is no longer low");
             }
         }
         low

@@ -400,12 +400,12 @@ pub enum RestoreError {
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RestoreError::NotASnapshot => f.write_str("not a snapshot of a shard"),
+            RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
                 write!(f, "snapshot of format version {version}, this node reads version {VERSION}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
-            RestoreError::Incomplete => f.write_str("snapshot ends too early"),
+            RestoreError::Incomplete => f.write_str("snapshot is truncated"),
         }
     }
 }
@@ -517,7 +517,7 @@ impl Restore {
         }
         while let Some((&tag, mut tail)) = left.split_first() {
             if self.progress == Progress::Ended {
-                return Err(RestoreError::Damaged("bytes behind the end"));
+                return Err(RestoreError::Damaged("trailing bytes"));
             }
             // A length that is not all there yet waits for more; so does a payload.
             let Some(payload) = varint::try_take_str(&mut tail) else { break };

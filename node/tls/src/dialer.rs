@@ -66,7 +66,7 @@ impl Dialer {
 pub(crate) fn name(host: &str) -> Result<ServerName<'static>, Error> {
     let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
     ServerName::try_from(bare.to_owned())
-        .map_err(|_| Error::new(Reason::WrongName, format!("{host} is no name that a certificate can have")))
+        .map_err(|_| Error::new(Reason::WrongName, format!("{host} is not a valid TLS server name")))
 }
 
 fn connector(clock: &Arc<dyn Clock>, material: &Material, trust: Trust) -> Result<TlsConnector, Error> {
@@ -81,16 +81,13 @@ fn connector(clock: &Arc<dyn Clock>, material: &Material, trust: Trust) -> Resul
         }
         (Trust::Checked, Some(roots)) => builder.with_root_certificates(roots.clone()),
         (Trust::Checked, None) => {
-            return Err(Error::new(
-                Reason::Files,
-                "no authority to trust: the file of its certificate is missing",
-            ));
+            return Err(Error::new(Reason::Files, "no CA certificate file is configured"));
         }
     };
     let config = match &material.shown {
         Some((chain, key)) => builder
             .with_client_auth_cert(chain.clone(), key.clone_key())
-            .map_err(|e| Error::new(Reason::Files, format!("certificate and key do not fit: {e}")))?,
+            .map_err(|e| Error::new(Reason::Files, format!("certificate and key do not match: {e}")))?,
         None => builder.with_no_client_auth(),
     };
     Ok(TlsConnector::from(Arc::new(config)))

@@ -41,7 +41,7 @@ impl Error {
 
     /// The other side speaks TLS and nothing else.
     pub fn wants_tls() -> Error {
-        Error::new(Reason::NotTls, "the other side speaks TLS and was not spoken to in TLS")
+        Error::new(Reason::NotTls, "the peer uses TLS, but this connection is plaintext")
     }
 
     /// What an error of a secured connection says about TLS; `None` if the connection below it broke.
@@ -57,25 +57,25 @@ impl Error {
     pub(crate) fn of_handshake(error: &io::Error) -> Error {
         Error::of_io(error).unwrap_or_else(|| match error.kind() {
             io::ErrorKind::UnexpectedEof => {
-                Error::new(Reason::Broken, "the other side closed during the TLS handshake")
+                Error::new(Reason::Broken, "the peer closed the connection during the TLS handshake")
             }
-            _ => Error::new(Reason::Broken, format!("the TLS handshake was cut off: {error}")),
+            _ => Error::new(Reason::Broken, format!("the TLS handshake was interrupted: {error}")),
         })
     }
 
     pub(crate) fn of_tls(error: &rustls::Error) -> Error {
         use rustls::Error as Tls;
         let (reason, text) = match error {
-            Tls::InvalidMessage(_) => (Reason::NotTls, "the other side does not speak TLS".to_owned()),
+            Tls::InvalidMessage(_) => (Reason::NotTls, "the peer does not use TLS".to_owned()),
             Tls::InvalidCertificate(why) => return Error::of_certificate(why),
             Tls::NoCertificatesPresented => {
-                (Reason::MissingCertificate, "the other side shows no certificate".to_owned())
+                (Reason::MissingCertificate, "the peer presented no certificate".to_owned())
             }
             Tls::AlertReceived(alert) => {
-                (reason_of(*alert), format!("the other side refuses: {}", told(*alert)))
+                (reason_of(*alert), format!("the peer rejected the TLS handshake: {}", told(*alert)))
             }
             Tls::PeerIncompatible(why) => {
-                (Reason::Other, format!("the other side wants TLS that is not spoken here: {why:?}"))
+                (Reason::Other, format!("the peer's TLS configuration is incompatible: {why:?}"))
             }
             other => (Reason::Other, format!("TLS failed: {other}")),
         };
@@ -93,11 +93,11 @@ impl Error {
                 (Reason::UntrustedCertificate, "is not signed by a trusted authority".to_owned())
             }
             Bad::NotValidForName | Bad::NotValidForNameContext { .. } => {
-                (Reason::WrongName, format!("is for another name ({why})"))
+                (Reason::WrongName, format!("does not match the host name ({why})"))
             }
-            other => (Reason::UntrustedCertificate, format!("is not accepted: {other}")),
+            other => (Reason::UntrustedCertificate, format!("was rejected: {other}")),
         };
-        Error::new(reason, format!("the other side's certificate {text}"))
+        Error::new(reason, format!("the peer's certificate {text}"))
     }
 }
 
@@ -129,9 +129,9 @@ fn reason_of(alert: AlertDescription) -> Reason {
 fn told(alert: AlertDescription) -> String {
     use AlertDescription as Alert;
     match alert {
-        Alert::CertificateRequired | Alert::NoCertificate => "it wants a certificate".to_owned(),
-        Alert::CertificateExpired => "the certificate shown to it has expired".to_owned(),
-        Alert::UnknownCA => "it does not trust the authority of the certificate shown to it".to_owned(),
+        Alert::CertificateRequired | Alert::NoCertificate => "it requires a client certificate".to_owned(),
+        Alert::CertificateExpired => "our certificate has expired".to_owned(),
+        Alert::UnknownCA => "it does not trust the authority that signed our certificate".to_owned(),
         other => format!("{other:?}"),
     }
 }

@@ -39,7 +39,7 @@ impl Files {
         let shown = match (self.cert.as_os_str().is_empty(), self.key.as_os_str().is_empty()) {
             (true, true) => None,
             (false, false) => Some((certificates(&self.cert, cert)?, private_key(&self.key, key)?)),
-            _ => return Err(Error::new(Reason::Files, "a certificate and its key are needed together")),
+            _ => return Err(Error::new(Reason::Files, "a certificate and its key must be set together")),
         };
         let roots = match self.ca.as_os_str().is_empty() {
             true => None,
@@ -77,7 +77,7 @@ fn bad(path: &Path, what: &str) -> Error {
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
-        Ok(all) if all.is_empty() => Err(bad(path, "holds no certificate in PEM form")),
+        Ok(all) if all.is_empty() => Err(bad(path, "contains no certificate in PEM format")),
         Ok(all) => Ok(all),
         Err(e) => Err(bad(path, &format!("is not PEM: {e}"))),
     }
@@ -85,15 +85,13 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
 
 fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|_| bad(path, "holds no private key in PEM form (keys with a password are not read)"))
+        .map_err(|_| bad(path, "contains no private key in PEM format (encrypted keys are not supported)"))
 }
 
 fn roots(path: &Path, pem: &[u8]) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, pem)? {
-        roots
-            .add(certificate)
-            .map_err(|e| bad(path, &format!("holds a certificate that cannot be used: {e}")))?;
+        roots.add(certificate).map_err(|e| bad(path, &format!("contains an invalid certificate: {e}")))?;
     }
     Ok(Arc::new(roots))
 }

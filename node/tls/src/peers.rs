@@ -96,7 +96,7 @@ impl ClientCertVerifier for OnlyNames {
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self.chain.verify_client_cert(end_entity, intermediates, now)?;
         let certificate = ParsedCertificate::try_from(end_entity)?;
-        let mut refused = rustls::Error::General("no node has a name".to_owned());
+        let mut refused = rustls::Error::General("no cluster member has a valid TLS server name".to_owned());
         for name in &self.names {
             match verify_server_name(&certificate, name) {
                 Ok(()) => return Ok(verified),

@@ -87,7 +87,7 @@ fn acceptor(
     let Some((chain, key)) = &material.shown else {
         return Err(Error::new(
             Reason::Files,
-            "a certificate and its key are needed (tls-cert-file, tls-key-file)",
+            "a certificate and its key are required (tls-cert-file, tls-key-file)",
         ));
     };
     let builder = ServerConfig::builder_with_details(provider(), Arc::new(EnvTime(clock.clone())))
@@ -99,7 +99,7 @@ fn acceptor(
     };
     let config = builder
         .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(|e| Error::new(Reason::Files, format!("certificate and key do not fit: {e}")))?;
+        .map_err(|e| Error::new(Reason::Files, format!("certificate and key do not match: {e}")))?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
@@ -111,13 +111,13 @@ fn verifier(
     let Some(roots) = &material.roots else {
         return Err(Error::new(
             Reason::Files,
-            "certificates of others cannot be checked without an authority (tls-ca-cert-file)",
+            "verifying client and peer certificates requires a CA certificate (tls-ca-cert-file)",
         ));
     };
     let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
     let builder = if auth == ClientAuth::Optional { builder.allow_unauthenticated() } else { builder };
     let chain =
-        builder.build().map_err(|e| Error::new(Reason::Files, format!("authorities cannot be used: {e}")))?;
+        builder.build().map_err(|e| Error::new(Reason::Files, format!("invalid CA certificates: {e}")))?;
     Ok(if auth == ClientAuth::Named { Arc::new(OnlyNames::new(chain, names)?) } else { chain })
 }
 

@@ -51,14 +51,14 @@ impl Secured {
                 Poll::Ready(done) => done.map_err(|e| Error::of_handshake(&e)),
                 Poll::Pending => {
                     ready!(limit.as_mut().poll(cx));
-                    Err(Error::new(Reason::Broken, "the TLS handshake took too long"))
+                    Err(Error::new(Reason::Broken, "the TLS handshake timed out"))
                 }
             };
             self.stage = match done {
                 Ok(stream) => Stage::Open(Box::new(stream.into())),
                 Err(error) => {
                     let from = self.peer.as_ref().map_or_else(|_| "?".to_owned(), SocketAddr::to_string);
-                    tracing::info!(from, %error, "a TLS connection is refused");
+                    tracing::info!(from, %error, "rejected a TLS connection");
                     Stage::Failed(error)
                 }
             };

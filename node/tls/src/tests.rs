@@ -188,11 +188,11 @@ async fn renewed_files_are_shown_to_new_connections_and_bad_ones_are_not() {
     let other_key = env.disk.read(&other.key).unwrap();
     env.disk.write_atomic(&pair.key, &other_key).unwrap();
     let error = server.renew(&files.read(&*env.disk).unwrap()).unwrap_err();
-    assert!(error.to_string().contains("do not fit"), "{error}");
+    assert!(error.to_string().contains("do not match"), "{error}");
     assert_eq!(ping(&trusts_new, &server, HERE).await, Ok(()), "what was there before stays");
     env.disk.write_atomic(&pair.key, b"nonsense").unwrap();
     let error = files.read(&*env.disk).unwrap_err();
-    assert!(error.to_string().contains("node.key holds no private key"), "{error}");
+    assert!(error.to_string().contains("node.key contains no private key"), "{error}");
 }
 
 #[tokio::test]

@@ -33,7 +33,7 @@ async fn another_cluster_is_refused() {
     let cluster = Cluster::start().await;
     let foreign = stranger(&cluster, 2, "beef", format!("{:040x}", 2));
     let error = foreign.call(1, 7, Bytes::new(), SHORT).await.unwrap_err();
-    assert_eq!(error.to_string(), "peer 1 refused the call: this is cluster c0ffee, not beef");
+    assert_eq!(error.to_string(), "peer 1 rejected the request: this is cluster c0ffee, not beef");
     let vote = foreign.group_call(1, GROUP, method::VOTE, Bytes::new(), SHORT).await.unwrap_err();
     assert!(matches!(vote, Error::Refused { .. }), "{vote}");
     let stream = foreign.append_stream(1, GROUP, method::APPEND, futures_util::stream::empty(), SHORT).await;
@@ -47,7 +47,7 @@ async fn a_call_for_another_node_is_refused() {
     let peers = stranger(&cluster, 2, CLUSTER, format!("{:040x}", 2));
     peers.set_addr(3, cluster.addr(1));
     let error = peers.call(3, 7, Bytes::new(), SHORT).await.unwrap_err();
-    assert_eq!(error.to_string(), "peer 3 refused the call: this is node 1, not 3");
+    assert_eq!(error.to_string(), "peer 3 rejected the request: this is node 1, not 3");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,7 +55,10 @@ async fn a_wiped_node_under_its_old_number_is_refused() {
     let cluster = Cluster::start().await;
     let wiped = stranger(&cluster, 2, CLUSTER, "f".repeat(40));
     let error = wiped.group_call(1, GROUP, method::VOTE, Bytes::new(), SHORT).await.unwrap_err();
-    assert_eq!(error.to_string(), "peer 1 refused the call: the caller is not the node 2 of this cluster");
+    assert_eq!(
+        error.to_string(),
+        "peer 1 rejected the request: the caller is not the node 2 of this cluster"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
