@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_env::time::timeout;
 use weir_env::{BoxStream, Clock, Env, Net};
-use weir_tests::certificates::{Authority, Good, Pair};
+use weir_harness::certificates::{Authority, Good, Pair};
 
 use crate::{ClientAuth, Dialer, Error, Files, Material, PeerNet, Reason, Server, Trust};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use weir_harness::connection::Connection;
 use weir_resp::Value;
-use weir_tests::connection::Connection;
 
 use crate::Plan;
 use crate::load::Load;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use tokio::time::Instant;
+use weir_harness::connection::{Connection, words};
+use weir_harness::process::{Cluster, ClusterOptions};
 use weir_resp::{Value, encode_command};
-use weir_tests::connection::{Connection, words};
-use weir_tests::process::{Cluster, ClusterOptions};
 
 use crate::Plan;
 use crate::report::{Cost, Report, median};

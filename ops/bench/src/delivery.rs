@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use tokio::time::{Instant, sleep_until};
+use weir_harness::connection::{Connection, words};
 use weir_resp::Value;
-use weir_tests::connection::{Connection, words};
 
 use crate::Plan;
 use crate::compare::take_turns;

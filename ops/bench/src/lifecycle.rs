@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use weir_tests::client::{ClusterClient, Fate, slot_map};
-use weir_tests::connection::Connection;
-use weir_tests::process::Cluster;
+use weir_harness::client::{ClusterClient, Fate, slot_map};
+use weir_harness::connection::Connection;
+use weir_harness::process::Cluster;
 
 use crate::Plan;
 use crate::complexity::expect;

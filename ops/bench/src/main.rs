@@ -191,7 +191,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
         loads: if arguments.loads.is_empty() { load::LOADS.to_vec() } else { arguments.loads.clone() },
         named: arguments.named.clone(),
         dir: data.path().to_owned(),
-        weir: arguments.weir.clone().map_or_else(weir_tests::process::weir_binary, Ok)?,
+        weir: arguments.weir.clone().map_or_else(weir_harness::process::weir_binary, Ok)?,
         before: arguments.before.clone(),
         against: arguments.against.clone(),
         node_arguments: arguments.node_arguments.clone(),

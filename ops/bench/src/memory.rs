@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
-use weir_tests::connection::{Connection, words};
-use weir_tests::process::{Cluster, ClusterOptions, Process};
+use weir_harness::connection::{Connection, words};
+use weir_harness::process::{Cluster, ClusterOptions, Process};
 
 use crate::Plan;
 use crate::report::{Report, Table};

@@ -12,10 +12,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use hdrhistogram::Histogram;
 use tokio::time::{Instant, sleep};
+use weir_harness::connection::{Connection, words};
+use weir_harness::process::{Cluster, ClusterOptions};
+use weir_harness::testing::http_get;
 use weir_resp::{Value, encode_command};
-use weir_tests::connection::{Connection, words};
-use weir_tests::process::{Cluster, ClusterOptions};
-use weir_tests::testing::http_get;
 
 use crate::Plan;
 use crate::complexity::{LARGE, Size, expect, fill};

@@ -90,7 +90,7 @@ fn resp_answer(input: &mut BytesMut) -> Result<Option<Answer>> {
     }
     Ok(decode_value(input)?.map(|value| {
         let text = value.error().map(|text| String::from_utf8_lossy(text).into_owned()).unwrap_or_default();
-        match weir_tests::client::parse_moved(&text) {
+        match weir_harness::client::parse_moved(&text) {
             Some((_, to)) => Answer::Moved(to),
             None => Answer::Error(text),
         }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tokio::time::{Instant, sleep};
-use weir_tests::connection::Connection;
-use weir_tests::ports::free_ports;
-use weir_tests::process::{Cluster, ClusterOptions, Process};
+use weir_harness::connection::Connection;
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Cluster, ClusterOptions, Process};
 
 use crate::Plan;
 use crate::load::speech::Speech;

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use weir_tests::ports::free_ports;
-use weir_tests::process::Process;
+use weir_harness::ports::free_ports;
+use weir_harness::process::Process;
 
 use super::ANSWERS_WITHIN;
 

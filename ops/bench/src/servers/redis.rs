@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tokio::time::{Instant, sleep};
+use weir_harness::ports::free_ports;
+use weir_harness::process::Process;
 use weir_resp::Value;
-use weir_tests::ports::free_ports;
-use weir_tests::process::Process;
 
 use super::{ANSWERS_WITHIN, answers};
 use crate::load::Load;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use weir_tests::client::{ClusterClient, slot_map};
-use weir_tests::slots::slot_of;
+use weir_harness::client::{ClusterClient, slot_map};
+use weir_harness::slots::slot_of;
 
 use crate::load::speech::Speech;
 
