@@ -27,67 +27,73 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+const EXAMPLES: &str = "Examples:
+  weir-bench --quick
+  weir-bench --only appends --against redis-always --loads 50x16 -- --shards 1
+  weir-bench --before old/weir";
+
 #[derive(Parser)]
 #[command(
-    about = "Numbers of three weir processes beside their peers, in the same run",
+    about = "Benchmark a local three-node Weir cluster against Redis, Valkey and NATS",
+    after_help = EXAMPLES,
     args_conflicts_with_subcommands = true
 )]
 struct Arguments {
     #[command(subcommand)]
     part: Option<Part>,
-    /// Shorter and fewer rounds: to see that it works, not to quote.
+    /// Run one short round as a smoke test; the results are not representative.
     #[arg(long)]
     quick: bool,
-    /// Writes all numbers as JSON.
+    /// Write all results to a JSON file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Writes a page with charts.
+    /// Write an HTML report with charts.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Measures complexity and stalls with ten million entries and millions of pending ones (minutes, some GB of memory).
+    /// Use ten million entries for the restart, complexity and stalls benchmarks (takes minutes and several GB of memory).
     #[arg(long)]
     large: bool,
-    /// Entries of a stream whose memory, restart or cost is measured; ten times as many with `--large`.
+    /// Stream length for the memory, restart and complexity benchmarks; `--large` uses ten times as many entries.
     #[arg(long)]
     entries: Option<usize>,
-    /// Only these, comma-separated.
+    /// Benchmarks to run, comma-separated (default: all).
     #[arg(long, value_delimiter = ',')]
     only: Vec<Chapter>,
-    /// Compare only with these, comma-separated.
+    /// Systems to compare with, comma-separated.
     #[arg(long, value_delimiter = ',')]
     against: Vec<Kind>,
-    /// Only these loads, comma-separated, as CONNECTIONSxPIPELINE: 1x1, 50x1, 200x1, 50x16.
+    /// Client loads as CONNECTIONSxPIPELINE, comma-separated, such as 1x1,50x1,200x1,50x16.
     #[arg(long, value_delimiter = ',', value_parser = load::Load::parse)]
     loads: Vec<load::Load>,
-    /// Only appends and reads whose name holds this: "XACK", "COUNT 100".
+    /// Run only the append and read workloads whose name contains this text, such as "XACK".
     #[arg(long, value_name = "TEXT", default_value = "")]
     named: String,
-    /// Where both servers keep their data: a directory on the disk to be measured.
+    /// Directory for the servers' data, on the disk to be measured.
     #[arg(long, default_value = "target/bench-data")]
     dir: PathBuf,
-    /// The weir program (default: the one beside this program).
+    /// Path to the weir binary (default: built in the same directory as weir-bench).
     #[arg(long)]
     weir: Option<PathBuf>,
-    /// Measures nothing but appends and reads, beside this older weir program; fails when a row fell by more than a tenth.
+    /// Compare appends and reads with this older weir binary, and fail on a regression of more than 10%.
     #[arg(long, value_name = "PROGRAM")]
     before: Option<PathBuf>,
-    /// The redis-server program.
+    /// Path to the redis-server binary.
     #[arg(long, default_value = "redis-server")]
     redis: String,
-    /// Seconds of one round.
+    /// Duration of each round, in seconds (default: 4, or 1 with `--quick`).
     #[arg(long)]
     seconds: Option<u64>,
-    /// Rounds of each row.
+    /// Number of rounds per measurement.
     #[arg(long)]
     rounds: Option<usize>,
-    /// Further arguments of `weir start`.
+    /// Extra arguments for `weir start`.
     #[arg(last = true)]
     node_arguments: Vec<String>,
 }
 
 #[derive(clap::Subcommand)]
 enum Part {
-    /// One of three processes that do nothing but append, sync and answer.
+    /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
     Ideal(ideal::Ideal),
 }
@@ -95,33 +101,33 @@ enum Part {
 /// A group of measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Chapter {
-    /// What the machine's disk and network allow.
+    /// Disk sync and loopback latency of this machine.
     Floor,
-    /// Appends under several loads.
+    /// Append throughput and latency under several loads.
     Appends,
-    /// How well a cost model of three numbers predicts appends under other loads.
+    /// Accuracy of a three-parameter cost model of append throughput.
     Model,
-    /// Reads, deliveries, acknowledgements.
+    /// Reads, group deliveries and acknowledgements.
     Reads,
-    /// Appends as redis-benchmark sees them.
+    /// Appends, measured with redis-benchmark.
     RedisBenchmark,
-    /// Everyday commands as redis-benchmark sees them, with and without a pipeline.
+    /// Common commands, measured with redis-benchmark with and without pipelining.
     Commands,
-    /// From a producer to a consumer that waits.
+    /// Latency from a producer to a blocked consumer.
     Delivery,
-    /// Bytes of memory for an entry and for a pending one.
+    /// Memory per stream entry and per pending entry.
     Streams,
-    /// Bytes of memory for a member of each type.
+    /// Memory per element of each data type.
     Memory,
-    /// How long writers stand still when a leader is killed, or told to stop.
+    /// Write downtime when a leader is killed or shut down.
     Failover,
-    /// What three idle nodes cost.
+    /// CPU usage of three idle nodes.
     Idle,
-    /// How long a restart takes.
+    /// Restart time.
     Restart,
-    /// What each stream command costs on small and large streams.
+    /// Latency of each stream command on small and large streams.
     Complexity,
-    /// How long heavy commands keep other clients waiting.
+    /// Time for which expensive commands block other clients.
     Stalls,
 }
 

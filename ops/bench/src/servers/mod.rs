@@ -28,24 +28,24 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 /// A server, or a cluster of them, by its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// The machine's own limit: three processes that only append, sync and answer.
+    /// Baseline for this machine: three processes that only append, sync and reply.
     Ideal,
-    /// Three processes.
+    /// Three Weir nodes.
     Weir,
     /// Three processes of an older build (`--before`).
     #[value(skip)]
     Before,
-    /// One, with `appendfsync always`.
+    /// One Redis server with `appendfsync always`.
     RedisAlways,
-    /// One without persistence.
+    /// One Redis server without persistence.
     RedisMemory,
-    /// Two with `appendfsync always`; each append is followed by `WAIT 1`.
+    /// A Redis primary and replica with `appendfsync always`; each append is followed by `WAIT 1`.
     RedisReplica,
-    /// Three, each with a third of the slots, `appendfsync always`, no replicas.
+    /// Three Valkey Cluster primaries with `appendfsync always` and no replicas.
     ValkeyCluster,
-    /// JetStream, three streams of three replicas, `sync_interval: always`.
+    /// NATS JetStream: three streams with three replicas each and `sync_interval: always`.
     NatsAlways,
-    /// JetStream at its default: a sync each two minutes.
+    /// NATS JetStream with its default sync interval of two minutes.
     NatsDefault,
 }
 
