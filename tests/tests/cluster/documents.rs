@@ -1,85 +1,95 @@
-//! Documents that name files and commands must not outlive them.
+//! Runs the commands of the README and the deployment page, and checks references in all Markdown files.
 
-use std::path::Path;
+mod install;
+mod markdown;
+mod references;
+mod steps;
+mod terminal;
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
+use markdown::read;
+use steps::{Block, Kind};
+use terminal::Terminal;
+use weir_harness::process::weir_binary;
+
+const README: &str = "README.md";
+const DEPLOYMENT: &str = "docs/deployment.md";
+
+fn blocks(page: &str) -> Vec<Block> {
+    steps::parse(&read(page)).unwrap_or_else(|error| panic!("{page}: {error:#}"))
 }
 
-fn read(name: &str) -> String {
-    std::fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+/// Whether a test may call redis-cli and curl.
+#[derive(Clone, Copy, PartialEq)]
+enum Tools {
+    Installed,
+    Missing,
 }
 
-/// Text between backticks.
-fn quoted(text: &str) -> Vec<&str> {
-    text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect()
-}
-
-#[test]
-fn every_path_in_the_documents_exists() {
-    const TOP: [&str; 9] =
-        ["node", "sim", "tests", "ops", "docs", "client", "Cargo.toml", "clippy.toml", "justfile"];
-    for document in ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"] {
-        for path in quoted(&read(document)) {
-            let is_path = TOP.contains(&path.split('/').next().unwrap_or_default()) && !path.contains(' ');
-            assert!(!is_path || root().join(path).exists(), "{document} names {path}, which does not exist");
-        }
-    }
-}
-
-#[test]
-fn ci_runs_the_test_command_of_the_readme() {
-    let readme = read("README.md");
-    let command =
-        readme.lines().skip_while(|line| *line != "## Test it").find_map(|line| line.strip_prefix("    "));
-    let command = command.expect("an indented line under `Test it`");
-    assert!(read(".ci/run").lines().any(|line| line == command), ".ci/run does not call {command:?}");
-}
-
-#[test]
-fn every_recipe_in_the_documents_exists() {
-    let justfile = read("justfile");
-    for document in ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"] {
-        for command in quoted(&read(document)) {
-            let Some(recipe) = command.strip_prefix("just ").and_then(|rest| rest.split(' ').next()) else {
-                continue;
-            };
-            let exists = justfile.lines().any(|line| {
-                line.strip_prefix(recipe).is_some_and(|rest| rest.starts_with(':') || rest.starts_with(' '))
-            });
-            assert!(exists, "{document} names `just {recipe}`");
-        }
-    }
-}
-
-/// What users rely on, and by what it is shown: a test, check or scenario by its name, a case of the corpus, a function of
-/// a client's program.
-#[test]
-fn everything_that_users_rely_on_is_shown_by_something_that_exists() {
-    let mut ids = std::collections::BTreeSet::new();
-    for (table, rows) in [("tests/proof.tsv", 43), ("tests/surface.tsv", 46 + 9), ("tests/types.tsv", 55)] {
-        let before = ids.len();
-        let text = read(table);
-        for row in text.lines().filter(|line| !line.starts_with('#')) {
-            let [id, _, shown] = row.split('\t').collect::<Vec<_>>()[..] else {
-                panic!("three columns: {row}")
-            };
-            assert!(ids.insert(id.to_owned()), "{id} is there twice");
-            assert!(!shown.is_empty(), "{id} is shown by nothing");
-            for reference in shown.split(' ') {
-                let (path, name) = reference.split_once("::").unwrap_or_else(|| panic!("{id}: {reference}"));
-                assert!(names(&read(path), name), "{id}: no {name} in {path}");
+/// Follows a page from top to bottom, and leaves its servers running.
+async fn follow(page: &str, tools: Tools) -> Terminal {
+    let mut terminal = Terminal::new(&weir_binary().expect("the weir binary"));
+    for block in blocks(page) {
+        match block {
+            Block::File { path, text } => terminal.write_file(&path, &text),
+            // The tests in `system` run these blocks.
+            Block::Session(commands)
+                if tools == Tools::Missing && commands.iter().any(|command| command.kind == Kind::Tool) => {}
+            Block::Session(commands) => terminal.run(&commands).await,
+            Block::Build(_) | Block::Dependencies(_) | Block::Program(_) => {
+                assert_eq!(page, README, "the install test builds only the README's blocks");
             }
         }
-        assert_eq!(ids.len() - before, rows, "{table}");
+    }
+    terminal
+}
+
+#[tokio::test]
+async fn the_readme_program_handles_every_entry() {
+    let terminal = follow(README, Tools::Missing).await;
+    assert_eq!(terminal.call(&["XLEN orders", "XPENDING orders billing - + 1"]).await, ["1000", "[]"]);
+}
+
+#[tokio::test]
+async fn the_deployment_page_starts_a_cluster_with_a_password() {
+    let terminal = follow(DEPLOYMENT, Tools::Missing).await;
+    let replies = terminal.call(&["XLEN s", "AUTH your-password", "XADD s 1-1 a 1"]).await;
+    assert_eq!(replies, ["-NOAUTH Authentication required.", "OK", "1-1"]);
+}
+
+#[test]
+fn the_readme_program_is_the_survivor_example() {
+    let example = read("client/examples/survivor.rs");
+    let code = &example[example.find("\nuse ").expect("an import") + 1..];
+    let programs = blocks(README).into_iter().filter_map(|block| match block {
+        Block::Program(text) => Some(text),
+        _ => None,
+    });
+    assert_eq!(programs.collect::<Vec<_>>(), [code]);
+}
+
+/// The test command cannot run inside itself, so CI has to run it.
+#[test]
+fn ci_runs_the_test_command_of_the_readme() {
+    for file in [README, ".ci/run"] {
+        let found = read(file).lines().any(|line| line.trim_start().starts_with(steps::TEST_COMMAND));
+        assert!(found, "{file} does not run `{}`", steps::TEST_COMMAND);
     }
 }
 
-/// Whether a file defines something of this name.
-fn names(text: &str, name: &str) -> bool {
-    let ends = |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
-    let defined = |kind: &&str| text.split(&format!("{kind}{name}")).skip(1).any(ends);
-    ["fn ", "def ", "trait "].iter().any(defined)
-        || text.contains(&format!("\"name\": \"{name}\""))
-        || text.contains(&format!("\n{name}() {{"))
+mod system {
+    use super::{DEPLOYMENT, README, Tools, follow};
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_readme_commands_print_the_output_shown() {
+        let terminal = follow(README, Tools::Installed).await;
+        assert_eq!(terminal.call(&["XLEN jobs"]).await, ["1"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_deployment_commands_print_the_output_shown() {
+        let terminal = follow(DEPLOYMENT, Tools::Installed).await;
+        assert_eq!(terminal.call(&["AUTH your-password", "XLEN orders"]).await, ["OK", "1"]);
+    }
 }

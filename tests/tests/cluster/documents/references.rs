@@ -1,0 +1,84 @@
+//! Links, repository paths and `just` recipes in Markdown files must exist.
+
+use super::markdown::{Page, files, read, root};
+use std::path::Path;
+
+/// In code, a word with one of these prefixes is a path from the repository root.
+const SOURCE_DIRECTORIES: [&str; 9] =
+    ["node/", "client/", "sim/", "tests/", "ops/", "docs/", ".ci/", ".cargo/", ".config/"];
+
+#[test]
+fn every_link_has_a_target() {
+    assert_none_missing(broken_links);
+}
+
+#[test]
+fn every_path_exists() {
+    assert_none_missing(|_, page| missing_paths(page));
+}
+
+#[test]
+fn every_recipe_exists() {
+    assert_none_missing(|_, page| missing_recipes(page));
+}
+
+#[test]
+fn missing_references_are_reported() {
+    let text = "[a](README.md#limits) [b](README.md#gone) [c](gone.md) `ops/ci` `ops/gone --flag`\n\
+                ```sh\njust lint && just gone\n```";
+    let page = Page::parse(text).unwrap();
+    assert_eq!(broken_links(&root().join("page.md"), &page), ["README.md#gone", "gone.md"]);
+    assert_eq!(missing_paths(&page), ["ops/gone"]);
+    assert_eq!(missing_recipes(&page), ["gone"]);
+}
+
+fn assert_none_missing(check: impl Fn(&Path, &Page) -> Vec<String>) {
+    let files = files(root());
+    assert!(files.contains(&root().join(super::DEPLOYMENT)), "found only {files:?}");
+    let mut missing = Vec::new();
+    for file in files {
+        missing.extend(check(&file, &load(&file)).iter().map(|name| format!("{}: {name}", file.display())));
+    }
+    assert!(missing.is_empty(), "these do not exist:\n{}", missing.join("\n"));
+}
+
+fn load(file: &Path) -> Page {
+    Page::parse(&read(file)).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+fn broken_links(file: &Path, page: &Page) -> Vec<String> {
+    let resolves = |link: &str| {
+        let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let target = if path.is_empty() { file.to_owned() } else { file.with_file_name(path) };
+        target.exists() && (anchor.is_empty() || load(&target).anchors().any(|found| found == anchor))
+    };
+    page.links().filter(|link| !link.contains("://") && !resolves(link)).map(str::to_owned).collect()
+}
+
+fn missing_paths(page: &Page) -> Vec<String> {
+    page.code()
+        .flat_map(|code| code.split(|c: char| c.is_whitespace() || ":,;()`\"'#".contains(c)))
+        .filter(|word| SOURCE_DIRECTORIES.iter().any(|directory| word.starts_with(directory)))
+        .filter(|word| {
+            // A pattern is checked up to its first wildcard.
+            let literal =
+                word.trim_end_matches('.').split('/').take_while(|part| !part.contains(['*', '{', '<']));
+            !literal.fold(root().to_owned(), |path, part| path.join(part)).exists()
+        })
+        .map(str::to_owned)
+        .collect()
+}
+
+fn missing_recipes(page: &Page) -> Vec<String> {
+    let justfile = read("justfile");
+    let defined = |recipe: &str| {
+        justfile.lines().filter_map(|line| line.strip_prefix(recipe)).any(|rest| rest.starts_with([':', ' ']))
+    };
+    page.code()
+        .flat_map(|code| code.split_whitespace().zip(code.split_whitespace().skip(1)))
+        .filter(|&(program, recipe)| {
+            program == "just" && recipe.starts_with(char::is_lowercase) && !defined(recipe)
+        })
+        .map(|(_, recipe)| recipe.to_owned())
+        .collect()
+}

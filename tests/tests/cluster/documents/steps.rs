@@ -1,0 +1,166 @@
+//! Turns the fenced blocks of a page into steps. A block or command that no test would run is an error.
+
+use super::markdown::{Fence, Page};
+use anyhow::{Context, Result, bail, ensure};
+
+pub(super) const TEST_COMMAND: &str = "cargo test --workspace";
+pub(super) const RUN_PROGRAM: &str = "cargo run -q --";
+
+pub(super) enum Block {
+    /// `console`: commands after a prompt, each followed by its output.
+    Session(Vec<Command>),
+    /// `sh`: commands that need a build of their own. Their output is not shown.
+    Build(Vec<BuildStep>),
+    /// `toml` that starts with `# /etc/weir/...`: a file on every machine.
+    File { path: String, text: String },
+    /// `toml` that starts with `[dependencies]`.
+    Dependencies(String),
+    /// `rust`: a complete program.
+    Program(String),
+}
+
+pub(super) struct Command {
+    /// 0 for the prompts `$` and `n1$`, 1 for `n2$`, 2 for `n3$`.
+    pub(super) machine: usize,
+    pub(super) kind: Kind,
+    pub(super) line: String,
+    pub(super) output: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// Keeps running, as if in its own terminal.
+    Server,
+    /// Sets a variable for the machine's later commands.
+    Export,
+    /// redis-cli or curl.
+    Tool,
+    /// Runs the page's Rust program.
+    Program,
+}
+
+pub(super) enum BuildStep {
+    InstallServer(String),
+    InstallSimulator(String),
+    Simulate(String),
+    Test,
+}
+
+pub(super) fn parse(text: &str) -> Result<Vec<Block>> {
+    let page = Page::parse(text)?;
+    for line in page.prose.lines() {
+        let is_code =
+            line.contains("```") || ["    ", "\t", "~~~"].iter().any(|start| line.starts_with(start));
+        ensure!(!is_code, "code outside a backtick fence: {line}");
+    }
+    page.fences.into_iter().map(block).collect()
+}
+
+fn block(Fence { language, text }: Fence) -> Result<Block> {
+    let first = text.lines().next().context("an empty block")?;
+    Ok(match language.as_str() {
+        "console" => Block::Session(session(&text)?),
+        "sh" => Block::Build(text.lines().map(build_step).collect::<Result<_>>()?),
+        "toml" if first.starts_with("# /etc/weir/") => Block::File { path: first[2..].to_owned(), text },
+        "toml" if first == "[dependencies]" => Block::Dependencies(text),
+        "rust" => Block::Program(text),
+        _ => bail!("no test runs this {language:?} block: {first}"),
+    })
+}
+
+fn session(text: &str) -> Result<Vec<Command>> {
+    let mut commands: Vec<Command> = Vec::new();
+    for line in text.lines() {
+        let Some((prompt, line)) = line.split_once("$ ") else {
+            let command = commands.last_mut().with_context(|| format!("no prompt before: {line}"))?;
+            command.output.push(line.to_owned());
+            continue;
+        };
+        let machine = match prompt {
+            "" | "n1" => 0,
+            "n2" => 1,
+            "n3" => 2,
+            _ => bail!("unknown prompt: {prompt}"),
+        };
+        ensure!(!line.contains([';', '&', '|']), "more than one command in: {line}");
+        let kind = match line.split(' ').collect::<Vec<_>>()[..] {
+            ["weir", "dev" | "start", ..] => Kind::Server,
+            ["export", _] => Kind::Export,
+            ["redis-cli" | "curl", ..] => Kind::Tool,
+            _ if line.starts_with(RUN_PROGRAM) => Kind::Program,
+            _ => bail!("no test runs this command: {line}"),
+        };
+        commands.push(Command { machine, kind, line: line.to_owned(), output: Vec::new() });
+    }
+    Ok(commands)
+}
+
+fn build_step(line: &str) -> Result<BuildStep> {
+    let installs = line.contains("cargo install ");
+    Ok(match line {
+        TEST_COMMAND => BuildStep::Test,
+        _ if installs && line.ends_with("server") => BuildStep::InstallServer(line.to_owned()),
+        _ if installs && line.ends_with("weir-sim") => BuildStep::InstallSimulator(line.to_owned()),
+        _ if line.starts_with("weir-sim run ") => BuildStep::Simulate(line.to_owned()),
+        _ => bail!("no test runs this command: {line}"),
+    })
+}
+
+impl Command {
+    pub(super) fn assert_output(&self, actual: &str) {
+        let shown = self.output.join("\n");
+        assert!(
+            output_matches(&shown, actual),
+            "`{}` printed:\n{actual}\nThe page shows:\n{shown}",
+            self.line
+        );
+    }
+}
+
+/// `...` stands for any text, and a generated entry id for any other.
+fn output_matches(shown: &str, actual: &str) -> bool {
+    fn glob(pattern: &str, text: &str) -> bool {
+        let Some((literal, pattern)) = pattern.split_once("...") else { return pattern == text };
+        text.strip_prefix(literal).is_some_and(|rest| {
+            (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|rest| glob(pattern, rest))
+        })
+    }
+    glob(&mask_ids(shown), &mask_ids(actual.trim_end()))
+}
+
+fn mask_ids(text: &str) -> String {
+    let is_separator = |c: char| !c.is_ascii_digit() && c != '-';
+    text.split_inclusive(is_separator)
+        .flat_map(|piece| {
+            let word = piece.trim_end_matches(is_separator);
+            let is_id = word.split_once('-').is_some_and(|(milliseconds, _)| milliseconds.len() == 13);
+            [if is_id { "<id>" } else { word }, &piece[word.len()..]]
+        })
+        .collect()
+}
+
+#[test]
+fn unrecognized_blocks_and_lines_are_errors() {
+    for page in [
+        "```python\nprint()\n```",
+        "```toml\nport = 1\n```",
+        "```sh\nmake\n```",
+        "```console\n$ make\n```",
+        "```console\nweir dev\n```",
+        "```console\nn4$ weir dev\n```",
+        "```console\n$ weir dev && make\n```",
+        "```console\n$ weir dev",
+        "    weir dev",
+    ] {
+        assert!(parse(page).is_err(), "{page}");
+    }
+}
+
+#[test]
+fn output_may_differ_only_in_ids_and_ellipses() {
+    assert!(output_matches("\"1798179216028-0\"\n...\nend", "\"1800000000000-12\"\na\nb\nend\n"));
+    for (shown, actual) in [("(integer) 1", "(integer) 10"), ("", "error"), ("a...c", "abcd"), ("1-1", "1-2")]
+    {
+        assert!(!output_matches(shown, actual), "{shown:?} matches {actual:?}");
+    }
+}
