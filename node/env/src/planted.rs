@@ -1,109 +1,73 @@
-//! Bugs that the simulator, and the tests of real processes, plant in a running server, to show that its checks see them.
+//! Deliberate bugs that the simulator and the chaos tests switch on to prove that their checks detect them.
 //!
-//! Builds without debug assertions, release builds among them, have none of this: [`planted`] is `false` there.
+//! This is the only list of the server's bugs. The simulator matches on it exhaustively, so it does not compile until
+//! a new bug has a scenario. Without debug assertions the bugs are compiled out and [`planted`] is always `false`.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A bug, named by what goes wrong.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Bug {
-    /// A write is answered before a majority has it.
-    ReplyBeforeCommit = 1,
-    /// Apply takes the time from the node's clock.
-    ClockInApply,
-    /// Apply goes through a batch in an order of the node's own.
-    UnorderedApply,
-    /// WAIT counts the node that answers.
-    WaitCountsSelf,
-    /// WAIT counts nodes that were sent the write.
-    WaitCountsUnsynced,
-    /// Leader reads take no quorum round.
-    NoReadIndex,
-    /// Pending lists are left out of snapshots.
-    SnapshotWithoutPending,
-    /// What streams remember of idempotent adds is left out of snapshots.
-    SnapshotWithoutDedup,
-    /// Votes are not written down.
-    VoteInMemory,
-    /// Recovery takes a torn batch for whole.
-    TornTail,
-    /// A parked reader is served after its client has gone.
-    ServeTheGone,
-    /// A leader that restarts goes on leading its term.
-    LeaderRestore,
-    /// A parked reader's NOACK is forgotten.
-    ForgetNoack,
-    /// The log is purged beyond the snapshot.
-    PurgeTooMuch,
-    /// An old leader answers done for what another entry overwrote.
-    DoneThoughOverwritten,
-    /// The log answers a sync and makes none.
-    NoSync,
-    /// The queue of a shard takes more than its bound.
-    QueueWithoutBound,
-    /// A reader that is woken for nothing waits its whole time again.
-    DeadlineStartsAgain,
-    /// A replica that did not propose a transaction leaves its last command out.
-    HalfExec,
-    /// A read hides keys by the node's own wall clock.
-    ExpiryByClock,
-    /// DELREF forgets all groups but the first.
-    ForgetAGroup,
-    /// Entries that were given back are left out of snapshots.
-    SnapshotWithoutReleased,
-    /// What was forwarded to a leader and has no answer is forwarded once more.
-    ForwardAgain,
-    /// What a script wrote goes into the log in two entries.
-    SplitScript,
-    /// A replica that did not propose an SPOP draws members of its own.
-    DrawForItself,
-    /// A pop that waited is done twice when it is woken.
-    PopTwice,
-    /// A lease is kept by whoever had it, whoever has it now.
-    KeepTheEnded,
-    /// Snapshot thresholds and WAL segment sizes ignore the size of the volume.
-    IgnoreFreeSpace,
-    /// Election and RPC timeouts ignore measured latency and never back off.
-    FixedTimeouts,
-    /// The log is purged while a follower still needs it to catch up.
-    NoLogPin,
+/// Defines [`Bug`] with its names and descriptions from one list.
+macro_rules! bugs {
+    ($($variant:ident $(= $number:literal)?, $name:literal, $description:literal;)+) => {
+        /// A bug that can be planted in the server.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u8)]
+        pub enum Bug {
+            $(#[doc = $description] $variant $(= $number)?,)+
+        }
+
+        impl Bug {
+            /// Every bug with its name.
+            pub const ALL: [(&'static str, Bug); [$($name),+].len()] = [$(($name, Bug::$variant)),+];
+
+            /// The name used on command lines, in plan files and in `WEIR_TEST_BUG`.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)+
+                }
+            }
+
+            /// A one-line description for help texts.
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $description,)+
+                }
+            }
+        }
+    };
 }
 
-impl Bug {
-    /// Every bug by its name.
-    pub const ALL: [(&str, Bug); 30] = [
-        ("reply-before-commit", Bug::ReplyBeforeCommit),
-        ("clock-in-apply", Bug::ClockInApply),
-        ("unordered-apply", Bug::UnorderedApply),
-        ("wait-counts-self", Bug::WaitCountsSelf),
-        ("wait-counts-unsynced", Bug::WaitCountsUnsynced),
-        ("no-read-index", Bug::NoReadIndex),
-        ("snapshot-without-pending", Bug::SnapshotWithoutPending),
-        ("snapshot-without-dedup", Bug::SnapshotWithoutDedup),
-        ("vote-in-memory", Bug::VoteInMemory),
-        ("torn-tail", Bug::TornTail),
-        ("serve-the-gone", Bug::ServeTheGone),
-        ("leader-restore", Bug::LeaderRestore),
-        ("forget-noack", Bug::ForgetNoack),
-        ("purge-too-much", Bug::PurgeTooMuch),
-        ("done-though-overwritten", Bug::DoneThoughOverwritten),
-        ("fsync", Bug::NoSync),
-        ("queue-without-bound", Bug::QueueWithoutBound),
-        ("deadline-starts-again", Bug::DeadlineStartsAgain),
-        ("half-exec", Bug::HalfExec),
-        ("expiry-by-clock", Bug::ExpiryByClock),
-        ("forget-a-group", Bug::ForgetAGroup),
-        ("snapshot-without-released", Bug::SnapshotWithoutReleased),
-        ("forward-again", Bug::ForwardAgain),
-        ("split-script", Bug::SplitScript),
-        ("draw-for-itself", Bug::DrawForItself),
-        ("pop-twice", Bug::PopTwice),
-        ("keep-the-ended", Bug::KeepTheEnded),
-        ("ignore-free-space", Bug::IgnoreFreeSpace),
-        ("fixed-timeouts", Bug::FixedTimeouts),
-        ("no-log-pin", Bug::NoLogPin),
-    ];
+// Numbers start at 1, because 0 means that no bug is planted.
+bugs! {
+    ReplyBeforeCommit = 1, "reply-before-commit", "A write is acknowledged before a majority has it";
+    ClockInApply, "clock-in-apply", "The state machine reads the local clock";
+    UnorderedApply, "unordered-apply", "Each replica applies a batch in a different order";
+    WaitCountsSelf, "wait-counts-self", "WAIT counts the replying node";
+    WaitCountsUnsynced, "wait-counts-unsynced", "WAIT counts replicas that have not synced the write";
+    NoReadIndex, "no-read-index", "The leader serves reads without confirming its quorum";
+    SnapshotWithoutPending, "snapshot-without-pending", "Snapshots omit pending entry lists";
+    SnapshotWithoutDedup, "snapshot-without-dedup", "Snapshots omit the deduplication state of streams";
+    VoteInMemory, "vote-in-memory", "Votes are not persisted";
+    TornTail, "torn-tail", "Recovery accepts a torn WAL batch";
+    ServeTheGone, "serve-the-gone", "A blocked read consumes entries after its client disconnects";
+    LeaderRestore, "leader-restore", "A restarted leader resumes its old term";
+    ForgetNoack, "forget-noack", "A blocked read ignores NOACK";
+    PurgeTooMuch, "purge-too-much", "The log is purged beyond the snapshot";
+    DoneThoughOverwritten, "done-though-overwritten", "A deposed leader acknowledges an overwritten entry";
+    NoSync, "fsync", "Syncs succeed without persisting anything";
+    QueueWithoutBound, "queue-without-bound", "A shard's queue ignores its limit";
+    DeadlineStartsAgain, "deadline-starts-again", "A spurious wake-up restarts a blocked read's timeout";
+    HalfExec, "half-exec", "Followers skip the last command of a transaction";
+    ExpiryByClock, "expiry-by-clock", "Reads expire keys by the local clock";
+    ForgetAGroup, "forget-a-group", "DELREF updates only the first consumer group";
+    SnapshotWithoutReleased, "snapshot-without-released", "Snapshots omit entries released by XNACK";
+    ForwardAgain, "forward-again", "A forwarded command is sent again when its reply is lost";
+    SplitScript, "split-script", "A script's writes are split over two log entries";
+    DrawForItself, "draw-for-itself", "Followers choose their own members for SPOP";
+    PopTwice, "pop-twice", "A blocked pop runs twice when it wakes";
+    KeepTheEnded, "keep-the-ended", "A former holder can renew a lease that it has lost";
+    IgnoreFreeSpace, "ignore-free-space", "Snapshot thresholds and WAL segment sizes ignore the volume size";
+    FixedTimeouts, "fixed-timeouts", "Election and RPC timeouts ignore latency and never back off";
+    NoLogPin, "no-log-pin", "The log is purged while a follower still needs it";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 use super::search::{self, Model};
 

@@ -3,7 +3,7 @@
 //! Each key has one client that sets it; anybody reads it. Replicated time may be off by a bounded amount, so "about"
 //! is wide; that nothing comes back has no allowance at all.
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 pub(crate) const NAME: &str = "ends_in_time";
 

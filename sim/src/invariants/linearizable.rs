@@ -1,7 +1,7 @@
 //! P6 in full: for every key some order of the calls, each placed within its own time, explains every answer. The search
 //! is that of `search.rs`.
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 use super::search::{self, Model};
 

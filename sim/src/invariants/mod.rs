@@ -1,5 +1,6 @@
-//! What must hold beyond what clients saw, one file a property. What clients saw is judged by the checks of the process
-//! test (`weir_tests::check`), on the same history. `table.rs` lists both.
+//! Safety and liveness checks that only the simulator runs, one per file.
+//!
+//! They take observations and never drive the cluster. The checks of stream histories are in `weir_checker::check`.
 
 pub(crate) mod bounds_are_kept;
 pub(crate) mod collections;
@@ -22,7 +23,6 @@ pub(crate) mod search;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
 pub(crate) mod surface;
-pub(crate) mod table;
 pub(crate) mod time_follows_clocks;
 pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
@@ -86,7 +86,7 @@ pub(crate) const WORDS: [(&str, &str); 25] = [
 
 /// An invariant in words.
 pub(crate) fn in_words(name: &str) -> &'static str {
-    let shared = weir_tests::check::ALL.iter().find(|invariant| invariant.name == name).map(|i| i.words);
+    let shared = weir_checker::check::ALL.iter().find(|invariant| invariant.name == name).map(|i| i.words);
     let own = || WORDS.iter().find(|(known, _)| *known == name).map(|(_, words)| *words);
     shared.or_else(own).unwrap_or("")
 }

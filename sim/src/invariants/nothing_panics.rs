@@ -1,4 +1,4 @@
-//! No task of a node panics, and no process of a run dies. A panic ends the run: the hook in `main.rs` tells it.
+//! No task of a node panics, and no process of a run dies. A panic ends the run: the runner reports it.
 
 pub(crate) const NAME: &str = "nothing_panics";
 

@@ -4,7 +4,7 @@
 //! A holder counts on its lease from the answer until its time, taken from before the call, is over, less what replicated
 //! time may be ahead of the holder's own. Whoever takes it within that time has broken it.
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 pub(crate) const NAME: &str = "one_lease_holder";
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::conditions::Conditions;
+use crate::world::conditions::Conditions;
 
 pub(crate) const NAME: &str = "requests_make_progress";
 

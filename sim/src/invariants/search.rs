@@ -11,7 +11,7 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 /// What a correct key is.
 pub(crate) trait Model: Clone + Eq + Hash {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_tests::check::Violation;
+use weir_checker::check::Violation;
 
 use super::search::{self, Model};
 

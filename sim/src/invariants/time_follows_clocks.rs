@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::EPOCH_MS;
+use crate::world::clock::EPOCH_MS;
 
 pub(crate) const NAME: &str = "time_follows_clocks";
 

@@ -18,7 +18,7 @@ mod tests {
     use weir_env::{Disk, OpenMode};
 
     use super::*;
-    use crate::disk::SimDisk;
+    use crate::world::disk::SimDisk;
 
     #[test]
     fn a_count_of_a_write_that_is_not_synced_is_seen() {

@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -22,7 +22,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             2 => Fault::Transfer { shard: rng.random_range(0..plan.shards) },
             _ => Fault::CutClients,
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms + rng.random_range(2500..4000);
     }
 }

@@ -4,10 +4,12 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{WORK_MS_MIN, up_to};
 use crate::{
-    conditions::{Conditions, KIB, Load, MIB},
     faults::{Crash, Fault, Who},
-    plan::Plan,
-    world::pick,
+    scenarios::plan::Plan,
+    world::{
+        conditions::{Conditions, KIB, Load, MIB},
+        pick,
+    },
 };
 
 const WRITERS: u64 = 4;
@@ -35,6 +37,6 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     });
     let missed_bytes = disk_bytes * rng.random_range(30..=50) / 100;
     let (how, down_ms) = (*pick(rng, &[Crash::Kill, Crash::Power]), missed_bytes * 1000 / bytes_per_s);
-    plan.strike(rng.random_range(1000..4000), Fault::Crash { who: Who::Follower(0), how, down_ms });
+    plan.inject(rng.random_range(1000..4000), Fault::Crash { who: Who::Follower(0), how, down_ms });
     plan.work_ms = plan.work_ms.max(WORK_MS_MIN);
 }

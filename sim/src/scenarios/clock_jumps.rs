@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -18,11 +18,11 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             false => (Who::draw(rng, plan.nodes, plan.shards), 8_000),
         };
         let skew_ms = rng.random_range(-far..far);
-        plan.strike(at_ms, Fault::ClockJump { who, skew_ms });
+        plan.inject(at_ms, Fault::ClockJump { who, skew_ms });
         if rng.random_bool(0.4) {
             let who = Who::Leader(rng.random_range(0..plan.shards));
             let (how, down_ms) = (Crash::draw(rng), rng.random_range(50..1000));
-            plan.strike(at_ms + rng.random_range(0..300), Fault::Crash { who, how, down_ms });
+            plan.inject(at_ms + rng.random_range(0..300), Fault::Crash { who, how, down_ms });
         }
         at_ms += rng.random_range(200..1500);
     }

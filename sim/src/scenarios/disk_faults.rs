@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Damage, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -19,7 +19,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             4 | 5 => Fault::DiskFull { who, ms: ms * 2 },
             _ => Fault::FailSync { who, after: rng.random_range(0..20), down_ms: ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms * 2 + rng.random_range(800..1800);
     }
 }

@@ -3,8 +3,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Crash, Cut, Fault, Loss, Who},
-    plan::Plan,
+    faults::{Crash, Cut, Fault, Who},
+    scenarios::plan::Plan,
+    world::Loss,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -24,7 +25,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             3 => Fault::CutClients,
             _ => Fault::Crash { who, how: Crash::draw(rng), down_ms: ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms + rng.random_range(100..800);
     }
 }

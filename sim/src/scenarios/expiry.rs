@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -19,7 +19,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             false => ((wrong + rng.random_range(1..plan.nodes)) % plan.nodes, 500),
         };
         let skew_ms = rng.random_range(-far..far);
-        plan.strike(at_ms, Fault::ClockJump { who: Who::Node(node), skew_ms });
+        plan.inject(at_ms, Fault::ClockJump { who: Who::Node(node), skew_ms });
     }
     super::change_leaders(plan, rng);
 }

@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -12,7 +12,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     for _ in 0..rng.random_range(3..=6u32) {
         let who = Who::draw(rng, plan.nodes, plan.shards);
         let down_ms = rng.random_range(50..2000);
-        plan.strike(at_ms, Fault::Crash { who, how: Crash::draw(rng), down_ms });
+        plan.inject(at_ms, Fault::Crash { who, how: Crash::draw(rng), down_ms });
         // Sometimes before the last one is back.
         at_ms += if rng.random_bool(0.3) {
             rng.random_range(0..400)

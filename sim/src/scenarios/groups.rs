@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -26,7 +26,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
                 Fault::Crash { who, how: Crash::draw(rng), down_ms: ms }
             }
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms + rng.random_range(300..1500);
     }
 }

@@ -4,10 +4,12 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{WORK_MS_MIN, up_to};
 use crate::{
-    conditions::{Conditions, KIB, Load, MIB},
     faults::{Fault, Who},
-    plan::Plan,
-    world::pick,
+    scenarios::plan::Plan,
+    world::{
+        conditions::{Conditions, KIB, Load, MIB},
+        pick,
+    },
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -29,6 +31,6 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         ..Conditions::default()
     });
     let who = Who::draw(rng, plan.nodes, plan.shards);
-    plan.strike(WORK_MS_MIN + rng.random_range(0..4000), Fault::LoseNode { who, power: false });
+    plan.inject(WORK_MS_MIN + rng.random_range(0..4000), Fault::LoseNode { who, power: false });
     plan.work_ms += 2000;
 }

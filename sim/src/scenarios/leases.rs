@@ -2,7 +2,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use crate::plan::Plan;
+use crate::scenarios::plan::Plan;
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     super::expiry::draw(plan, rng);

@@ -3,8 +3,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Crash, Cut, Damage, Fault, Loss, Who},
-    plan::Plan,
+    faults::{Crash, Cut, Damage, Fault, Who},
+    scenarios::plan::Plan,
+    world::Loss,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -20,7 +21,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     for _ in 0..rng.random_range(4..=8u32) {
         let fault = fault(plan, rng);
         let lasts_ms = fault.lasts_ms();
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += if rng.random_bool(0.4) { lasts_ms / 3 } else { lasts_ms } + rng.random_range(100..1200);
     }
 }

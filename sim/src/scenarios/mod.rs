@@ -1,4 +1,6 @@
-//! What can happen to a cluster, one file a story.
+//! Scenarios, one per file. Each generates a [`Plan`] of clients, settings and faults from a seed.
+//!
+//! Nothing runs here. `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
 
 mod blocking;
 mod busy_catch_up;
@@ -18,8 +20,8 @@ mod overload;
 mod partial_network;
 mod partition;
 mod plain_port;
+pub(crate) mod plan;
 mod power_loss;
-mod raft;
 mod refs;
 mod slow_cluster;
 mod slow_disk;
@@ -28,22 +30,15 @@ mod smoke;
 mod snapshot_catch_up;
 mod transactions;
 mod wait;
-mod wal;
-
-use std::io::IsTerminal;
-use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
-use weir_tests::check::Violation;
 
 use crate::{
-    coverage::Coverage,
-    faults::{Crash, Cut, Fault, Loss, Who},
-    plan::{Plan, Planned},
-    planted::Bug,
-    report, story,
+    faults::{Crash, Cut, Fault, Planned, Who},
+    scenarios::plan::Plan,
+    world::Loss,
 };
 
 /// A run covers about this much simulated time, ...
@@ -174,18 +169,13 @@ impl Scenario {
             let (now, later): (Vec<_>, Vec<_>) =
                 act.faults.into_iter().filter(|_| act.nodes == plan.nodes).partition(fits);
             for planned in now {
-                plan.strike(from_ms + planned.at_ms, planned.fault);
+                plan.inject(from_ms + planned.at_ms, planned.fault);
             }
             if !later.is_empty() {
                 plan.work_ms = plan.work_ms.max(WORK_MS_MIN);
             }
         }
         Some(plan)
-    }
-
-    /// The first act alone, for tests of unoptimized builds.
-    fn brief_plan(self, seed: u64) -> Option<Plan> {
-        self.act(seed, &mut Plan::rng(seed))
     }
 
     fn act(self, seed: u64, rng: &mut StdRng) -> Option<Plan> {
@@ -250,7 +240,7 @@ fn change_leaders(plan: &mut Plan, rng: &mut StdRng) {
             2 => Fault::Cut { cut: Cut::draw(rng, Loss::Lost, plan.nodes, plan.shards), how: Loss::Lost, ms },
             _ => Fault::Crash { who: Who::Leader(shard), how: Crash::draw(rng), down_ms: ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms + rng.random_range(300..1200);
     }
 }
@@ -264,151 +254,19 @@ fn up_to(rng: &mut StdRng, max: u64) -> u64 {
     }
 }
 
-/// How to run a story.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Options {
-    /// Print the timeline while it happens.
-    pub(crate) echo: bool,
-    /// Fewer faults, for tests of unoptimized builds.
-    pub(crate) brief: bool,
-}
-
-/// What came of a run.
-pub(crate) struct Verdict {
-    /// Empty when all was well; earliest first.
-    pub(crate) violations: Vec<Violation>,
-    /// The timeline.
-    pub(crate) lines: Vec<String>,
-    /// Digest of the timeline.
-    pub(crate) digest: u64,
-    /// Simulated time that passed.
-    pub(crate) simulated: Duration,
-    /// Real time that it took. Not part of the timeline.
-    pub(crate) real: Duration,
-    /// One line of figures.
-    pub(crate) summary: String,
-    /// What struck where.
-    pub(crate) coverage: Coverage,
-    /// How long it took, after the faults, until every key was written again.
-    pub(crate) healed: Option<Duration>,
-}
-
-impl Verdict {
-    pub(crate) fn print(&self, scenario: Scenario, seed: u64, replay: &str) {
-        if !self.violations.is_empty() {
-            print!("{}", report::failure(self));
-        }
-        println!(
-            "{} seed {seed}: {}; {}; digest {:016x}; {:.1} simulated s",
-            scenario.name(),
-            if self.violations.is_empty() { "clean" } else { "VIOLATED" },
-            self.summary,
-            self.digest,
-            self.simulated.as_secs_f64(),
-        );
-        // Not on stdout: the same seed prints the same bytes there.
-        if std::io::stderr().is_terminal() {
-            let (simulated, real) = (self.simulated.as_secs_f64(), self.real.as_secs_f64());
-            eprintln!("in {real:.2} s, {:.0} simulated seconds a second", simulated / real.max(1e-6));
-        }
-        if !self.violations.is_empty() {
-            println!("replay: {replay}");
-        }
-    }
-}
-
-/// Runs one seed on the calling thread.
-pub(crate) fn run(scenario: Scenario, seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
-    let plan = if options.brief { scenario.brief_plan(seed) } else { scenario.plan(seed) };
-    match plan {
-        Some(mut plan) => {
-            plan.bug = bug;
-            run_plan(&plan, options)
-        }
-        None => timed(|| match scenario {
-            Scenario::Wal => wal::run(seed, bug, options),
-            _ => raft::run(seed, bug, options, scenario == Scenario::Power),
-        }),
-    }
-}
-
-/// Runs a plan on the calling thread.
-pub(crate) fn run_plan(plan: &Plan, options: Options) -> Verdict {
-    timed(|| story::run(plan, options))
-}
-
-fn timed(run: impl FnOnce() -> Verdict) -> Verdict {
-    let started = Instant::now();
-    let mut verdict = run();
-    verdict.real = started.elapsed();
-    verdict
-}
-
-/// Violations of a story that tells them as sentences.
-fn sentences(invariant: &'static str, now: Duration, found: Vec<String>) -> Vec<Violation> {
-    let at = crate::book::micros(now);
-    found.into_iter().map(|text| Violation { invariant, at, text }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn violations(scenario: Scenario, seed: u64, bug: Option<Bug>) -> Vec<Violation> {
-        run(scenario, seed, bug, Options { echo: false, brief: true }).violations
-    }
-
     #[test]
-    fn a_cluster_survives_a_leader_crash_and_a_power_loss_of_all() {
-        assert_eq!(violations(Scenario::Smoke, 1, None), []);
-    }
-
-    #[test]
-    fn a_cluster_that_does_not_sync_is_caught_within_five_seeds() {
-        let caught = (1..=5).any(|seed| !violations(Scenario::Smoke, seed, Some(Bug::Fsync)).is_empty());
-        assert!(caught);
-    }
-
-    #[test]
-    fn a_log_survives_kills_power_losses_and_damage() {
-        for seed in 1..=5 {
-            assert_eq!(violations(Scenario::Wal, seed, None), [], "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn a_log_that_does_not_sync_is_caught_within_five_seeds() {
-        let caught = (1..=5).any(|seed| !violations(Scenario::Wal, seed, Some(Bug::Fsync)).is_empty());
-        assert!(caught);
-    }
-
-    #[test]
-    fn replicas_agree_over_crashes_and_isolation() {
-        assert_eq!(violations(Scenario::Raft, 1, None), []);
-    }
-
-    #[test]
-    fn replicas_agree_where_a_power_loss_takes_what_was_confirmed() {
-        for seed in 1..=4 {
-            assert_eq!(violations(Scenario::Power, seed, None), [], "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn replicas_that_do_not_learn_of_a_power_loss_are_caught_within_ten_seeds() {
-        let caught = (1..=10).any(|seed| !violations(Scenario::Power, seed, Some(Bug::Boot)).is_empty());
-        assert!(caught);
-    }
-
-    #[test]
-    fn every_story_plans_the_same_for_the_same_seed_and_fits_a_file() {
+    fn every_scenario_plans_the_same_for_the_same_seed_and_fits_a_file() {
         for scenario in Scenario::value_variants() {
             let Some(plan) = scenario.plan(7) else { continue };
             assert_eq!(Some(&plan), scenario.plan(7).as_ref());
             assert!(plan.work_ms >= WORK_MS_MIN && !plan.faults.is_empty());
             // Shorter by an act at least, or the first was long enough.
-            let brief = scenario.brief_plan(7).unwrap();
-            assert!(brief.faults == plan.faults[..brief.faults.len()]);
+            let first = scenario.act(7, &mut Plan::rng(7)).unwrap();
+            assert!(first.faults == plan.faults[..first.faults.len()]);
             let read: Plan = Plan::from_json(&plan.to_json()).unwrap();
             assert_eq!(read, plan);
         }

@@ -5,7 +5,8 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault},
-    plan::{Mix, Plan},
+    scenarios::plan::Plan,
+    workload::Mix,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -21,6 +22,6 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         how: Crash::draw(rng),
         down_ms: rng.random_range(50..600),
     };
-    plan.strike(rng.random_range(300..900), behind);
+    plan.inject(rng.random_range(300..900), behind);
     super::change_leaders(plan, rng);
 }

@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -20,10 +20,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     for _ in 0..2 {
         let who = Who::draw(rng, plan.nodes, plan.shards);
         let ms = rng.random_range(300..1000);
-        plan.strike(at_ms, Fault::SlowDisk { who, delay_ms_max: rng.random_range(20..80), ms });
+        plan.inject(at_ms, Fault::SlowDisk { who, delay_ms_max: rng.random_range(20..80), ms });
         if rng.random_bool(0.5) {
             let (how, down_ms) = (Crash::draw(rng), rng.random_range(50..500));
-            plan.strike(at_ms + rng.random_range(0..ms), Fault::Crash { who, how, down_ms });
+            plan.inject(at_ms + rng.random_range(0..ms), Fault::Crash { who, how, down_ms });
         }
         at_ms += ms + rng.random_range(100..300);
     }

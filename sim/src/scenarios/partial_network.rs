@@ -4,10 +4,9 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{OBSERVE_MS, up_to};
 use crate::{
-    conditions::Conditions,
-    faults::{Fault, Loss, Mesh},
-    plan::Plan,
-    world::pick,
+    faults::{Fault, Mesh},
+    scenarios::plan::Plan,
+    world::{Loss, conditions::Conditions, pick},
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -31,7 +30,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         ..Conditions::default()
     });
     let (at_ms, shard) = (rng.random_range(0..3000), rng.random_range(0..plan.shards));
-    plan.strike(at_ms, Fault::LoseLinks { shard, mesh, how: Loss::draw(rng) });
+    plan.inject(at_ms, Fault::LoseLinks { shard, mesh, how: Loss::draw(rng) });
     // Long enough for a leadership transfer that fails to be repeated after the failover time.
     plan.work_ms = at_ms + OBSERVE_MS + 6000;
 }

@@ -4,8 +4,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Cut, Fault, Loss, Who},
-    plan::Plan,
+    faults::{Cut, Fault, Who},
+    scenarios::plan::Plan,
+    world::Loss,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -24,7 +25,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             2 => Fault::Delay { delay_ms_max: rng.random_range(20..150), ms },
             _ => Fault::Cut { cut: Cut::draw(rng, how, plan.nodes, plan.shards), how, ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         // Cuts may overlap.
         at_ms += if rng.random_bool(0.3) { ms / 2 } else { ms + rng.random_range(300..1500) };
     }

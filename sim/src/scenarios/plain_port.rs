@@ -4,8 +4,10 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Crash, Cut, Fault, Loss, Who},
-    plan::{Mix, Plan},
+    faults::{Crash, Cut, Fault, Who},
+    scenarios::plan::Plan,
+    workload::Mix,
+    world::Loss,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -36,7 +38,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             }
         };
         let lasts_ms = fault.lasts_ms();
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += lasts_ms / 2 + rng.random_range(200..1200);
     }
 }

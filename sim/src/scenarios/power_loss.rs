@@ -3,9 +3,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    disk::Changes,
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
+    world::disk::Changes,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -23,10 +23,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
                 (Changes::Rare, changes) => Crash::PowerAtRareChange(changes),
             };
             let who = Who::draw(rng, plan.nodes, plan.shards);
-            plan.strike(at_ms, Fault::Crash { who, how, down_ms: longest });
+            plan.inject(at_ms, Fault::Crash { who, how, down_ms: longest });
             at_ms += rng.random_range(0..60);
         }
-        plan.strike(at_ms, Fault::PowerLossOfAll { down_ms });
+        plan.inject(at_ms, Fault::PowerLossOfAll { down_ms });
         // Sometimes in the middle of the elections.
         at_ms += longest
             + if rng.random_bool(0.4) { rng.random_range(0..600) } else { rng.random_range(800..2000) };

@@ -2,7 +2,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use crate::plan::{Mix, Plan};
+use crate::{scenarios::plan::Plan, workload::Mix};
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.surface = rng.random_range(3..=5);

@@ -4,11 +4,10 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{OBSERVE_MS, up_to};
 use crate::{
-    conditions::Conditions,
     faults::{Crash, Fault, Who},
     invariants::time_follows_clocks::STEP_MS_MAX,
-    plan::Plan,
-    world::pick,
+    scenarios::plan::Plan,
+    world::{conditions::Conditions, pick},
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -24,14 +23,14 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     let at_ms = rng.random_range(4000..9000);
     if suddenly {
         let only = rng.random_bool(0.25).then(|| Who::draw(rng, plan.nodes, plan.shards));
-        plan.strike(at_ms - up_to(rng, 3000), Fault::SlowSyncs { only, sync_ms });
+        plan.inject(at_ms - up_to(rng, 3000), Fault::SlowSyncs { only, sync_ms });
     }
     let who = Who::Leader(rng.random_range(0..plan.shards));
     match rng.random_range(0..5u32) {
-        0 | 1 => plan.strike(at_ms, Fault::LoseNode { who, power: rng.random() }),
+        0 | 1 => plan.inject(at_ms, Fault::LoseNode { who, power: rng.random() }),
         2 | 3 => {
             let how = *pick(rng, &[Crash::Kill, Crash::Power]);
-            plan.strike(at_ms, Fault::Crash { who, how, down_ms: rng.random_range(100..5000) });
+            plan.inject(at_ms, Fault::Crash { who, how, down_ms: rng.random_range(100..5000) });
         }
         _ => step_clocks(plan, rng, at_ms),
     }
@@ -46,6 +45,6 @@ fn step_clocks(plan: &mut Plan, rng: &mut StdRng, at_ms: u64) {
     let first = rng.random_range(0..plan.nodes);
     for offset in 0..rng.random_range(1..=plan.nodes) {
         let who = Who::Node((first + offset) % plan.nodes);
-        plan.strike(at_ms + up_to(rng, 1000), Fault::ClockJump { who, skew_ms });
+        plan.inject(at_ms + up_to(rng, 1000), Fault::ClockJump { who, skew_ms });
     }
 }

@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -16,10 +16,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             0 => Fault::Delay { delay_ms_max: rng.random_range(20..120), ms },
             _ => Fault::SlowDisk { who, delay_ms_max: rng.random_range(10..800), ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         if rng.random_bool(0.3) {
             let (how, down_ms) = (Crash::draw(rng), rng.random_range(50..1000));
-            plan.strike(at_ms + rng.random_range(0..ms), Fault::Crash { who, how, down_ms });
+            plan.inject(at_ms + rng.random_range(0..ms), Fault::Crash { who, how, down_ms });
         }
         at_ms += ms + rng.random_range(200..1000);
     }

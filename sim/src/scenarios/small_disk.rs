@@ -4,10 +4,12 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{WORK_MS_MIN, up_to};
 use crate::{
-    conditions::{Conditions, KIB, Load, MIB},
     faults::{Crash, Fault, Who},
-    plan::Plan,
-    world::pick,
+    scenarios::plan::Plan,
+    world::{
+        conditions::{Conditions, KIB, Load, MIB},
+        pick,
+    },
 };
 
 const WRITERS: u64 = 6;
@@ -34,6 +36,6 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         true => Fault::LoseNode { who, power: rng.random() },
         false => Fault::Crash { who, how: Crash::draw(rng), down_ms: rng.random_range(100..4000) },
     };
-    plan.strike(rng.random_range(2000..12_000), fault);
+    plan.inject(rng.random_range(2000..12_000), fault);
     plan.work_ms = plan.work_ms.max(WORK_MS_MIN);
 }

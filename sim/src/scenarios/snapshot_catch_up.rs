@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Who},
-    plan::Plan,
+    scenarios::plan::Plan,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -19,14 +19,14 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         let behind_ms = rng.random_range(800..2500);
         let then_ms = rng.random_range(0..1200);
         let down_ms = rng.random_range(50..800);
-        plan.strike(
+        plan.inject(
             at_ms,
             Fault::InterruptedInstall { shard, behind_ms, then_ms, how: Crash::draw(rng), down_ms },
         );
         if rng.random_bool(0.5) {
             let at_ms = at_ms + behind_ms + rng.random_range(0..600);
             let how = Crash::draw(rng);
-            plan.strike(
+            plan.inject(
                 at_ms,
                 Fault::Crash { who: Who::Leader(shard), how, down_ms: rng.random_range(50..800) },
             );

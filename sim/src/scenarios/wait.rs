@@ -3,8 +3,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Crash, Cut, Fault, Loss, Who},
-    plan::Plan,
+    faults::{Crash, Cut, Fault, Who},
+    scenarios::plan::Plan,
+    world::Loss,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -21,7 +22,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             3 => Fault::Pause { who, ms },
             _ => Fault::Cut { cut: Cut::FromNodes(who), how: Loss::draw(rng), ms },
         };
-        plan.strike(at_ms, fault);
+        plan.inject(at_ms, fault);
         at_ms += ms + rng.random_range(200..1000);
     }
 }

@@ -2,8 +2,8 @@
 //! order of the calls that explains all answers.
 
 use rand::Rng;
+use weir_checker::reply::{Fate, is_passing};
 use weir_resp::Value;
-use weir_tests::client::{Fate, is_passing};
 
 use super::{Worker, words};
 use crate::invariants::collections::{Asked, Call, End, Told};
@@ -37,7 +37,7 @@ pub(super) async fn run(mut me: Worker) {
         }
         let (part, asked) = choose(&mut me, &mut moved);
         let command = command(&mut me, &name, &asked);
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let fate = me.client.attempt(&format!("{{{name}}}"), &command).await;
         let told = match &fate {
             // Not done: if it was, no order explains what others saw.
@@ -52,21 +52,21 @@ pub(super) async fn run(mut me: Worker) {
         }
         let shown = told.as_ref().map_or_else(|| "unknown".to_owned(), |told| format!("{told:?}"));
         me.stage.trace.line(&me.name, format_args!("{} > {shown}", super::shortened(&command)));
-        let (key, client, ended) = (unit * PARTS + part, me.number, me.stage.book.now());
-        me.stage.book.write_collection(Call { key, client, started, ended, asked, told });
+        let (key, client, ended) = (unit * PARTS + part, me.number, me.stage.recorder.now());
+        me.stage.recorder.write_collection(Call { key, client, started, ended, asked, told });
     }
 }
 
 /// Which member goes is the leader's draw; what shows a wrong one is that replicas differ.
 async fn draw(me: &mut Worker, unit: &str) {
-    let (key, token) = (format!("{{{unit}}}drawn"), me.stage.book.token());
+    let (key, token) = (format!("{{{unit}}}drawn"), me.stage.recorder.token());
     let more = words(&["SADD", &key, &token.to_string(), &(token + 1).to_string(), &(token + 2).to_string()]);
     let command = if me.client.rng().random_bool(0.5) { more } else { words(&["SPOP", &key, "2"]) };
     let _ = me.client.attempt(&key, &command).await;
 }
 
 fn choose(me: &mut Worker, moved: &mut Vec<u64>) -> (usize, Asked) {
-    let token = me.stage.book.token();
+    let token = me.stage.recorder.token();
     let rng = me.client.rng();
     let end = if rng.random_bool(0.5) { End::Left } else { End::Right };
     let (member, by) = (rng.random_range(0..MEMBERS), rng.random_range(1..5));

@@ -2,7 +2,7 @@
 //! what others left behind.
 
 use rand::Rng;
-use weir_tests::history::{Id, Outcome, What};
+use weir_checker::history::{Id, Outcome, What};
 
 use super::{GROUPS, Worker, pause_after, words};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use tokio::time::sleep;
-use weir_tests::client::Fate;
+use weir_checker::reply::Fate;
 
 use super::{Worker, words};
 use crate::invariants::one_lease_holder::{Lease, What};
@@ -20,7 +20,7 @@ pub(super) async fn run(mut me: Worker) {
         let (key, holder, what) = match held {
             None => {
                 let key = me.client.rng().random_range(0..me.stage.leases.len());
-                (key, me.stage.book.token(), What::Taken { lasts: lasts_ms * 1000 })
+                (key, me.stage.recorder.token(), What::Taken { lasts: lasts_ms * 1000 })
             }
             Some((key, holder)) if me.client.rng().random_ratio(1, 3) => (key, holder, What::GivenBack),
             Some((key, holder)) => (key, holder, What::Kept { lasts: lasts_ms * 1000 }),
@@ -31,14 +31,14 @@ pub(super) async fn run(mut me: Worker) {
             What::Kept { .. } => words(&["SET", &name, &token, "IFEQ", &token, "PX", &time]),
             What::GivenBack => words(&["DELEX", &name, "IFEQ", &token]),
         };
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
         let has_it = matches!(&fate, Fate::Done(reply) if !reply.is_nil()) && what != What::GivenBack;
         me.stage.trace.line(&me.name, format_args!("{} > {has_it}", super::shortened(&command)));
         // Whoever does not know whether it still has a lease acts as if it had none.
         let what = if has_it { what } else { What::GivenBack };
-        let ended = me.stage.book.now();
-        me.stage.book.write_lease(Lease { key, holder, started, ended, what });
+        let ended = me.stage.recorder.now();
+        me.stage.recorder.write_lease(Lease { key, holder, started, ended, what });
         held = has_it.then_some((key, holder));
     }
 }

@@ -1,19 +1,24 @@
-//! What the clients do. All of them live on one simulated host; each has connections of its own and writes down every
-//! call in the history format of the process test, so that the same checks judge both.
+//! Simulated clients, one kind per file.
+//!
+//! All clients share one host and have their own connections. The [`recorder`] stores each request in the history
+//! format of `weir-checker`, so the same checks apply to simulations and to tests of real processes.
 
+pub(crate) mod client;
 pub(crate) mod collections;
 mod consumer;
+mod crowd;
 mod leaseholder;
 mod overwriter;
 mod prober;
 mod producer;
 mod quitter;
+mod read_back;
 mod reader;
+pub(crate) mod recorder;
 mod repeater;
 mod scratcher;
 mod surface;
 mod taker;
-mod the_end;
 mod timed;
 mod waiter;
 
@@ -26,22 +31,22 @@ use std::{
 
 use rand::Rng;
 use tokio::{task::spawn_local, time::sleep};
-use weir_resp::Value;
-use weir_tests::{
-    client::{Fate, is_passing},
+use weir_checker::{
     history::{Op, Outcome, What},
-    workload::{read_outcome, time_limit},
+    reply::{Fate, is_passing, read_outcome, time_limit},
 };
+use weir_resp::Value;
 
+pub(crate) use self::crowd::{Crowd, Mix};
 use crate::{
-    book::Book,
-    client::Client,
-    conditions::Conditions,
-    disk::SimDisk,
-    liveness::Reports,
-    net::Grid,
-    plan::Crowd,
-    trace::{Digest, Trace},
+    cluster::liveness::Reports,
+    workload::{client::Client, recorder::Recorder},
+    world::{
+        conditions::Conditions,
+        disk::SimDisk,
+        net::Grid,
+        trace::{Digest, Trace},
+    },
 };
 
 /// Consumer groups of every stream. Readers of the last one never acknowledge.
@@ -70,7 +75,7 @@ pub(crate) enum Phase {
 #[derive(Clone)]
 pub(crate) struct Stage {
     pub(crate) phase: Rc<Cell<Phase>>,
-    pub(crate) book: Book,
+    pub(crate) recorder: Recorder,
     pub(crate) trace: Trace,
     pub(crate) grid: Grid,
     /// `host:port` of every node, and its disk.
@@ -222,7 +227,7 @@ impl Worker {
         let pause = self.client.rng().random_range(0..=self.stage.crowd.pause_ms_max);
         sleep(Duration::from_millis(pause)).await;
         while self.stage.phase.get() < Phase::Heal
-            && self.stage.calls_max.is_some_and(|most| self.stage.book.calls() >= most)
+            && self.stage.calls_max.is_some_and(|most| self.stage.recorder.calls() >= most)
         {
             sleep(Duration::from_millis(5)).await;
         }
@@ -239,7 +244,7 @@ impl Worker {
 
     /// Makes a call and writes it down; `None` when nothing was sent.
     async fn call(&mut self, key: usize, what: What, command: &[String]) -> Option<Outcome> {
-        let started = self.stage.book.now();
+        let started = self.stage.recorder.now();
         let name = self.stage.keys[key].clone();
         let fate = self.client.attempt(&name, command).await;
         self.write_down(key, started, what, command, fate)
@@ -265,7 +270,7 @@ impl Worker {
             Fate::Refused(error) => {
                 if self.client.is_plain() && error.starts_with("MOVED") {
                     let text = format!("{} was sent elsewhere at a plain port: {error}", self.name);
-                    self.stage.book.violation("errors_are_expected", text);
+                    self.stage.recorder.violation("errors_are_expected", text);
                 }
                 if error.starts_with("OOM") {
                     self.stage.reports.borrow_mut().refusal = Some(error.clone());
@@ -283,14 +288,14 @@ impl Worker {
     }
 
     fn write(&self, key: usize, started: u64, what: What, command: &[String], outcome: Outcome) {
-        let ended = self.stage.book.now();
+        let ended = self.stage.recorder.now();
         self.stage.trace.line(&self.name, format_args!("{} > {}", shortened(command), show(&outcome)));
         if self.stage.conditions.is_some() && !matches!(outcome, Outcome::Refused(_)) {
             self.stage.reports.borrow_mut().stream_bytes += appended_bytes(&what);
         }
         let limit = time_limit(command);
         let key = u16::try_from(key).unwrap_or(u16::MAX);
-        self.stage.book.write(Op { client: self.number, key, started, ended, limit, what, outcome });
+        self.stage.recorder.write(Op { client: self.number, key, started, ended, limit, what, outcome });
     }
 
     /// Entries carry filler that follows from their token; whatever else is found in them is damage.
@@ -305,7 +310,9 @@ impl Worker {
                     && rest.iter().zip(&fields[2..]).all(|(found, sent)| *found == sent.as_bytes())
             });
             if !sound {
-                self.stage.book.violation("nothing_invented", format!("a damaged entry was read: {reply:?}"));
+                self.stage
+                    .recorder
+                    .violation("nothing_invented", format!("a damaged entry was read: {reply:?}"));
             }
             return;
         }
@@ -315,7 +322,7 @@ impl Worker {
     }
 
     async fn add(&mut self, key: usize) -> Option<(u64, Outcome)> {
-        let token = self.stage.book.token();
+        let token = self.stage.recorder.token();
         let command = add_command(&self.stage.keys[key], token);
         Some((token, self.call(key, What::Add { token }, &command).await?))
     }
@@ -335,7 +342,7 @@ impl Worker {
                 if let Err(error) = self.client.insist(&name, &command).await
                     && !error.starts_with("BUSYGROUP")
                 {
-                    self.stage.book.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
+                    self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
                 }
             }
             self.add_until_done(key).await;

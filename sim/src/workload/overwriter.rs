@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
-use weir_tests::client::{Fate, is_passing};
+use weir_checker::reply::{Fate, is_passing};
 
 use super::{Phase, Worker, words};
-use crate::conditions::Load;
+use crate::world::conditions::Load;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -49,7 +49,7 @@ pub(super) async fn run(mut me: Worker, load: Load, tag: String) {
         if !found.is_some_and(|found| versions.iter().any(|version| version.value().as_bytes() == &found[..]))
         {
             me.stage
-                .book
+                .recorder
                 .violation("adds_are_kept", format!("{key} does not hold its last acknowledged value"));
         }
     }
@@ -58,7 +58,7 @@ pub(super) async fn run(mut me: Worker, load: Load, tag: String) {
 impl Worker {
     /// Repeats one SET until it is acknowledged.
     async fn overwrite(&mut self, key: &str, bytes: u64) -> Version {
-        let mut version = Version { token: self.stage.book.token(), bytes, in_doubt: false };
+        let mut version = Version { token: self.stage.recorder.token(), bytes, in_doubt: false };
         let command = ["SET".to_owned(), key.to_owned(), version.value()];
         let request = format!("SET {key} ({bytes} bytes)");
         self.begin_request(request.clone());
@@ -72,7 +72,7 @@ impl Worker {
                     self.stage.reports.borrow_mut().refusal = Some(error);
                 }
                 Fate::Refused(error) if !is_passing(&error) => {
-                    self.stage.book.violation("errors_are_expected", format!("{request}: {error}"));
+                    self.stage.recorder.violation("errors_are_expected", format!("{request}: {error}"));
                 }
                 Fate::Refused(_) | Fate::Unreachable => {}
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use weir_tests::history::Outcome;
+use weir_checker::history::Outcome;
 
 use super::{Worker, words};
 use crate::invariants::time_follows_clocks::Sample;
@@ -25,7 +25,7 @@ pub(super) async fn run(mut me: Worker, key: usize) {
         let ended = me.begin_request(format!("{name}: XLEN"));
         me.stage.reports.borrow_mut().ids.push(Sample { started, ended, id_ms: id.ms });
         if let Err(error) = me.client.insist(&name, &words(&["XLEN", &name])).await {
-            me.stage.book.violation("errors_are_expected", format!("XLEN: {error}"));
+            me.stage.recorder.violation("errors_are_expected", format!("XLEN: {error}"));
         }
         me.end_request();
     }

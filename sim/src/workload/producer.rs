@@ -2,9 +2,9 @@
 //! application without idempotent adds would do.
 
 use rand::Rng;
-use weir_tests::{
-    client::{Fate, is_passing},
+use weir_checker::{
     history::What,
+    reply::{Fate, is_passing},
 };
 
 use super::{Worker, add_command, pause_after, words};
@@ -28,9 +28,9 @@ impl Worker {
     async fn pipeline(&mut self, key: usize) {
         let name = self.stage.keys[key].clone();
         let count = self.client.rng().random_range(2..=6);
-        let tokens: Vec<u64> = (0..count).map(|_| self.stage.book.token()).collect();
+        let tokens: Vec<u64> = (0..count).map(|_| self.stage.recorder.token()).collect();
         let commands: Vec<Vec<String>> = tokens.iter().map(|token| add_command(&name, *token)).collect();
-        let started = self.stage.book.now();
+        let started = self.stage.recorder.now();
         let mut fates = Vec::new();
         self.client.pipeline(&name, &commands, |number, fate| fates.push((number, fate))).await;
         for (number, fate) in fates {
@@ -41,11 +41,11 @@ impl Worker {
     async fn transact(&mut self, key: usize) {
         let name = self.stage.keys[key].clone();
         let count = self.client.rng().random_range(2..=4);
-        let tokens: Vec<u64> = (0..count).map(|_| self.stage.book.token()).collect();
+        let tokens: Vec<u64> = (0..count).map(|_| self.stage.recorder.token()).collect();
         let mut commands = vec![words(&["MULTI"])];
         commands.extend(tokens.iter().map(|token| add_command(&name, *token)));
         commands.push(words(&["EXEC"]));
-        let started = self.stage.book.now();
+        let started = self.stage.recorder.now();
         let mut passing = None;
         let last = self
             .client

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng;
-use weir_tests::history::{Outcome, What};
+use weir_checker::history::{Outcome, What};
 
 use super::{GROUPS, Worker, words};
 
@@ -35,7 +35,7 @@ pub(super) async fn run(mut me: Worker) {
             ">",
         ]);
         let what = What::Deliver { group, consumer };
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let outcome = match me.client.attempt_and_quit(&name, &command, after).await {
             Some(fate) => me.write_down(key, started, what, &command, fate),
             None => {

@@ -2,10 +2,9 @@
 //! may be behind, but see no holes.
 
 use rand::Rng;
-use weir_tests::{
-    client::Fate,
+use weir_checker::{
     history::{Id, Outcome, What},
-    workload::read_outcome,
+    reply::{Fate, read_outcome},
 };
 
 use super::{Worker, pause_after, words};
@@ -33,7 +32,7 @@ pub(super) async fn run(mut me: Worker, follower: bool) {
             1 => (from.next(), words(&["XRANGE", &name, &from.next().to_string(), "+", "COUNT", "60"])),
             _ => (Id::ZERO, words(&["XREVRANGE", &name, "+", "-", "COUNT", "20"])),
         };
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
         let what = covered(low, follower, &command, &fate);
         let outcome = me.write_down(key, started, what, &command, fate);

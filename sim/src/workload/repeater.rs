@@ -1,7 +1,7 @@
 //! XADD with IDMP: what has no known end is sent again under the same name, until it is answered. However often that
 //! takes, the entry is there once, with the id that was answered.
 
-use weir_tests::history::{Outcome, What};
+use weir_checker::history::{Outcome, What};
 
 use super::{Worker, fields_of, pause_after, words};
 
@@ -12,7 +12,7 @@ pub(super) async fn run(mut me: Worker) {
     while me.again().await {
         let key = me.pick_key();
         let name = me.stage.keys[key].clone();
-        let token = me.stage.book.token();
+        let token = me.stage.recorder.token();
         let mut command = words(&["XADD", &name, "IDMP", &me.name, &token.to_string(), "*"]);
         command.extend(fields_of(token));
         for _ in 0..ATTEMPTS_MAX {

@@ -2,11 +2,11 @@
 //! an order of the calls that explains all answers.
 
 use rand::Rng;
-use weir_resp::Value;
-use weir_tests::{
-    client::{Fate, is_passing},
+use weir_checker::{
     history::{read_entries, read_stream_entries},
+    reply::{Fate, is_passing},
 };
+use weir_resp::Value;
 
 use super::{Worker, add_command, words};
 use crate::invariants::linearizable::{Asked, Call, Told};
@@ -20,7 +20,7 @@ pub(super) async fn run(mut me: Worker) {
         let draw = me.client.rng().random_range(0..20u32);
         let (asked, command) = match draw {
             0..7 => {
-                let token = me.stage.book.token();
+                let token = me.stage.recorder.token();
                 (Asked::Add(token), add_command(&name, token))
             }
             7 => (Asked::Delete, words(&["DEL", &name])),
@@ -44,7 +44,7 @@ pub(super) async fn run(mut me: Worker) {
                 ]),
             ),
         };
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
         let told = match &fate {
             // Not done: if it was, no order explains what others saw.
@@ -56,8 +56,8 @@ pub(super) async fn run(mut me: Worker) {
         };
         let shown = told.as_ref().map_or_else(|| "unknown".to_owned(), |told| format!("{told:?}"));
         me.stage.trace.line(&me.name, format_args!("{} > {shown}", super::shortened(&command)));
-        let ended = me.stage.book.now();
-        me.stage.book.write_scratch(Call { key, client: me.number, started, ended, asked, told });
+        let ended = me.stage.recorder.now();
+        me.stage.recorder.write_scratch(Call { key, client: me.number, started, ended, asked, told });
     }
 }
 

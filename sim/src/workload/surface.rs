@@ -2,13 +2,13 @@
 //! search for an order of the calls that explains all answers.
 
 use rand::Rng;
+use weir_checker::reply::{Fate, is_passing};
 use weir_resp::Value;
-use weir_tests::client::{Fate, is_passing};
 
 use super::{Worker, words};
 use crate::{
     invariants::surface::{Asked, Back, Call, GROUPS, Refs, Told},
-    plan::Mix,
+    workload::Mix,
 };
 
 /// No entry gets this old: only those that were given back may be claimed.
@@ -32,7 +32,7 @@ pub(super) async fn run(me: Worker, mix: Mix) {
             draw => {
                 let asked = member.choose(draw, mix);
                 let command = command(&unit, &asked);
-                let started = member.me.stage.book.now();
+                let started = member.me.stage.recorder.now();
                 let fate = member.me.client.attempt(&format!("{{{unit}}}"), &command).await;
                 member.note(key, started, asked, &command, fate);
             }
@@ -50,7 +50,7 @@ impl Worker {
                 if let Err(error) = self.client.insist(&stream, &command).await
                     && !error.starts_with("BUSYGROUP")
                 {
-                    self.stage.book.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
+                    self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
                 }
             }
         }
@@ -60,7 +60,7 @@ impl Worker {
 impl Member {
     fn choose(&mut self, draw: u32, mix: Mix) -> Asked {
         let consumer = self.me.number;
-        let token = self.me.stage.book.token();
+        let token = self.me.stage.recorder.token();
         let seen = self.seen.clone();
         let rng = self.me.client.rng();
         let group = rng.random_range(0..GROUPS.len());
@@ -89,7 +89,7 @@ impl Member {
     }
 
     async fn transact(&mut self, key: usize, unit: &str) {
-        let token = self.me.stage.book.token();
+        let token = self.me.stage.recorder.token();
         self.exec(key, unit, Asked::Both(token)).await;
     }
 
@@ -98,7 +98,7 @@ impl Member {
         let mut commands = vec![words(&["MULTI"])];
         commands.extend(queued(unit, &asked));
         commands.push(words(&["EXEC"]));
-        let started = self.me.stage.book.now();
+        let started = self.me.stage.recorder.now();
         let mut passing = None;
         let tag = format!("{{{unit}}}");
         let last = self.me.client.pipeline(&tag, &commands, |_, fate| {
@@ -140,7 +140,7 @@ impl Member {
                 return;
             }
         }
-        let started = self.me.stage.book.now();
+        let started = self.me.stage.recorder.now();
         let fate = self.me.client.attempt_at(&at, &words(&["EXEC"])).await;
         let shown = words(&["WATCH", &counter, &seen.to_string(), "EXEC"]);
         self.note(key, started, Asked::Swap { seen }, &shown, fate);
@@ -164,9 +164,9 @@ impl Member {
         }
         let shown = told.as_ref().map_or_else(|| "unknown".to_owned(), |told| format!("{told:?}"));
         self.me.stage.trace.line(&self.me.name, format_args!("{} > {shown}", super::shortened(command)));
-        let ended = self.me.stage.book.now();
+        let ended = self.me.stage.recorder.now();
         let client = self.me.number;
-        self.me.stage.book.write_surface(Call { key, client, started, ended, asked, told });
+        self.me.stage.recorder.write_surface(Call { key, client, started, ended, asked, told });
     }
 }
 

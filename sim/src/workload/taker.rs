@@ -1,7 +1,7 @@
 //! Takes entries with NOACK, mostly parked when they come.
 
 use rand::Rng;
-use weir_tests::history::What;
+use weir_checker::history::What;
 
 use super::{GROUPS, NOACK_GROUP, Worker, pause_after, words};
 

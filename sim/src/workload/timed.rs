@@ -1,7 +1,7 @@
 //! Sets values that end after a while, and reads those of everybody.
 
 use rand::Rng;
-use weir_tests::client::Fate;
+use weir_checker::reply::Fate;
 
 use super::{Worker, words};
 use crate::invariants::ends_in_time::{Timed, What};
@@ -12,13 +12,13 @@ pub(super) async fn run(mut me: Worker, own: usize) {
         let sets = me.client.rng().random_ratio(1, 5);
         let key = if sets { own } else { me.client.rng().random_range(0..me.stage.timed.len()) };
         let name = me.stage.timed[key].clone();
-        let token = me.stage.book.token();
+        let token = me.stage.recorder.token();
         let lasts_ms: u64 = me.client.rng().random_range(200..6000);
         let command = match sets {
             true => words(&["SET", &name, &token.to_string(), "PX", &lasts_ms.to_string()]),
             false => words(&["GET", &name]),
         };
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
         let what = match (&fate, sets) {
             (Fate::Done(_), true) => What::Set { token, lasts: lasts_ms * 1000, known: true },
@@ -31,7 +31,7 @@ pub(super) async fn run(mut me: Worker, own: usize) {
             _ => continue,
         };
         me.stage.trace.line(&me.name, format_args!("{} > {what:?}", super::shortened(&command)));
-        let ended = me.stage.book.now();
-        me.stage.book.write_timed(Timed { key, started, ended, what });
+        let ended = me.stage.recorder.now();
+        me.stage.recorder.write_timed(Timed { key, started, ended, what });
     }
 }

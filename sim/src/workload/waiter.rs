@@ -1,7 +1,7 @@
 //! XADD, then WAIT on the same connection. The moment it is answered, the disks of the other nodes are looked at.
 
 use rand::Rng;
-use weir_tests::history::{Outcome, What};
+use weir_checker::history::{Outcome, What};
 
 use super::{Worker, mark_of, pause_after, words};
 use crate::invariants::wait_is_on_disk;
@@ -9,7 +9,7 @@ use crate::invariants::wait_is_on_disk;
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
         let key = me.pick_key();
-        let written = me.stage.book.now();
+        let written = me.stage.recorder.now();
         let added = me.add(key).await;
         pause_after(added.as_ref().map(|(_, outcome)| outcome)).await;
         let Some((token, Outcome::Added(_))) = added else { continue };
@@ -17,7 +17,7 @@ pub(super) async fn run(mut me: Worker) {
         let wanted = me.client.rng().random_range(0..=3u32);
         let limit_ms = me.client.rng().random_range(1..300u32);
         let command = words(&["WAIT", &wanted.to_string(), &limit_ms.to_string()]);
-        let started = me.stage.book.now();
+        let started = me.stage.recorder.now();
         // The connection that answered is still there, or this call learns that it is not: WAIT never speaks of another.
         let fate = me.client.attempt_at(&leader, &command).await;
         let outcome = me.write_down(key, started, What::Wait { wanted, written }, &command, fate);
@@ -30,7 +30,7 @@ pub(super) async fn run(mut me: Worker) {
             let others = me.stage.replicas - 1;
             let holders = holders.min(others);
             if let Err(text) = wait_is_on_disk::check(&me.stage.keys[key], token, count, holders) {
-                me.stage.book.violation(wait_is_on_disk::NAME, text);
+                me.stage.recorder.violation(wait_is_on_disk::NAME, text);
             }
         }
     }

@@ -1,0 +1,64 @@
+//! The size of a simulated cluster and the settings of its nodes.
+
+use std::collections::BTreeMap;
+
+use weir_server::config::{Config, Sources};
+
+use super::{PLAIN_PORT, PORT, SEGMENT_BYTES};
+use crate::world::conditions::Conditions;
+
+/// Everything needed to start a cluster.
+pub(crate) struct ClusterConfig {
+    pub(crate) nodes: usize,
+    pub(crate) shards: u32,
+    /// Whether nodes also listen on [`PLAIN_PORT`].
+    pub(crate) plain_port: bool,
+    /// Overrides of node settings. The last value for a name wins.
+    pub(crate) settings: Vec<(String, String)>,
+    pub(crate) conditions: Option<Conditions>,
+}
+
+impl ClusterConfig {
+    /// A cluster on a LAN with fast disks and no overrides.
+    pub(crate) fn new(nodes: usize, shards: u32) -> Self {
+        Self { nodes, shards, plain_port: false, settings: Vec::new(), conditions: None }
+    }
+
+    /// Replicas per shard.
+    pub(crate) fn replicas(&self) -> usize {
+        let five = self.nodes >= 5 && self.conditions.is_some_and(|conditions| conditions.five_replicas);
+        if five { 5 } else { self.nodes.min(3) }
+    }
+
+    /// Settings of a simulated node: the defaults, with small files unless there are conditions.
+    pub(super) fn node_config(&self, name: &str, cluster: &str) -> Config {
+        let port = PORT.to_string();
+        let shards = self.shards.to_string();
+        let usual = [
+            ("name", name),
+            ("dir", "/data"),
+            ("port", &port),
+            ("cluster", cluster),
+            ("bind", "0.0.0.0"),
+            ("protected-mode", "no"),
+            ("shards", &shards),
+        ];
+        let mut flags: BTreeMap<String, String> =
+            usual.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        if self.conditions.is_none() {
+            flags.insert("wal-segment-bytes".to_owned(), SEGMENT_BYTES.to_string());
+            flags.insert("snapshot-log-bytes".to_owned(), "32768".to_owned());
+        }
+        if self.replicas() > 3 {
+            flags.insert("replicas".to_owned(), self.replicas().to_string());
+        }
+        if self.plain_port {
+            flags.insert("plain-port".to_owned(), PLAIN_PORT.to_string());
+        }
+        flags.extend(self.settings.iter().cloned());
+        match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
+            Ok(config) => config,
+            Err(error) => panic!("settings of the simulated nodes: {error}"),
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! Runs a plan on a full cluster: bootstrap, workload under faults, recovery, then the final checks.
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    path::Path,
+    rc::Rc,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use weir_checker::{
+    check::{self, Violation},
+    history::History,
+};
+use weir_store::{GroupId, Wal, WalOptions};
+
+use crate::{
+    cluster::{Cluster, SEGMENT_BYTES, liveness::Monitor},
+    faults::{injector::Injector, planted::Bug},
+    invariants::{
+        collections, ends_in_time, equal_state_at_equal_index, heals_in_time, linearizable,
+        log_matching::{self, Logs},
+        one_lease_holder, replicas_converge, surface,
+    },
+    runner::{Options, Verdict},
+    scenarios::plan::Plan,
+    workload::{self, GROUPS, Phase, Stage, keys_of_every_shard, recorder::Recorder},
+    world::{
+        World,
+        disk::medium::lock,
+        micros,
+        trace::{Digest, Trace},
+    },
+};
+
+/// A fresh cluster must serve every key within this.
+const FORMING_MAX: Duration = Duration::from_secs(30);
+/// Then everything must be read back and acknowledged within this; a client may first have to give up an answer.
+const READING_MAX: Duration = Duration::from_secs(25);
+/// After that, replicas must reach equal indexes within this.
+const CONVERGING_MAX: Duration = Duration::from_secs(15);
+/// Simulated time that the look into the logs may take.
+const AUDIT_MAX: Duration = Duration::from_secs(20);
+/// Under conditions, forming and reading back may each take this many write times longer.
+const SEQUENTIAL_WRITES_MAX: u32 = 60;
+
+/// Runs a plan on the calling thread.
+pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
+    let trace = Trace::new(options.echo);
+    let mut run = Run::new(World::new(plan.seed, trace.clone()), plan);
+    let told = run.execute();
+    let (violations, undecided) = run.judge(told.err());
+    let (done, refused, unknown) = run.counts;
+    trace.mark_traffic();
+    Verdict {
+        violations,
+        lines: trace.lines(),
+        digest: trace.digest(),
+        simulated: run.cluster.world.now(),
+        real: Duration::ZERO,
+        summary: format!(
+            "{done} calls answered, {refused} refused, {unknown} unknown, {undecided} undecided{}",
+            run.healed_in.map(|time| format!(", healed in {} ms", time.as_millis())).unwrap_or_default()
+        ),
+        coverage: run.injector.coverage.clone(),
+        healed: run.healed_in,
+    }
+}
+
+struct Run {
+    plan: Plan,
+    cluster: Cluster,
+    stage: Stage,
+    injector: Injector,
+    /// Present while progress under the plan's conditions is checked.
+    monitor: Option<Monitor>,
+    healed_in: Option<Duration>,
+    counts: (usize, usize, usize),
+}
+
+impl Run {
+    fn new(world: World, plan: &Plan) -> Self {
+        let mut cluster = Cluster::new(world, &plan.cluster());
+        let keys = keys_of_every_shard("s", plan.shards, plan.keys_per_shard);
+        let trace = cluster.world.trace.clone();
+        // There and back, each up to a tick longer than the network takes.
+        let there_and_back = micros(cluster.world.latency_max() * 2) + 4_000;
+        // Behind a plain port there is one way more.
+        let there_and_back = if plan.crowd.plain { 2 * there_and_back } else { there_and_back };
+        let conditions = plan.worst_conditions();
+        let history = History {
+            keys: keys.clone(),
+            groups: GROUPS.iter().map(|&group| group.to_owned()).collect(),
+            nodes: plan.nodes,
+            // A blocked XREADGROUP goes through the log first.
+            late_max: there_and_back
+                + 150_000
+                + conditions.map_or(0, |conditions| micros(conditions.stall_max())),
+            wait_late_max: there_and_back,
+            expected_errors: plan.scenario.expected_errors(),
+            ..History::default()
+        };
+        let stage = Stage {
+            phase: Rc::new(Cell::new(Phase::Forming)),
+            recorder: Recorder::new(trace.clone(), history),
+            trace,
+            grid: cluster.world.grid.clone(),
+            nodes: (0..plan.nodes)
+                .map(|node| (cluster.address(node), cluster.world.nodes[node].disk.clone()))
+                .collect(),
+            keys,
+            scratch: keys_of_every_shard("x", plan.shards.min(2), 1),
+            surface: match plan.crowd.surface {
+                0 => Vec::new(),
+                _ => keys_of_every_shard("u", plan.shards.min(2), 1),
+            },
+            timed: (0..plan.crowd.timed).map(|number| format!("e{number}")).collect(),
+            collections: match plan.crowd.collections {
+                0 => Vec::new(),
+                _ => keys_of_every_shard("q", plan.shards.min(2), 1),
+            },
+            leases: match plan.crowd.leaseholders {
+                0 => Vec::new(),
+                _ => keys_of_every_shard("lock", plan.shards.min(2), 1),
+            },
+            crowd: plan.crowd,
+            shards: plan.shards,
+            replicas: plan.cluster().replicas(),
+            conditions,
+            write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
+            reports: Rc::default(),
+            calls_max: plan.calls_max,
+            repeat_plainly: plan.bug == Some(Bug::RetryWithoutDedup),
+            cuts: Rc::new(Cell::new(0)),
+            seed: cluster.world.derived_seed(),
+        };
+        cluster.world.add_client("c", stage.clone().run());
+        // The plan begins with the work.
+        let injector = Injector::new(Vec::new(), Duration::ZERO, stage.cuts.clone(), stage.recorder.clone());
+        Self {
+            plan: plan.clone(),
+            cluster,
+            stage,
+            injector,
+            monitor: None,
+            healed_in: None,
+            counts: (0, 0, 0),
+        }
+    }
+
+    fn execute(&mut self) -> Result<(), Violation> {
+        let phase = self.stage.phase.clone();
+        let slowness = self.stage.write_time * SEQUENTIAL_WRITES_MAX;
+        self.until(FORMING_MAX + slowness, "the cluster did not form", || phase.get() == Phase::Ready)?;
+        // Only now, or there would be no cluster to lose anything.
+        match self.plan.bug {
+            Some(Bug::FSYNC) => {
+                for node in &self.cluster.world.nodes {
+                    node.disk.switch_sync_off();
+                }
+            }
+            Some(bug) => bug.plant(),
+            None => {}
+        }
+        phase.set(Phase::Work);
+        self.monitor = self
+            .plan
+            .conditions
+            .map(|conditions| Monitor::new(conditions, self.plan.shards, self.stage.reports.clone()));
+        self.faults()?;
+        phase.set(Phase::Heal);
+        self.injector.end(&mut self.cluster);
+        self.cluster.world.trace.line("world", "no more faults");
+        let from = self.cluster.world.now();
+        let healing_max = match self.stage.conditions {
+            // Nothing heals here, and the monitor still bounds each request.
+            Some(conditions) => {
+                conditions.failover_max() + conditions.stall_max() * self.stage.keys.len() as u32
+            }
+            None => {
+                self.cluster.expect_service(self.plan.shards);
+                self.cluster.election_timeout_max() * heals_in_time::ELECTIONS_MAX
+            }
+        };
+        self.until(healing_max, "the cluster did not heal", || phase.get() >= Phase::Healed)?;
+        self.healed_in = self.plan.conditions.is_none().then(|| self.cluster.world.now() - from);
+        let otherwise = "what is there could not be read back and acknowledged";
+        self.until(READING_MAX + slowness, otherwise, || phase.get() == Phase::Finished)?;
+        self.monitor = None;
+        self.converge()?;
+        self.audit()
+    }
+
+    fn step(&mut self) -> Result<(), Violation> {
+        for (node, said) in self.cluster.step()? {
+            if let Some(violation) = self.injector.ended(node, &said, &mut self.cluster) {
+                return Err(violation);
+            }
+        }
+        self.injector.act(&mut self.cluster);
+        self.monitor.as_mut().map_or(Ok(()), |monitor| monitor.check(&self.cluster, self.injector.last_fault))
+    }
+
+    /// Lets the plan happen.
+    fn faults(&mut self) -> Result<(), Violation> {
+        let started = self.cluster.world.now();
+        self.injector = Injector::new(
+            self.plan.faults.clone(),
+            started,
+            self.stage.cuts.clone(),
+            self.stage.recorder.clone(),
+        );
+        if let Some(conditions) = self.stage.conditions {
+            self.injector.aftermath = conditions.failover_max();
+        }
+        let end = started + Duration::from_millis(self.plan.work_ms);
+        let mut owners_checked = started;
+        while self.cluster.world.now() < end
+            || !self.injector.over()
+            || self.monitor.as_ref().is_some_and(Monitor::awaits_catch_up)
+        {
+            self.step()?;
+            if self.cluster.world.now() >= owners_checked + Duration::from_secs(1) {
+                owners_checked = self.cluster.world.now();
+                self.cluster.check_owners()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn converge(&mut self) -> Result<(), Violation> {
+        let restarted = self.injector.restore_lost(&mut self.cluster);
+        let missed = Duration::from_millis(self.plan.work_ms);
+        let within =
+            self.stage.conditions.map_or(CONVERGING_MAX, |conditions| conditions.catch_up_max(missed));
+        let end = self.cluster.world.now() + within;
+        loop {
+            self.cluster
+                .compare_states()
+                .map_err(|text| self.cluster.violation(equal_state_at_equal_index::NAME, text))?;
+            // A node that is still starting would count as one that stays out.
+            let all_back = restarted.iter().all(|node| self.cluster.node(*node).is_some());
+            if all_back && self.cluster.replicas_are_level() {
+                let installed = self.cluster.snapshots_installed();
+                let told = format!(
+                    "replicas are level and equal, {installed} snapshots installed since they started"
+                );
+                self.cluster.world.trace.line("world", told);
+                return Ok(());
+            }
+            if self.cluster.world.now() > end {
+                let text = format!("replicas did not become level: {}", self.cluster.progress());
+                return Err(self.cluster.violation(replicas_converge::NAME, text));
+            }
+            for _ in 0..20 {
+                self.step()?;
+            }
+        }
+    }
+
+    /// Reads every node's log from a copy of its disk, with the real recovery, and compares.
+    fn audit(&mut self) -> Result<(), Violation> {
+        let logs: Arc<Mutex<Vec<(String, Logs)>>> = Arc::default();
+        let mut left = Vec::new();
+        for index in 0..self.cluster.nodes() {
+            if !self.cluster.world.is_up(index) {
+                continue;
+            }
+            let name = self.cluster.world.nodes[index].name.clone();
+            let disk = self.cluster.world.nodes[index].disk.copy();
+            let env = self.cluster.world.bare_env(disk.clone());
+            let (logs, groups) = (logs.clone(), self.plan.shards);
+            left.push(name.clone());
+            self.cluster.world.add_client(&format!("audit-{name}"), async move {
+                let read = read_log(&env, groups).await?;
+                lock(&logs).push((name, read));
+                Ok(())
+            });
+        }
+        let end = self.cluster.world.now() + AUDIT_MAX;
+        while lock(&logs).len() < left.len() {
+            if self.cluster.world.now() > end {
+                let text = "the nodes' logs could not be read at the end".to_owned();
+                return Err(self.cluster.violation(log_matching::NAME, text));
+            }
+            self.step()?;
+        }
+        let mut logs = lock(&logs).clone();
+        logs.sort();
+        let entries: usize = logs.iter().flat_map(|(_, groups)| groups.values()).map(BTreeMap::len).sum();
+        self.cluster.world.trace.line("world", format_args!("{entries} log entries compared"));
+        match log_matching::check(&logs).into_iter().next() {
+            Some(text) => Err(self.cluster.violation(log_matching::NAME, text)),
+            None => Ok(()),
+        }
+    }
+
+    fn until(
+        &mut self,
+        limit: Duration,
+        otherwise: &str,
+        reached: impl Fn() -> bool,
+    ) -> Result<(), Violation> {
+        let from = self.cluster.world.now();
+        while !reached() {
+            if let Err(late) = heals_in_time::check(otherwise, from, self.cluster.world.now(), limit) {
+                let text = format!("{late}: {}", self.cluster.progress());
+                return Err(self.cluster.violation(heals_in_time::NAME, text));
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    fn judge(&mut self, failure: Option<Violation>) -> (Vec<Violation>, usize) {
+        self.counts = self.stage.recorder.answered();
+        let (history, scratch, mut found) = self.stage.recorder.close();
+        found.extend(failure);
+        // A run that ended early has no final state to judge by.
+        if history.last.len() == history.keys.len() {
+            found.extend(check::check(&history));
+        }
+        let (more, undecided) = linearizable::check(&scratch, &self.stage.scratch);
+        found.extend(more);
+        let (calls, timed) = self.stage.recorder.surface();
+        let (more, undecided_too) = surface::check(&calls, &self.stage.surface);
+        found.extend(more);
+        found.extend(ends_in_time::check(&timed, &self.stage.timed));
+        let (calls, leases) = self.stage.recorder.collections();
+        let names = workload::collections::names(&self.stage.collections);
+        let (more, undecided_as_well) = collections::check(&calls, &names);
+        let undecided = undecided + undecided_too + undecided_as_well;
+        found.extend(more);
+        found.extend(one_lease_holder::check(&leases, &self.stage.leases));
+        found.sort_by_key(|violation| violation.at);
+        (found, undecided)
+    }
+}
+
+/// Everything that a node's log holds.
+async fn read_log(env: &weir_env::Env, shards: u32) -> Result<Logs, Box<dyn std::error::Error>> {
+    let options = WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() };
+    let wal = Wal::open(env, Path::new("/data/wal"), options).await?;
+    let mut logs = Logs::default();
+    for group in 0..=shards {
+        let log = wal.group(GroupId(group));
+        let state = log.state();
+        let first = state.purged.map_or(0, |purged| purged.index + 1);
+        let end = state.last.map_or(0, |last| last.index + 1);
+        let mut entries = BTreeMap::new();
+        let mut next = first;
+        while next < end {
+            let some = log.read(next..end, 1 << 20).await?;
+            if some.is_empty() {
+                break;
+            }
+            for entry in some {
+                let mut digest = Digest::default();
+                digest.add(&entry.data);
+                entries.insert(entry.position.index, (entry.position.term, digest.0));
+                next = entry.position.index + 1;
+            }
+        }
+        logs.insert(group, entries);
+    }
+    Ok(logs)
+}

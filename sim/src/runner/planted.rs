@@ -1,0 +1,163 @@
+//! `weir-sim planted`: verifies that each planted bug is detected by the expected scenario and invariants.
+
+use std::{collections::BTreeSet, process::ExitCode};
+
+use clap::ValueEnum;
+use weir_env::planted::Bug as ServerBug;
+
+use super::subprocess;
+use crate::{faults::planted::Bug, scenarios::Scenario};
+
+impl Bug {
+    /// The scenario that has to find it.
+    pub(crate) fn scenario(self) -> Scenario {
+        let bug = match self {
+            Self::Server(bug) => bug,
+            Self::Boot => return Scenario::Power,
+            Self::RetryWithoutDedup => return Scenario::ExactlyOnce,
+        };
+        match bug {
+            ServerBug::NoSync => Scenario::PowerLoss,
+            ServerBug::ReplyBeforeCommit => Scenario::Failover,
+            ServerBug::ClockInApply | ServerBug::UnorderedApply => Scenario::Smoke,
+            ServerBug::WaitCountsSelf | ServerBug::WaitCountsUnsynced => Scenario::Wait,
+            ServerBug::NoReadIndex | ServerBug::DoneThoughOverwritten => Scenario::Partition,
+            ServerBug::SnapshotWithoutPending | ServerBug::PurgeTooMuch => Scenario::SnapshotCatchUp,
+            ServerBug::SnapshotWithoutDedup => Scenario::ExactlyOnce,
+            ServerBug::VoteInMemory | ServerBug::TornTail => Scenario::PowerLoss,
+            ServerBug::ServeTheGone | ServerBug::ForgetNoack | ServerBug::DeadlineStartsAgain => {
+                Scenario::Blocking
+            }
+            ServerBug::QueueWithoutBound => Scenario::Overload,
+            ServerBug::LeaderRestore => Scenario::PowerLoss,
+            ServerBug::HalfExec => Scenario::Transactions,
+            ServerBug::ExpiryByClock => Scenario::Expiry,
+            ServerBug::ForgetAGroup => Scenario::Refs,
+            ServerBug::SnapshotWithoutReleased => Scenario::Nack,
+            ServerBug::ForwardAgain => Scenario::PlainPort,
+            ServerBug::SplitScript | ServerBug::DrawForItself | ServerBug::PopTwice => Scenario::Collections,
+            ServerBug::KeepTheEnded => Scenario::Leases,
+            ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
+            ServerBug::FixedTimeouts => Scenario::SlowCluster,
+            ServerBug::NoLogPin => Scenario::BusyCatchUp,
+        }
+    }
+
+    /// Invariants that describe it. Anything else that fails is another bug.
+    pub(crate) fn caught_by(self) -> &'static [&'static str] {
+        const LOST: [&str; 7] = [
+            "adds_are_kept",
+            "acks_are_final",
+            "nothing_invented",
+            "nothing_skipped",
+            "reads_are_fresh",
+            "equal_state_at_equal_index",
+            "linearizable",
+        ];
+        let bug = match self {
+            Self::Server(bug) => bug,
+            Self::Boot => return &["raft_group"],
+            Self::RetryWithoutDedup => return &["nothing_invented"],
+        };
+        match bug {
+            ServerBug::NoSync | ServerBug::TornTail => &[
+                "log",
+                "adds_are_kept",
+                "acks_are_final",
+                "nothing_invented",
+                "nothing_skipped",
+                "reads_are_fresh",
+                "equal_state_at_equal_index",
+                "linearizable",
+                "nothing_panics",
+                "damaged_nodes_stop",
+                "wait_is_on_disk",
+                "log_matching",
+                "one_leader_per_term",
+                "delivered_once",
+            ],
+            ServerBug::ReplyBeforeCommit => &LOST,
+            ServerBug::DoneThoughOverwritten | ServerBug::LeaderRestore => &[
+                "adds_are_kept",
+                "equal_state_at_equal_index",
+                "log_matching",
+                "nothing_invented",
+                "one_leader_per_term",
+            ],
+            ServerBug::ClockInApply | ServerBug::UnorderedApply => {
+                &["equal_state_at_equal_index", "pipelines_keep_order", "ids_increase"]
+            }
+            ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
+            ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],
+            ServerBug::NoReadIndex => &["reads_are_fresh", "linearizable"],
+            ServerBug::SnapshotWithoutPending => &[
+                "equal_state_at_equal_index",
+                "nothing_skipped",
+                "refusals_did_nothing",
+                "deliveries_are_counted",
+            ],
+            ServerBug::SnapshotWithoutDedup => &["nothing_invented", "equal_state_at_equal_index"],
+            ServerBug::VoteInMemory => &["one_leader_per_term"],
+            ServerBug::ServeTheGone => &["gone_clients_get_nothing"],
+            ServerBug::ForgetNoack => &["noack_leaves_nothing"],
+            ServerBug::QueueWithoutBound => &["bounds_are_kept"],
+            ServerBug::DeadlineStartsAgain => &["answers_are_in_time"],
+            ServerBug::HalfExec => &["surface", "equal_state_at_equal_index", "transactions_are_whole"],
+            ServerBug::ExpiryByClock => &["ends_in_time"],
+            ServerBug::ForgetAGroup => &["surface"],
+            ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
+            ServerBug::ForwardAgain => &["nothing_invented", "surface", "pipelines_keep_order"],
+            ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],
+            ServerBug::DrawForItself => &["equal_state_at_equal_index"],
+            ServerBug::KeepTheEnded => &["one_lease_holder"],
+            ServerBug::IgnoreFreeSpace => &["space_is_reclaimed"],
+            ServerBug::FixedTimeouts => &["requests_make_progress", "leaders_are_stable"],
+            ServerBug::NoLogPin => &["followers_catch_up"],
+            ServerBug::PurgeTooMuch => &[
+                "nothing_panics",
+                "damaged_nodes_stop",
+                "adds_are_kept",
+                "replicas_converge",
+                "heals_in_time",
+            ],
+        }
+    }
+}
+
+/// Plants each bug and looks for a seed that catches it.
+pub(crate) fn run(only: Option<Bug>, seeds_max: u64, jobs: usize) -> ExitCode {
+    let bugs: Vec<Bug> = only.map_or_else(|| Bug::value_variants().to_vec(), |bug| vec![bug]);
+    if let Err(error) = bugs.iter().try_for_each(|bug| bug.check_available()) {
+        eprintln!("{error}");
+        return ExitCode::from(2);
+    }
+    println!("{:<28}{:<22}{:>6}  caught by", "bug", "scenario", "seeds");
+    let mut missed = 0;
+    for bug in bugs {
+        let (mut tried, mut caught, mut wrong) = (0, None, BTreeSet::new());
+        let end = subprocess::all(
+            1..=seeds_max,
+            jobs,
+            |seed| subprocess::one_seed(bug.scenario(), *seed, Some(bug)),
+            |_, told| {
+                tried += 1;
+                let broken: BTreeSet<String> =
+                    told.violations.into_iter().map(|seen| seen.invariant).collect();
+                caught = broken.iter().find(|name| bug.caught_by().contains(&name.as_str())).cloned();
+                wrong.extend(broken);
+                caught.is_none()
+            },
+        );
+        if let Err(error) = end {
+            eprintln!("cannot run a seed: {error}");
+            return ExitCode::from(2);
+        }
+        let by = caught.unwrap_or_else(|| {
+            missed += 1;
+            let others: Vec<String> = wrong.into_iter().collect();
+            if others.is_empty() { "NOT CAUGHT".to_owned() } else { format!("ONLY {}", others.join(", ")) }
+        });
+        println!("{:<28}{:<22}{tried:>6}  {by}", bug.name(), bug.scenario().name());
+    }
+    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::from(1) }
+}

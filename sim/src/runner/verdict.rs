@@ -1,0 +1,52 @@
+//! The result of one run.
+
+use std::{io::IsTerminal, time::Duration};
+
+use weir_checker::check::Violation;
+
+use super::failure::failure;
+use crate::{faults::coverage::Coverage, scenarios::Scenario};
+
+/// What came of a run.
+pub(crate) struct Verdict {
+    /// Empty when all was well; earliest first.
+    pub(crate) violations: Vec<Violation>,
+    /// The timeline.
+    pub(crate) lines: Vec<String>,
+    /// Digest of the timeline.
+    pub(crate) digest: u64,
+    /// Simulated time that passed.
+    pub(crate) simulated: Duration,
+    /// Real time that it took. Not part of the timeline.
+    pub(crate) real: Duration,
+    /// One line of figures.
+    pub(crate) summary: String,
+    /// What struck where.
+    pub(crate) coverage: Coverage,
+    /// How long it took, after the faults, until every key was written again.
+    pub(crate) healed: Option<Duration>,
+}
+
+impl Verdict {
+    pub(crate) fn print(&self, scenario: Scenario, seed: u64, replay: &str) {
+        if !self.violations.is_empty() {
+            print!("{}", failure(self));
+        }
+        println!(
+            "{} seed {seed}: {}; {}; digest {:016x}; {:.1} simulated s",
+            scenario.name(),
+            if self.violations.is_empty() { "clean" } else { "VIOLATED" },
+            self.summary,
+            self.digest,
+            self.simulated.as_secs_f64(),
+        );
+        // Not on stdout: the same seed prints the same bytes there.
+        if std::io::stderr().is_terminal() {
+            let (simulated, real) = (self.simulated.as_secs_f64(), self.real.as_secs_f64());
+            eprintln!("in {real:.2} s, {:.0} simulated seconds a second", simulated / real.max(1e-6));
+        }
+        if !self.violations.is_empty() {
+            println!("replay: {replay}");
+        }
+    }
+}

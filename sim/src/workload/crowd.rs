@@ -1,0 +1,58 @@
+//! The number and kinds of clients in a run, as stored in a plan file.
+
+use serde::{Deserialize, Serialize};
+
+/// How many clients of each kind, and how fast they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Crowd {
+    /// XADD alone, in pipelines and in transactions.
+    pub(crate) producers: usize,
+    /// XADD with IDMP, repeated until it is answered.
+    #[serde(default)]
+    pub(crate) repeaters: usize,
+    /// XREADGROUP, XACK, XCLAIM and XAUTOCLAIM.
+    pub(crate) consumers: usize,
+    /// XREADGROUP NOACK with BLOCK.
+    pub(crate) takers: usize,
+    /// XREADGROUP with BLOCK, cut off while they wait.
+    pub(crate) quitters: usize,
+    /// XRANGE, XREVRANGE, XREAD BLOCK, half of them on followers.
+    pub(crate) readers: usize,
+    /// XADD and WAIT.
+    pub(crate) waiters: usize,
+    /// DEL, XGROUP CREATE and DESTROY, XLEN and more, on keys of their own.
+    pub(crate) scratchers: usize,
+    /// Transactions, references and released entries, on keys of their own.
+    #[serde(default)]
+    pub(crate) surface: usize,
+    /// Which of these most.
+    #[serde(default)]
+    pub(crate) mix: Mix,
+    /// SET with PX and GET, each setting a key of its own.
+    #[serde(default)]
+    pub(crate) timed: usize,
+    /// Queues, scores and counters, on keys of their own.
+    #[serde(default)]
+    pub(crate) collections: usize,
+    /// SET NX PX, SET IFEQ and DELEX IFEQ, as locks do.
+    #[serde(default)]
+    pub(crate) leaseholders: usize,
+    /// All but readers of followers know no cluster: they ask any node's plain port.
+    #[serde(default)]
+    pub(crate) plain: bool,
+    /// Longest pause between two calls of a client, in milliseconds.
+    pub(crate) pause_ms_max: u64,
+}
+
+/// What clients of the surface do most.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Mix {
+    /// MULTI and WATCH.
+    #[default]
+    Transactions,
+    /// KEEPREF, DELREF, ACKED.
+    References,
+    /// XNACK and CLAIM.
+    Released,
+}

@@ -1,0 +1,211 @@
+//! The network of a simulated node, on turmoil's.
+//!
+//! What turmoil leaves out is added here: a connect that fails takes time, a host that was killed
+//! refuses while one without power stays silent, and a node whose disk stopped mid-operation sends
+//! and receives nothing until the world restarts it.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    io::{Error, ErrorKind, Result},
+    net::{Ipv4Addr, SocketAddr},
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+};
+
+use async_trait::async_trait;
+use rand::{Rng, rngs::StdRng};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use turmoil::net::{TcpListener, TcpStream};
+use weir_env::{
+    BoxStream, Listener, Net, Stream,
+    time::{Duration, sleep},
+};
+
+use crate::world::{
+    bandwidth::{Bandwidth, Throttle},
+    disk::{SimDisk, medium::lock},
+    trace::Trace,
+};
+
+/// How long a refused connect takes.
+const REFUSAL_DELAY: Duration = Duration::from_millis(20);
+
+/// How a host is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Power {
+    On,
+    /// The process is gone, its machine answers for it: connects are refused.
+    Killed,
+    /// Nothing answers.
+    Off,
+}
+
+/// Which hosts are up and how fast their links are, shared by all nodes of a world.
+#[derive(Clone, Default)]
+pub(crate) struct Grid {
+    power: Arc<Mutex<BTreeMap<String, Power>>>,
+    /// Added to every connect that a node makes.
+    connect_delay: Arc<Mutex<Duration>>,
+    pub(crate) bandwidth: Bandwidth,
+}
+
+impl Grid {
+    pub(crate) fn set(&self, host: &str, power: Power) {
+        lock(&self.power).insert(host.to_owned(), power);
+    }
+
+    pub(crate) fn set_connect_delay(&self, delay: Duration) {
+        *lock(&self.connect_delay) = delay;
+    }
+
+    fn power(&self, address: &str) -> Power {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        lock(&self.power).get(host).copied().unwrap_or(Power::On)
+    }
+}
+
+/// How long messages take on one link, in both directions, in milliseconds.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct LinkTime {
+    pub(crate) a: String,
+    pub(crate) b: String,
+    pub(crate) ms: f64,
+    /// Up to this much more.
+    pub(crate) jitter_ms: f64,
+}
+
+impl LinkTime {
+    /// Draws whole ticks whose mean is the wanted time. What is sent and due in the same tick takes half a tick on
+    /// average, since hosts run one after the other in a random order.
+    pub(crate) fn draw(&self, rng: &mut StdRng) -> u64 {
+        let ms = self.ms + self.jitter_ms * rng.random::<f64>();
+        if ms >= 1.0 {
+            return ms.floor() as u64 + u64::from(rng.random::<f64>() < ms.fract());
+        }
+        u64::from(rng.random::<f64>() < 2.0 * ms - 1.0)
+    }
+}
+
+/// Connects to `address` as a host of the simulated network would.
+pub(crate) async fn dial(grid: &Grid, address: &str) -> Result<TcpStream> {
+    match grid.power(address) {
+        Power::Off => return pending().await,
+        Power::Killed => {
+            sleep(REFUSAL_DELAY).await;
+            return Err(Error::new(ErrorKind::ConnectionRefused, address.to_owned()));
+        }
+        Power::On => {}
+    }
+    match TcpStream::connect(address).await {
+        Ok(stream) => Ok(stream),
+        Err(error) => {
+            sleep(REFUSAL_DELAY).await;
+            Err(error)
+        }
+    }
+}
+
+/// One node's network.
+#[derive(Clone)]
+pub(crate) struct SimNet {
+    pub(crate) grid: Grid,
+    pub(crate) disk: SimDisk,
+    pub(crate) trace: Trace,
+}
+
+impl SimNet {
+    fn wrap(&self, inner: TcpStream) -> BoxStream {
+        let ends = inner.local_addr().ok().zip(inner.peer_addr().ok());
+        let throttle = ends.and_then(|(from, to)| self.grid.bandwidth.throttle(from.ip(), to.ip()));
+        Box::new(SimStream { inner, throttle, disk: self.disk.clone(), trace: self.trace.clone() })
+    }
+}
+
+#[async_trait]
+impl Net for SimNet {
+    async fn bind(&self, addr: SocketAddr) -> Result<Box<dyn Listener>> {
+        // A simulated host has one address.
+        let inner = TcpListener::bind((Ipv4Addr::UNSPECIFIED, addr.port())).await?;
+        Ok(Box::new(SimListener { inner, net: self.clone() }))
+    }
+
+    async fn connect(&self, addr: &str) -> Result<BoxStream> {
+        let delay = *lock(&self.grid.connect_delay);
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let inner = dial(&self.grid, addr).await?;
+        Ok(self.wrap(inner))
+    }
+}
+
+struct SimListener {
+    inner: TcpListener,
+    net: SimNet,
+}
+
+#[async_trait]
+impl Listener for SimListener {
+    async fn accept(&self) -> Result<(BoxStream, SocketAddr)> {
+        let (inner, peer) = self.inner.accept().await?;
+        Ok((self.net.wrap(inner), peer))
+    }
+
+    fn local_addr(&self) -> Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+}
+
+struct SimStream {
+    inner: TcpStream,
+    throttle: Option<Throttle>,
+    disk: SimDisk,
+    trace: Trace,
+}
+
+impl Stream for SimStream {
+    fn peer_addr(&self) -> Result<SocketAddr> {
+        self.inner.peer_addr()
+    }
+
+    fn local_addr(&self) -> Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+}
+
+impl AsyncRead for SimStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<()>> {
+        if self.disk.halted() {
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.inner).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for SimStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<Result<usize>> {
+        if self.disk.halted() {
+            return Poll::Pending;
+        }
+        let Self { throttle, trace, .. } = &mut *self;
+        let allowed = match throttle {
+            Some(throttle) => ready!(throttle.poll_turn(cx, trace.precise_now(), buf.len())),
+            None => buf.len(),
+        };
+        let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &buf[..allowed]))?;
+        if let (Ok(from), Ok(to)) = (self.inner.local_addr(), self.inner.peer_addr()) {
+            self.trace.sent(from.port(), to.port(), &buf[..written]);
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
