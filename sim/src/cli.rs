@@ -115,6 +115,12 @@ enum Command {
     Invariants,
     /// Tell what a cluster of yours would do under faults: gaps, redeliveries, WAIT, what its disks allow.
     Report(report::Args),
+    /// Print an example cluster specification for `report`.
+    Example {
+        /// The example to print.
+        #[arg(default_value = "three-zones")]
+        name: report::example::Example,
+    },
     /// Measure how long a sync and a round trip take on this machine, for a report's file.
     Probe(report::probe::Args),
 }
@@ -138,6 +144,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Planted { bug, seeds_max, jobs: most } => planted::run(bug, seeds_max, jobs(most)),
         Command::Report(wanted) => report::report(&wanted),
         Command::Probe(wanted) => report::probe::probe(&wanted),
+        Command::Example { name } => {
+            print!("{}", name.text());
+            ExitCode::SUCCESS
+        }
         Command::Invariants => {
             print!("{}", invariant_table::table());
             ExitCode::SUCCESS

@@ -4,6 +4,7 @@
 //! merges the runs, and [`text`] and [`html`] render the result. [`probe`] measures real hardware as input.
 
 mod diagnostics;
+pub(crate) mod example;
 mod html;
 mod load;
 mod measure;

@@ -56,6 +56,10 @@ pub(crate) fn parse_scenario(text: &str) -> Result<Option<Scenario>, String> {
 }
 
 pub(crate) fn explore(wanted: Args) -> ExitCode {
+    if let Some(Err(error)) = wanted.bug.map(Bug::check_available) {
+        eprintln!("{error}");
+        return ExitCode::from(2);
+    }
     let clean = match &wanted.resume {
         Some(path) => read_clean(path),
         None => BTreeSet::new(),

@@ -13,6 +13,10 @@ use crate::{
 const TRIES_MAX: usize = 160;
 
 pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Option<PathBuf>) -> ExitCode {
+    if let Some(Err(error)) = bug.map(Bug::check_available) {
+        eprintln!("{error}");
+        return ExitCode::from(2);
+    }
     let Some(mut plan) = scenario.plan(seed) else {
         eprintln!("{} draws as it goes and has no plan to cut down", scenario.name());
         return ExitCode::from(2);
@@ -42,7 +46,7 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
         return ExitCode::from(2);
     }
     println!("{before} > {} in {} runs", size(&plan), trial.tries);
-    println!("replay: weir-sim replay {} --trace", out.display());
+    println!("replay: {}", subprocess::replay_file_command(&out));
     ExitCode::from(1)
 }
 

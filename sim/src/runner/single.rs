@@ -101,7 +101,7 @@ pub(crate) fn replay(file: &Path, output: &Output) -> ExitCode {
         return ExitCode::from(2);
     }
     show_logs(output.log);
-    let command = format!("weir-sim replay {} --trace", file.display());
+    let command = subprocess::replay_file_command(file);
     exit_on_panic(command.clone(), output.json);
     let verdict = super::run_plan(&plan, Options { echo: output.trace });
     finish(&verdict, plan.scenario, plan.seed, &command, output)

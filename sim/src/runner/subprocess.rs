@@ -70,12 +70,30 @@ pub(crate) fn cpu_of_children() -> Option<f64> {
     Some((field(13)? + field(14)?) / 100.0)
 }
 
-/// The command that runs a seed again.
+/// The shell command that replays a seed.
 pub(crate) fn replay_command(scenario: Scenario, seed: u64, bug: Option<Bug>) -> String {
-    // Assertions and planted bugs are compiled out of release builds.
-    let profile = if cfg!(debug_assertions) { "WEIR_PROFILE=ci " } else { "" };
     let bug = bug.map(|bug| format!(" --break {}", bug.name())).unwrap_or_default();
-    format!("{profile}just sim {} --seed {seed} --trace{bug}", scenario.name())
+    format!("{} run {} --seed {seed} --trace{bug}", invoked_as(), scenario.name())
+}
+
+/// The shell command that replays a plan file.
+pub(crate) fn replay_file_command(file: &Path) -> String {
+    format!("{} replay {} --trace", invoked_as(), shell_quote(&file.to_string_lossy()))
+}
+
+/// This program as the user named it, so that a printed command runs the same build, installed or not.
+fn invoked_as() -> String {
+    std::env::args_os()
+        .next()
+        .map_or_else(|| "weir-sim".to_owned(), |name| shell_quote(&name.to_string_lossy()))
+}
+
+fn shell_quote(word: &str) -> String {
+    if word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// This program again, set to run one seed.

@@ -1,0 +1,34 @@
+//! `weir-sim example`: cluster specifications built into the binary, for use without a checkout.
+
+/// A file of `sim/examples`.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(crate) enum Example {
+    /// Three zones of one region and every kind of fault, with comments.
+    ThreeZones,
+    /// Three nodes on one machine whose leaders are killed in turn.
+    OneMachine,
+}
+
+impl Example {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::ThreeZones => include_str!("../../examples/three-zones.toml"),
+            Self::OneMachine => include_str!("../../examples/one-machine.toml"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+    use crate::report::spec;
+
+    #[test]
+    fn every_example_is_a_valid_specification() {
+        for example in Example::value_variants() {
+            assert_eq!(spec::read(example.text()).err(), None, "{example:?}");
+        }
+    }
+}
