@@ -15,9 +15,23 @@ use crate::{
     scenarios::Scenario,
 };
 
-/// Simulated Weir clusters: run a seed, explore many, cut a failure down, prove that seeds repeat.
+const EXAMPLES: &str = "Examples:
+  weir-sim run smoke --seed 1
+  weir-sim explore failover --seeds 0..20
+  weir-sim example > cluster.toml
+  weir-sim report cluster.toml --html report.html
+
+Exit status:
+  0  all checks passed
+  1  a check failed
+  2  invalid arguments, invalid input or an I/O error";
+
+/// Deterministic simulator for Weir clusters.
+///
+/// Runs the real server on a simulated network, disk and clock, injects faults and checks invariants.
+/// With the same version of Weir, a scenario and a seed always produce the same run.
 #[derive(Parser)]
-#[command(name = "weir-sim", version)]
+#[command(name = "weir-sim", version, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -26,102 +40,126 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// List the scenarios.
+    #[command(after_help = "Example:\n  weir-sim list")]
     List,
-    /// Run one seed of a scenario. Exits 1 and prints what was violated if anything was.
+    /// Run one seed of a scenario and print any violated invariants.
+    #[command(after_help = "Examples:
+  weir-sim run failover --seed 7 --trace
+  weir-sim run power_loss --seed 1 --break fsync")]
     Run {
-        /// Scenario, see `list`.
+        /// The scenario to run.
         scenario: Scenario,
-        /// Which run.
+        /// Seed that determines the workload, faults and timing.
         #[arg(long)]
         seed: u64,
-        /// Nodes instead of what the seed draws.
+        /// Override the number of nodes (1 to 9).
         #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
         nodes: Option<u16>,
-        /// Seconds of work instead of what the seed draws; faults after that are left out.
+        /// Override the workload duration in simulated seconds; later faults are dropped.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Plant a bug that the checks have to find.
+        /// Plant a bug that the invariants should detect.
         #[arg(long = "break", value_name = "BUG")]
         bug: Option<Bug>,
         #[command(flatten)]
         output: Output,
     },
-    /// Run many seeds; stop at the first that fails and print how to replay it.
+    /// Run many seeds, stop at the first failure and print its replay command.
+    #[command(after_help = "Examples:
+  weir-sim explore partition --seeds 0..50
+  weir-sim explore all --seeds 1000 --resume passed.txt --coverage")]
     Explore {
-        /// Scenario, see `list`, or `all`.
+        /// A scenario from `weir-sim list`, or `all`.
         #[arg(value_parser = explore::parse_scenario)]
         scenario: ScenarioOrAll,
-        /// Seeds, `A..B` (B excluded) or `N` for `0..N`.
+        /// Seed range: `A..B` (excluding B), or `N` for `0..N`.
         #[arg(long, default_value = "0..100", value_parser = explore::parse_range)]
         seeds: std::ops::Range<u64>,
-        /// Runs at a time; all cores by default.
+        /// Number of parallel runs (default: one per core).
         #[arg(long)]
         jobs: Option<usize>,
-        /// Keep clean seeds in this file and leave out those that it holds.
+        /// Record passing seeds in this file and skip those already in it.
         #[arg(long)]
         resume: Option<PathBuf>,
-        /// Print which faults struck where; fail when one never did although it can.
+        /// Print fault coverage, and fail if a reachable combination of fault and crash point was missed.
         #[arg(long)]
         coverage: bool,
-        /// Plant a bug: then a failing seed is what is looked for.
+        /// Plant a bug and search for a seed that detects it.
         #[arg(long = "break", value_name = "BUG")]
         bug: Option<Bug>,
     },
-    /// Run a plan from a file, as `shrink` writes it.
+    /// Run a plan file written by `shrink`.
+    #[command(after_help = "Example:\n  weir-sim replay smoke-1.json --trace")]
     Replay {
-        /// The file.
+        /// The plan, in JSON.
         file: PathBuf,
         #[command(flatten)]
         output: Output,
     },
-    /// Cut a failing seed down to the fewest faults, clients and calls that still fail; write that to a file.
+    /// Reduce a failing seed to a small plan file that still fails.
+    ///
+    /// Removes faults, clients and requests while the same invariant is violated.
+    /// Exits with 1 after writing the plan, and with 0 if the seed passes.
+    #[command(after_help = "Example:\n  weir-sim shrink smoke --seed 1 --break fsync")]
     Shrink {
-        /// Scenario, see `list`.
+        /// The scenario to run.
         scenario: Scenario,
-        /// Which run.
+        /// Seed that determines the workload, faults and timing.
         #[arg(long)]
         seed: u64,
-        /// The file; by default SCENARIO-SEED.json here.
+        /// Output file (default: SCENARIO-SEED.json).
         #[arg(long)]
         out: Option<PathBuf>,
-        /// The planted bug of that run.
+        /// The bug that was planted in the failing run.
         #[arg(long = "break", value_name = "BUG")]
         bug: Option<Bug>,
     },
-    /// Run each seed twice and compare the timelines byte for byte.
+    /// Check determinism: run each seed twice and compare the timelines.
+    #[command(after_help = "Example:\n  weir-sim meta --scenario mixed --seeds 0..5")]
     Meta {
-        /// Scenario, see `list`.
+        /// The scenario to run.
         #[arg(long, default_value = "smoke")]
         scenario: Scenario,
-        /// Seeds, `A..B` (B excluded) or `N` for `0..N`.
+        /// Seed range: `A..B` (excluding B), or `N` for `0..N`.
         #[arg(long, default_value = "0..3", value_parser = explore::parse_range)]
         seeds: std::ops::Range<u64>,
-        /// Another build of this program, of the same sources, for the second run of each seed.
+        /// Use another build of the same sources for the second run.
         #[arg(long, value_name = "PROGRAM")]
         other: Option<PathBuf>,
     },
-    /// Plant every bug in turn; fail when one is not caught, or only by a check that says something else.
+    /// Plant each bug in turn and verify that an expected invariant detects it.
+    ///
+    /// Bugs in the server need a build with debug assertions: build or install with `--profile ci`.
+    #[command(after_help = "Examples:
+  weir-sim planted
+  weir-sim planted fsync --seeds-max 20")]
     Planted {
-        /// Only this one.
+        /// Test only this bug.
         bug: Option<Bug>,
-        /// Most seeds a bug may take.
+        /// Maximum number of seeds to try per bug.
         #[arg(long, default_value_t = 1000)]
         seeds_max: u64,
-        /// Runs at a time; all cores by default.
+        /// Number of parallel runs (default: one per core).
         #[arg(long)]
         jobs: Option<usize>,
     },
-    /// List the invariants: which promise each is about, what it says, which planted bugs it catches.
+    /// List the invariants and the planted bugs that they detect.
+    #[command(after_help = "Example:\n  weir-sim invariants")]
     Invariants,
-    /// Tell what a cluster of yours would do under faults: gaps, redeliveries, WAIT, what its disks allow.
+    /// Estimate failover time, latency and throughput for your own cluster.
+    #[command(after_help = "Examples:
+  weir-sim example > cluster.toml
+  weir-sim report cluster.toml --html report.html")]
     Report(report::Args),
     /// Print an example cluster specification for `report`.
+    #[command(after_help = "Example:\n  weir-sim example > cluster.toml")]
     Example {
         /// The example to print.
         #[arg(default_value = "three-zones")]
         name: report::example::Example,
     },
-    /// Measure how long a sync and a round trip take on this machine, for a report's file.
+    /// Measure this machine's fdatasync and loopback latency, as input for `report`.
+    #[command(after_help = "Example:\n  weir-sim probe --dir /var/lib/weir --toml")]
     Probe(report::probe::Args),
 }
 

@@ -41,7 +41,7 @@ fn a_clean_run_is_0_and_a_violation_is_1_with_a_report_and_the_command_that_runs
         .expect("a log that does not sync is seen");
     let told = String::from_utf8_lossy(&failed.stdout).into_owned();
     assert!(
-        told.contains("must hold: ") && told.contains("replay: ") && told.contains("--break fsync"),
+        told.contains("expected: ") && told.contains("replay: ") && told.contains("--break fsync"),
         "{told}"
     );
 }
@@ -116,7 +116,7 @@ fn a_report_tells_of_gaps_and_writes_a_page() {
     let text = String::from_utf8_lossy(&told.stdout).into_owned();
     assert_eq!(told.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&told.stderr));
     assert!(text.contains("leader of shard 0: process killed, 0.5 s       1"), "{text}");
-    assert!(text.contains("0 unknown, 0 failed") && text.contains("WAIT limit"), "{text}");
+    assert!(text.contains("0 unknown, 0 failed") && text.contains("WAIT timeout"), "{text}");
     assert!(std::fs::read_to_string(&page).expect("a page").contains("<svg"));
 }
 
@@ -140,7 +140,7 @@ fn a_file_that_cannot_be_is_refused_with_its_line() {
     std::fs::write(&path, plan.replacen("\"format\": 1", "\"format\": 99", 1)).expect("written");
     let told = weir_sim(&["replay", &path.to_string_lossy()]);
     assert_eq!(told.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&told.stderr).contains("line 2: a plan of format 99"));
+    assert!(String::from_utf8_lossy(&told.stderr).contains("line 2: unsupported plan format 99"));
 }
 
 #[test]

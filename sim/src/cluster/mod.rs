@@ -427,7 +427,7 @@ impl Cluster {
                 .collect();
             text.push_str(&format!("shard {shard}: {}; ", places.join(", ")));
         }
-        if text.is_empty() { "no replica runs".to_owned() } else { text }
+        if text.is_empty() { "no replica is running".to_owned() } else { text }
     }
 }
 

@@ -8,7 +8,9 @@ pub(crate) type Level = (&'static str, usize, usize);
 /// Judges what one node holds.
 pub(crate) fn check(node: &str, levels: &[Level]) -> Result<(), String> {
     match levels.iter().find(|(_, now, most)| now > most) {
-        Some((setting, now, most)) => Err(format!("{node}: {setting} is {most}, and there are {now}")),
+        Some((setting, now, most)) => {
+            Err(format!("{node}: {setting} is {most}, but the current count is {now}"))
+        }
         None => Ok(()),
     }
 }

@@ -16,9 +16,9 @@ pub(crate) enum Excuse {
 /// Judges the last words of a node that stopped by itself.
 pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<(), String> {
     let named = match excuse {
-        None => return Err(format!("{node} stopped by itself: {said}")),
+        None => return Err(format!("{node} exited unexpectedly: {said}")),
         Some(Excuse::Damaged) => {
-            ["damaged", "missing", "lost", "holds no", "cannot be read", "not a"].as_slice()
+            ["damaged", "corrupt", "missing", "lost", "holds no", "cannot be read", "not a"].as_slice()
         }
         Some(Excuse::Wiped) => &["lost its data", "claimed", "rejoin"],
         Some(Excuse::SyncFails) => {
@@ -28,7 +28,7 @@ pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<()
     if named.iter().any(|word| said.contains(word)) {
         return Ok(());
     }
-    Err(format!("{node} stopped ({excuse:?}) and does not say why: {said}"))
+    Err(format!("{node} exited with an error that does not name the cause ({excuse:?}): {said}"))
 }
 
 #[cfg(test)]

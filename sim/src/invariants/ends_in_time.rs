@@ -56,27 +56,27 @@ pub(crate) fn check(calls: &[Timed], names: &[String]) -> Vec<Violation> {
                     && set.ended < call.started
                     && call.ended + OFF_MAX + lasts / 8 < set.started + lasts
                 {
-                    wrong(call.started, format!("{token} was gone long before its time"));
+                    wrong(call.started, format!("{token} expired too early"));
                 }
                 continue;
             };
             let Some((set, _, lasts, known)) = sets.iter().find(|(_, set, ..)| *set == token) else {
-                wrong(call.started, format!("{token} was read and never set"));
+                wrong(call.started, format!("{token} was read but never set"));
                 continue;
             };
             // A set of unknown end may have been done late.
             if *known && call.started > set.ended + lasts + lasts / 8 + OFF_MAX {
-                wrong(call.started, format!("{token} was there long after its time"));
+                wrong(call.started, format!("{token} was still readable long after its expiry"));
             }
             if *known && gone.iter().any(|(from, to)| *from > set.ended && *to < call.started) {
-                wrong(call.started, format!("{token} came back after it was gone"));
+                wrong(call.started, format!("{token} reappeared after it expired"));
             }
             let later = sets.iter().find(|(other, _, _, known)| *known && other.started > set.ended);
             if let Some((later, newer, ..)) = later
                 && *known
                 && later.ended < call.started
             {
-                wrong(call.started, format!("{token} was read after {newer} had taken its place"));
+                wrong(call.started, format!("{token} was read after {newer} had replaced it"));
             }
         }
     }

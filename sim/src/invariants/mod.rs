@@ -27,34 +27,28 @@ pub(crate) mod time_follows_clocks;
 pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
 
-/// Of the story of one log, and of the stories of Raft groups over a toy state: they judge by a model of their own.
+/// Checked by the `wal`, `raft` and `power` scenarios against their own models.
 pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
-/// What the properties say that only the simulator sees, by name.
+/// Name and description of each invariant that only the simulator checks.
 pub(crate) const WORDS: [(&str, &str); 25] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
-    (log_matching::NAME, "two logs that hold the same index in the same term hold the same entry there"),
-    (one_owner_per_slot::NAME, "at most one shard owns a slot, in the state of whoever leads it"),
-    (
-        wait_is_on_disk::NAME,
-        "a WAIT that answers k finds the write on the disks of k other nodes at that moment",
-    ),
-    (linearizable::NAME, "some order of the calls, within their times, explains every answer"),
-    (surface::NAME, "some order of transactions, deletions and releases explains every answer"),
-    (collections::NAME, "some order of the calls explains what lists, sorted sets and hashes answered"),
-    (one_lease_holder::NAME, "nobody takes a lease while another may still count on it"),
-    (ends_in_time::NAME, "a value that was set to end is there until then, gone after, and never comes back"),
-    (
-        damaged_nodes_stop::NAME,
-        "a node whose files are damaged says so and stays out, and no other node stops",
-    ),
+    (log_matching::NAME, "log entries with the same index and term are identical"),
+    (one_owner_per_slot::NAME, "each slot is owned by at most one shard"),
+    (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
+    (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),
+    (surface::NAME, "transactions, entry deletions and XNACK are linearizable"),
+    (collections::NAME, "list, sorted set and hash commands are linearizable"),
+    (one_lease_holder::NAME, "a lease has at most one holder at a time"),
+    (ends_in_time::NAME, "a key with a TTL is readable until it expires and never afterwards"),
+    (damaged_nodes_stop::NAME, "a node exits only after a disk fault, with an error that names the cause"),
     (
         watermarks_keep_order::NAME,
-        "a snapshot covers what was applied, a majority has on disk what was applied, and nothing goes back",
+        "snapshots hold only applied entries, applied entries are durable on a majority, and indexes never decrease",
     ),
-    (bounds_are_kept::NAME, "what can grow stays within its named bound"),
+    (bounds_are_kept::NAME, "queues and connection counts stay within their configured limits"),
     (nothing_panics::NAME, "no task of a node panics"),
     (heals_in_time::NAME, "after the faults every key is written again within ten election timeouts"),
     (
@@ -62,7 +56,7 @@ pub(crate) const WORDS: [(&str, &str); 25] = [
         "after the faults a shard with a majority of its replicas serves within four election timeouts",
     ),
     (replicas_converge::NAME, "after the faults all replicas reach the same index"),
-    (pending_is_settled::NAME, "what is pending can be read again by its owner and acknowledged"),
+    (pending_is_settled::NAME, "a consumer can reread and acknowledge its pending entries"),
     (
         requests_make_progress::NAME,
         "on slow disks and links, writes and reads keep succeeding, and do so again within 15 s of a fault",
@@ -80,8 +74,8 @@ pub(crate) const WORDS: [(&str, &str); 25] = [
         time_follows_clocks::NAME,
         "ids follow a majority's forward clock step within 10 s and never run ahead of it",
     ),
-    (LOG, "the log gives back what was synced, in order, or says that it is damaged"),
-    (RAFT_GROUP, "a group applies one sequence everywhere and tells every proposal's fate"),
+    (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
+    (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];
 
 /// An invariant in words.

@@ -53,7 +53,7 @@ pub(crate) fn check(calls: &[Lease], names: &[String]) -> Vec<Violation> {
         });
         if let Some(other) = taken {
             let text = format!(
-                "{}: {} took a lease that {} had until {:.3} s",
+                "{}: {} acquired a lease that {} held until {:.3} s",
                 names[call.key],
                 other.holder,
                 call.holder,

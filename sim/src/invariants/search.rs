@@ -65,7 +65,7 @@ pub(crate) fn check<M: Model>(
             Search::GaveUp => undecided += 1,
             Search::Stuck(call) => {
                 let text = format!(
-                    "{}: no order of the calls explains that c{} asked {:?} and was told {:?}",
+                    "{}: not linearizable: c{} sent {:?} and received {:?}",
                     names[key], call.client, call.asked, call.told
                 );
                 found.push(Violation { invariant, at: call.started, text });

@@ -54,7 +54,7 @@ impl Service {
             self.took[at] = Some(now - since);
         } else if now - since > within {
             return Err(format!(
-                "shard {shard}: a majority of its replicas has been there for {} ms and none serves, {} ms are allowed",
+                "shard {shard}: not serving although a majority of its replicas has been up for {} ms (limit {} ms)",
                 (now - since).as_millis(),
                 within.as_millis()
             ));

@@ -8,7 +8,9 @@ pub(crate) fn check(key: &str, token: u64, answered: u64, holders: usize) -> Res
     if answered <= holders as u64 {
         return Ok(());
     }
-    Err(format!("{key}: WAIT answered {answered} for token {token}, {holders} other nodes have it on disk"))
+    Err(format!(
+        "{key}: WAIT returned {answered} for token {token}, but only {holders} other nodes have it on disk"
+    ))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ impl Watermarks {
     pub(crate) fn saw(&mut self, node: usize, life: u32, shard: u32, now: Marks) -> Result<(), String> {
         if now.snapshot > now.applied {
             return Err(format!(
-                "shard {shard} on n{}: a snapshot up to {}, applied up to {}",
+                "shard {shard} on n{}: snapshot index {} is ahead of applied index {}",
                 node + 1,
                 now.snapshot,
                 now.applied
@@ -56,7 +56,7 @@ pub(crate) fn check_majority(shard: u32, applied: u64, durable: &[Option<u64>]) 
     if 2 * holders > durable.len() {
         return Ok(());
     }
-    Err(format!("shard {shard}: applied up to {applied}, the voters' disks hold up to {durable:?}"))
+    Err(format!("shard {shard}: applied up to {applied}, but the voters' durable indexes are {durable:?}"))
 }
 
 #[cfg(test)]

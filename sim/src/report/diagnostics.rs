@@ -30,7 +30,7 @@ impl Places<'_> {
         if ms.is_finite() && (0.0..=most).contains(&ms) {
             return Ok(ms);
         }
-        Err(self.at(&value.span(), &format!("{name} = {ms}: a time from 0 to {most} is needed")))
+        Err(self.at(&value.span(), &format!("{name} = {ms}: must be between 0 and {most}")))
     }
 
     pub(super) fn count<T>(&self, value: &Spanned<T>, name: &str, from: T, to: T) -> Result<T, Unusable>
@@ -41,6 +41,6 @@ impl Places<'_> {
         if count >= from && count <= to {
             return Ok(count);
         }
-        Err(self.at(&value.span(), &format!("{name} = {count}: a number from {from} to {to} is needed")))
+        Err(self.at(&value.span(), &format!("{name} = {count}: must be between {from} and {to}")))
     }
 }

@@ -57,24 +57,24 @@ pub(crate) fn page(spec: &Checked, figures: &Figures) -> String {
         escaped(&about(spec, figures))
     );
     for violation in &figures.violations {
-        let _ = writeln!(out, "<p class=\"bad\">A promise was broken: {}</p>", escaped(violation));
+        let _ = writeln!(out, "<p class=\"bad\">Invariant violated: {}</p>", escaped(violation));
     }
     tiles(&mut out, figures);
-    section(&mut out, "Answered appends over time", &drawn(WIDTH, 300, |area| over_time(area, figures)));
+    section(&mut out, "Acknowledged appends over time", &drawn(WIDTH, 300, |area| over_time(area, figures)));
     let gaps = drawn(WIDTH, 70 + 34 * figures.gaps.len() as u32, |area| gaps(area, figures));
-    section(&mut out, "Failover gap of each fault", &format!("{gaps}{}", gap_table(figures)));
+    section(&mut out, "Failover gap by fault", &format!("{gaps}{}", gap_table(figures)));
     if !figures.waits.is_empty() {
         let chart = drawn(WIDTH, 60 + 34 * figures.waits.len() as u32, |area| waits(area, figures));
         section(
             &mut out,
-            "What WAIT counts within its time limit",
+            "Replicas confirmed by WAIT, by timeout",
             &format!("{chart}{}", wait_table(figures)),
         );
     }
     if !figures.bound.is_empty() {
         let chart = drawn(WIDTH, 300, |area| bound(area, figures));
-        let text = format!("{chart}{}<p>The disk: {}.</p>", bound_table(figures), escaped(&disk(figures)));
-        section(&mut out, "What disk and network allow", &text);
+        let text = format!("{chart}{}<p>Disk: {}.</p>", bound_table(figures), escaped(&disk(figures)));
+        section(&mut out, "Throughput limit of disk and network", &text);
     }
     let _ = writeln!(out, "<p class=\"soft\">{}</p>\n</main></body></html>", how(spec));
     out
@@ -89,9 +89,9 @@ fn tiles(out: &mut String, figures: &Figures) {
     let tiles = [
         (ms(gaps.p50_ms), "failover gap, median"),
         (ms(gaps.p99_ms), "failover gap, p99"),
-        (ms(figures.appends.p50_ms), "append, median"),
-        (percent(figures.redelivered, figures.entries), "of the entries delivered again"),
-        (format!("{:.0} %", 100.0 * figures.disk_busy), "of the busiest disk's time"),
+        (ms(figures.appends.p50_ms), "append latency, median"),
+        (percent(figures.redelivered, figures.entries), "of entries redelivered"),
+        (format!("{:.0} %", 100.0 * figures.disk_busy), "utilization of the busiest disk"),
     ];
     out.push_str("<div class=\"tiles\">");
     for (figure, what) in tiles {
@@ -121,7 +121,7 @@ fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
 fn gap_table(figures: &Figures) -> String {
     let rows = figures.gaps.iter().chain([&figures.all_gaps, &figures.other_shards]);
     table(
-        &["fault", "shards", "p50", "p99", "longest"],
+        &["fault", "shards", "p50", "p99", "max"],
         rows.map(|Spread { name, count, p50_ms, p99_ms, longest_ms, .. }| {
             vec![escaped(name), count.to_string(), ms(*p50_ms), ms(*p99_ms), ms(*longest_ms)]
         }),
@@ -130,8 +130,8 @@ fn gap_table(figures: &Figures) -> String {
 
 fn wait_table(figures: &Figures) -> String {
     let most = figures.waits.values().map(Vec::len).max().unwrap_or(0);
-    let mut head = vec!["limit".to_owned()];
-    head.extend((0..most).map(|copies| format!("{copies} other copies")));
+    let mut head = vec!["timeout".to_owned()];
+    head.extend((0..most).map(|copies| format!("WAIT = {copies}")));
     head.push("calls".to_owned());
     let head: Vec<&str> = head.iter().map(String::as_str).collect();
     let rows = figures.waits.iter().map(|(limit, counts)| {
@@ -149,7 +149,7 @@ fn bound_table(figures: &Figures) -> String {
         let per_second = format!("{:.0}", bound.per_second);
         vec![writers.to_string(), per_second, ms(bound.p50), ms(bound.p99), format!("{:.1}", bound.per_sync)]
     });
-    table(&["writers at once", "writes/s", "p50", "p99", "writes a sync"], rows)
+    table(&["concurrent writers", "writes/s", "p50", "p99", "writes/sync"], rows)
 }
 
 fn escaped(text: &str) -> String {
@@ -202,7 +202,7 @@ fn over_time(area: &Area<'_>, figures: &Figures) -> Drawn {
         .light_line_style(TRANSPARENT)
         .axis_style(GRID)
         .label_style(font(13))
-        .x_desc("seconds after the load began")
+        .x_desc("seconds since the start of the load")
         .y_desc("appends/s")
         .x_label_formatter(&|x| format!("{x:.0}"))
         .y_label_formatter(&|y| format!("{y:.0}"))
@@ -242,7 +242,9 @@ fn gaps(area: &Area<'_>, figures: &Figures) -> Drawn {
         .light_line_style(TRANSPARENT)
         .axis_style(GRID)
         .label_style(font(13))
-        .x_desc("milliseconds without an answered write; one dot a run and shard, the line is the median")
+        .x_desc(
+            "milliseconds without an acknowledged write (one dot per run and shard; the line is the median)",
+        )
         .x_label_formatter(&|x| format!("{x:.0}"))
         .draw()?;
     let (left, _) = chart.plotting_area().get_pixel_range();
@@ -279,7 +281,7 @@ fn waits(area: &Area<'_>, figures: &Figures) -> Drawn {
         .y_labels(0)
         .axis_style(GRID)
         .label_style(font(13))
-        .x_desc("% of the calls that counted no other copy, one, two ... (left to right)")
+        .x_desc("share of calls by number of other replicas confirmed (0 on the left)")
         .x_label_formatter(&|x| format!("{x:.0} %"))
         .draw()?;
     let (left, _) = chart.plotting_area().get_pixel_range();
@@ -322,7 +324,7 @@ fn bound(area: &Area<'_>, figures: &Figures) -> Drawn {
         .light_line_style(TRANSPARENT)
         .axis_style(GRID)
         .label_style(font(13))
-        .x_desc("writers at once, each waiting for its answer")
+        .x_desc("concurrent writers, each with one request in flight")
         .y_desc("writes/s")
         .y_label_formatter(&|y| format!("{y:.0}"))
         .draw()?;

@@ -322,7 +322,7 @@ impl<'a> Run<'a> {
     fn step(&mut self) -> Result<(), String> {
         let ends = self.cluster.step().map_err(|violation| violation.to_string())?;
         match ends.first() {
-            Some((node, said)) => Err(format!("{} ended: {said}", self.spec.nodes[*node].name)),
+            Some((node, said)) => Err(format!("{} exited: {said}", self.spec.nodes[*node].name)),
             None => Ok(()),
         }
     }

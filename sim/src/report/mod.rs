@@ -22,32 +22,32 @@ use std::{
 use self::{measure::Measured, spec::Checked, statistics::Figures};
 use crate::runner::subprocess;
 
-/// What the command line wants.
+/// Arguments of `weir-sim report`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The cluster, its load and its faults; `sim/examples/three-zones.toml` shows all that can stand there.
+    /// Cluster specification in TOML; `weir-sim example` prints one to start from.
     file: PathBuf,
-    /// Also write a page with charts, of one file.
+    /// Also write a self-contained HTML report with charts.
     #[arg(long, value_name = "OUT")]
     html: Option<PathBuf>,
-    /// Also write all figures as JSON.
+    /// Also write the results as JSON.
     #[arg(long, value_name = "OUT")]
     json: Option<PathBuf>,
-    /// Runs instead of what the file says.
+    /// Override the number of runs.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: Option<u64>,
-    /// The first seed.
+    /// Seed of the first run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Runs at a time; all cores by default.
+    /// Number of parallel runs (default: one per core).
     #[arg(long)]
     jobs: Option<usize>,
-    /// One run, told as a line of JSON.
+    /// Run one seed and print its measurements as JSON.
     #[arg(long, hide = true)]
     one: bool,
 }
 
-/// Carries it out.
+/// Runs the specification and writes the report.
 pub(crate) fn report(wanted: &Args) -> ExitCode {
     let spec = match read(&wanted.file) {
         Ok(spec) => spec,
@@ -122,7 +122,7 @@ fn all(wanted: &Args, runs: u64) -> Result<Vec<Measured>, String> {
     if bar {
         eprintln!();
     }
-    end.map_err(|error| format!("cannot run: {error}"))?;
+    end.map_err(|error| format!("cannot start a simulation process: {error}"))?;
     if let Some(failure) = failure {
         return Err(failure);
     }

@@ -19,22 +19,22 @@ const ROUND_TRIP_BYTES: usize = 64;
 /// Fewer than this say nothing about the slowest in a thousand.
 const SAMPLES_MIN: usize = 20;
 
-/// What the command line wants.
+/// Arguments of `weir-sim probe`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Directory on the disk to measure.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Seconds for each of the two.
+    /// Duration of each measurement (disk, then network).
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Files that are synced at once: as many as nodes share the disk.
+    /// Number of files to sync concurrently; use the number of nodes that share the disk.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     writers: u16,
     /// Print JSON.
     #[arg(long, conflicts_with = "toml")]
     json: bool,
-    /// Print the sections `[disk]` and `[network]` of a report's file.
+    /// Print the `[disk]` and `[network]` sections of a cluster specification.
     #[arg(long)]
     toml: bool,
 }
@@ -75,7 +75,7 @@ struct Probed {
     loopback: Times,
 }
 
-/// Carries it out.
+/// Measures both latencies and prints them.
 pub(crate) fn probe(wanted: &Args) -> ExitCode {
     let long = Duration::from_secs(wanted.seconds);
     let measured = syncs(&wanted.dir, usize::from(wanted.writers), long)
@@ -96,7 +96,10 @@ pub(crate) fn probe(wanted: &Args) -> ExitCode {
         print!("{}", table(&probed));
     }
     if probed.fdatasync.samples < SAMPLES_MIN {
-        eprintln!("only {} syncs: take more --seconds", probed.fdatasync.samples);
+        eprintln!(
+            "only {} syncs were measured; increase --seconds for reliable percentiles",
+            probed.fdatasync.samples
+        );
     }
     ExitCode::SUCCESS
 }
@@ -120,7 +123,7 @@ fn table(probed: &Probed) -> String {
 fn sections(probed: &Probed) -> String {
     let disk = &probed.fdatasync;
     format!(
-        "[network]\n# The loopback of this machine: put the round trip inside a zone of yours here.\nrtt-ms = {:.3}\n\n\
+        "[network]\n# Measured on loopback. Replace it with the round-trip time within your zones.\nrtt-ms = {:.3}\n\n\
          [disk]\nmin-ms = {:.3}\np50-ms = {:.3}\np90-ms = {:.3}\np99-ms = {:.3}\np999-ms = {:.3}\nmax-ms = {:.3}\n",
         probed.loopback.p50_ms, disk.min_ms, disk.p50_ms, disk.p90_ms, disk.p99_ms, disk.p999_ms, disk.max_ms
     )

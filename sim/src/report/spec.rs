@@ -268,7 +268,7 @@ fn check(spec: &Spec, places: &Places<'_>) -> Result<Checked, Unusable> {
     let rate = *load.rate.get_ref();
     if !(rate.is_finite() && rate > 0.0 && rate <= 100_000.0) {
         return Err(
-            places.at(&load.rate.span(), &format!("rate = {rate}: more than 0 adds a second are needed"))
+            places.at(&load.rate.span(), &format!("rate = {rate}: must be above 0 and at most 100000"))
         );
     }
     let mut client_zones = Vec::new();
@@ -318,7 +318,7 @@ fn nodes(cluster: &ClusterSpec, places: &Places<'_>) -> Result<Vec<NodeSpec>, Un
     let span = cluster.nodes.span();
     let nodes = cluster.nodes.get_ref();
     if nodes.is_empty() || nodes.len() > 9 {
-        let what = format!("{} nodes: a cluster has 1 to 9", nodes.len());
+        let what = format!("{} nodes: the simulator supports 1 to 9", nodes.len());
         return Err(places.at(&span, &what));
     }
     let mut names = BTreeSet::new();
@@ -327,12 +327,13 @@ fn nodes(cluster: &ClusterSpec, places: &Places<'_>) -> Result<Vec<NodeSpec>, Un
         for word in [name, zone] {
             let plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
             if word.is_empty() || word.len() > NAME_LENGTH_MAX || !word.chars().all(plain) {
-                let what = format!("{word:?}: names have 1 to {NAME_LENGTH_MAX} letters, digits or hyphens");
+                let what =
+                    format!("{word:?}: names must have 1 to {NAME_LENGTH_MAX} letters, digits or hyphens");
                 return Err(places.at(&node.span(), &what));
             }
         }
         if !names.insert(name) {
-            return Err(places.at(&node.span(), &format!("there are two nodes {name:?}")));
+            return Err(places.at(&node.span(), &format!("duplicate node name {name:?}")));
         }
     }
     Ok(nodes.iter().map(|node| node.get_ref().clone()).collect())
@@ -349,12 +350,12 @@ fn settings(cluster: &ClusterSpec, places: &Places<'_>) -> Result<Vec<(String, S
             toml::Value::Integer(number) => number.to_string(),
             toml::Value::Boolean(flag) => flag.to_string(),
             other => {
-                let what = format!("settings: {name} = {other} is no setting of a node");
+                let what = format!("settings: {name} = {other} must be a string, integer or boolean");
                 return Err(places.at(&cluster.settings.span(), &what));
             }
         };
         if OURS.contains(&name.as_str()) {
-            let what = format!("settings: {name} is what the simulated world decides");
+            let what = format!("settings: {name} is set by the simulator; remove it");
             return Err(places.at(&cluster.settings.span(), &what));
         }
         settings.push((name.clone(), text));
@@ -409,7 +410,7 @@ fn sync(disk: &DiskSpec, places: &Places<'_>) -> Result<Quantiles, Unusable> {
         let ms = places.time(value, name, 60_000.0)?;
         if ms < before {
             return Err(
-                places.at(&value.span(), &format!("{name} = {ms} is less than the quantile before it"))
+                places.at(&value.span(), &format!("{name} = {ms} is less than the previous percentile"))
             );
         }
         before = ms;
@@ -451,7 +452,7 @@ fn faults(
                 (Target::LeaderOf(number), format!("leader of shard {number}"))
             }
             _ => {
-                let what = "a fault needs one of `node`, `zone` and `leader-of`";
+                let what = "a fault needs exactly one of `node`, `zone` and `leader-of`";
                 return Err(places.at(&fault.at_s.span(), what));
             }
         };
@@ -486,10 +487,10 @@ mod tests {
             ("rtt-ms = 0.4", "rtt-ms = -1", "rtt-ms = -1"),
             ("producers = 9", "producers = 0", "producers = 0"),
             ("producers = 9", "producer = 9", "unknown field `producer`"),
-            ("p99-ms = 4.0", "p99-ms = 0.1", "less than the quantile before it"),
+            ("p99-ms = 4.0", "p99-ms = 0.1", "less than the previous percentile"),
             ("leader-of = 0", "leader-of = 7", "leader-of = 7"),
             ("leader-of = 0", "node = \"n9\"", "no node \"n9\""),
-            ("leader-of = 0", "leader-of = 0\nnode = \"n1\"", "needs one of"),
+            ("leader-of = 0", "leader-of = 0\nnode = \"n1\"", "needs exactly one of"),
             ("kind = \"kill\"", "kind = \"explode\"", "unknown variant `explode`"),
             ("rate = 300", "rate = 0", "rate = 0"),
             ("heartbeat-ms = 120", "heartbeat = 120", "heartbeat"),

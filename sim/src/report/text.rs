@@ -10,7 +10,7 @@ use super::{
 /// What the runs are, in one sentence.
 pub(crate) fn about(spec: &Checked, figures: &Figures) -> String {
     format!(
-        "{} nodes, {} shards, {} appends/s asked for by {} producers, {} consumers; {} runs of {} s",
+        "{} nodes, {} shards, {} appends/s offered by {} producers, {} consumers; {} runs of {} s",
         spec.nodes.len(),
         spec.shards,
         spec.rate,
@@ -24,15 +24,14 @@ pub(crate) fn about(spec: &Checked, figures: &Figures) -> String {
 /// What has to be known to read the figures.
 pub(crate) fn how(spec: &Checked) -> String {
     format!(
-        "A gap is the longest time in which no writer of a shard was answered; writers try again every 10 ms and give an \
-         answer up after {} ms. {HOW}",
+        "A failover gap is the longest interval in which a shard acknowledged no write. Writers retry every 10 ms \
+         and time out after {} ms. {HOW}",
         spec.answer.as_millis()
     )
 }
 
-const HOW: &str = "Times of a simulated world: the disk and the network take as long as \
-     the file says, in whole milliseconds whose mean is right (a round trip takes 1 ms at least), and the processors \
-     take no time at all.";
+const HOW: &str = "All times are simulated. Disk and network latencies follow the specification, rounded to whole \
+     milliseconds with the mean preserved (a round trip takes at least 1 ms). CPU time is not modelled.";
 
 /// Milliseconds, as short as they can be told.
 pub(crate) fn ms(ms: f64) -> String {
@@ -52,7 +51,7 @@ pub(crate) fn tables(spec: &Checked, figures: &Figures) -> String {
     let appends = &figures.appends;
     let _ = writeln!(
         out,
-        "appends       {} answered, {} unknown, {} failed; p50 {}, p99 {}, longest {}",
+        "appends       {} acknowledged, {} unknown, {} failed; p50 {}, p99 {}, max {}",
         appends.count,
         figures.unknown,
         figures.failed,
@@ -63,7 +62,7 @@ pub(crate) fn tables(spec: &Checked, figures: &Figures) -> String {
     if spec.consumers > 0 {
         let _ = writeln!(
             out,
-            "redeliveries  {} for {} entries ({}); {} entries not handled in the end",
+            "redeliveries  {} for {} entries ({}); {} entries left unprocessed",
             figures.redelivered,
             figures.entries,
             percent(figures.redelivered, figures.entries),
@@ -83,12 +82,12 @@ pub(crate) fn tables(spec: &Checked, figures: &Figures) -> String {
 /// What the disks can do and what they did.
 pub(crate) fn disk(figures: &Figures) -> String {
     let most = if figures.sync_mean_ms > 0.0 {
-        format!("at most {:.0} a second", 1000.0 / figures.sync_mean_ms)
+        format!("at most {:.0} syncs/s", 1000.0 / figures.sync_mean_ms)
     } else {
-        "no bound".to_owned()
+        "no limit".to_owned()
     };
     format!(
-        "a sync takes {:.2} ms in the mean: {most}; under this load the busiest disk made {:.0} a second, {:.0} % of its time",
+        "mean sync time {:.2} ms ({most}); the busiest disk ran {:.0} syncs/s at {:.0} % utilization",
         figures.sync_mean_ms,
         figures.syncs_per_second,
         100.0 * figures.disk_busy
@@ -101,7 +100,7 @@ fn gaps(out: &mut String, figures: &Figures) {
     let _ = writeln!(
         out,
         "{:<width$}  {:>6}  {:>9}  {:>9}  {:>9}",
-        "failover gap", "shards", "p50", "p99", "longest"
+        "failover gap", "shards", "p50", "p99", "max"
     );
     for Spread { name, count, p50_ms, p99_ms, longest_ms, .. } in rows {
         let (p50, p99, longest) = (ms(*p50_ms), ms(*p99_ms), ms(*longest_ms));
@@ -115,9 +114,9 @@ fn waits(out: &mut String, figures: &Figures) {
     if most == 0 {
         return;
     }
-    let _ = write!(out, "{:<12}", "WAIT limit");
+    let _ = write!(out, "{:<12}", "WAIT timeout");
     for copies in 0..most {
-        let _ = write!(out, "  {:>9}", format!("{copies} others"));
+        let _ = write!(out, "  {:>9}", format!("WAIT = {copies}"));
     }
     let _ = writeln!(out, "  {:>7}", "calls");
     for (limit, counts) in &figures.waits {
@@ -137,13 +136,13 @@ fn bound(out: &mut String, figures: &Figures) {
     }
     let _ = writeln!(
         out,
-        "{:<16}  {:>9}  {:>9}  {:>9}  {:>13}",
-        "writers at once", "writes/s", "p50", "p99", "writes a sync"
+        "{:<18}  {:>9}  {:>9}  {:>9}  {:>13}",
+        "concurrent writers", "writes/s", "p50", "p99", "writes/sync"
     );
     for (writers, bound) in &figures.bound {
         let _ = writeln!(
             out,
-            "{writers:<16}  {:>9.0}  {:>9}  {:>9}  {:>13.1}",
+            "{writers:<18}  {:>9.0}  {:>9}  {:>9}  {:>13.1}",
             bound.per_second,
             ms(bound.p50),
             ms(bound.p99),

@@ -42,7 +42,11 @@ pub(crate) fn parse_range(text: &str) -> Result<Range<u64>, String> {
         Some((first, end)) => number(first)?..number(end.trim_start_matches('='))?,
         None => 0..number(text)?,
     };
-    if range.is_empty() { Err(format!("no seed in {text}")) } else { Ok(range) }
+    if range.is_empty() {
+        Err(format!("the seed range {text} is empty (the end is exclusive)"))
+    } else {
+        Ok(range)
+    }
 }
 
 /// A scenario's name, or `all`.
@@ -52,7 +56,7 @@ pub(crate) fn parse_scenario(text: &str) -> Result<Option<Scenario>, String> {
     }
     Scenario::from_str(text, false)
         .map(Some)
-        .map_err(|_| format!("no scenario {text:?}, see `weir-sim list`"))
+        .map_err(|_| format!("unknown scenario {text:?}; see `weir-sim list`"))
 }
 
 pub(crate) fn explore(wanted: Args) -> ExitCode {
@@ -67,7 +71,7 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
     let mut keep = match wanted.resume.as_deref().map(append).transpose() {
         Ok(file) => file,
         Err(error) => {
-            eprintln!("cannot write to {:?}: {error}", wanted.resume);
+            eprintln!("cannot write {}: {error}", wanted.resume.unwrap_or_default().display());
             return ExitCode::from(2);
         }
     };
@@ -104,7 +108,7 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         },
     );
     if let Err(error) = end {
-        eprintln!("cannot run a seed: {error}");
+        eprintln!("cannot start a simulation process: {error}");
         return ExitCode::from(2);
     }
     if failed {
@@ -116,7 +120,7 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         println!("\n{}", coverage.table());
         let missing = coverage.missing();
         if !missing.is_empty() {
-            println!("never happened, although it can: {}", missing.join("; "));
+            println!("not covered (explore more seeds or scenarios): {}", missing.join("; "));
             return ExitCode::from(1);
         }
     }
@@ -190,21 +194,17 @@ impl Progress {
     fn summary(&self, jobs: usize) -> String {
         let simulated = self.simulated_ms as f64 / 1000.0;
         let wall = self.started.elapsed().as_secs_f64().max(1e-6);
-        let mut text = format!("{} seeds clean, {:.2} seeds/s with {jobs} at a time", self.done, self.rate());
+        let mut text = format!("{} seeds clean, {:.2} seeds/s with {jobs} jobs", self.done, self.rate());
         match subprocess::cpu_of_children().filter(|cpu| *cpu > 0.0) {
-            Some(cpu) => {
-                text.push_str(&format!("; {:.0} simulated seconds a second of one core", simulated / cpu))
-            }
-            None => text.push_str(&format!("; {:.0} simulated seconds a second", simulated / wall)),
+            Some(cpu) => text.push_str(&format!("; {:.0} simulated seconds per CPU second", simulated / cpu)),
+            None => text.push_str(&format!("; {:.0} simulated seconds per second", simulated / wall)),
         }
         let mut healed = self.healed_ms.clone();
         healed.sort_unstable();
         if let (Some(p50), Some(p99)) =
             (healed.get(healed.len() / 2), healed.get((healed.len() * 99).div_ceil(100).saturating_sub(1)))
         {
-            text.push_str(&format!(
-                "; every key written again {p50} ms after the faults (median), {p99} ms (p99)"
-            ));
+            text.push_str(&format!("; recovery after faults: median {p50} ms, p99 {p99} ms"));
         }
         text
     }

@@ -25,23 +25,23 @@ pub(crate) fn failure(verdict: &Verdict) -> String {
     for violation in first_of_each.iter().take(SHOWN) {
         let at = Duration::from_micros(violation.at);
         let _ = writeln!(out, "violation: {}", violation.invariant);
-        let _ = writeln!(out, "  must hold: {}", in_words(violation.invariant));
-        let _ = writeln!(out, "  but at {:.3} s: {}", at.as_secs_f64(), violation.text);
+        let _ = writeln!(out, "  expected: {}", in_words(violation.invariant));
+        let _ = writeln!(out, "  observed at {:.3} s: {}", at.as_secs_f64(), violation.text);
         let evidence = evidence(&verdict.lines, &violation.text);
         if !evidence.is_empty() {
-            let _ = writeln!(out, "  what the timeline says of it:");
+            let _ = writeln!(out, "  related timeline entries:");
             for line in evidence {
                 let _ = writeln!(out, "    {line}");
             }
         }
         // A violation of the end state has no time of its own: the whole run is around it.
         let around = around(&verdict.lines, (violation.at > 0).then_some(at));
-        let _ = writeln!(out, "  leaders and faults around it:");
+        let _ = writeln!(out, "  elections and faults around that time:");
         for line in around {
             let _ = writeln!(out, "    {line}");
         }
     }
-    let _ = writeln!(out, "{} violations, of {} invariants", verdict.violations.len(), told.len());
+    let _ = writeln!(out, "{} violations of {} invariants", verdict.violations.len(), told.len());
     out
 }
 
@@ -133,7 +133,7 @@ mod tests {
             healed: None,
         };
         let report = failure(&verdict);
-        assert!(report.contains("must hold: an answered XADD is there at the end"));
+        assert!(report.contains(&format!("expected: {}", in_words("adds_are_kept"))));
         assert!(report.contains("c1     XADD s1 * t 7") && !report.contains("c2     XADD"));
         assert!(report.contains("CutClients") && report.contains("term 1") && !report.contains("term 2"));
         assert!(!report.contains("segments"));

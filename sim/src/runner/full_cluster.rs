@@ -60,8 +60,8 @@ pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
         simulated: run.cluster.world.now(),
         real: Duration::ZERO,
         summary: format!(
-            "{done} calls answered, {refused} refused, {unknown} unknown, {undecided} undecided{}",
-            run.healed_in.map(|time| format!(", healed in {} ms", time.as_millis())).unwrap_or_default()
+            "{done} calls succeeded, {refused} rejected, {unknown} unknown, {undecided} undecided{}",
+            run.healed_in.map(|time| format!(", recovered in {} ms", time.as_millis())).unwrap_or_default()
         ),
         coverage: run.injector.coverage.clone(),
         healed: run.healed_in,
@@ -183,9 +183,9 @@ impl Run {
                 self.cluster.election_timeout_max() * heals_in_time::ELECTIONS_MAX
             }
         };
-        self.until(healing_max, "the cluster did not heal", || phase.get() >= Phase::Healed)?;
+        self.until(healing_max, "the cluster did not recover", || phase.get() >= Phase::Healed)?;
         self.healed_in = self.plan.conditions.is_none().then(|| self.cluster.world.now() - from);
-        let otherwise = "what is there could not be read back and acknowledged";
+        let otherwise = "the streams could not be read back and acknowledged";
         self.until(READING_MAX + slowness, otherwise, || phase.get() == Phase::Finished)?;
         self.monitor = None;
         self.converge()?;
@@ -250,7 +250,7 @@ impl Run {
                 return Ok(());
             }
             if self.cluster.world.now() > end {
-                let text = format!("replicas did not become level: {}", self.cluster.progress());
+                let text = format!("replicas did not converge: {}", self.cluster.progress());
                 return Err(self.cluster.violation(replicas_converge::NAME, text));
             }
             for _ in 0..20 {

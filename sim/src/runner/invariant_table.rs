@@ -7,49 +7,49 @@ use crate::{
     invariants::{WORDS, in_words},
 };
 
-/// Which promise an invariant is about. `-`: about the whole, not one of the promises.
-const PROMISES: [(&str, &str); 41] = [
-    ("adds_are_kept", "P1"),
-    ("nothing_invented", "P1"),
-    ("acks_are_final", "P2"),
-    ("nothing_skipped", "P2"),
-    ("deliveries_are_counted", "P2"),
-    ("pending_is_settled", "P2"),
-    ("delivered_once", "P3"),
-    ("gone_clients_get_nothing", "P3"),
-    ("noack_leaves_nothing", "P3"),
-    ("ids_increase", "P4"),
-    ("pipelines_keep_order", "P4"),
-    ("refusals_did_nothing", "P5"),
-    ("errors_are_expected", "P5"),
-    ("transactions_are_whole", "P5"),
-    ("reads_are_fresh", "P6"),
-    ("linearizable", "P6"),
-    ("surface", "P6"),
-    ("collections", "P6"),
-    ("ends_in_time", "P1"),
-    ("one_lease_holder", "P1"),
-    ("wait_is_on_disk", "P7"),
-    ("waits_are_honest", "P7"),
-    ("answers_are_in_time", "P7"),
-    ("one_owner_per_slot", "P8"),
-    ("heals_in_time", "P9"),
-    ("shards_serve_soon", "P9"),
-    ("replicas_converge", "P9"),
-    ("equal_state_at_equal_index", "P10"),
-    ("damaged_nodes_stop", "P11"),
-    ("bounds_are_kept", "P12"),
-    ("requests_make_progress", "P13"),
-    ("leaders_are_stable", "P13"),
-    ("followers_catch_up", "P13"),
-    ("space_is_reclaimed", "P15"),
-    ("time_follows_clocks", "-"),
+/// The topic of each invariant.
+const TOPICS: [(&str, &str); 41] = [
+    ("adds_are_kept", "durability"),
+    ("nothing_invented", "durability"),
+    ("acks_are_final", "delivery"),
+    ("nothing_skipped", "delivery"),
+    ("deliveries_are_counted", "delivery"),
+    ("pending_is_settled", "delivery"),
+    ("delivered_once", "delivery"),
+    ("gone_clients_get_nothing", "delivery"),
+    ("noack_leaves_nothing", "delivery"),
+    ("ids_increase", "ordering"),
+    ("pipelines_keep_order", "ordering"),
+    ("refusals_did_nothing", "atomicity"),
+    ("errors_are_expected", "atomicity"),
+    ("transactions_are_whole", "atomicity"),
+    ("reads_are_fresh", "consistency"),
+    ("linearizable", "consistency"),
+    ("surface", "consistency"),
+    ("collections", "consistency"),
+    ("ends_in_time", "time"),
+    ("one_lease_holder", "time"),
+    ("wait_is_on_disk", "WAIT"),
+    ("waits_are_honest", "WAIT"),
+    ("answers_are_in_time", "time"),
+    ("one_owner_per_slot", "sharding"),
+    ("heals_in_time", "recovery"),
+    ("shards_serve_soon", "recovery"),
+    ("replicas_converge", "recovery"),
+    ("equal_state_at_equal_index", "replication"),
+    ("damaged_nodes_stop", "disk"),
+    ("bounds_are_kept", "limits"),
+    ("requests_make_progress", "liveness"),
+    ("leaders_are_stable", "liveness"),
+    ("followers_catch_up", "liveness"),
+    ("space_is_reclaimed", "disk"),
+    ("time_follows_clocks", "time"),
     ("one_leader_per_term", "Raft"),
     ("log_matching", "Raft"),
     ("watermarks_keep_order", "Raft"),
     ("raft_group", "Raft"),
     ("log", "disk"),
-    ("nothing_panics", "-"),
+    ("nothing_panics", "crashes"),
 ];
 
 /// The planted bugs that an invariant may be the one to catch.
@@ -60,18 +60,18 @@ fn bugs(name: &str) -> Vec<&'static str> {
 
 /// The table, for people.
 pub(crate) fn table() -> String {
-    let mut out = format!("{:<28}{:<6}{}\n", "invariant", "about", "what must hold, and what it can catch");
-    for (name, promise) in PROMISES {
+    let mut out = format!("{:<28}{:<14}{}\n", "invariant", "topic", "description");
+    for (name, topic) in TOPICS {
         let by = match bugs(name).as_slice() {
-            [] => "a case made by hand, in its tests".to_owned(),
-            some => some.join(", "),
+            [] => "no planted bug; covered by unit tests".to_owned(),
+            some => format!("detects: {}", some.join(", ")),
         };
-        out.push_str(&format!("{name:<28}{promise:<6}{}\n{:34}{by}\n", in_words(name), ""));
+        out.push_str(&format!("{name:<28}{topic:<14}{}\n{:42}{by}\n", in_words(name), ""));
     }
     let shared = weir_checker::check::ALL.len();
     out.push_str(&format!(
-        "{} invariants: {shared} of what clients see, shared with the process test, {} of the simulator\n",
-        PROMISES.len(),
+        "{} invariants: {shared} shared with the process tests, {} only in the simulator\n",
+        TOPICS.len(),
         WORDS.len()
     ));
     out
@@ -100,17 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn every_invariant_is_in_the_table_with_its_words_and_every_promise_has_one() {
-        let listed: BTreeSet<&str> = PROMISES.iter().map(|(name, _)| *name).collect();
-        assert_eq!(listed.len(), PROMISES.len());
+    fn every_invariant_is_in_the_table_with_a_description() {
+        let listed: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
+        assert_eq!(listed.len(), TOPICS.len());
         let own = WORDS.iter().map(|(name, _)| *name);
         let known: BTreeSet<&str> = weir_checker::check::ALL.iter().map(|i| i.name).chain(own).collect();
         assert_eq!(listed, known);
-        assert!(PROMISES.iter().all(|(name, _)| !in_words(name).is_empty()));
-        let promises: BTreeSet<&str> = PROMISES.iter().map(|(_, promise)| *promise).collect();
-        for number in 1..=12 {
-            assert!(promises.contains(format!("P{number}").as_str()), "P{number}");
-        }
+        assert!(TOPICS.iter().all(|(name, _)| !in_words(name).is_empty()));
         for name in Bug::value_variants().iter().flat_map(|bug| bug.caught_by()) {
             assert!(listed.contains(name), "{name} is no invariant");
         }
@@ -121,11 +117,11 @@ mod tests {
     fn every_invariant_has_a_file_of_its_own_that_shows_it_broken() {
         let files = files();
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
-        let mut expected: BTreeSet<&str> = PROMISES.iter().map(|(name, _)| *name).collect();
-        // These two stories judge by a model; the tests of `scenarios` break it with a planted bug.
-        for run in [crate::invariants::LOG, crate::invariants::RAFT_GROUP] {
-            assert!(!bugs(run).is_empty(), "{run}");
-            expected.remove(run);
+        let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
+        // These two check against a model, which the integration tests break with planted bugs.
+        for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP] {
+            assert!(!bugs(name).is_empty(), "{name}");
+            expected.remove(name);
         }
         assert_eq!(names, expected);
         for (name, text) in &files {

@@ -17,14 +17,14 @@ pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>) 
     let this = match std::env::current_exe() {
         Ok(this) => this,
         Err(error) => {
-            eprintln!("this program cannot be found again: {error}");
+            eprintln!("cannot locate the weir-sim executable: {error}");
             return ExitCode::from(2);
         }
     };
     let programs = [this.clone(), other.map_or(this, PathBuf::from)];
     for seed in seeds {
         match twice(scenario, seed, &programs) {
-            Ok(lines) => println!("{} seed {seed}: {lines} lines, equal both times", scenario.name()),
+            Ok(lines) => println!("{} seed {seed}: {lines} lines, identical in both runs", scenario.name()),
             Err(Difference::Found(text)) => {
                 println!("seed {seed}: {text}");
                 return ExitCode::from(1);
@@ -63,7 +63,7 @@ fn twice(scenario: Scenario, seed: u64, programs: &[PathBuf; 2]) -> Result<usize
 fn timeline(program: &Path, scenario: Scenario, seed: u64, path: &Path) -> Result<String, String> {
     let mut command = subprocess::one_seed_of(program, scenario, seed, None);
     let output: io::Result<_> = command.arg("--trace-file").arg(path).output();
-    let output = output.map_err(|error| format!("cannot run: {error}"))?;
+    let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     std::fs::read_to_string(path).map_err(|error| {
         format!("no timeline ({error}); {}: {}", output.status, String::from_utf8_lossy(&output.stderr))
     })
@@ -80,12 +80,12 @@ fn first_difference(first: &str, second: &str) -> Option<String> {
         at += 1;
         match (a.next(), b.next()) {
             (Some(a), Some(b)) if a == b => {}
-            (None, None) => return Some("timelines differ in line ends only".to_owned()),
+            (None, None) => return Some("timelines differ in line endings only".to_owned()),
             (a, b) => {
                 return Some(format!(
                     "timelines differ at line {at}\n  first:  {}\n  second: {}",
-                    a.unwrap_or("(ended)"),
-                    b.unwrap_or("(ended)")
+                    a.unwrap_or("(end of timeline)"),
+                    b.unwrap_or("(end of timeline)")
                 ));
             }
         }
@@ -100,6 +100,6 @@ mod tests {
     fn the_first_differing_line_is_named() {
         assert_eq!(first_difference("a\nb\n", "a\nb\n"), None);
         assert!(first_difference("a\nb\n", "a\nc\n").is_some_and(|t| t.contains("line 2")));
-        assert!(first_difference("a\n", "a\nb\n").is_some_and(|t| t.contains("(ended)")));
+        assert!(first_difference("a\n", "a\nb\n").is_some_and(|t| t.contains("(end of timeline)")));
     }
 }

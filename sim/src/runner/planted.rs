@@ -149,7 +149,7 @@ pub(crate) fn run(only: Option<Bug>, seeds_max: u64, jobs: usize) -> ExitCode {
             },
         );
         if let Err(error) = end {
-            eprintln!("cannot run a seed: {error}");
+            eprintln!("cannot start a simulation process: {error}");
             return ExitCode::from(2);
         }
         let by = caught.unwrap_or_else(|| {

@@ -82,7 +82,7 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options, weak: bool) -> 
         simulated: run.world.now(),
         real: Duration::ZERO,
         summary: format!(
-            "{} done, {} not done, {} unknown, {} indexes, {} restores",
+            "{} applied, {} rejected, {} unknown, {} indexes, {} restores",
             ledger.done.len(),
             ledger.not_done.len(),
             ledger.unknown,
@@ -149,7 +149,7 @@ impl Run {
         let end = self.world.now() + Duration::from_secs(20);
         while self.leader().is_none() {
             if self.world.now() > end {
-                return Err(format!("nobody leads after all lost power: {}", self.places()));
+                return Err(format!("no leader after all nodes lost power: {}", self.places()));
             }
             self.run_for(20)?;
         }
@@ -163,14 +163,14 @@ impl Run {
         let end = self.world.now() + Duration::from_secs(20);
         while !self.is_level() {
             if self.world.now() > end {
-                return Err(format!("did not heal: {}", self.places()));
+                return Err(format!("did not recover: {}", self.places()));
             }
             self.run_for(20)?;
         }
         let ledger = lock(&self.ledger);
         for (id, position) in &ledger.done {
             if ledger.log.get(&position.index).is_none_or(|(_, there)| there != &Some(*id)) {
-                return Err(format!("{id} was done at {position:?} and is gone"));
+                return Err(format!("{id} was acknowledged at {position:?} but is lost"));
             }
         }
         let states: BTreeSet<_> = ledger.replicas.values().map(|r| (r.applied, r.digest)).collect();
@@ -178,7 +178,7 @@ impl Run {
             return Err(format!("replicas differ: {states:?}"));
         }
         if !ledger.done_after_heal() {
-            return Err("nothing was done after the faults".to_owned());
+            return Err("no proposal was applied after the faults".to_owned());
         }
         Ok(())
     }
@@ -266,7 +266,7 @@ impl Run {
     fn run_for(&mut self, millis: u64) -> Result<(), String> {
         for _ in 0..millis {
             if let Some((node, end)) = self.world.step()?.into_iter().next() {
-                return Err(format!("{} ended by itself: {end}", self.world.nodes[node].name));
+                return Err(format!("{} exited unexpectedly: {end}", self.world.nodes[node].name));
             }
             self.watch()?;
             if let Some(violation) = lock(&self.ledger).violations.first() {
@@ -361,7 +361,7 @@ impl Ledger {
             self.violations.push(format!("{id} is at {place} and at {index}"));
         }
         if self.not_done.contains(&id) {
-            self.violations.push(format!("{id} was not done and is at {index}"));
+            self.violations.push(format!("{id} was rejected but is at {index}"));
         }
     }
 
@@ -371,12 +371,12 @@ impl Ledger {
             Fate::NotDone => {
                 self.not_done.insert(id);
                 if let Some(place) = self.places.get(&id) {
-                    self.violations.push(format!("{id} is at {place} and was not done"));
+                    self.violations.push(format!("{id} is at {place} but was rejected"));
                 }
             }
         }
         if self.done.contains_key(&id) {
-            self.violations.push(format!("{id} was done, then told {fate:?}"));
+            self.violations.push(format!("{id} was acknowledged, then reported as {fate:?}"));
         }
     }
 

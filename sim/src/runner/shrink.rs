@@ -18,7 +18,10 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
         return ExitCode::from(2);
     }
     let Some(mut plan) = scenario.plan(seed) else {
-        eprintln!("{} draws as it goes and has no plan to cut down", scenario.name());
+        eprintln!(
+            "scenario {} has no plan to shrink; inspect the seed with `weir-sim run --trace`",
+            scenario.name()
+        );
         return ExitCode::from(2);
     };
     plan.bug = bug;
@@ -27,16 +30,16 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
     let told = match trial.run(&plan) {
         Ok(told) => told,
         Err(error) => {
-            eprintln!("cannot run: {error}");
+            eprintln!("cannot write or run a candidate plan: {error}");
             return ExitCode::from(2);
         }
     };
     if told.is_empty() {
-        println!("{} seed {seed} is clean: nothing to cut down", scenario.name());
+        println!("{} seed {seed} is clean: nothing to shrink", scenario.name());
         let _ = std::fs::remove_file(&trial.path);
         return ExitCode::SUCCESS;
     }
-    println!("{} seed {seed} breaks {}", scenario.name(), told.join(", "));
+    println!("{} seed {seed} violates {}", scenario.name(), told.join(", "));
     trial.wanted = told;
     let before = size(&plan);
     let plan = cut_down(plan, |plan| trial.still_fails(plan));
@@ -45,7 +48,7 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
         eprintln!("cannot write {}: {error}", out.display());
         return ExitCode::from(2);
     }
-    println!("{before} > {} in {} runs", size(&plan), trial.tries);
+    println!("reduced from {before} to {} in {} runs", size(&plan), trial.tries);
     println!("replay: {}", subprocess::replay_file_command(&out));
     ExitCode::from(1)
 }

@@ -53,7 +53,7 @@ pub(crate) fn run(
         return finish(&verdict, scenario, seed, &replay, output);
     }
     let Some(mut plan) = scenario.plan(seed) else {
-        eprintln!("{} draws as it goes: it takes neither --nodes nor --seconds", scenario.name());
+        eprintln!("scenario {} has no plan to override; omit --nodes and --seconds", scenario.name());
         return ExitCode::from(2);
     };
     plan.bug = bug;
@@ -112,7 +112,7 @@ fn exit_on_panic(replay: String, json: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let text = nothing_panics::text(&panic.to_string());
         let report = format!(
-            "violation: {}\n  must hold: {}\n  but: {text}\n",
+            "violation: {}\n  expected: {}\n  observed: {text}\n",
             nothing_panics::NAME,
             invariants::in_words(nothing_panics::NAME)
         );

@@ -139,7 +139,7 @@ impl Ended {
         let errors = String::from_utf8_lossy(&self.stderr);
         let mut tail: Vec<&str> = errors.lines().rev().take(30).collect();
         tail.reverse();
-        format!("the run died: {}\n{}", self.status, tail.join("\n"))
+        format!("the simulation process failed: {}\n{}", self.status, tail.join("\n"))
     }
 
     /// What a run told; a process that died tells that.
@@ -147,7 +147,7 @@ impl Ended {
         if let Ok(told) = serde_json::from_slice(&self.stdout) {
             return told;
         }
-        let text = format!("the run died: {}", self.status);
+        let text = format!("the simulation process failed: {}", self.status);
         RunResult {
             report: format!("{}\n", self.last_words()),
             violations: vec![Seen { invariant: nothing_panics::NAME.to_owned(), text }],

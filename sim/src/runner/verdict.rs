@@ -43,7 +43,7 @@ impl Verdict {
         // Not on stdout: the same seed prints the same bytes there.
         if std::io::stderr().is_terminal() {
             let (simulated, real) = (self.simulated.as_secs_f64(), self.real.as_secs_f64());
-            eprintln!("in {real:.2} s, {:.0} simulated seconds a second", simulated / real.max(1e-6));
+            eprintln!("took {real:.2} s ({:.0} simulated seconds per second)", simulated / real.max(1e-6));
         }
         if !self.violations.is_empty() {
             println!("replay: {replay}");

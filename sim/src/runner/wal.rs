@@ -65,12 +65,12 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
         simulated: world.now(),
         real: Duration::ZERO,
         summary: format!(
-            "{} lives, {} calls answered, {} disk writes, {} syncs{}",
+            "{} process starts, {} calls completed, {} disk writes, {} syncs{}",
             model.life + 1,
             model.answered,
             stats.writes,
             stats.syncs,
-            if model.refused { ", refused the damage" } else { "" }
+            if model.refused { ", corruption detected" } else { "" }
         ),
         coverage: Default::default(),
         healed: None,
@@ -273,7 +273,7 @@ impl GroupModel {
         }
         if !fits {
             return Err(format!(
-                "found {}, certain was {}, {} calls were open: {}",
+                "recovered {}, acknowledged {}, {} calls in flight: {}",
                 describe(&found),
                 describe(&self.certain),
                 self.open_calls.len(),

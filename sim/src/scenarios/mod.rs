@@ -48,70 +48,70 @@ const WORK_MS_MIN: u64 = RUN_MS - 3_000;
 /// Under lasting conditions, work continues this long after a fault: the failover time, then a period that must be calm.
 const OBSERVE_MS: u64 = 20_000;
 
-/// A story to run.
+/// A scenario. The doc comments are the descriptions in `--help` and `weir-sim list`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[value(rename_all = "snake_case")]
 pub(crate) enum Scenario {
-    /// A leader dies, then all machines lose power.
+    /// A leader crashes, then all nodes lose power.
     Smoke,
-    /// Leaders and followers die at any point of their work.
+    /// Leaders and followers crash at arbitrary points.
     Failover,
-    /// WAIT while followers are slow, cut off and dying.
+    /// WAIT with slow, partitioned and crashing followers.
     Wait,
-    /// Parked readers while leaders change and while they themselves go away.
+    /// Blocking reads during leader changes and client disconnects.
     Blocking,
-    /// Many consumers take, acknowledge and claim while nodes die.
+    /// Consumers read, acknowledge and claim entries while nodes crash.
     Groups,
-    /// Machines lose power, in the middle of a write or all together.
+    /// Nodes lose power during a write, or all at once.
     PowerLoss,
-    /// Links are cut in every way; leaders stand still.
+    /// Full, partial and one-way network partitions, and paused leaders.
     Partition,
-    /// Damaged files, a wiped disk, failed syncs, full disks.
+    /// Corrupt files, wiped disks, failed syncs and full disks.
     DiskFaults,
-    /// Followers that need a snapshot die while they install it.
+    /// Followers crash while installing a snapshot.
     SnapshotCatchUp,
-    /// Leadership is handed over while nodes die.
+    /// Leadership transfers while nodes crash.
     LeadershipTransfer,
     /// Wall clocks jump forward and back.
     ClockJumps,
-    /// Disks and networks so slow that leaders look dead.
+    /// Disk and network delays long enough to trigger elections.
     SlowDisk,
-    /// Far more clients than the bounds allow.
+    /// Client load far above the configured limits.
     Overload,
-    /// Idempotent adds are repeated until they are answered.
+    /// Idempotent XADD is retried until it is acknowledged.
     ExactlyOnce,
-    /// Transactions and watched keys while leaders die in the middle of them.
+    /// MULTI, EXEC and WATCH while leaders crash.
     Transactions,
-    /// Values that end, while leaders die and wall clocks jump.
+    /// Key expiry while leaders crash and clocks jump.
     Expiry,
-    /// Entries that go with or without what groups hold of them.
+    /// Entry deletion with KEEPREF, DELREF and ACKED during leader changes.
     Refs,
-    /// Entries that are given back, and claimed in the order of their release.
+    /// Entries released by XNACK are claimed in release order.
     Nack,
-    /// Clients that know no cluster, while those who lead behind the nodes they ask change.
+    /// Clients without cluster support use the plain port during leader changes.
     PlainPort,
-    /// Queues, scores and counters while leaders die.
+    /// Lists, sorted sets and hashes while leaders crash.
     Collections,
-    /// Locks with a time limit, while leaders die and wall clocks jump.
+    /// Locks with a TTL while leaders crash and clocks jump.
     Leases,
-    /// Everything at once.
+    /// Crashes, partitions, disk faults and clock jumps combined.
     Mixed,
     /// Failover and clock steps with slow links, syncs and name look-ups.
     SlowCluster,
-    /// Large values on links with little bandwidth.
+    /// Large values over low-bandwidth links.
     LargeValues,
-    /// More is written than a volume holds, while little stays live.
+    /// Total writes exceed the volume size while live data stays small.
     SmallDisk,
     /// A follower needs a snapshot over a slow link under steady writes.
     BusyCatchUp,
-    /// Links fail for good while some node still reaches a majority.
+    /// Links fail permanently while some node still reaches a majority.
     PartialNetwork,
-    /// Three Raft groups over a toy state under kills, power losses and cuts.
+    /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
-    /// The same where a power loss takes what was confirmed: one machine at a time loses power.
+    /// Raft alone, with durability everysec or os, while nodes lose power.
     Power,
-    /// One log under kills, power losses and disk faults.
+    /// The WAL alone: crashes, power losses, failed syncs and bit flips.
     Wal,
 }
 
@@ -120,42 +120,13 @@ impl Scenario {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    pub(crate) fn about(self) -> &'static str {
-        match self {
-            Self::Smoke => "a leader dies, then all machines lose power",
-            Self::Failover => "leaders and followers die at any point of their work",
-            Self::Wait => "WAIT while followers are slow, cut off and dying",
-            Self::Blocking => "parked readers while leaders change and while they themselves go away",
-            Self::Groups => "many consumers take, acknowledge and claim while nodes die",
-            Self::PowerLoss => "machines lose power, in the middle of a write or all together",
-            Self::Partition => "links are cut in every way; leaders stand still",
-            Self::DiskFaults => "damaged files, a wiped disk, failed syncs, full disks",
-            Self::SnapshotCatchUp => "followers that need a snapshot die while they install it",
-            Self::LeadershipTransfer => "leadership is handed over while nodes die",
-            Self::ClockJumps => "wall clocks jump forward and back",
-            Self::SlowDisk => "disks and networks so slow that leaders look dead",
-            Self::Overload => "far more clients than the bounds allow",
-            Self::ExactlyOnce => "idempotent adds are repeated until they are answered",
-            Self::Transactions => "transactions and watched keys while leaders die in the middle of them",
-            Self::Expiry => "values that end, while leaders die and wall clocks jump",
-            Self::Refs => "entries that go with or without what groups hold of them",
-            Self::Nack => "entries that are given back, and claimed in the order of their release",
-            Self::PlainPort => "clients that know no cluster ask any node, while leaders change",
-            Self::Collections => "queues, scores and counters while leaders die",
-            Self::Leases => "locks with a time limit, while leaders die and wall clocks jump",
-            Self::Mixed => "everything at once",
-            Self::SlowCluster => "failover and clock steps with slow links, syncs and name look-ups",
-            Self::LargeValues => "large values on links with little bandwidth",
-            Self::SmallDisk => "more is written than a volume holds, while little stays live",
-            Self::BusyCatchUp => "a follower needs a snapshot over a slow link under steady writes",
-            Self::PartialNetwork => "links fail for good while some node still reaches a majority",
-            Self::Raft => "three replicas of a toy state: kills, power losses, isolation",
-            Self::Power => "the same in modes everysec and os, where one machine at a time loses power",
-            Self::Wal => "one log, many groups: kills, power losses, failed syncs, flipped bits",
-        }
+    pub(crate) fn about(self) -> String {
+        self.to_possible_value()
+            .and_then(|value| value.get_help().map(ToString::to_string))
+            .unwrap_or_default()
     }
 
-    /// What a seed draws; `None` for the stories of a part of the server, which draw as they go. Acts follow each
+    /// What a seed draws; `None` for scenarios that test a part of the server, which draw as they go. Acts follow each
     /// other, all with the clients of the first, until there is work for most of [`RUN_MS`]; of the last one only what
     /// fits.
     pub(crate) fn plan(self, seed: u64) -> Option<Plan> {
@@ -214,7 +185,7 @@ impl Scenario {
         Some(plan)
     }
 
-    /// First words of error replies that the story may bring, beside those of outages.
+    /// First words of error replies that the scenario may cause, besides those of outages.
     pub(crate) fn expected_errors(self) -> Vec<String> {
         let words: &[&str] = match self {
             Self::DiskFaults | Self::Mixed => &["OOM"],

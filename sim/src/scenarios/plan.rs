@@ -144,7 +144,7 @@ impl Plan {
             Some(other) => {
                 let line = line_of("format");
                 return Err(format!(
-                    "line {line}: a plan of format {other}, this build reads format {FORMAT}"
+                    "line {line}: unsupported plan format {other}; this build reads format {FORMAT}"
                 ));
             }
             None => return Err(format!("line 1: no \"format\"; this build reads plans of format {FORMAT}")),
@@ -159,7 +159,9 @@ impl Plan {
         for (field, value, least, most) in sizes.into_iter().chain(conditions) {
             if !(least..=most).contains(&value) {
                 let line = line_of(field);
-                return Err(format!("line {line}: {field} is {value}, it can be {least} to {most}"));
+                return Err(format!(
+                    "line {line}: {field} is {value}, but must be between {least} and {most}"
+                ));
             }
         }
         Ok(plan)
@@ -179,7 +181,7 @@ mod tests {
         let mut plan = Plan::calm(Scenario::LargeValues, 1, &mut Plan::rng(1));
         plan.impose(Conditions { link_bytes_per_s: Some(0), ..Conditions::default() });
         let error = Plan::from_json(&plan.to_json()).unwrap_err();
-        assert!(error.contains("link_bytes_per_s is 0, it can be 1024 to"), "{error}");
+        assert!(error.contains("link_bytes_per_s is 0, but must be between 1024 and"), "{error}");
     }
 
     #[test]
@@ -187,7 +189,11 @@ mod tests {
         let text = Plan::calm(Scenario::Smoke, 1, &mut Plan::rng(1)).to_json();
         assert!(Plan::from_json(&text).is_ok());
         for (from, to, wanted) in [
-            ("\"format\": 1", "\"format\": 7", "line 2: a plan of format 7, this build reads format 1"),
+            (
+                "\"format\": 1",
+                "\"format\": 7",
+                "line 2: unsupported plan format 7; this build reads format 1",
+            ),
             ("\"format\": 1,", "", "line 1: no \"format\""),
             ("\"nodes\": 3", "\"nodes\": 0", "line 5: nodes is 0"),
             ("\"nodes\": 3", "\"nodes\": -3", "at line 5"),

@@ -269,7 +269,7 @@ impl Worker {
             Fate::Unreachable => None,
             Fate::Refused(error) => {
                 if self.client.is_plain() && error.starts_with("MOVED") {
-                    let text = format!("{} was sent elsewhere at a plain port: {error}", self.name);
+                    let text = format!("{} was redirected on the plain port: {error}", self.name);
                     self.stage.recorder.violation("errors_are_expected", text);
                 }
                 if error.starts_with("OOM") {
