@@ -118,11 +118,24 @@ fn run(seed: u64) -> Result<(), String> {
     if faults == 0 { Err("nothing went wrong meanwhile".to_owned()) } else { Ok(()) }
 }
 
+/// A run is only reproducible alone in its process, so this test starts the test binary again for each seed.
 #[test]
-fn the_client_library_keeps_its_promises_while_leaders_die_and_answers_are_lost() {
-    for seed in 1..=3 {
-        if let Err(why) = run(seed) {
-            panic!("seed {seed}: {why}");
-        }
+fn entries_are_appended_once_and_processed_despite_faults() {
+    const NAME: &str = "runner::client_library::entries_are_appended_once_and_processed_despite_faults";
+    const SEED_VARIABLE: &str = "WEIR_SIM_CLIENT_SEED";
+
+    if let Ok(seed) = std::env::var(SEED_VARIABLE) {
+        assert_eq!(run(seed.parse().unwrap()), Ok(()));
+        return;
+    }
+    for seed in ["1", "2", "3"] {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = child.args(["--exact", NAME]).env(SEED_VARIABLE, seed).output().unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && stdout.contains(" 1 passed"),
+            "{SEED_VARIABLE}={seed}: {stdout}{stderr}"
+        );
     }
 }

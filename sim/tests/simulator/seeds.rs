@@ -1,0 +1,78 @@
+//! Fixed seeds of the fault scenarios, with and without planted bugs.
+
+use crate::expect_status;
+
+#[track_caller]
+fn passes(scenario: &str, seeds: &str) {
+    expect_status(0, &["explore", scenario, "--seeds", seeds, "--jobs", "1"]);
+}
+
+#[track_caller]
+fn detects(scenario: &str, seeds: &str, bug: &str) {
+    let report = expect_status(1, &["explore", scenario, "--seeds", seeds, "--jobs", "1", "--break", bug]);
+    assert!(report.contains("observed at"), "{report}");
+}
+
+#[test]
+fn a_cluster_survives_crashes() {
+    passes("failover", "1..2");
+}
+
+#[test]
+fn a_cluster_survives_partitions() {
+    passes("partition", "1..2");
+}
+
+#[test]
+fn a_cluster_survives_power_losses() {
+    passes("power_loss", "1..2");
+}
+
+#[test]
+fn the_wal_survives_crashes_and_disk_faults() {
+    passes("wal", "1..6");
+}
+
+#[test]
+fn raft_replicas_agree_after_crashes_and_partitions() {
+    passes("raft", "1..2");
+}
+
+#[test]
+fn a_cluster_that_does_not_sync_is_detected() {
+    detects("smoke", "1..6", "fsync");
+}
+
+#[test]
+fn a_wal_that_does_not_sync_is_detected() {
+    detects("wal", "1..6", "fsync");
+}
+
+#[test]
+fn replicas_that_overlook_a_power_loss_are_detected() {
+    detects("power", "1..11", "boot");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_digest() {
+    let run = || expect_status(0, &["run", "smoke", "--seed", "1", "--seconds", "6"]);
+    let first = run();
+    assert!(first.contains("digest"), "{first}");
+    assert_eq!(run(), first);
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    #[ignore = "system: run by `just test-system`"]
+    fn raft_replicas_agree_after_losing_unsynced_entries() {
+        passes("power", "1..5");
+    }
+
+    #[test]
+    #[ignore = "system: run by `just test-system`"]
+    fn a_full_run_repeats_byte_for_byte() {
+        expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
+    }
+}
