@@ -18,12 +18,11 @@ pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<()
     let named = match excuse {
         None => return Err(format!("{node} exited unexpectedly: {said}")),
         Some(Excuse::Damaged) => {
-            ["damaged", "corrupt", "missing", "lost", "holds no", "cannot be read", "not a"].as_slice()
+            ["damaged", "corrupt", "truncated", "missing", "lost", "holds no", "cannot be read", "not a"]
+                .as_slice()
         }
-        Some(Excuse::Wiped) => &["lost its data", "claimed", "rejoin"],
-        Some(Excuse::SyncFails) => {
-            &["cannot sync", "the log failed", "cannot prepare", "cannot fill", "error"]
-        }
+        Some(Excuse::Wiped) => &["lost its data", "rejoin"],
+        Some(Excuse::SyncFails) => &["cannot sync", "WAL failure", "cannot prepare", "cannot fill", "error"],
     };
     if named.iter().any(|word| said.contains(word)) {
         return Ok(());
