@@ -1,6 +1,10 @@
-//! Appends numbers exactly once and in order, as fast as the cluster takes them, and checks that they are there.
+//! Appends numbers as fast as the cluster accepts them, then verifies that each was stored once, in order.
 //!
-//! `cargo run -p weir-client --example exactly_once -- 127.0.0.1:7001 100000`; kill nodes meanwhile.
+//! The stream `numbers` is deleted first. Kill a node while it runs to see a failover.
+//!
+//! ```sh
+//! cargo run -p weir-client --example exactly_once -- 127.0.0.1:7001 100000
+//! ```
 
 use weir_client::{Client, EntryId, Error};
 
@@ -11,12 +15,12 @@ async fn main() -> Result<(), Error> {
     let count: usize = args.next().and_then(|count| count.parse().ok()).unwrap_or(100_000);
     let client = Client::connect([addr]).await?;
     client.del(["numbers"]).await?;
-    // Remembering more than the default 100 ids lets batches be larger.
+    // A deduplication window above the default of 100 IDs allows larger batches.
     let producer = client.producer("numbers").remember(300, 10_000).open().await?;
     let began = tokio::time::Instant::now();
     let mut sent = Vec::with_capacity(count);
     for n in 0..count {
-        // Waits when too much is on its way: that is the back-pressure.
+        // Backpressure: `send` waits while the producer's queue is full.
         sent.push(producer.send([("n", n.to_string())]).await?);
     }
     for appended in sent {

@@ -1,6 +1,8 @@
-//! Produces by key into a topic of twelve partitions and follows all of them as one stream.
+//! Appends entries by key to a topic with twelve partitions, and reads all partitions as one stream.
 //!
-//! `cargo run -p weir-client --example fan_in -- 127.0.0.1:7001`
+//! ```sh
+//! cargo run -p weir-client --example fan_in -- 127.0.0.1:7001
+//! ```
 
 use weir_client::{Client, Error, GroupStart};
 
@@ -12,16 +14,20 @@ async fn main() -> Result<(), Error> {
     let streams = (0..topic.partitions()).map(|partition| (topic.stream_of(partition), GroupStart::New));
     let mut entries = client.read_many(streams).await?;
     let producer = topic.producer();
-    let producing = tokio::spawn(async move {
+    let producing = async {
         for n in 0..1000 {
             producer.append(format!("visitor-{}", n % 50), [("n", n.to_string())]).await?;
         }
         Ok::<(), Error>(())
-    });
-    for _ in 0..1000 {
-        if let Some((stream, entry)) = entries.next().await? {
+    };
+    // `read_many` started at the end of each stream and never repeats an entry, so counting is enough.
+    let reading = async {
+        for _ in 0..1000 {
+            let (stream, entry) = entries.next().await?.ok_or(Error::Closed)?;
             println!("{} {} {:?}", String::from_utf8_lossy(&stream), entry.id, entry.get_str("n"));
         }
-    }
-    producing.await.map_err(|_| Error::Closed)?
+        Ok(())
+    };
+    tokio::try_join!(producing, reading)?;
+    Ok(())
 }

@@ -1,8 +1,13 @@
-//! Produces, consumes in a group, and survives a failover, in under 30 lines.
+//! Appends 1,000 entries and waits until a consumer group has handled all of them.
 //!
-//! `cargo run -p weir-client --example survivor 127.0.0.1:7001 127.0.0.1:7002`, with any nodes of the cluster; kill one meanwhile.
+//! Pass the address of one or more nodes. Kill a node while it runs to see a failover.
+//!
+//! ```sh
+//! cargo run -p weir-client --example survivor -- 127.0.0.1:7001 127.0.0.1:7002
+//! ```
 
-use weir_client::{Client, Error};
+use std::time::Duration;
+use weir_client::{Client, EntryId, Error, GroupInfo};
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
@@ -15,8 +20,14 @@ async fn main() -> Result<(), Error> {
         })
         .await?;
     let producer = client.producer("orders").open().await?;
+    let mut last = EntryId::MIN;
     for number in 0..1000 {
-        producer.append([("number", number.to_string())]).await?;
+        last = producer.append([("number", number.to_string())]).await?;
+    }
+    // Wait until the group has received and acknowledged every entry.
+    let done = |g: &GroupInfo| g.name == "billing" && g.last_delivered_id >= last && g.pending == 0;
+    while !client.xinfo_groups("orders").await?.iter().any(done) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     println!("{:?}", worker.stop().await?);
     Ok(())

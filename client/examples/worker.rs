@@ -1,13 +1,17 @@
-//! Works on a stream until Ctrl-C: retries with pauses, dead letters, a graceful stop, and numbers by an observer.
+//! Processes a stream until Ctrl-C, with retries, dead letters, graceful shutdown and metrics.
 //!
-//! `cargo run -p weir-client --example worker -- 127.0.0.1:7001 orders billing billing-1`
+//! The handler fails for entries that have a `fail` field.
+//!
+//! ```sh
+//! cargo run -p weir-client --example worker -- 127.0.0.1:7001 orders billing billing-1
+//! ```
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use weir_client::{Client, EntryId, Error, Observer, Options};
 
-/// What a program would give to its metrics.
+/// Counts successful and failed handler calls.
 #[derive(Clone, Default)]
 struct Numbers(Arc<(AtomicU64, AtomicU64)>);
 
@@ -18,7 +22,7 @@ impl Observer for Numbers {
     }
 
     fn retried(&self, command: &str, why: &str, pause: Duration) {
-        eprintln!("{command} again in {pause:?}: {why}");
+        eprintln!("retrying {command} in {pause:?}: {why}");
     }
 }
 
