@@ -13,6 +13,8 @@ use std::str::FromStr;
 /// assert!(EntryId::MIN < id && id < EntryId::MAX);
 /// # Ok::<(), weir_client::Error>(())
 /// ```
+// This delegates to `weir_types::EntryId` instead of re-exporting it: `FromStr::Err` is this crate's
+// `Error`, and the orphan rule allows that impl only on a local type. A newtype would hide the fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
     /// Milliseconds since the Unix epoch, as the server counted them.
@@ -23,9 +25,9 @@ pub struct EntryId {
 
 impl EntryId {
     /// `0-0`: below every entry.
-    pub const MIN: EntryId = EntryId { ms: 0, seq: 0 };
+    pub const MIN: EntryId = EntryId::from_shared(weir_types::EntryId::MIN);
     /// The last possible id.
-    pub const MAX: EntryId = EntryId { ms: u64::MAX, seq: u64::MAX };
+    pub const MAX: EntryId = EntryId::from_shared(weir_types::EntryId::MAX);
 
     /// An id of its two parts.
     pub const fn new(ms: u64, seq: u64) -> Self {
@@ -33,13 +35,22 @@ impl EntryId {
     }
 
     /// The id just after this one; the last one has none.
+    #[inline]
     pub fn next(self) -> Option<EntryId> {
-        match self.seq.checked_add(1) {
-            Some(seq) => Some(EntryId { ms: self.ms, seq }),
-            None => self.ms.checked_add(1).map(|ms| EntryId { ms, seq: 0 }),
-        }
+        self.to_shared().next().map(EntryId::from_shared)
     }
 
+    #[inline]
+    const fn to_shared(self) -> weir_types::EntryId {
+        weir_types::EntryId::new(self.ms, self.seq)
+    }
+
+    #[inline]
+    const fn from_shared(id: weir_types::EntryId) -> EntryId {
+        EntryId::new(id.ms, id.seq)
+    }
+
+    // Stricter than the server's parser, which also accepts `5`, ` 5-1` and `5--0` because Redis does.
     pub(crate) fn from_bytes(text: &[u8]) -> Option<EntryId> {
         let (ms, seq) = std::str::from_utf8(text).ok()?.split_once('-')?;
         Some(EntryId { ms: ms.parse().ok()?, seq: seq.parse().ok()? })
@@ -48,7 +59,7 @@ impl EntryId {
 
 impl fmt::Display for EntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.ms, self.seq)
+        fmt::Display::fmt(&self.to_shared(), f)
     }
 }
 
@@ -89,5 +100,26 @@ impl Entry {
     /// As [`Entry::get`], if the value is UTF-8.
     pub fn get_str(&self, field: impl AsRef<[u8]>) -> Option<&str> {
         self.get(field).and_then(|value| std::str::from_utf8(value).ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_carries_into_the_milliseconds() {
+        assert_eq!(EntryId::MIN.next(), Some(EntryId::new(0, 1)));
+        assert_eq!(EntryId::new(5, u64::MAX).next(), Some(EntryId::new(6, 0)));
+        assert_eq!(EntryId::MAX.next(), None);
+    }
+
+    #[test]
+    fn only_a_complete_id_parses() {
+        let id: EntryId = "5-1".parse().unwrap();
+        assert_eq!(format!("{id} {id:?}"), "5-1 EntryId { ms: 5, seq: 1 }");
+        for text in ["5", "5-", " 5-1", "5--0", "5-1\0"] {
+            assert!(matches!(text.parse::<EntryId>(), Err(crate::Error::Invalid(_))), "{text:?}");
+        }
     }
 }

@@ -6,7 +6,7 @@ mod runner;
 use crate::client::Client;
 use crate::commands::GroupStart;
 use crate::error::Error;
-use crate::slot::{hash_tag, key_slot};
+use crate::slot::key_slot;
 use crate::{Entry, EntryId};
 use bytes::Bytes;
 use std::fmt::Display;
@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use weir_env::BoxFuture;
 use weir_env::time::Instant;
+use weir_types::hash_tag;
 
 /// An entry handed to a handler.
 #[derive(Debug, Clone)]

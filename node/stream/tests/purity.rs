@@ -26,6 +26,7 @@ const ALLOWED: &[&str] = &[
     "twox-hash",
     "unicode-ident",
     "weir-stream",
+    "weir-types",
 ];
 
 fn source() -> PathBuf {

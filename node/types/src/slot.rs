@@ -9,28 +9,34 @@ pub const SLOT_COUNT: u16 = 16384;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u16);
 
-/// A run of slots, both ends inclusive.
+/// An inclusive range of slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotRange {
-    /// First slot of the run.
+    /// First slot of the range.
     pub first: Slot,
-    /// Last slot of the run.
+    /// Last slot of the range.
     pub last: Slot,
 }
 
 impl SlotRange {
-    /// Whether `slot` lies in the run.
+    /// Returns `true` if `slot` is in the range.
+    #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.first <= slot && slot <= self.last
     }
 }
 
-/// The slot of `key`. If the key holds a `{`, and a `}` after it, with something in between, only that part counts.
+/// Returns the slot of `key`. Only its [`hash_tag`] is hashed.
+#[inline]
 pub fn key_slot(key: &[u8]) -> Slot {
     Slot(crc16::State::<crc16::XMODEM>::calculate(hash_tag(key)) % SLOT_COUNT)
 }
 
-fn hash_tag(key: &[u8]) -> &[u8] {
+/// Returns the part of `key` that determines its slot.
+///
+/// This is the text between the first `{` and the next `}`, or the whole key if that text is missing or empty.
+#[inline]
+pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = key.iter().position(|&b| b == b'{') else { return key };
     let rest = &key[open + 1..];
     match rest.iter().position(|&b| b == b'}') {
@@ -42,6 +48,12 @@ fn hash_tag(key: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_is_stored_as_two_varints() {
+        let range = SlotRange { first: Slot(1), last: Slot(16383) };
+        assert_eq!(postcard::to_allocvec(&range).unwrap(), [0x01, 0xff, 0x7f]);
+    }
 
     #[test]
     fn slots_follow_the_cluster_specification() {

@@ -22,12 +22,14 @@ impl EntryId {
     /// The last possible id.
     pub const MAX: EntryId = EntryId { ms: u64::MAX, seq: u64::MAX };
 
-    /// An id of its two parts.
+    /// Creates an ID from its two parts.
+    #[inline]
     pub const fn new(ms: u64, seq: u64) -> Self {
         EntryId { ms, seq }
     }
 
-    /// The id just after this one, `None` after the last.
+    /// Returns the next ID, or `None` for [`EntryId::MAX`].
+    #[inline]
     pub fn next(self) -> Option<EntryId> {
         match self.seq.checked_add(1) {
             Some(seq) => Some(EntryId { ms: self.ms, seq }),
@@ -35,7 +37,8 @@ impl EntryId {
         }
     }
 
-    /// The id just before this one, `None` before the first.
+    /// Returns the previous ID, or `None` for [`EntryId::MIN`].
+    #[inline]
     pub fn prev(self) -> Option<EntryId> {
         match self.seq.checked_sub(1) {
             Some(seq) => Some(EntryId { ms: self.ms, seq }),
@@ -43,11 +46,12 @@ impl EntryId {
         }
     }
 
-    /// Parses `ms` or `ms-seq`; a missing sequence becomes `missing_seq`. Leading zeros and signs are accepted as Redis
-    /// does, which reads a number that it does not know by the rules of C.
+    /// Parses `ms` or `ms-seq`; a missing sequence becomes `missing_seq`. Leading zeros and signs are accepted, as in
+    /// Redis: see [`parse_u64`].
     ///
     /// # Errors
     /// [`IdParseError`] for anything else, `-` and `+` included.
+    #[inline]
     pub fn parse(text: &[u8], missing_seq: u64) -> Result<EntryId, IdParseError> {
         if text.len() > TEXT_MAX {
             return Err(IdParseError);
@@ -60,19 +64,23 @@ impl EntryId {
     }
 }
 
-/// Longest text of an id that Redis looks at.
+/// Maximum length of an ID that Redis accepts, in bytes.
 const TEXT_MAX: usize = 127;
 
-/// A byte of zero ends a string of C.
+/// Truncates `text` at the first NUL byte, like a C string.
+#[inline]
 fn until_zero(text: &[u8]) -> &[u8] {
     &text[..text.iter().position(|&b| b == 0).unwrap_or(text.len())]
 }
 
-/// A number without sign as Redis reads it: decimal digits behind spaces and a sign, if any. What is below zero by the
-/// usual rules is refused; what is not written as usual, or no signed number can hold, wraps around, as `strtoull` has it.
+/// Parses an unsigned integer as Redis does: optional whitespace, an optional sign, then decimal digits.
+///
+/// A negative number in canonical form is rejected. One with leading whitespace or zeros, or below
+/// `i64::MIN`, wraps around as in `strtoull`.
 ///
 /// # Errors
 /// [`IdParseError`] for anything else.
+#[inline]
 pub fn parse_u64(text: &[u8]) -> Result<u64, IdParseError> {
     let text = until_zero(text);
     let spaces = text.iter().take_while(|b| matches!(b, b' ' | b'\t'..=b'\r')).count();
@@ -97,6 +105,7 @@ pub fn parse_u64(text: &[u8]) -> Result<u64, IdParseError> {
 }
 
 impl fmt::Display for EntryId {
+    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.ms, self.seq)
     }
@@ -106,7 +115,12 @@ impl fmt::Display for EntryId {
 mod tests {
     use super::*;
 
-    /// Each as a Redis 8.10 answers XADD with it.
+    #[test]
+    fn an_id_is_stored_as_two_varints() {
+        assert_eq!(postcard::to_allocvec(&EntryId::new(300, 7)).unwrap(), [0xac, 0x02, 0x07]);
+    }
+
+    /// The expected values are the replies of Redis 8.10 to `XADD`.
     #[test]
     fn ids_are_read_by_the_rules_of_c() {
         let id = |text: &str| EntryId::parse(text.as_bytes(), 7).ok().map(|id| (id.ms, id.seq));
