@@ -1,4 +1,4 @@
-//! One call from its first attempt to its end: where to, what the answer means, whether to try again and when.
+//! The retry loop of a call: routing, classifying replies, and backoff.
 
 use crate::client::Inner;
 use crate::command::{Args, Repeat, Unit};
@@ -10,23 +10,23 @@ use std::time::Duration;
 use weir_env::time::{Instant, sleep_until, timeout_at};
 use weir_resp::Value;
 
-/// An attempt without an answer for this long makes the client look for a newer map.
+/// An attempt that takes this long triggers a refresh of the slot map.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// What one answer means.
+/// The classification of a reply.
 #[derive(Debug, PartialEq)]
 enum Verdict {
-    /// The command was done, or refused for good.
+    /// The command was applied or permanently rejected.
     Final,
-    /// Not done: ask this node. `for_good` tells MOVED from ASK.
+    /// Redirected to another node. `for_good` is `true` for `MOVED` and `false` for `ASK`.
     Elsewhere { slot: u16, addr: String, for_good: bool },
-    /// Not done: ask again later.
+    /// Rejected with a transient error.
     Later(String),
-    /// The server cannot tell whether it was done.
+    /// The server does not know whether the command was applied.
     Unknown(String),
 }
 
-/// The limits of a call.
+/// The time limits of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) deadline: Instant,
@@ -35,7 +35,7 @@ pub(crate) struct Limits {
 }
 
 impl Inner {
-    /// Runs a unit to its end and answers its replies, which are of the expected number and hold no redirect.
+    /// Runs a unit, following redirects and retrying, and returns one reply per command.
     pub(crate) async fn run(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Vec<Value>, Error> {
         let started = Instant::now();
         let result = Call { inner: self, unit, limits, started, attempts: 0, doubtful: None }.run().await;
@@ -50,11 +50,11 @@ struct Call<'a> {
     limits: Limits,
     started: Instant,
     attempts: u32,
-    /// An attempt that may have been done.
+    /// The failure of an earlier attempt that may have been applied.
     doubtful: Option<String>,
 }
 
-/// How an attempt ended.
+/// The result of one attempt.
 enum Attempt {
     Answered(Vec<Value>),
     NotSent(String),
@@ -130,7 +130,7 @@ impl Call<'_> {
         }
     }
 
-    /// One attempt at one node.
+    /// Sends the unit to one node, once.
     async fn attempt(&self, at: &Arc<str>, ask: bool, patience: Duration) -> Attempt {
         let inner = self.inner;
         let now = Instant::now();
@@ -200,7 +200,7 @@ impl Call<'_> {
         }
     }
 
-    /// Notes that the command may have been done; an error unless it may be repeated all the same.
+    /// Records that the command may have been applied. Fails unless it is safe to retry.
     fn doubt(&mut self, why: String) -> Result<String, Error> {
         match self.unit.repeat {
             Repeat::NotDone => Err(Error::unknown(why)),
@@ -227,7 +227,7 @@ impl Call<'_> {
         if Instant::now() >= self.limits.deadline { given_up(why) } else { Ok(()) }
     }
 
-    /// The error to end with, unless an earlier attempt may have been done. A read in doubt has done nothing.
+    /// Returns `error`, or [`Error::Unknown`] if an earlier attempt of a write may have been applied.
     fn end(&self, error: Error) -> Error {
         match &self.doubtful {
             Some(why) if self.unit.repeat == Repeat::Idempotent => {
@@ -249,7 +249,7 @@ impl Call<'_> {
     }
 }
 
-/// The unit behind ASKING; inside a transaction every command needs its own, but MULTI carries it on.
+/// Prefixes the unit with `ASKING`. One is enough for a transaction, because `MULTI` preserves the flag.
 fn asking(unit: &Unit) -> (Bytes, usize) {
     let mut frame = Vec::with_capacity(unit.frame.len() + 16);
     Args::default().push("ASKING").encode(&mut frame);
@@ -257,8 +257,8 @@ fn asking(unit: &Unit) -> (Bytes, usize) {
     (frame.into(), unit.replies + 1)
 }
 
-/// What the replies of a unit mean. The last one decides; a transaction that was not run because one of its commands
-/// was redirected when it was queued means the same as that redirect.
+/// Classifies a unit by its last reply. A transaction that was aborted because a queued command was
+/// redirected counts as that redirect.
 fn verdict(values: &[Value]) -> Verdict {
     let Some(Value::Error(last)) = values.last() else { return Verdict::Final };
     if last.starts_with(b"EXECABORT") {

@@ -1,4 +1,4 @@
-//! The client: what all calls share.
+//! The client handle and the state that its calls share.
 
 use crate::call::Limits;
 use crate::command::{Cmd, Unit};
@@ -20,14 +20,20 @@ use weir_env::time::{Instant, sleep, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_resp::Value;
 
-/// While one node that was asked for the map is silent, the next is asked after this long.
+/// How long to wait for one node's slot map before also asking the next node.
 const NEXT_NODE_AFTER: Duration = Duration::from_millis(250);
-/// Maps are asked for at most this often, however many redirects come.
+/// The minimum interval between slot map refreshes.
 const MAP_PAUSE: Duration = Duration::from_millis(100);
 
-/// A client of a cluster. Cheap to clone; clones share connections and the map.
+/// A handle to a cluster.
 ///
-/// Calls are started by a method named after the command and run when awaited:
+/// Cloning is cheap: clones share the connections and the slot map.
+///
+/// Methods are named after the commands they send. Each returns a [`Call`] or a builder, which does
+/// nothing until it is awaited. Keys, fields, values and names can be any `AsRef<[u8]>`. Use
+/// [`Client::raw`] for commands that have no method.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), weir_client::Error> {
@@ -39,13 +45,19 @@ const MAP_PAUSE: Duration = Duration::from_millis(100);
 /// # }
 /// ```
 ///
-/// # What is repeated, and what is not
+/// # Retries
 ///
-/// Redirects (`MOVED`, `ASK`) are followed, and what certainly was not done (`TRYAGAIN`, `CLUSTERDOWN`, no connection)
-/// is tried again with growing, random pauses until the deadline ([`Options::timeout`]). Reads are also tried again
-/// when an answer is lost. A write whose answer is lost is [`Error::Unknown`] at once, never silently repeated.
+/// The client follows `MOVED` and `ASK` redirects. If a command was certainly not applied (for example
+/// after `TRYAGAIN`, `CLUSTERDOWN` or a failure to connect), it is retried with exponential backoff and
+/// jitter until [`Options::timeout`] elapses.
 ///
-/// Dropping a call's future stops waiting for it; a command that was sent may still be done.
+/// If a reply is lost, a read is retried. A write fails immediately with [`Error::Unknown`], unless it
+/// is documented or marked as idempotent.
+///
+/// # Cancel safety
+///
+/// Dropping a call's future stops waiting for the reply. A command that was already sent may still be
+/// applied.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
@@ -60,20 +72,24 @@ pub(crate) struct Inner {
 }
 
 impl Client {
-    /// Connects to a cluster of which these `host:port`s are some nodes, with [`Options::default`]. One living
-    /// address is enough; the rest of the cluster is discovered.
+    /// Connects to a cluster with the default [`Options`].
+    ///
+    /// Each address has the form `host:port`. One reachable node is enough; the client discovers the others.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] when no address serves within [`Options::timeout`]; [`Error::Auth`],
-    /// [`Error::Tls`] and [`Error::Protocol`] as soon as no address can be expected to.
+    ///
+    /// Returns [`Error::Unreachable`] if `addrs` is empty or no node provides a slot map within
+    /// [`Options::timeout`]. Fails without waiting if every address gives a permanent error, such as
+    /// [`Error::Auth`], [`Error::Tls`] or [`Error::Protocol`].
     pub async fn connect<A: Into<String>>(addrs: impl IntoIterator<Item = A>) -> Result<Client, Error> {
         Client::connect_with(addrs, Options::default()).await
     }
 
-    /// As [`Client::connect`], with these options.
+    /// Connects to a cluster with the given options.
     ///
     /// # Errors
-    /// As [`Client::connect`].
+    ///
+    /// See [`Client::connect`].
     pub async fn connect_with<A: Into<String>>(
         addrs: impl IntoIterator<Item = A>,
         options: Options,
@@ -95,17 +111,17 @@ impl Client {
         Ok(Client { inner })
     }
 
-    /// The addresses of all nodes, as the client knows them now.
+    /// Returns the addresses of all nodes in the cached slot map.
     pub fn nodes(&self) -> Vec<String> {
         self.inner.topology.read().nodes().iter().map(|addr| addr.to_string()).collect()
     }
 
-    /// The address of the node that leads the slot of `key`, if one is known.
+    /// Returns the address of the leader for `key` according to the cached slot map, if it has one.
     pub fn leader_of(&self, key: impl AsRef<[u8]>) -> Option<String> {
         self.inner.topology.read().owner(crate::key_slot(key)).map(|addr| addr.to_string())
     }
 
-    /// The options it was made with.
+    /// Returns the options that this client was created with.
     pub fn options(&self) -> &Options {
         &self.inner.options
     }
@@ -131,7 +147,7 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// A command that will be sent when awaited and answers a `T`.
+/// A command that is sent when awaited and resolves to `Result<T, Error>`.
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Call<T> {
     client: Client,
@@ -141,7 +157,7 @@ pub struct Call<T> {
 }
 
 impl<T> Call<T> {
-    /// Another limit than [`Options::timeout`] for this call.
+    /// Overrides [`Options::timeout`] for this call.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -170,7 +186,7 @@ impl<T> std::fmt::Debug for Call<T> {
 }
 
 impl Inner {
-    /// The node for a slot: its leader if known, else any, but if possible not `avoid`.
+    /// Picks the slot's leader if it is known, otherwise a random node. Skips `avoid` if possible.
     pub(crate) fn choose(&self, slot: Option<u16>, avoid: Option<&Arc<str>>) -> Arc<str> {
         let topology = self.topology.read();
         if let Some(owner) = slot.and_then(|slot| topology.owner(slot))
@@ -188,7 +204,7 @@ impl Inner {
         }
     }
 
-    /// Notes that a node has served a slot, and so leads it: the map may be older than that.
+    /// Records a node that served a slot as its leader, since the slot map may be stale.
     pub(crate) fn served(&self, slot: u16, addr: &Arc<str>) {
         let owner = self.topology.read().owner(slot);
         if owner.as_ref() != Some(addr) {
@@ -200,17 +216,17 @@ impl Inner {
         usize::try_from(self.options.env.rng.u64() % (end.max(1) as u64)).unwrap_or(0)
     }
 
-    /// How long to wait after the `attempts`th attempt: doubling, then shortened by up to a half.
+    /// Returns the delay after the given number of failed attempts.
     pub(crate) fn backoff(&self, attempts: u32) -> Duration {
         jittered(&self.options.env, self.options.backoff_min, self.options.backoff_max, attempts)
     }
 
-    /// Has the map refreshed soon, in the background.
+    /// Requests a background refresh of the slot map.
     pub(crate) fn ask_for_map(&self) {
         self.map_wanted.notify_one();
     }
 
-    /// Tries until a map is there or the deadline passes.
+    /// Fetches the initial slot map, retrying until the deadline.
     async fn first_map(self: &Arc<Self>) -> Result<(), Error> {
         let deadline = Instant::now() + self.options.timeout;
         let mut tried = Vec::new();
@@ -243,7 +259,8 @@ impl Inner {
         }
     }
 
-    /// Asks nodes for the map, in random order, the next one while the last is still silent; takes the first.
+    /// Requests the slot map from nodes in random order, with staggered starts, and uses the first one
+    /// returned.
     async fn refresh(self: &Arc<Self>) -> Result<(), Vec<(Arc<str>, OpenError)>> {
         let mut addrs: Vec<Arc<str>> = self.topology.read().nodes().to_vec();
         for seed in &self.seeds {
@@ -309,14 +326,14 @@ impl Inner {
     }
 }
 
-/// `min` doubled for each attempt up to `max`, then shortened by a random part of up to a half.
+/// Doubles `min` for each retry, up to `max`, then subtracts random jitter of up to 50%.
 pub(crate) fn jittered(env: &Env, min: Duration, max: Duration, attempts: u32) -> Duration {
     let full = min.saturating_mul(1 << attempts.saturating_sub(1).min(16)).min(max);
     let half_us = u64::try_from((full / 2).as_micros()).unwrap_or(u64::MAX);
     full - Duration::from_micros(env.rng.u64() % half_us.saturating_add(1))
 }
 
-/// Refreshes the map when it is wanted and from time to time, as long as the client lives.
+/// Refreshes the slot map periodically and on request, until the client is dropped.
 async fn keep_map(client: Weak<Inner>, wanted: Arc<Notify>, every: Duration) {
     loop {
         let _ = timeout(every, wanted.notified()).await;

@@ -1,4 +1,4 @@
-//! Commands on their way to the wire.
+//! Command encoding, with routing and retry metadata.
 
 use crate::EntryId;
 use crate::error::Error;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use weir_resp::{Encoder, Proto};
 
-/// Arguments, already as the bytes that will be sent: each is copied once, from the caller to the wire.
+/// Command arguments, encoded as RESP when they are added.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Args {
     count: usize,
@@ -41,7 +41,7 @@ impl Args {
         self.count == 0
     }
 
-    /// Bytes on the wire.
+    /// Returns the encoded size in bytes.
     pub(crate) fn len(&self) -> usize {
         self.wire.len()
     }
@@ -53,41 +53,41 @@ impl Args {
     }
 }
 
-/// Where a command has to go.
+/// Where a command is routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// To whoever leads the slot.
+    /// The leader of this slot.
     Slot(u16),
-    /// Anywhere.
+    /// Any node.
     Any,
-    /// Nowhere: its keys belong to different slots.
+    /// The command cannot be routed, because its keys are in different slots.
     Crossing,
 }
 
-/// When a command may be sent once more.
+/// When a command may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// Only if it certainly was not done.
+    /// Only if it was certainly not applied.
     NotDone,
-    /// Always, since it changes nothing.
+    /// Always, because it is read-only.
     Read,
-    /// Always, since doing it twice is the same as doing it once. Without an answer it may have been done.
+    /// Always, because applying it twice has no further effect. Without a reply, the outcome is unknown.
     Idempotent,
 }
 
-/// One command with all that is known about it.
+/// An encoded command and its metadata.
 #[derive(Debug, Clone)]
 pub(crate) struct Cmd {
     pub(crate) name: &'static str,
     pub(crate) args: Args,
     pub(crate) target: Target,
     pub(crate) repeat: Repeat,
-    /// It may wait this long at the server, on a connection of its own.
+    /// How long the command may block. Blocking commands use a dedicated connection.
     pub(crate) block: Option<Duration>,
 }
 
 impl Cmd {
-    /// A write with this name (words of a subcommand are separate arguments).
+    /// Creates a write command. `name` is split into arguments at spaces.
     pub(crate) fn write(name: &'static str) -> Cmd {
         let mut args = Args::default();
         name.split(' ').for_each(|word| {
@@ -96,7 +96,7 @@ impl Cmd {
         Cmd { name, args, target: Target::Any, repeat: Repeat::NotDone, block: None }
     }
 
-    /// A read with this name.
+    /// Creates a read-only command.
     pub(crate) fn read(name: &'static str) -> Cmd {
         Cmd { repeat: Repeat::Read, ..Cmd::write(name) }
     }
@@ -112,7 +112,7 @@ impl Cmd {
         self.args.push(key);
     }
 
-    /// Notes a key without adding it.
+    /// Routes by `key` without adding it as an argument.
     pub(crate) fn route(&mut self, key: &[u8]) {
         let slot = key_slot(key);
         self.target = match self.target {
@@ -138,13 +138,13 @@ impl Cmd {
         self
     }
 
-    /// Says that doing it twice is the same as doing it once.
+    /// Marks the command as idempotent.
     pub(crate) fn idempotent(mut self) -> Cmd {
         self.repeat = Repeat::Idempotent;
         self
     }
 
-    /// What is sent and how.
+    /// Encodes the command as a unit.
     pub(crate) fn unit(&self) -> Unit {
         let mut frame = Vec::with_capacity(self.args.len() + 16);
         self.args.encode(&mut frame);
@@ -159,12 +159,12 @@ impl Cmd {
     }
 }
 
-/// What is sent in one piece and answered in one piece: a command, or a transaction from MULTI to EXEC.
+/// The unit of sending and retrying: one command, or a transaction from `MULTI` to `EXEC`.
 #[derive(Debug, Clone)]
 pub(crate) struct Unit {
     pub(crate) name: &'static str,
     pub(crate) frame: Bytes,
-    /// Number of replies; the last one is the unit's own.
+    /// The number of replies expected. The last one is the result.
     pub(crate) replies: usize,
     pub(crate) target: Target,
     pub(crate) repeat: Repeat,
@@ -172,7 +172,7 @@ pub(crate) struct Unit {
 }
 
 impl Unit {
-    /// MULTI, the commands, EXEC.
+    /// Wraps the commands in `MULTI` and `EXEC`.
     pub(crate) fn transaction<'a>(name: &'static str, commands: impl IntoIterator<Item = &'a Cmd>) -> Unit {
         let mut frame = Vec::new();
         let mut replies = 2;
@@ -197,8 +197,7 @@ impl Unit {
         Unit { name, frame: frame.into(), replies, target, repeat, block: None }
     }
 
-    /// # Errors
-    /// Its keys belong to different slots.
+    /// Returns the slot to route to, or [`Error::CrossSlot`] if the keys are in different slots.
     pub(crate) fn slot(&self) -> Result<Option<u16>, Error> {
         match self.target {
             Target::Any => Ok(None),

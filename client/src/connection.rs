@@ -1,8 +1,8 @@
-//! One connection to one node: a task that writes requests in order, without waiting for answers, and hands each
-//! answer to whoever asked.
+//! A pipelined connection to one node.
 //!
-//! The task ends when the connection breaks or when nobody holds a handle any more. What it knows about a request at
-//! its end is what the caller must know: a request whose last byte was never written was certainly not done.
+//! A task writes requests in order and passes each reply to its caller. It exits when the connection
+//! fails or the last handle is dropped, and reports for each request whether its last byte was written.
+//! A request that was not fully written cannot have been applied.
 
 use crate::command::Args;
 use crate::error::{Error, ServerError, shortened};
@@ -23,19 +23,19 @@ use weir_env::time::{Instant, timeout, timeout_at};
 use weir_env::{BoxStream, Clock};
 use weir_resp::{Value, decode_value};
 
-/// Requests gathered into one write, in bytes.
+/// The target size of one batched write, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// Room made for answers at least, in bytes.
+/// The minimum free space in the read buffer, in bytes.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Why a request has no answer.
+/// The reason a request got no reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// It was not sent whole, so it was not done.
+    /// The request was not fully sent, so it was not applied.
     NotSent(String),
-    /// It was sent.
+    /// The request was sent and may have been applied.
     Lost(String),
-    /// What came back is not RESP.
+    /// The server violated the protocol.
     Garbage(String),
 }
 
@@ -47,17 +47,19 @@ impl std::fmt::Display for Broken {
     }
 }
 
-/// Why a connection could not be made. Nothing was sent on it but a greeting.
+/// A failure to connect. Nothing but the handshake was sent.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum OpenError {
-    /// May pass.
+    /// A transient failure.
     Later(String),
-    /// Will not pass.
+    /// A permanent failure.
     Never(Error),
 }
 
-/// The moment after which a request must not be sent any more, on both clocks: the monotonic one may stand still
-/// while the machine sleeps, the wall clock may be set back.
+/// The deadline for sending a request.
+///
+/// It uses both clocks, because the monotonic clock may pause during suspend and the wall clock may
+/// step backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NotAfter {
     pub(crate) mono: Duration,
@@ -65,7 +67,7 @@ pub(crate) struct NotAfter {
 }
 
 impl NotAfter {
-    /// `window` from now.
+    /// Returns the deadline that is `window` from now.
     pub(crate) fn within(clock: &dyn Clock, window: Duration) -> NotAfter {
         let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
         NotAfter { mono: clock.mono() + window, wall_ms: clock.wall_ms().saturating_add(window_ms) }
@@ -76,14 +78,14 @@ impl NotAfter {
     }
 }
 
-/// A handle; clones share the connection.
+/// A handle to a connection. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Connection {
     requests: mpsc::Sender<Request>,
     addr: Arc<str>,
 }
 
-/// Stages of a request, so that a caller who gives up knows whether it was sent.
+/// Request states, from which a caller that times out learns whether its request may have been sent.
 const WAITING: u8 = 0;
 const TAKEN: u8 = 1;
 const GIVEN_UP: u8 = 2;
@@ -97,7 +99,7 @@ struct Request {
 }
 
 impl Connection {
-    /// Connects and greets, within the connect timeout, and starts the task.
+    /// Connects and completes the handshake within the connect timeout, then spawns the task.
     pub(crate) async fn open(
         options: &Options,
         secure: Option<&Secure>,
@@ -137,17 +139,17 @@ impl Connection {
         Ok(Connection { requests, addr: addr.clone() })
     }
 
-    /// `host:port`.
+    /// Returns the node's `host:port`.
     pub(crate) fn addr(&self) -> &Arc<str> {
         &self.addr
     }
 
-    /// Whether the task has ended.
+    /// Returns `true` if the task has exited.
     pub(crate) fn is_closed(&self) -> bool {
         self.requests.is_closed()
     }
 
-    /// Whether both are handles of one connection.
+    /// Returns `true` if both handles refer to the same connection.
     pub(crate) fn is(&self, other: &Connection) -> bool {
         self.requests.same_channel(&other.requests)
     }
@@ -181,7 +183,7 @@ impl Connection {
     }
 }
 
-/// Connects and says hello. Answers the stream and what was read too much (nothing, from an honest server).
+/// Connects and performs the handshake. Returns the stream and any bytes read past the reply (normally none).
 async fn greet(
     options: &Options,
     secure: Option<&Secure>,
@@ -235,7 +237,7 @@ fn not_secured(addr: &str, error: weir_tls::Error) -> OpenError {
     }
 }
 
-/// What an error reply to the greeting means.
+/// Classifies an error reply to the handshake.
 fn refused(text: &[u8], with_password: bool) -> OpenError {
     let error = ServerError::new(text);
     let about_users = matches!(error.code(), "WRONGPASS" | "NOAUTH" | "NOPERM" | "DENIED")
@@ -292,19 +294,19 @@ struct Task {
     input: BytesMut,
     /// Frames being written.
     output: Vec<u8>,
-    /// What was written may still wait inside the stream.
+    /// Whether written bytes may still be buffered in the stream.
     unflushed: bool,
     /// Bytes written since the connection was made.
     written: u64,
-    /// Bytes of all frames taken so far.
+    /// The total size of all dequeued frames, in bytes.
     queued: u64,
     in_flight: VecDeque<InFlight>,
-    /// The earliest bound among the frames being written.
+    /// The earliest send deadline among the frames being written.
     not_after: Option<NotAfter>,
 }
 
 struct InFlight {
-    /// `Task::queued` with this frame: it is sent when as much is written.
+    /// The offset of the end of the frame. It is fully sent once `Task::written` reaches this.
     ends_at: u64,
     replies: usize,
     got: Vec<Value>,
@@ -378,7 +380,7 @@ impl Task {
         usize::try_from(self.queued - self.written).unwrap_or(usize::MAX)
     }
 
-    /// Takes a request and those that wait behind it.
+    /// Batches `first` and the requests queued after it into one write.
     fn gather(&mut self, first: Request) {
         self.output.clear();
         self.output.shrink_to(WRITE_BYTES);
@@ -415,7 +417,7 @@ impl Task {
         });
     }
 
-    /// Hands out the answers that have arrived.
+    /// Passes complete replies to their callers.
     fn deliver(&mut self) -> Result<(), End> {
         loop {
             let value = match decode_value(&mut self.input) {
@@ -441,7 +443,7 @@ impl Task {
     }
 }
 
-/// Reads once. Room grows with what has arrived, so that a large answer is not looked at over and over.
+/// Reads once. The buffer grows geometrically, which limits how often a large reply is parsed.
 async fn read_some(
     reader: &mut tokio::io::ReadHalf<BoxStream>,
     input: &mut BytesMut,
@@ -450,8 +452,11 @@ async fn read_some(
     reader.read_buf(input).await
 }
 
-/// Writes once, and says how much and whether all of it has left the stream; with nothing to write, waits for that. A frame whose time is over does not go out, nor what is left of it; the clocks are looked at right
-/// before the system is called, since the process may have been stopped at any point before.
+/// Writes once, and returns the byte count and whether the stream is flushed. With empty `output`,
+/// waits for the flush.
+///
+/// Nothing is written after `not_after`, not even the rest of a frame. The clocks are checked just
+/// before the system call, because the process may have been paused at any earlier point.
 async fn write_some(
     writer: &mut tokio::io::WriteHalf<BoxStream>,
     output: &[u8],

@@ -1,10 +1,14 @@
-//! Entries and their ids.
+//! Stream entries and their IDs.
 
 use bytes::Bytes;
 use std::fmt;
 use std::str::FromStr;
 
-/// Id of a stream entry, `ms-seq`: strictly increasing within a stream.
+/// The ID of a stream entry, written `ms-seq`.
+///
+/// IDs strictly increase within a stream.
+///
+/// # Examples
 ///
 /// ```
 /// use weir_client::EntryId;
@@ -17,24 +21,24 @@ use std::str::FromStr;
 // `Error`, and the orphan rule allows that impl only on a local type. A newtype would hide the fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
-    /// Milliseconds since the Unix epoch, as the server counted them.
+    /// Milliseconds since the Unix epoch by the server's clock, unless the ID was set explicitly.
     pub ms: u64,
-    /// Number within the millisecond.
+    /// The sequence number within the millisecond.
     pub seq: u64,
 }
 
 impl EntryId {
-    /// `0-0`: below every entry.
+    /// The ID `0-0`, which is less than the ID of any entry.
     pub const MIN: EntryId = EntryId::from_shared(weir_types::EntryId::MIN);
-    /// The last possible id.
+    /// The largest possible ID.
     pub const MAX: EntryId = EntryId::from_shared(weir_types::EntryId::MAX);
 
-    /// An id of its two parts.
+    /// Creates an ID from its two parts.
     pub const fn new(ms: u64, seq: u64) -> Self {
         EntryId { ms, seq }
     }
 
-    /// The id just after this one; the last one has none.
+    /// Returns the next ID, or `None` for [`EntryId::MAX`].
     #[inline]
     pub fn next(self) -> Option<EntryId> {
         self.to_shared().next().map(EntryId::from_shared)
@@ -66,25 +70,32 @@ impl fmt::Display for EntryId {
 impl FromStr for EntryId {
     type Err = crate::Error;
 
-    /// Parses `ms-seq`.
+    /// Parses `ms-seq`. Both parts are required.
     fn from_str(text: &str) -> Result<EntryId, crate::Error> {
         EntryId::from_bytes(text.as_bytes())
             .ok_or_else(|| crate::Error::Invalid(format!("{text:?} is not an entry id")))
     }
 }
 
-/// One entry of a stream. Its bytes share memory with the reply it came in: keep a copy of what is to live long.
+/// A stream entry.
+///
+/// Its fields share the buffer of the reply that contained it. Copy any data that you keep for a long
+/// time, so that the buffer can be freed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its id.
+    /// The ID of the entry.
     pub id: EntryId,
-    /// Its fields and values, in the order in which they were added. Empty for an entry that left the stream while
-    /// it was pending in a group (only XREADGROUP of own pending entries shows those).
+    /// The `(field, value)` pairs, in insertion order.
+    ///
+    /// Empty if the entry was deleted while it was pending. Only
+    /// [`XReadGroup::pending_after`](crate::XReadGroup::pending_after) returns such entries.
     pub fields: Vec<(Bytes, Bytes)>,
 }
 
 impl Entry {
-    /// The first value of a field.
+    /// Returns the value of the first field with this name.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use weir_client::{Entry, EntryId};
@@ -97,7 +108,7 @@ impl Entry {
         self.fields.iter().find(|(name, _)| name == field).map(|(_, value)| value.as_ref())
     }
 
-    /// As [`Entry::get`], if the value is UTF-8.
+    /// Like [`Entry::get`], but returns a string, or `None` if the value is not valid UTF-8.
     pub fn get_str(&self, field: impl AsRef<[u8]>) -> Option<&str> {
         self.get(field).and_then(|value| std::str::from_utf8(value).ok())
     }

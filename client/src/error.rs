@@ -1,111 +1,121 @@
-//! What can go wrong, sorted by what the caller knows afterwards.
+//! Errors, classified by whether the command was applied.
 
 use std::time::Duration;
 use weir_resp::Value;
 
-/// Why a call has no result. [`Error::fate`] says whether it may have been done.
+/// An error returned by the client.
 ///
-/// Cheap to clone; the texts are for people and logs, not for matching.
+/// Use [`Error::fate`] to find out whether the command may have been applied. Errors are cheap to
+/// clone. Their messages may change, so match on the variant or on [`ServerError::code`].
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// No node could be reached, or none answered as a cluster would. Nothing was done.
+    /// No node could be reached, or none returned a usable slot map. Nothing was applied.
     #[error("no node answers: {}", list(.tried))]
     Unreachable {
-        /// Each address with why it did not serve.
+        /// Each address that was tried, with the reason it failed.
         tried: Vec<(String, String)>,
     },
 
-    /// The server does not accept the user or the password, or wants one. Nothing was done; trying again does not help.
+    /// Credentials are missing or wrong, or the user lacks a permission.
+    ///
+    /// The command was not applied, and retrying does not help.
     #[error("not let in: {0}")]
     Auth(ServerError),
 
-    /// No secured connection: certificates do not fit, or one of the sides does not speak TLS. Nothing was done; trying
-    /// again does not help until somebody changes that.
+    /// TLS could not be set up, because a certificate is unusable or only one side uses TLS.
+    ///
+    /// The command was not applied. Retrying does not help until the configuration is fixed.
     #[error("{}no TLS: {error}", .addr.as_ref().map_or_else(String::new, |addr| format!("{addr}: ")))]
     Tls {
-        /// `host:port`; none if it is about our own files.
+        /// The server's `host:port`, or `None` if the problem is in the client's own files.
         addr: Option<String>,
-        /// What is wrong.
+        /// The underlying error.
         error: weir_tls::Error,
     },
 
-    /// What answers at this address is not a Redis-compatible server. Trying again does not help.
+    /// The peer is not a Redis-compatible server. Retrying does not help.
     #[error("{addr} does not speak the Redis protocol: {detail}")]
     Protocol {
-        /// `host:port`.
+        /// The peer's `host:port`.
         addr: String,
-        /// What was read instead of a reply.
+        /// A description of the invalid reply.
         detail: String,
     },
 
-    /// The server read the command and refused it: nothing was done, and the same command will be refused again
-    /// until something else changes.
+    /// The server rejected the command with an error reply.
+    ///
+    /// The command was not applied, except that a script keeps the writes it made before failing. It
+    /// will be rejected again until the cause is resolved.
     #[error("{0}")]
     Server(ServerError),
 
-    /// The deadline passed while nobody could serve the command (no leader, no connection). Nothing was done.
+    /// The call timed out because no leader or connection was available. The command was not applied.
     #[error("not served within {waited:?}: {last}")]
     Unavailable {
-        /// How long it was tried.
+        /// The total time spent on the call.
         waited: Duration,
-        /// What the last attempt met.
+        /// The reason the last attempt failed.
         last: String,
     },
 
-    /// **The command may or may not have been done, and nobody can tell.** It was sent, and then the connection
-    /// broke, the deadline passed, or the server itself answered `UNKNOWN` because its majority was lost in between.
+    /// **The command may or may not have been applied.**
     ///
-    /// The client never repeats such a command by itself. What to do is the caller's to decide: read back what it
-    /// would have changed, repeat it if doing it twice is harmless (XACK, DEL), or use [`crate::Producer`], whose
-    /// appends carry an id by which the server recognises a repetition.
+    /// It was sent, and then the connection broke, the call timed out, or the server replied `UNKNOWN`,
+    /// for example because it lost its quorum.
+    ///
+    /// The client does not retry further. You can read back the data to find out, or retry if the
+    /// command is idempotent (such as `XACK` or `DEL`). For appends, use a
+    /// [`Producer`](crate::Producer), whose retries the server deduplicates.
     #[error("it is unknown whether this was done: {why}")]
     Unknown {
-        /// What was met.
+        /// The reason the outcome is unknown.
         why: String,
     },
 
-    /// The command was answered with something that it is never answered with. It was done, or at least received.
+    /// The reply does not have the expected type. The server received the command and presumably applied it.
     #[error("unexpected reply to {command}: {got}")]
     UnexpectedReply {
-        /// Name of the command.
+        /// The name of the command.
         command: String,
-        /// The reply, shortened.
+        /// The reply, truncated to 200 bytes.
         got: String,
     },
 
-    /// The keys of one command belong to different slots. Nothing was sent.
+    /// The command's keys are in different slots, so it was not sent. See [`key_slot`](crate::key_slot).
     #[error("the keys of {command} belong to different slots; give them the same part in braces")]
     CrossSlot {
-        /// Name of the command.
+        /// The name of the command.
         command: String,
     },
 
-    /// An argument or option cannot be used. Nothing was sent.
+    /// An argument or option is invalid. The operation was not performed.
     #[error("{0}")]
     Invalid(String),
 
-    /// The server lacks what this needs. Nothing was done.
+    /// The server lacks a required feature. Nothing was applied.
     #[error("the server does not support {0}")]
     Unsupported(String),
 
-    /// The producer, worker or stream that this belongs to has ended. Nothing was done.
+    /// The background task of the producer, worker or consumer has exited. The operation was not performed.
     #[error("closed")]
     Closed,
 }
 
-/// What is known about a call that failed.
+/// The outcome of a failed call, returned by [`Error::fate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It was not done.
+    /// The command was not applied. For scripts, see [`Error::Server`].
     NotDone,
-    /// Nobody can tell.
+    /// The command may or may not have been applied.
     Unknown,
-    /// It was done, but its reply makes no sense to this client.
+    /// The command was applied, but the client could not decode its reply.
     Done,
 }
 
 impl Error {
-    /// What is known about the call that failed.
+    /// Returns whether the failed command was applied.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use weir_client::{Error, Fate};
@@ -120,8 +130,10 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later without anyone changing anything: the cluster was busy, without a
-    /// leader or out of reach. An unknown outcome is not among these.
+    /// Returns `true` if the error is transient, so that the same call may succeed later.
+    ///
+    /// This covers a cluster that is unreachable, busy, out of memory or without a leader. It does not
+    /// include [`Error::Unknown`].
     pub fn is_passing(&self) -> bool {
         match self {
             Error::Unreachable { .. } | Error::Unavailable { .. } => true,
@@ -130,7 +142,7 @@ impl Error {
         }
     }
 
-    /// The server's refusal, if it is one.
+    /// Returns the server's error reply for [`Error::Server`] and [`Error::Auth`].
     pub fn server(&self) -> Option<&ServerError> {
         match self {
             Error::Server(error) | Error::Auth(error) => Some(error),
@@ -147,7 +159,7 @@ impl Error {
     }
 }
 
-/// An error reply: `CODE message`.
+/// An error reply from the server, in the form `CODE message`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ServerError {
     text: String,
@@ -158,17 +170,17 @@ impl ServerError {
         ServerError { text: String::from_utf8_lossy(text).into_owned() }
     }
 
-    /// Its first word: `ERR`, `WRONGTYPE`, `NOGROUP`, `BUSYGROUP`, `OOM` ...
+    /// Returns the error code, such as `ERR`, `WRONGTYPE`, `NOGROUP`, `BUSYGROUP` or `OOM`.
     pub fn code(&self) -> &str {
         self.text.split(' ').next().unwrap_or_default()
     }
 
-    /// What follows the first word.
+    /// Returns the text after the error code.
     pub fn message(&self) -> &str {
         self.text.split_once(' ').map_or("", |(_, message)| message)
     }
 
-    /// Whether it speaks of the moment and not of the command.
+    /// Returns `true` if the error is transient.
     pub(crate) fn is_passing(&self) -> bool {
         const PASSING: [&str; 8] =
             ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "BUSY", "MASTERDOWN", "OOM", "READONLY", "NOREPLICAS"];
@@ -182,7 +194,7 @@ impl std::fmt::Display for ServerError {
     }
 }
 
-/// The beginning of a reply, for messages.
+/// Escapes and truncates a reply for use in an error message.
 pub(crate) fn shortened(value: &Value) -> String {
     const SHOWN: usize = 200;
     let mut bytes = Vec::new();

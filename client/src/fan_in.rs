@@ -1,7 +1,6 @@
-//! Many streams as one: of different slots, led by different nodes.
+//! Merges streams from different slots and nodes.
 //!
-//! Streams of one slot are read together, each slot by a task of its own; what they read meets in one bounded queue.
-//! Order is kept within each stream, and there is none between streams.
+//! One task per slot reads that slot's streams into a shared bounded queue.
 
 use crate::client::{Client, jittered};
 use crate::commands::GroupStart;
@@ -17,21 +16,24 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Entries read and not taken yet.
+/// The capacity of the queue, in entries.
 const QUEUE: usize = 1024;
-/// Entries asked for at once, of each stream.
+/// The number of entries requested per stream in one read.
 const COUNT: u64 = 128;
-/// How long a read waits at the server.
+/// How long each read blocks on the server.
 const BLOCK: Duration = Duration::from_secs(2);
 
-/// Entries of many streams: see [`Client::read_many`]. Also a [`Stream`]. Dropping it ends the reads.
+/// A [`Stream`] of entries from several streams, created by [`Client::read_many`].
+///
+/// Dropping it stops the background reads.
 #[derive(Debug)]
 pub struct ReadMany {
     queue: mpsc::Receiver<Result<(Bytes, Entry), Error>>,
 }
 
-/// Deliveries of many streams: see [`Client::consume_many`]. Also a [`Stream`]. Dropping it ends the reads; what was
-/// delivered and not acknowledged stays pending.
+/// A [`Stream`] of group deliveries from several streams, created by [`Client::consume_many`].
+///
+/// Dropping it stops the background reads. Unacknowledged entries stay pending.
 #[derive(Debug)]
 pub struct ConsumeMany {
     queue: mpsc::Receiver<Result<Received, Error>>,
@@ -40,7 +42,7 @@ pub struct ConsumeMany {
 /// An entry delivered by [`Client::consume_many`].
 #[derive(Debug, Clone)]
 pub struct Received {
-    /// The stream it is from.
+    /// The key of the stream that contains the entry.
     pub stream: Bytes,
     /// The entry.
     pub entry: Entry,
@@ -49,10 +51,12 @@ pub struct Received {
 }
 
 impl Received {
-    /// Acknowledges it, again and again until that is answered or [`crate::Options::timeout`] is over.
+    /// Acknowledges the entry, retrying until the server replies or
+    /// [`Options::timeout`](crate::Options::timeout) elapses.
     ///
     /// # Errors
-    /// [`Error::Unknown`] or [`Error::Unavailable`] then; doing it again is harmless.
+    ///
+    /// Returns [`Error::Unknown`] or [`Error::Unavailable`] on timeout. It is safe to call again.
     pub async fn ack(&self) -> Result<(), Error> {
         let cmd = crate::command::Cmd::write("XACK").key(&self.stream).arg(&self.group).id(self.entry.id);
         self.client.call(cmd.idempotent()).await
@@ -60,8 +64,13 @@ impl Received {
 }
 
 impl Client {
-    /// Follows streams of any slots: entries from where each is to start, then those that are added. It goes on
-    /// through failovers without gaps and without repetitions.
+    /// Follows several streams, which may be in different slots.
+    ///
+    /// Each stream is read from its start position, and then as entries arrive. Reading continues
+    /// across failovers without gaps or duplicates. Order is preserved within each stream, but not
+    /// between streams.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -75,8 +84,12 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// What asking for the end of a stream can meet. Later ones come in order with the entries, and are the last of
-    /// their slot's streams: only what does not pass (`WRONGTYPE`, [`Error::Auth`]) ends a read.
+    ///
+    /// Fails if the last ID of a stream that starts at [`GroupStart::New`] cannot be read.
+    ///
+    /// After that, transient errors are retried. A permanent error, such as `WRONGTYPE` or
+    /// [`Error::Auth`], stops the reads for that slot, and [`ReadMany::next`] returns it after the
+    /// entries already read.
     pub async fn read_many<K: AsRef<[u8]>>(
         &self,
         streams: impl IntoIterator<Item = (K, GroupStart)>,
@@ -103,9 +116,16 @@ impl Client {
         Ok(ReadMany { queue })
     }
 
-    /// Reads streams of any slots as one consumer of a group, which is created where it is missing. What the
-    /// consumer left pending in an earlier life comes first. Each entry is to be acknowledged by [`Received::ack`].
-    /// At most 1024 wait undelivered. For retries, leases and dead letters see [`Client::worker`].
+    /// Reads several streams, which may be in different slots, as one consumer in a group.
+    ///
+    /// Missing streams and groups are created, with groups starting at the first entry. Entries that
+    /// this consumer left pending in a previous run are delivered before new entries of the same
+    /// stream. Acknowledge each entry with [`Received::ack`].
+    ///
+    /// Up to 1,024 entries are buffered, plus one read of up to 128 entries per stream. For retries,
+    /// leases and dead letters, use [`Client::worker`].
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -119,7 +139,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// What creating a group can meet; later ones as for [`Client::read_many`].
+    ///
+    /// Fails if a group cannot be created. Later errors are handled as in [`Client::read_many`].
     pub async fn consume_many<K: AsRef<[u8]>>(
         &self,
         group: impl AsRef<[u8]>,
@@ -151,12 +172,12 @@ impl Client {
     }
 }
 
-/// Whether a read goes on after this error.
+/// Returns `true` if a read should be retried after this error.
 fn passes(error: &Error) -> bool {
     error.is_passing() || matches!(error, Error::Unknown { .. })
 }
 
-/// Waits after a failure, longer each time.
+/// Logs a failure and waits with exponential backoff.
 async fn pause(client: &Client, failures: &mut u32, error: &Error) {
     *failures += 1;
     tracing::warn!(target: "weir_client", %error, "a read failed");
@@ -205,7 +226,7 @@ struct GroupReader {
     client: Client,
     group: Bytes,
     consumer: Bytes,
-    /// With the highest id that was handed on: what is pending above it was not.
+    /// The highest ID queued for the caller, per stream. Recovery resumes after it.
     streams: BTreeMap<Bytes, EntryId>,
     into: mpsc::Sender<Result<Received, Error>>,
 }
@@ -249,7 +270,8 @@ impl GroupReader {
         }
     }
 
-    /// Own pending entries that were not handed on; `None` when nobody listens any more.
+    /// Reads this consumer's pending entries that were not queued yet. Returns `None` if the receiver
+    /// was dropped.
     async fn pending(&self) -> Option<Result<Streams, Error>> {
         let read = self.client.xreadgroup(&self.group, &self.consumer);
         let read = self.streams.iter().fold(read, |read, (key, after)| read.pending_after(key, *after));
@@ -272,10 +294,13 @@ impl GroupReader {
 }
 
 impl ReadMany {
-    /// The next entry with its stream. `None` only when every read has ended with an error.
+    /// Waits for the next entry and returns it with the key of its stream.
+    ///
+    /// Returns `None` only if there are no streams left, because the reads for every slot have failed.
     ///
     /// # Errors
-    /// What ended the reads of one slot; the others go on.
+    ///
+    /// Returns the permanent error that stopped the reads for one slot. Other slots continue.
     pub async fn next(&mut self) -> Result<Option<(Bytes, Entry)>, Error> {
         self.queue.recv().await.transpose()
     }
@@ -290,10 +315,13 @@ impl Stream for ReadMany {
 }
 
 impl ConsumeMany {
-    /// The next delivery. `None` only when every read has ended with an error.
+    /// Waits for the next delivery.
+    ///
+    /// Returns `None` only if there are no streams left, because the reads for every slot have failed.
     ///
     /// # Errors
-    /// What ended the reads of one slot; the others go on.
+    ///
+    /// Returns the permanent error that stopped the reads for one slot. Other slots continue.
     pub async fn next(&mut self) -> Result<Option<Received>, Error> {
         self.queue.recv().await.transpose()
     }

@@ -1,11 +1,27 @@
-//! Client of Weir clusters for streams; works with Redis clusters and single Redis servers too.
+//! An asynchronous client for Weir, a replicated Redis Streams cluster.
+//!
+//! It also works with Redis Cluster and standalone Redis servers. [`Producer`] requires Redis 8.6 or later.
+//!
+//! # Quick start
+//!
+//! Start a local cluster with `weir dev`, and add the dependencies:
+//!
+//! ```toml
+//! [dependencies]
+//! weir-client = { path = "../weir/client" } # your checkout of Weir
+//! tokio = { version = "1", features = ["macros", "rt-multi-thread", "time"] }
+//! ```
+//!
+//! This program appends 1,000 entries and processes them in a consumer group. It keeps running through
+//! a failover: each entry is appended exactly once and handled at least once.
 //!
 //! ```no_run
-//! use weir_client::{Client, Error};
+//! use std::time::Duration;
+//! use weir_client::{Client, EntryId, Error, GroupInfo};
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Error> {
-//!     let client = Client::connect(["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"]).await?;
+//!     let client = Client::connect(["127.0.0.1:7001", "127.0.0.1:7002"]).await?;
 //!     let worker = client
 //!         .worker("orders", "billing", "billing-1")
 //!         .run(|delivery| async move {
@@ -14,39 +30,51 @@
 //!         })
 //!         .await?;
 //!     let producer = client.producer("orders").open().await?;
+//!     let mut last = EntryId::MIN;
 //!     for number in 0..1000 {
-//!         producer.append([("number", number.to_string())]).await?;
+//!         last = producer.append([("number", number.to_string())]).await?;
 //!     }
-//!     worker.stop().await?;
+//!     // Wait until the group has received and acknowledged every entry.
+//!     let done = |g: &GroupInfo| g.name == "billing" && g.last_delivered_id >= last && g.pending == 0;
+//!     while !client.xinfo_groups("orders").await?.iter().any(done) {
+//!         tokio::time::sleep(Duration::from_millis(50)).await;
+//!     }
+//!     println!("{:?}", worker.stop().await?);
 //!     Ok(())
 //! }
 //! ```
 //!
-//! goes on when a node dies, loses no entry, adds none twice, and does the work of each at least once.
+//! # Overview
 //!
-//! - [`Client`] finds the cluster, keeps one pipelined connection to each node, follows redirects, and tells apart
-//!   what was done, what was not, and what nobody knows ([`Error::fate`]). One method for each command.
-//! - [`Producer`] appends exactly once and in order.
-//! - [`Worker`] runs a handler for every entry of a group, through failures of its own and of others.
-//! - [`Topic`] spreads what one stream cannot carry over many, produced by key and consumed by a group whose members
-//!   share the partitions.
-//! - [`Client::read_many`] and [`Client::consume_many`] read streams of different shards as one.
+//! - [`Client`] discovers the cluster, keeps a pipelined connection to each node and follows redirects.
+//!   It has typed methods for streams and basic key commands, and [`Client::raw`] for other commands.
+//! - [`Producer`] appends entries exactly once and in order.
+//! - [`Worker`] runs a handler for each entry of a consumer group. It retries failures and claims the
+//!   entries of crashed consumers.
+//! - [`Topic`] partitions entries by key across several streams, and divides the partitions among the
+//!   members of a group.
+//! - [`Client::read_many`] and [`Client::consume_many`] merge streams from different shards.
+//! - [`Options`] configures timeouts, authentication, [`Tls`] and an [`Observer`] for metrics.
 //!
-//! # Three outcomes
+//! # Errors and retries
 //!
-//! A write is done, not done, or nobody can tell. The third is [`Error::Unknown`]: the answer was lost, or the server
-//! itself lost its majority. Nothing in this crate repeats such a write unless a repetition is recognised by the server
-//! ([`Producer`]) or harmless (reads, acknowledgements in [`Worker`]).
+//! A write is applied, rejected, or has an unknown outcome. [`Error::fate`] distinguishes these cases.
+//! The outcome is [unknown](Error::Unknown) if the reply is lost or the server loses its quorum during
+//! the write.
 //!
-//! # Time and memory
+//! The client retries such a command only if the server deduplicates it, as for a [`Producer`], or if
+//! repeating it is harmless, as for reads and a [`Worker`]'s acknowledgements.
 //!
-//! Every call ends within its deadline ([`Options::timeout`]). What waits is bounded: calls of a node
-//! ([`Options::in_flight_max`]), entries and bytes of a producer, entries in hand of a worker; at a bound, callers wait.
+//! # Timeouts and backpressure
 //!
-//! # Tasks
+//! Every call has a deadline, set by [`Options::timeout`]. Calls per node ([`Options::in_flight_max`]),
+//! a producer's queue ([`ProducerBuilder::entries_max`], [`ProducerBuilder::bytes_max`]) and a worker's
+//! entries ([`WorkerBuilder::prefetch`]) are all bounded. At a limit, further work waits for capacity.
 //!
-//! All of it runs on the current tokio runtime and reaches network, clock and randomness through [`Options::env`], so a
-//! simulator can run it unchanged.
+//! # Runtime
+//!
+//! Background tasks run on the current Tokio runtime. The client accesses the network, clock and random
+//! numbers through [`Options::env`], so it can run unchanged in a simulator.
 #![warn(missing_docs)]
 
 mod call;
@@ -68,6 +96,9 @@ mod topic;
 mod topology;
 mod worker;
 
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

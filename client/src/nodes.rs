@@ -1,4 +1,4 @@
-//! Connections to every node: one that all calls share, and those for blocking reads.
+//! The connection pool: one shared connection per node, plus dedicated ones for blocking reads.
 
 use crate::connection::{Connection, OpenError};
 use crate::error::Error;
@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_env::time::Instant;
 
-/// A node that could not be reached is not tried again for this long; callers that wait for it fail together.
+/// How long a failure to connect is cached, so that waiting callers fail together.
 const FAILED_FOR: Duration = Duration::from_millis(50);
-/// Idle connections for blocking reads that are kept for each node.
+/// The maximum number of idle dedicated connections per node.
 const IDLE_MAX: usize = 64;
 
-/// All nodes that were ever asked.
+/// The connections to every node contacted so far.
 pub(crate) struct Nodes {
     options: Options,
     secure: Option<Secure>,
@@ -35,8 +35,10 @@ struct Shared {
     failed: Option<(Instant, OpenError)>,
 }
 
-/// A connection for one blocking read. Give it back with [`Lent::put_back`]; dropped in between it is closed, which
-/// takes the read back at the server.
+/// A connection borrowed for one blocking read.
+///
+/// Return it with [`Lent::put_back`]. Dropping it closes the connection, which cancels the read on the
+/// server.
 pub(crate) struct Lent {
     pub(crate) connection: Connection,
     node: Arc<Node>,
@@ -53,10 +55,7 @@ impl Lent {
 }
 
 impl Nodes {
-    /// None yet.
-    ///
-    /// # Errors
-    /// [`Error::Tls`]: the files cannot be used.
+    /// Creates an empty pool. Fails with [`Error::Tls`] if the TLS files cannot be loaded.
     pub(crate) fn new(options: Options) -> Result<Nodes, Error> {
         let secure = options.tls.as_ref().map(|tls| tls.open(&options.env)).transpose()?;
         Ok(Nodes { options, secure, nodes: Mutex::default() })
@@ -73,7 +72,7 @@ impl Nodes {
         self.nodes.lock().entry(addr.clone()).or_insert_with(new).clone()
     }
 
-    /// The connection that all calls to a node share; made if there is none.
+    /// Returns the shared connection to a node, opening it if necessary.
     pub(crate) async fn shared(&self, addr: &Arc<str>) -> Result<Connection, OpenError> {
         let node = self.node(addr);
         // One caller connects, the others wait for what becomes of it.
@@ -95,7 +94,7 @@ impl Nodes {
         opened
     }
 
-    /// A connection of one's own, for a read that waits at the server. Waits while all are in use.
+    /// Borrows a dedicated connection for a blocking read. Waits while all are in use.
     pub(crate) async fn lend(&self, addr: &Arc<str>) -> Result<Lent, OpenError> {
         let node = self.node(addr);
         let permit = node.blocking.clone().acquire_owned().await;
@@ -112,7 +111,7 @@ impl Nodes {
         Ok(Lent { connection, node, _permit: permit })
     }
 
-    /// New calls to the node get a new connection; those on the way keep the old one.
+    /// Retires a shared connection. New calls open another one, while calls in flight keep using it.
     pub(crate) async fn set_aside(&self, connection: &Connection) {
         let node = self.node(connection.addr());
         let mut shared = node.shared.lock().await;

@@ -1,10 +1,14 @@
-//! What a client tells about itself while it works.
+//! Instrumentation hooks.
 
 use crate::{EntryId, Error};
 use std::time::Duration;
 
-/// Hooks for metrics and traces. Every method does nothing unless overridden, is called where the thing happens,
-/// and must not block. The client also writes `tracing` events (target `weir_client`) for what an operator should see.
+/// Callbacks for collecting metrics and traces.
+///
+/// Every method does nothing by default. Methods are called inline on the task where the event occurs,
+/// and must not block. The client also logs `tracing` events with the target `weir_client`.
+///
+/// # Examples
 ///
 /// ```
 /// use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,38 +27,40 @@ use std::time::Duration;
 /// ```
 #[allow(unused_variables, reason = "the names tell what is told")]
 pub trait Observer: Send + Sync {
-    /// A connection to a node was made.
+    /// Called when a connection to a node is established.
     fn connected(&self, addr: &str) {}
-    /// A connection could not be made, or broke.
+    /// Called when a connection closes or cannot be established.
     fn disconnected(&self, addr: &str, why: &str) {}
-    /// A call ended after `took`, in all its attempts.
+    /// Called when a call completes. `took` covers all attempts.
     fn called(&self, command: &str, took: Duration, outcome: Result<(), &Error>) {}
-    /// A server said that another one serves the key.
+    /// Called when a server replies with `MOVED` or `ASK`.
     fn redirected(&self, command: &str, to: &str) {}
-    /// A call will be tried again after `pause`.
+    /// Called when a call is about to be retried after a delay of `pause`.
     fn retried(&self, command: &str, why: &str, pause: Duration) {}
-    /// The map of the cluster was learned anew.
+    /// Called when the slot map has been fetched.
     fn map_refreshed(&self, nodes: usize) {}
-    /// A batch of appends was answered after `took`.
+    /// Called when a producer's batch completes. `entries` counts the successful appends.
     fn appended(&self, stream: &[u8], entries: usize, took: Duration) {}
-    /// A worker's handler ended; `failure` is what it failed with.
+    /// Called when a worker's handler finishes. `failure` is the error message if it failed.
     fn handled(&self, stream: &[u8], id: EntryId, took: Duration, failure: Option<&str>) {}
-    /// A worker acknowledged entries.
+    /// Called when a worker has acknowledged entries.
     fn acknowledged(&self, stream: &[u8], entries: usize) {}
-    /// A worker took over entries that another consumer, or an earlier life of this one, left pending.
+    /// Called when a worker claims entries left pending by another consumer, a previous run or a lost reply.
     fn claimed(&self, stream: &[u8], entries: usize) {}
-    /// Another consumer claimed an entry that a living worker held, so that both work on it. `silent` is how long the
-    /// worker had not renewed its hold: the lease, and the age that others claim by, should be three to five times that.
+    /// Called when another consumer has claimed an entry that this worker still held, so both may process it.
+    ///
+    /// `silent` is the time since the worker last renewed its lease. Set the lease, and the idle time
+    /// after which other consumers claim entries, to three to five times this value.
     fn lost(&self, stream: &[u8], id: EntryId, silent: Duration) {}
-    /// A worker moved an entry to the dead-letter stream.
+    /// Called when a worker has moved an entry to the dead-letter stream.
     fn dead_lettered(&self, stream: &[u8], id: EntryId, reason: &str) {}
-    /// A member of a topic began to own a partition.
+    /// Called when a topic consumer acquires a partition.
     fn partition_gained(&self, topic: &str, partition: u32) {}
-    /// A member of a topic gave a partition up, or lost it (`planned` is false).
+    /// Called when a topic consumer releases a partition (`planned` is `true`) or loses it.
     fn partition_lost(&self, topic: &str, partition: u32, planned: bool) {}
 }
 
-/// Tells nobody.
+/// The default observer, which ignores all events.
 pub(crate) struct Silent;
 
 impl Observer for Silent {}

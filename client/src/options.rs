@@ -1,4 +1,4 @@
-//! Settings of a client.
+//! Client configuration.
 
 use crate::observe::Observer;
 use crate::tls::Tls;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use weir_env::Env;
 
-/// How a [`crate::Client`] behaves. Start from [`Options::default`].
+/// Configuration for [`Client::connect_with`](crate::Client::connect_with).
+///
+/// # Examples
 ///
 /// ```
 /// use std::time::Duration;
@@ -51,84 +53,102 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Longest time a call may take, all attempts together; a blocking read may take its BLOCK time in addition.
-    /// Default 10 s: a Weir server answers a write within its own write timeout (5 s) or says `UNKNOWN`, after
-    /// waiting up to two elections for a leader.
+    /// Sets the time limit for a call, including all retries.
+    ///
+    /// A blocking read may take its `BLOCK` time in addition.
+    ///
+    /// The default is 10 seconds. A Weir server may wait up to two elections for a leader, and then
+    /// replies `UNKNOWN` to a write that makes no progress for 5 seconds (`write-timeout-ms`).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// How long one attempt of a call that is safe to repeat waits before the next is made. It doubles after
-    /// each attempt that times out. Default 2 s.
+    /// Sets how long a read or idempotent write waits for a reply before it is retried.
+    ///
+    /// The limit doubles after each attempt that times out. The default is 2 seconds.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
         self
     }
 
-    /// How long a connection may take to be made, greeting included. Default 1 s.
+    /// Sets the time limit for opening a connection, including the handshake.
+    ///
+    /// The default is 1 second.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How often the map of the cluster is asked for when nothing else gives a reason. Default 30 s.
+    /// Sets the interval between periodic refreshes of the slot map.
+    ///
+    /// Redirects and failures also trigger a refresh. The default is 30 seconds.
     pub fn refresh_every(mut self, every: Duration) -> Self {
         self.refresh_every = every;
         self
     }
 
-    /// Pauses between attempts: doubled from `min` to `max`, each then shortened by a random part of up to a half.
-    /// Default 10 ms to 500 ms.
+    /// Sets the delay between retries.
+    ///
+    /// The delay doubles from `min` up to `max`, and random jitter shortens it by up to half. The
+    /// default is 10 ms to 500 ms.
     pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
         self.backoff_min = min;
         self.backoff_max = max.max(min);
         self
     }
 
-    /// Calls of one node that may be on their way at once; more wait. Default 4096.
+    /// Sets the maximum number of calls in flight on the shared connection to each node.
+    ///
+    /// Further calls wait. The default is 4,096.
     pub fn in_flight_max(mut self, calls: usize) -> Self {
         self.in_flight_max = calls.max(1);
         self
     }
 
-    /// Connections to one node for blocking reads; more reads wait for one. Default 1024.
+    /// Sets the maximum number of connections per node for blocking reads.
+    ///
+    /// Further reads wait for a free connection. The default is 1,024.
     pub fn blocking_max(mut self, connections: usize) -> Self {
         self.blocking_max = connections.max(1);
         self
     }
 
-    /// The user and password to say on every connection.
+    /// Authenticates every connection with this user name and password.
     pub fn user(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = Some((Some(user.into()), password.into()));
         self
     }
 
-    /// The password of the default user.
+    /// Authenticates every connection as the default user.
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.user = Some((None, password.into()));
         self
     }
 
-    /// Name of the connections, as `CLIENT LIST` shows it: visible ASCII without spaces.
+    /// Sets the connection name that `CLIENT LIST` shows. It must be printable ASCII without spaces.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Secures all connections. The addresses given and those that the cluster tells are then its TLS ports.
+    /// Enables TLS on all connections.
+    ///
+    /// The addresses that you connect to, and those that the cluster advertises, must be TLS ports.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Told what happens, for metrics and traces.
+    /// Installs an [`Observer`] for metrics and traces.
     pub fn observer(mut self, observer: impl Observer + 'static) -> Self {
         self.observer = Arc::new(observer);
         self
     }
 
-    /// The world to live in: network, clock, randomness and tasks. Default: the real one. A simulator brings its own.
+    /// Replaces the network, clock, random number generator and task spawner, for use in a simulator.
+    ///
+    /// The default uses the operating system and the current Tokio runtime.
     pub fn env(mut self, env: Env) -> Self {
         self.env = env;
         self
@@ -136,7 +156,7 @@ impl Options {
 }
 
 impl std::fmt::Debug for Options {
-    /// Without the password.
+    /// Formats the options, omitting the password.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Options")
             .field("timeout", &self.timeout)

@@ -1,9 +1,8 @@
-//! Appending exactly once, in order.
+//! Ordered, exactly-once appends.
 //!
-//! A task takes what waits, as one batch, and sends it as one transaction of `XADD ... IDMP`; the next batch goes out
-//! when this one is settled. A batch is one entry of the shard's log, so it is there as a whole or not at all, and
-//! sending it again can neither double an entry nor put it behind a later one. One batch on its way at a time is
-//! what keeps the order; gathering while it is on its way is what makes it fast.
+//! A task sends queued entries in batches, each a transaction of `XADD ... IDMP`. A batch is one entry
+//! in the shard's log, so it is applied atomically, and a retry cannot duplicate or reorder entries.
+//! Only one batch is in flight, which preserves order. The next batch accumulates in the meantime.
 
 use crate::call::Limits;
 use crate::client::Client;
@@ -23,12 +22,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weir_env::time::Instant;
 use weir_resp::Value;
 
-/// What a stream remembers unless told otherwise: 100 ids of each producer, for 100 s.
+/// The default deduplication window of a stream: 100 seconds, and 100 IDs per producer.
 const DEFAULT_MEMORY: (Duration, u64) = (Duration::from_secs(100), 100);
-/// Shorter memories leave no time for a retry: a server may hold a command for a while before it runs it.
+/// The shortest usable window. Less leaves no time to retry, because a server may queue a command
+/// before running it.
 const DURATION_MIN: Duration = Duration::from_secs(4);
 
-/// Settings of a [`Producer`]: see [`Client::producer`].
+/// A builder for a [`Producer`], created by [`Client::producer`].
 #[derive(Debug, Clone)]
 #[must_use = "a producer is made by `open`"]
 pub struct ProducerBuilder {
@@ -44,13 +44,17 @@ pub struct ProducerBuilder {
 }
 
 impl Client {
-    /// A producer that appends to one stream, each entry exactly once and in the order of the calls, through lost
-    /// connections and failovers. Needs a server that knows `XADD ... IDMP`.
+    /// Builds a [`Producer`], which appends to a stream exactly once and in order, across reconnects
+    /// and failovers.
+    ///
+    /// The server must support `XADD ... IDMP` (Weir, or Redis 8.6 and later).
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
     /// let producer = client.producer("orders").open().await?;
-    /// // Waits for its turn only when too much is on its way already.
+    /// // `send` waits only if the queue is full.
     /// let first = producer.send([("item", "tea")]).await?;
     /// let second = producer.send([("item", "milk")]).await?;
     /// assert!(first.await? < second.await?);
@@ -73,43 +77,58 @@ impl Client {
 }
 
 impl ProducerBuilder {
-    /// The producer's name at the server. Without one it gets a random name, and only its own repetitions are
-    /// recognised. With a lasting name and [`Producer::send_as`], so are those of an earlier life of the program. Two
-    /// producers of one stream must not share a name at the same time: each would push the other's ids out.
+    /// Sets the producer ID that the server uses for deduplication.
+    ///
+    /// The default is a random ID, which deduplicates only this producer's own retries. Use a stable ID
+    /// with [`Producer::send_as`] to also deduplicate across restarts.
+    ///
+    /// Concurrent producers on one stream must have different IDs, or they evict each other's entries
+    /// from the deduplication window.
     pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
         self.id = Some(id.as_ref().to_vec());
         self
     }
 
-    /// Has the stream remember ids for `duration_s` seconds (1 to 86400) and `maxsize` of them for each producer
-    /// (1 to 10000), if it does not already; creates the stream if it is missing. A change forgets what was
-    /// remembered of all producers, so all producers of a stream should ask for the same.
+    /// Sets the stream's deduplication window when the producer opens, creating the stream if necessary.
+    ///
+    /// The stream keeps idempotency IDs for `duration_s` seconds (4 to 86,400), up to `maxsize` IDs per
+    /// producer (1 to 10,000). A larger `maxsize` allows larger batches. A stream's default is 100
+    /// seconds and 100 IDs.
+    ///
+    /// Changing the window discards the stored IDs of all producers, so every producer on a stream
+    /// should use the same values.
     pub fn remember(mut self, duration_s: u64, maxsize: u64) -> Self {
         self.memory = Some((duration_s, maxsize));
         self
     }
 
-    /// Entries that may wait or be on their way before [`Producer::send`] waits. Default 10000.
+    /// Sets how many entries may be queued or in flight before [`Producer::send`] waits.
+    ///
+    /// The default is 10,000.
     pub fn entries_max(mut self, entries: usize) -> Self {
         self.entries_max = entries.clamp(1, Semaphore::MAX_PERMITS);
         self
     }
 
-    /// Bytes that may wait or be on their way before [`Producer::send`] waits. Default 64 MiB. A larger entry goes
-    /// alone.
+    /// Sets how many bytes may be queued or in flight before [`Producer::send`] waits.
+    ///
+    /// An entry above this limit is sent on its own. The default is 64 MiB.
     pub fn bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes.clamp(1, u32::MAX as usize);
         self
     }
 
-    /// Bytes of a batch, about. Default 512 KiB.
+    /// Sets the approximate maximum size of a batch.
+    ///
+    /// The default is 512 KiB.
     pub fn batch_bytes_max(mut self, bytes: usize) -> Self {
         self.batch_bytes_max = bytes.max(1);
         self
     }
 
-    /// How long an append is tried, from its first attempt. Default 30 s; never more than half of the time for which
-    /// the stream remembers ids.
+    /// Sets how long an append is retried, measured from its first attempt.
+    ///
+    /// The default is 30 seconds. The value is capped at half the duration of the deduplication window.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -121,11 +140,14 @@ impl ProducerBuilder {
         self
     }
 
-    /// Asks the stream how long and how much it remembers, and starts the producer.
+    /// Reads or configures the stream's deduplication window, and starts the producer.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] if the server does not know idempotent appends; [`Error::Invalid`] if the stream
-    /// remembers for less than 4 s; what any call can meet.
+    ///
+    /// - [`Error::Unsupported`] if the server does not support idempotent appends. This is detected
+    ///   here only if the stream already exists.
+    /// - [`Error::Invalid`] if the window is shorter than 4 seconds.
+    /// - Any error from reading or configuring the stream.
     pub async fn open(self) -> Result<Producer, Error> {
         let memory = self.client.memory(&self.stream, self.memory).await?;
         if memory.0 < DURATION_MIN {
@@ -169,7 +191,7 @@ impl ProducerBuilder {
 }
 
 impl Client {
-    /// How long and how much a stream remembers; changed to `wanted` first.
+    /// Returns the stream's deduplication window, after changing it to `wanted` if given.
     async fn memory(&self, stream: &[u8], wanted: Option<(u64, u64)>) -> Result<(Duration, u64), Error> {
         let told = |info: &StreamInfo| Some((info.idmp_duration?, info.idmp_maxsize?));
         let now = match self.xinfo_stream(stream).await {
@@ -199,23 +221,29 @@ impl Client {
     }
 }
 
-/// Appends to one stream, each entry exactly once and in order. Clones append to the same stream as the same
-/// producer. Made by [`Client::producer`].
+/// Appends entries to one stream, exactly once and in order.
 ///
-/// # How it keeps its promise
+/// Created by [`Client::producer`]. Clones share the same queue and producer ID. When the last clone is
+/// dropped, queued entries are still appended in the background, as long as the runtime is running.
 ///
-/// Each append carries the producer's id and an id of its own, which the stream remembers for a while and up to a
-/// number. An append whose answer was lost is sent again with the same id; if it had been done, the server answers the
-/// entry of the first time. The producer stays well within what the stream remembers: fewer than half of the
-/// remembered number are ever undecided, and nothing is sent again after half of the remembered time, even if the
-/// process was stopped in between. Where it would have to go beyond that, the append fails with [`Error::Unknown`].
+/// # Deduplication
 ///
-/// # What breaks it
+/// Each append carries the producer ID and an idempotency ID. The stream stores these in a
+/// *deduplication window*, which is limited in both time and size. If a reply is lost, the producer
+/// resends the append with the same IDs. If the first attempt was applied, the server returns the ID of
+/// the original entry.
 ///
-/// Deleting the stream, or changing its memory (XCFGSET) while an append is undecided, makes the server forget. So
-/// does a network that delivers bytes of a broken connection after more than the other half of the time.
+/// The producer stays well inside the window. Its entries in flight fill less than half of it (with a
+/// minimum of one entry), and it never resends after half of the window's duration, even if the process
+/// was paused. An append whose outcome is still undetermined at that point fails with
+/// [`Error::Unknown`].
 ///
-/// When the last clone is dropped, what was sent is still finished in the background.
+/// # Limitations
+///
+/// An append can be duplicated if:
+///
+/// - the stream is deleted, or its window is changed with `XCFGSET`, while the append is in flight;
+/// - the network delivers data from a broken connection more than half of the window's duration late.
 #[derive(Debug, Clone)]
 pub struct Producer {
     shared: Arc<Shared>,
@@ -231,7 +259,7 @@ struct Shared {
     queue: mpsc::UnboundedSender<Waiting>,
 }
 
-/// An entry on its way.
+/// An entry that is queued or in flight.
 #[derive(Debug)]
 struct Waiting {
     add: Add,
@@ -241,23 +269,33 @@ struct Waiting {
 }
 
 impl Producer {
-    /// Puts an entry into the queue. Returns once there is room, with what tells the entry's id; entries are appended
-    /// in the order in which these calls return. Dropped before it returns, nothing is appended.
+    /// Queues an entry, waiting for capacity if necessary.
+    ///
+    /// Await the returned [`Appended`] to get the entry's ID. Entries are appended in the order in
+    /// which calls to `send` complete.
+    ///
+    /// # Cancel safety
+    ///
+    /// If this future is dropped before it completes, the entry is not appended.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an entry without fields; [`Error::Closed`] if the producer's task is gone (the runtime
-    /// ends).
+    ///
+    /// Returns [`Error::Invalid`] if the entry has no fields, or [`Error::Closed`] if the producer's
+    /// task has exited because the runtime is shutting down.
     pub async fn send(&self, entry: impl Into<Add>) -> Result<Appended, Error> {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let id = format!("{}{number}", self.shared.prefix);
         self.send_as(id, entry).await
     }
 
-    /// As [`Producer::send`], under an id of the caller's (an offset, the number of an order): also an earlier life
-    /// of the program, with the same [`ProducerBuilder::id`], may have appended it, as long ago as the stream remembers.
+    /// Like [`Producer::send`], but with your own idempotency ID, such as an offset or an order number.
+    ///
+    /// With a stable [`ProducerBuilder::id`], this also deduplicates entries that a previous run
+    /// appended, as long as they are still in the deduplication window.
     ///
     /// # Errors
-    /// As [`Producer::send`]; [`Error::Invalid`] also for an empty id.
+    ///
+    /// See [`Producer::send`]. Also returns [`Error::Invalid`] if `id` is empty.
     pub async fn send_as(&self, id: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<Appended, Error> {
         let (id, add) = (id.as_ref().to_vec(), entry.into());
         if id.is_empty() || add.fields.is_empty() {
@@ -274,20 +312,28 @@ impl Producer {
         Ok(Appended(appended))
     }
 
-    /// [`Producer::send`] and its outcome in one: appends an entry and answers its id.
+    /// Appends an entry and waits for its ID.
+    ///
+    /// This is equivalent to `send(entry).await?.await`.
     ///
     /// # Errors
-    /// As [`Producer::send`] and [`Appended`].
+    ///
+    /// See [`Producer::send`] and [`Appended`].
     pub async fn append(&self, entry: impl Into<Add>) -> Result<EntryId, Error> {
         self.send(entry).await?.await
     }
 }
 
-/// What became of an entry: its id, once it is on disk at a majority. Dropping it does not take the entry back.
+/// A future that resolves to the ID of a queued entry once the server has acknowledged the write.
+///
+/// With Weir's default durability, the entry is then on disk on a majority of the shard's replicas.
+/// Dropping this future does not cancel the append.
 ///
 /// # Errors
-/// [`Error::Unknown`]: it may have been appended, and the time in which that can be found out is over. Entries sent
-/// after it may be appended all the same. [`Error::Server`], [`Error::Unavailable`] and others: it was not appended.
+///
+/// [`Error::Unknown`] means that the entry may have been appended and can no longer be retried. Later
+/// entries may still be appended. [`Error::Server`] and [`Error::Unavailable`] mean that it was not
+/// appended. For other errors, see [`Error::fate`].
 #[derive(Debug)]
 pub struct Appended(oneshot::Receiver<Result<EntryId, Error>>);
 
@@ -309,7 +355,7 @@ struct Task {
     window: Duration,
     trim: Option<Trim>,
     waiting: mpsc::UnboundedReceiver<Waiting>,
-    /// Taken from the queue, too large for the batch.
+    /// A dequeued entry that did not fit in the previous batch.
     left_over: Option<Waiting>,
 }
 
@@ -349,7 +395,7 @@ impl Task {
         batch
     }
 
-    /// Appends a batch; the outcome of each entry.
+    /// Appends a batch and returns the outcome of each entry.
     async fn append(&self, batch: &[Waiting]) -> Vec<Result<EntryId, Error>> {
         let cmds: Vec<Cmd> = batch.iter().map(|waiting| self.cmd(waiting)).collect();
         let unit = match cmds.as_slice() {

@@ -1,16 +1,19 @@
-//! Typed replies.
+//! Decoding replies into Rust types.
 
 use crate::{Entry, EntryId};
 use bytes::Bytes;
 use weir_resp::Value;
 
-/// What can be read from a reply. Implemented for numbers, texts, bytes, [`EntryId`], [`Entry`], `Option`, `Vec`,
-/// pairs, `()` (any reply that is not an error) and [`Value`] itself.
+/// A type that can be decoded from a reply.
+///
+/// Implementations include integers, `bool`, `String`, `Bytes`, [`EntryId`], [`Entry`], `Option`,
+/// `Vec`, pairs and [`Value`]. The type `()` accepts any successful reply.
 pub trait FromValue: Sized {
-    /// Reads it.
+    /// Decodes a reply.
     ///
     /// # Errors
-    /// The value, if it has another shape.
+    ///
+    /// Returns the value, or the part of it, that has an unexpected type.
     fn from_value(value: Value) -> Result<Self, Value>;
 }
 
@@ -104,7 +107,7 @@ impl<T: FromValue> FromValue for Option<T> {
 }
 
 impl<T: FromValue> FromValue for Vec<T> {
-    /// A nil counts as empty.
+    /// Decodes an array or set. Nil becomes an empty vector.
     fn from_value(value: Value) -> Result<Self, Value> {
         match value {
             nil if nil.is_nil() => Ok(Vec::new()),
@@ -127,7 +130,7 @@ impl<A: FromValue, B: FromValue> FromValue for (A, B) {
     }
 }
 
-/// Names and values: a map in version 3 of the protocol, a flat list in version 2.
+/// Named values: a map in RESP3, or a flat array in RESP2.
 pub(crate) struct Fields(Vec<(Value, Value)>);
 
 impl Fields {
@@ -146,7 +149,7 @@ impl Fields {
         }
     }
 
-    /// Takes a field out; null if there is none.
+    /// Removes and returns a field, or returns null if it is absent.
     pub(crate) fn take(&mut self, name: &str) -> Value {
         let at = self.0.iter().position(|(key, _)| key.bytes().is_some_and(|key| key == name));
         at.map_or(Value::Null, |at| self.0.swap_remove(at).1)
@@ -157,7 +160,7 @@ impl Fields {
     }
 }
 
-/// Entries of several streams, as XREAD and XREADGROUP answer them: `(stream, entries)` in the order asked for.
+/// The reply to `XREAD` or `XREADGROUP`: `(stream, entries)` pairs in request order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Streams<T = Entry>(pub Vec<(Bytes, Vec<T>)>);
 
@@ -168,17 +171,17 @@ impl<T> Default for Streams<T> {
 }
 
 impl<T> Streams<T> {
-    /// Whether there is no entry.
+    /// Returns `true` if the reply contains no entries.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|(_, entries)| entries.is_empty())
     }
 
-    /// All entries with their streams.
+    /// Returns an iterator over all entries, each paired with the key of its stream.
     pub fn into_entries(self) -> impl Iterator<Item = (Bytes, T)> {
         self.0.into_iter().flat_map(|(key, entries)| entries.into_iter().map(move |e| (key.clone(), e)))
     }
 
-    /// The entries, when one stream was asked for.
+    /// Returns the entries of a single-stream read. Any streams after the first are discarded.
     pub fn into_only(self) -> Vec<T> {
         self.0.into_iter().next().map(|(_, entries)| entries).unwrap_or_default()
     }

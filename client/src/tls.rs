@@ -1,4 +1,4 @@
-//! TLS of a client.
+//! Client-side TLS.
 
 use crate::error::Error;
 use parking_lot::Mutex;
@@ -7,7 +7,11 @@ use std::sync::Arc;
 use weir_env::{BoxStream, Env};
 use weir_tls::{Dialer, Files, Material, Trust};
 
-/// How a client secures its connections. Files are in PEM form; a changed one is read for the next connection.
+/// TLS configuration for [`Options::tls`](crate::Options::tls).
+///
+/// Files must be in PEM format. Changed files are reloaded when the next connection is opened.
+///
+/// # Examples
 ///
 /// ```
 /// use weir_client::{Options, Tls};
@@ -22,30 +26,35 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Trusts servers whose certificates are signed by these authorities and name the host that was dialed.
+    /// Verifies servers against the certificate authorities in `ca_file`.
+    ///
+    /// A server's certificate must also match the host that the client connects to.
     pub fn trusting(ca_file: impl Into<PathBuf>) -> Tls {
         let files = Files { ca: ca_file.into(), ..Files::default() };
         Tls { files, server_name: None, trust: Trust::Checked }
     }
 
-    /// Trusts any server. Whoever sits between client and server can read and change everything: for tries alone.
+    /// Accepts any server certificate.
+    ///
+    /// **Use this only for testing.** An attacker between the client and the server can read and modify
+    /// all traffic.
     pub fn insecure() -> Tls {
         Tls { files: Files::default(), server_name: None, trust: Trust::Anything }
     }
 
-    /// Shows a certificate to servers that ask for one (`tls-auth-clients`).
+    /// Sets the client certificate for servers that request one (`tls-auth-clients`).
     pub fn certificate(mut self, cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Tls {
         (self.files.cert, self.files.key) = (cert_file.into(), key_file.into());
         self
     }
 
-    /// The name that every server's certificate must have, instead of the host that was dialed.
+    /// Verifies every server's certificate against `name` instead of the host in its address.
     pub fn server_name(mut self, name: impl Into<String>) -> Tls {
         self.server_name = Some(name.into());
         self
     }
 
-    /// Reads the files.
+    /// Loads the certificates and key.
     pub(crate) fn open(&self, env: &Env) -> Result<Secure, Error> {
         let wrong = |error| Error::Tls { addr: None, error };
         let material = self.files.read(&*env.disk).map_err(wrong)?;
@@ -59,7 +68,7 @@ impl Tls {
     }
 }
 
-/// Secures connections as [`Tls`] says.
+/// A TLS connector built from a [`Tls`] configuration.
 #[derive(Clone)]
 pub(crate) struct Secure(Arc<Inner>);
 
@@ -71,7 +80,7 @@ struct Inner {
 }
 
 impl Secure {
-    /// Secures a connection to `addr` (`host:port`).
+    /// Performs the TLS handshake with `addr` (`host:port`).
     pub(crate) async fn connect(&self, stream: BoxStream, addr: &str) -> Result<BoxStream, weir_tls::Error> {
         self.renew();
         let dialed = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
@@ -79,7 +88,7 @@ impl Secure {
         self.0.dialer.connect(stream, host).await
     }
 
-    /// Takes changed files. Half-written ones are left for the next connection.
+    /// Reloads changed files. If they are invalid or partly written, the next connection tries again.
     fn renew(&self) {
         let (disk, files) = (&*self.0.env.disk, &self.0.tls.files);
         let mut material = self.0.material.lock();

@@ -1,13 +1,13 @@
-//! Who leads which slot, as far as this client has heard.
+//! The client's cached map from slots to leaders.
 
 use crate::slot::SLOTS;
 use std::sync::Arc;
 use weir_resp::Value;
 
-/// A slot nobody is known to lead.
+/// Marks a slot with no known leader.
 const NOBODY: u16 = u16::MAX;
 
-/// The map of a cluster.
+/// The slot map of a cluster.
 #[derive(Clone)]
 pub(crate) struct Topology {
     /// Index into `nodes` for each slot.
@@ -16,17 +16,17 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// A map that knows nobody.
+    /// Creates a map with no nodes.
     pub(crate) fn empty() -> Topology {
         Topology { owners: vec![NOBODY; usize::from(SLOTS)], nodes: Vec::new() }
     }
 
-    /// A server without cluster support leads everything.
+    /// Creates the map of a standalone server, which owns every slot.
     pub(crate) fn single(addr: &Arc<str>) -> Topology {
         Topology { owners: vec![0; usize::from(SLOTS)], nodes: vec![addr.clone()] }
     }
 
-    /// Reads a reply to CLUSTER SLOTS. A node without a host is at the host that was asked (`asked`).
+    /// Parses a `CLUSTER SLOTS` reply. A node listed without a host gets the host of `asked`.
     pub(crate) fn parse(reply: &Value, asked: &str) -> Option<Topology> {
         let Value::Array(rows) = reply else { return None };
         let asked_host = asked.rsplit_once(':').map_or(asked, |(host, _)| host);
@@ -67,17 +67,17 @@ impl Topology {
         u16::try_from(at).unwrap_or(NOBODY)
     }
 
-    /// Who leads the slot.
+    /// Returns the leader of a slot.
     pub(crate) fn owner(&self, slot: u16) -> Option<Arc<str>> {
         self.nodes.get(usize::from(*self.owners.get(usize::from(slot))?)).cloned()
     }
 
-    /// Every node, followers included.
+    /// Returns all nodes, including followers.
     pub(crate) fn nodes(&self) -> &[Arc<str>] {
         &self.nodes
     }
 
-    /// Notes who leads a slot, from a redirect or because it served.
+    /// Records a slot's leader after a redirect or a successful call.
     pub(crate) fn moved(&mut self, slot: u16, addr: &str) {
         let index = self.index_of(addr);
         if let Some(owner) = self.owners.get_mut(usize::from(slot)) {
@@ -85,7 +85,7 @@ impl Topology {
         }
     }
 
-    /// Whether no slot has a leader.
+    /// Returns `true` if no slot has a leader.
     pub(crate) fn serves_nothing(&self) -> bool {
         self.owners.iter().all(|owner| *owner == NOBODY)
     }

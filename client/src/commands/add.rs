@@ -1,4 +1,4 @@
-//! XADD, XTRIM and what else changes entries.
+//! Commands that add, trim and delete entries.
 
 use super::{awaits, counted_ids, ids};
 use crate::EntryId;
@@ -10,16 +10,18 @@ use crate::reply::FromValue;
 use std::marker::PhantomData;
 use weir_resp::Value;
 
-/// How far a stream is trimmed. `approx` variants cut only whole blocks, which is much cheaper.
+/// A strategy for trimming a stream.
+///
+/// The approximate variants remove only whole blocks of entries, which is much cheaper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trim {
-    /// To exactly this many entries.
+    /// Keep at most this many of the newest entries (`MAXLEN =`).
     MaxLen(u64),
-    /// To this many entries or somewhat more.
+    /// Like `MaxLen`, but may keep more entries (`MAXLEN ~`).
     MaxLenApprox(u64),
-    /// To entries with this id or above.
+    /// Remove all entries with an ID below this one (`MINID =`).
     MinId(EntryId),
-    /// As `MinId`, or somewhat more.
+    /// Like `MinId`, but may keep some older entries (`MINID ~`).
     MinIdApprox(EntryId),
 }
 
@@ -34,15 +36,17 @@ impl Trim {
     }
 }
 
-/// What becomes of references in groups to entries that are removed. With one group `Delete` leaves nothing behind; with
-/// several that all have to see each entry, `Acked` waits for the last one.
+/// How removing an entry affects the consumer groups that reference it.
+///
+/// With one group, use `Delete` to leave no dangling references. If several groups must each process
+/// every entry, use `Acked`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refs {
-    /// They stay: the groups show the entries as gone.
+    /// Keep the references in pending lists, where the entry then appears as deleted (`KEEPREF`).
     Keep,
-    /// They are removed too.
+    /// Also remove the entry from every group's pending list (`DELREF`).
     Delete,
-    /// Entries that a group still has to deliver or has pending are not removed.
+    /// Remove the entry only if every group has read and acknowledged it (`ACKED`).
     Acked,
 }
 
@@ -56,14 +60,14 @@ impl Refs {
     }
 }
 
-/// What became of one entry that was to be removed.
+/// The result of [`Client::xdelex`] or [`Client::xackdel`] for one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removal {
-    /// It is removed (or, for XACKDEL, at least acknowledged and gone).
+    /// The entry was deleted. For `XACKDEL`, it was acknowledged and is no longer in the stream.
     Done,
-    /// It was not there, or not pending.
+    /// The entry does not exist or, for `XACKDEL`, was not pending.
     Missing,
-    /// A group still needs it; for XACKDEL it is acknowledged all the same.
+    /// The entry was kept because a group still needs it. `XACKDEL` still acknowledges it.
     Held,
 }
 
@@ -78,19 +82,19 @@ impl FromValue for Removal {
     }
 }
 
-/// The id of an entry to add.
+/// How the ID of a new entry is chosen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AddId {
-    /// Chosen by the server: the time, or just above the last id.
+    /// The server uses the current time, or increments the last ID if that is not lower (`*`).
     #[default]
     Auto,
-    /// The next number within this millisecond.
+    /// The server uses the next sequence number in the given millisecond (`ms-*`).
     AutoSeq(u64),
-    /// This one; it must be above the last id of the stream.
+    /// An explicit ID, which must be greater than the stream's last ID.
     Given(EntryId),
 }
 
-/// XADD in the making: see [`Client::xadd`].
+/// A builder for `XADD`, created by [`Client::xadd`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XAdd<T = EntryId> {
     client: Client,
@@ -99,7 +103,9 @@ pub struct XAdd<T = EntryId> {
     reply: PhantomData<fn() -> T>,
 }
 
-/// An entry to be added, with the options of XADD.
+/// An entry to append with a [`Producer`](crate::Producer).
+///
+/// Arrays and vectors of `(field, value)` pairs convert into this type.
 #[derive(Debug, Clone, Default)]
 pub struct Add {
     no_mkstream: bool,
@@ -112,7 +118,7 @@ pub struct Add {
 }
 
 impl Add {
-    /// An entry without fields yet.
+    /// Creates an entry with no fields.
     pub fn new() -> Add {
         Add::default()
     }
@@ -123,7 +129,7 @@ impl Add {
         self
     }
 
-    /// An entry of these fields.
+    /// Creates an entry from `(field, value)` pairs.
     pub fn fields<N: AsRef<[u8]>, V: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, V)>) -> Add {
         fields.into_iter().fold(Add::new(), |add, (name, value)| add.field(name, value))
     }
@@ -174,54 +180,56 @@ impl<T> XAdd<T> {
         self
     }
 
-    /// Adds fields.
+    /// Adds several `(field, value)` pairs.
     pub fn fields<N: AsRef<[u8]>, V: AsRef<[u8]>>(self, fields: impl IntoIterator<Item = (N, V)>) -> Self {
         fields.into_iter().fold(self, |xadd, (name, value)| xadd.field(name, value))
     }
 
-    /// With this id instead of one that the server chooses.
+    /// Sets how the entry's ID is chosen. The default is [`AddId::Auto`].
     pub fn id(mut self, id: AddId) -> Self {
         self.add.id = id;
         self
     }
 
-    /// Trims the stream in the same step.
+    /// Trims the stream atomically with the append.
     pub fn trim(mut self, to: Trim) -> Self {
         self.add.trim = Some(to);
         self
     }
 
-    /// Trims the stream to exactly this many entries.
+    /// Trims the stream to at most this many entries.
     pub fn maxlen(self, entries: u64) -> Self {
         self.trim(Trim::MaxLen(entries))
     }
 
-    /// Trims the stream to this many entries or somewhat more.
+    /// Trims the stream to about this many entries. See [`Trim::MaxLenApprox`].
     pub fn maxlen_approx(self, entries: u64) -> Self {
         self.trim(Trim::MaxLenApprox(entries))
     }
 
-    /// An approximate trim removes at most this many entries now.
+    /// Limits how many entries an approximate trim removes in this call.
     pub fn limit(mut self, entries: u64) -> Self {
         self.add.limit = Some(entries);
         self
     }
 
-    /// What a trim does with references in groups.
+    /// Sets how trimming affects references in consumer groups.
     pub fn refs(mut self, refs: Refs) -> Self {
         self.add.refs = Some(refs);
         self
     }
 
-    /// Says who appends and a name of this append. If the stream remembers the pair, nothing is added and the id of
-    /// the first append is answered. The call itself is still not repeated when its answer is lost, since only the
-    /// caller knows how long the stream remembers; see [`crate::Producer`].
+    /// Makes the append idempotent with a producer ID and an idempotency ID (`IDMP`).
+    ///
+    /// If the pair is in the stream's deduplication window, nothing is added and the ID of the original
+    /// entry is returned. The call is still not retried after a lost reply, because it does not know
+    /// the size of the window. Use a [`Producer`](crate::Producer) for automatic retries.
     pub fn idmp(mut self, producer: impl AsRef<[u8]>, id: impl AsRef<[u8]>) -> Self {
         self.add.idmp = Some((producer.as_ref().to_vec(), id.as_ref().to_vec()));
         self
     }
 
-    /// Does nothing and answers `None` if the stream is missing.
+    /// Returns `None` instead of creating the stream if it does not exist (`NOMKSTREAM`).
     pub fn no_mkstream(mut self) -> XAdd<Option<EntryId>> {
         self.add.no_mkstream = true;
         XAdd { client: self.client, key: self.key, add: self.add, reply: PhantomData }
@@ -236,8 +244,11 @@ awaits!(XAdd<EntryId> => EntryId);
 awaits!(XAdd<Option<EntryId>> => Option<EntryId>);
 
 impl Client {
-    /// Appends an entry to a stream, which is created if it is missing, and answers the id of the entry. An entry
-    /// needs at least one field.
+    /// Appends an entry to a stream and returns its ID.
+    ///
+    /// The stream is created if it does not exist. The entry must have at least one field.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -248,35 +259,43 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Unknown`] when the answer was lost: the entry may have been added. [`crate::Producer`] knows how to
-    /// go on from there. [`Error::Server`] with code `WRONGTYPE` if the key holds something else, `ERR` if a given id
-    /// is not above the last one.
+    ///
+    /// Returns [`Error::Unknown`] if the reply was lost, in which case the entry may have been added. A
+    /// [`Producer`](crate::Producer) retries safely in that case.
+    ///
+    /// Returns [`Error::Server`] with code `WRONGTYPE` if the key is not a stream, or `ERR` if an
+    /// explicit ID is not greater than the last ID.
     pub fn xadd(&self, key: impl AsRef<[u8]>) -> XAdd {
         XAdd { client: self.clone(), key: key.as_ref().to_vec(), add: Add::new(), reply: PhantomData }
     }
 
-    /// Removes the oldest entries of a stream and answers how many.
+    /// Removes the oldest entries of a stream and returns the number removed.
     ///
     /// # Errors
-    /// As any write: [`Error::Unknown`] when the answer was lost.
+    ///
+    /// Returns [`Error::Unknown`] if the reply was lost.
     pub fn xtrim(&self, key: impl AsRef<[u8]>, to: Trim) -> Call<u64> {
         let mut cmd = Cmd::write("XTRIM").key(key);
         to.push(&mut cmd.args);
         self.call(cmd)
     }
 
-    /// Removes entries by id and answers how many were there.
+    /// Deletes entries by ID and returns the number that existed.
     ///
     /// # Errors
-    /// As any write: [`Error::Unknown`] when the answer was lost; doing it again is harmless.
+    ///
+    /// Returns [`Error::Unknown`] if the reply was lost. It is safe to retry.
     pub fn xdel(&self, key: impl AsRef<[u8]>, entries: impl IntoIterator<Item = EntryId>) -> Call<u64> {
         self.call(ids(Cmd::write("XDEL").key(key), entries))
     }
 
-    /// Removes entries by id, and says what becomes of references in groups; what became of each.
+    /// Deletes entries by ID and returns the result for each.
+    ///
+    /// `refs` controls what happens to entries that consumer groups still reference.
     ///
     /// # Errors
-    /// As [`Client::xdel`].
+    ///
+    /// See [`Client::xdel`].
     pub fn xdelex(
         &self,
         key: impl AsRef<[u8]>,
@@ -286,19 +305,24 @@ impl Client {
         self.call(counted_ids(Cmd::write("XDELEX").key(key).arg(refs.word()), entries))
     }
 
-    /// Sets the last id of a stream; entries added later get higher ones.
+    /// Sets the last ID of a stream. Entries added afterwards get greater IDs.
     ///
     /// # Errors
-    /// [`Error::Server`] with code `ERR` if the stream is missing or has an entry above `last`.
+    ///
+    /// Returns [`Error::Server`] with code `ERR` if the stream does not exist or has an entry with an
+    /// ID greater than `last`.
     pub fn xsetid(&self, key: impl AsRef<[u8]>, last: EntryId) -> Call<()> {
         self.call(Cmd::write("XSETID").key(key).id(last))
     }
 
-    /// Sets how long (`duration_s`, 1 to 86400 seconds) and how many (`maxsize`, 1 to 10000 a producer) ids of
-    /// idempotent appends a stream remembers. A change forgets those remembered so far.
+    /// Configures a stream's deduplication window for idempotent appends.
+    ///
+    /// The stream keeps idempotency IDs for `duration_s` seconds (1 to 86,400), up to `maxsize` IDs per
+    /// producer (1 to 10,000). Changing either value discards the stored IDs.
     ///
     /// # Errors
-    /// [`Error::Server`] with code `ERR` if the stream is missing or a number is out of range.
+    ///
+    /// Returns [`Error::Server`] with code `ERR` if the stream does not exist or a value is out of range.
     pub fn xcfgset(&self, key: impl AsRef<[u8]>, duration_s: u64, maxsize: u64) -> Call<()> {
         let cmd = Cmd::write("XCFGSET").key(key);
         self.call(cmd.arg("IDMP-DURATION").int(duration_s).arg("IDMP-MAXSIZE").int(maxsize))

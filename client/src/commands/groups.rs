@@ -1,18 +1,18 @@
-//! XGROUP.
+//! Commands that manage consumer groups and consumers.
 
 use crate::EntryId;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
 use std::time::Duration;
 
-/// Where a group starts to deliver.
+/// The position at which a consumer group or reader starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupStart {
-    /// With the first entry.
+    /// Start at the first entry (`0`).
     First,
-    /// With entries added after this moment.
+    /// Skip existing entries and start with the next one added (`$`).
     New,
-    /// With the first entry above this id.
+    /// Start at the first entry with an ID greater than this one.
     After(EntryId),
 }
 
@@ -26,7 +26,7 @@ impl GroupStart {
     }
 }
 
-/// Removes a consumer without pending entries; answers how many it has, nothing if there is no such consumer.
+/// Removes a consumer if it has no pending entries. Returns its pending count, or nil if it does not exist.
 const REMOVE_CONSUMER: &str = r"
 for _, row in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
     local consumer = {}
@@ -38,7 +38,7 @@ for _, row in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
 end
 return false";
 
-/// Removes consumers without pending entries that are idle for ARGV[2] ms.
+/// Removes consumers that have no pending entries and have been idle for `ARGV[2]` milliseconds.
 const FORGET_CONSUMERS: &str = r"
 local gone = 0
 for _, row in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
@@ -52,11 +52,12 @@ end
 return gone";
 
 impl Client {
-    /// Creates a group, and the stream if it is missing.
+    /// Creates a consumer group, and also the stream if it does not exist.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `BUSYGROUP` if there is a group of this name;
-    /// [`crate::Error::Unknown`] when the answer was lost.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `BUSYGROUP` if the group already
+    /// exists. Returns [`Error::Unknown`](crate::Error::Unknown) if the reply was lost.
     pub fn xgroup_create(
         &self,
         key: impl AsRef<[u8]>,
@@ -66,10 +67,11 @@ impl Client {
         self.call(Cmd::write("XGROUP CREATE").key(key).arg(group).arg(start.text()).arg("MKSTREAM"))
     }
 
-    /// Moves the position of a group. What is pending stays pending.
+    /// Sets the position of a group. Pending entries are not affected.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xgroup_setid(
         &self,
         key: impl AsRef<[u8]>,
@@ -79,15 +81,16 @@ impl Client {
         self.call(Cmd::write("XGROUP SETID").key(key).arg(group).arg(start.text()))
     }
 
-    /// Removes a group with all that it remembers; answers whether there was one.
+    /// Deletes a group, including its consumers and pending list. Returns `true` if it existed.
     pub fn xgroup_destroy(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<bool> {
         self.call(Cmd::write("XGROUP DESTROY").key(key).arg(group))
     }
 
-    /// Creates a consumer; answers whether it is new.
+    /// Creates a consumer. Returns `false` if it already existed.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xgroup_createconsumer(
         &self,
         key: impl AsRef<[u8]>,
@@ -97,14 +100,18 @@ impl Client {
         self.call(Cmd::write("XGROUP CREATECONSUMER").key(key).arg(group).arg(consumer))
     }
 
-    /// Removes the consumers of a group that hold nothing and were not seen for `idle`; answers how many those were. Names
-    /// that are made anew for each process (`worker-4711`) would otherwise gather for ever.
+    /// Removes idle consumers from a group and returns the number removed.
     ///
-    /// It is one script (EVAL), so that no consumer goes that just got an entry.
+    /// A consumer is removed if it has no pending entries and has been idle for at least `idle`. This
+    /// keeps per-process names such as `worker-4711` from accumulating.
+    ///
+    /// The check and the removal run atomically in a Lua script, so a consumer that has just received
+    /// an entry is never removed. The call is idempotent and is retried after a lost reply.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group; another one if the server
-    /// has no scripts.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) if the group does not exist (code `NOGROUP`) or
+    /// the server does not support `EVAL`.
     pub fn forget_consumers(
         &self,
         key: impl AsRef<[u8]>,
@@ -115,12 +122,15 @@ impl Client {
         self.call(cmd.int(idle.as_millis()).idempotent())
     }
 
-    /// Removes a consumer unless it holds entries; answers how many it holds, 0 = it is gone now, `None` = there was none.
+    /// Removes a consumer unless it has pending entries.
     ///
-    /// It is one script (EVAL), so that nothing is lost that is delivered at the same moment.
+    /// Returns `Some(0)` if the consumer was removed, `Some(n)` if it was kept because it has `n`
+    /// pending entries, and `None` if it does not exist. The check and the removal run atomically in a
+    /// Lua script, so a concurrent delivery is never lost.
     ///
     /// # Errors
-    /// As [`Client::forget_consumers`].
+    ///
+    /// See [`Client::forget_consumers`].
     pub fn remove_consumer(
         &self,
         key: impl AsRef<[u8]>,
@@ -130,11 +140,13 @@ impl Client {
         self.call(Cmd::write("EVAL").arg(REMOVE_CONSUMER).int(1).key(key).arg(group).arg(consumer))
     }
 
-    /// Removes a consumer **together with its pending entries**, which nobody will get again; answers how many
-    /// those were.
+    /// Removes a consumer and returns the number of pending entries that it had.
+    ///
+    /// **Those entries are not delivered again.** [`Client::remove_consumer`] avoids losing them.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xgroup_delconsumer(
         &self,
         key: impl AsRef<[u8]>,

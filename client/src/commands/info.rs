@@ -1,4 +1,4 @@
-//! XINFO.
+//! The `XINFO` commands.
 
 use crate::client::{Call, Client};
 use crate::command::Cmd;
@@ -8,26 +8,27 @@ use bytes::Bytes;
 use std::time::Duration;
 use weir_resp::Value;
 
-/// What XINFO STREAM answers.
+/// Information about a stream, returned by [`Client::xinfo_stream`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamInfo {
-    /// Number of entries.
+    /// The number of entries.
     pub length: u64,
-    /// The highest id ever given.
+    /// The last ID that the stream generated.
     pub last_id: EntryId,
-    /// The highest id that was deleted, if the server tells.
+    /// The highest deleted ID, if the server reports it.
     pub max_deleted_id: Option<EntryId>,
-    /// Number of entries ever added, if the server tells.
+    /// The number of entries ever added, if the server reports it.
     pub entries_added: Option<u64>,
-    /// Number of groups.
+    /// The number of consumer groups.
     pub groups: u64,
     /// The oldest entry.
     pub first: Option<Entry>,
     /// The newest entry.
     pub last: Option<Entry>,
-    /// How long ids of idempotent appends are remembered, if the server knows such appends.
+    /// How long idempotency IDs are kept. `None` if the server does not support idempotent appends.
     pub idmp_duration: Option<Duration>,
-    /// How many ids of idempotent appends are remembered for each producer, if the server knows such appends.
+    /// How many idempotency IDs are kept per producer. `None` if the server does not support idempotent
+    /// appends.
     pub idmp_maxsize: Option<u64>,
 }
 
@@ -48,20 +49,20 @@ impl FromValue for StreamInfo {
     }
 }
 
-/// What XINFO GROUPS answers for one group.
+/// Information about a consumer group, returned by [`Client::xinfo_groups`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupInfo {
-    /// Its name.
+    /// The name of the group.
     pub name: Bytes,
-    /// Number of consumers.
+    /// The number of consumers.
     pub consumers: u64,
-    /// Number of pending entries.
+    /// The number of entries that were delivered but not yet acknowledged.
     pub pending: u64,
-    /// The highest id delivered.
+    /// The ID of the last entry delivered to the group.
     pub last_delivered_id: EntryId,
-    /// Number of entries read, if it can be known.
+    /// The number of entries that the group has read, if the server can determine it.
     pub entries_read: Option<u64>,
-    /// Number of entries not yet delivered, if it can be known.
+    /// The number of entries not yet delivered, if the server can determine it.
     pub lag: Option<u64>,
 }
 
@@ -79,16 +80,16 @@ impl FromValue for GroupInfo {
     }
 }
 
-/// What XINFO CONSUMERS answers for one consumer.
+/// Information about a consumer, returned by [`Client::xinfo_consumers`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerInfo {
-    /// Its name.
+    /// The name of the consumer.
     pub name: Bytes,
-    /// Number of pending entries.
+    /// The number of entries that were delivered to it but not yet acknowledged.
     pub pending: u64,
-    /// Time since it last asked for anything.
+    /// The time since its last attempt to read or claim entries.
     pub idle: Duration,
-    /// Time since it last got anything; `None` if it never did, or if the server does not tell.
+    /// The time since it last received an entry. `None` if it never has, or if the server does not report it.
     pub inactive: Option<Duration>,
 }
 
@@ -106,18 +107,20 @@ impl FromValue for ConsumerInfo {
 }
 
 impl Client {
-    /// Describes a stream.
+    /// Returns information about a stream.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `ERR` if there is no such stream.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `ERR` if the stream does not exist.
     pub fn xinfo_stream(&self, key: impl AsRef<[u8]>) -> Call<StreamInfo> {
         self.call(Cmd::read("XINFO STREAM").key(key))
     }
 
-    /// Lists the groups of a stream.
+    /// Lists the consumer groups of a stream.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `ERR` if there is no such stream.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `ERR` if the stream does not exist.
     pub fn xinfo_groups(&self, key: impl AsRef<[u8]>) -> Call<Vec<GroupInfo>> {
         self.call(Cmd::read("XINFO GROUPS").key(key))
     }
@@ -125,7 +128,8 @@ impl Client {
     /// Lists the consumers of a group.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xinfo_consumers(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<Vec<ConsumerInfo>> {
         self.call(Cmd::read("XINFO CONSUMERS").key(key).arg(group))
     }

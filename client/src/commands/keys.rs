@@ -1,4 +1,4 @@
-//! Keys in general, and plain strings.
+//! Generic key commands and string commands.
 
 use super::{keys, millis};
 use crate::Error;
@@ -9,20 +9,20 @@ use std::future::IntoFuture;
 use std::time::Duration;
 use weir_env::BoxFuture;
 
-/// When a new end of a key is taken.
+/// The condition under which [`Client::expire_if`] sets an expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpireIf {
-    /// The key has no end yet.
+    /// The key has no expiry (`NX`).
     None,
-    /// The key has an end.
+    /// The key already has an expiry (`XX`).
     Some,
-    /// The new end is later.
+    /// The new expiry is later than the current one (`GT`).
     Later,
-    /// The new end is earlier.
+    /// The new expiry is earlier than the current one (`LT`).
     Earlier,
 }
 
-/// SET in the making: see [`Client::set`].
+/// A builder for `SET`, created by [`Client::set`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Set {
     client: Client,
@@ -30,32 +30,32 @@ pub struct Set {
 }
 
 impl Set {
-    /// Only if there is no key; otherwise answers `false`.
+    /// Sets the key only if it does not exist (`NX`). Otherwise the call returns `false`.
     pub fn if_missing(mut self) -> Self {
         self.cmd.args.push("NX");
         self
     }
 
-    /// Only if there is a key; otherwise answers `false`.
+    /// Sets the key only if it already exists (`XX`). Otherwise the call returns `false`.
     pub fn if_present(mut self) -> Self {
         self.cmd.args.push("XX");
         self
     }
 
-    /// The key ends after this time, in whole milliseconds.
+    /// Sets the key's time to live, rounded up to whole milliseconds (`PX`).
     pub fn expire(mut self, after: Duration) -> Self {
         self.cmd.args.push("PX").push_int(millis(after).max(1));
         self
     }
 
-    /// The key keeps its end.
+    /// Keeps the key's current expiry (`KEEPTTL`).
     pub fn keep_ttl(mut self) -> Self {
         self.cmd.args.push("KEEPTTL");
         self
     }
 }
 
-/// Nil means that a condition was not met.
+/// Resolves to `Ok(false)` if a condition was not met.
 impl IntoFuture for Set {
     type Output = Result<bool, Error>;
     type IntoFuture = BoxFuture<'static, Self::Output>;
@@ -66,59 +66,66 @@ impl IntoFuture for Set {
 }
 
 impl Client {
-    /// Removes keys of one slot and answers how many there were.
+    /// Deletes keys and returns the number that existed.
     ///
     /// # Errors
-    /// [`crate::Error::CrossSlot`] for keys in different slots; [`crate::Error::Unknown`] when the answer was lost.
+    ///
+    /// Returns [`Error::CrossSlot`] if the keys are in different slots, or [`Error::Unknown`] if the
+    /// reply was lost.
     pub fn del<K: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = K>) -> Call<u64> {
         self.call(keys(Cmd::write("DEL"), all))
     }
 
-    /// As [`Client::del`]; memory is freed afterwards.
+    /// Like [`Client::del`], but the server frees the memory asynchronously.
     pub fn unlink<K: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = K>) -> Call<u64> {
         self.call(keys(Cmd::write("UNLINK"), all))
     }
 
-    /// How many of these keys of one slot there are; a key named twice counts twice.
+    /// Returns how many of the keys exist. A key that is listed twice counts twice.
     ///
     /// # Errors
-    /// [`crate::Error::CrossSlot`] for keys in different slots.
+    ///
+    /// Returns [`Error::CrossSlot`] if the keys are in different slots.
     pub fn exists<K: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = K>) -> Call<u64> {
         self.call(keys(Cmd::read("EXISTS"), all))
     }
 
-    /// As [`Client::exists`].
+    /// Sends `TOUCH` and returns how many of the keys exist, like [`Client::exists`].
     pub fn touch<K: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = K>) -> Call<u64> {
         self.call(keys(Cmd::read("TOUCH"), all))
     }
 
-    /// The type of what is at a key: `stream`, `string`, or `none` if there is nothing.
+    /// Returns the type of a key, such as `stream`, `string` or `hash`, or `none` if it does not exist.
     pub fn key_type(&self, key: impl AsRef<[u8]>) -> Call<String> {
         self.call(Cmd::read("TYPE").key(key))
     }
 
-    /// Renames a key, over whatever stands at the new name, which must be in the same slot.
+    /// Renames a key, overwriting any value at the new name.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `ERR` if there is no such key; [`crate::Error::CrossSlot`].
+    ///
+    /// Returns [`Error::Server`] with code `ERR` if the key does not exist, or [`Error::CrossSlot`] if
+    /// the two names are in different slots.
     pub fn rename(&self, key: impl AsRef<[u8]>, new: impl AsRef<[u8]>) -> Call<()> {
         self.call(Cmd::write("RENAME").key(key).key(new))
     }
 
-    /// Renames a key if the new name is free; answers whether it did.
+    /// Renames a key unless the new name exists. Returns `true` if it was renamed.
     ///
     /// # Errors
-    /// As [`Client::rename`].
+    ///
+    /// See [`Client::rename`].
     pub fn renamenx(&self, key: impl AsRef<[u8]>, new: impl AsRef<[u8]>) -> Call<bool> {
         self.call(Cmd::write("RENAMENX").key(key).key(new))
     }
 
-    /// Lets a key end after a time, in whole milliseconds; answers whether there is such a key.
+    /// Sets a key's time to live, rounded up to whole milliseconds. Returns `false` if the key does not
+    /// exist.
     pub fn expire(&self, key: impl AsRef<[u8]>, after: Duration) -> Call<bool> {
         self.call(Cmd::write("PEXPIRE").key(key).int(millis(after)))
     }
 
-    /// As [`Client::expire`], on a condition; answers whether the new end was taken.
+    /// Like [`Client::expire`], but only if `condition` holds. Returns `true` if the expiry was set.
     pub fn expire_if(&self, key: impl AsRef<[u8]>, after: Duration, condition: ExpireIf) -> Call<bool> {
         let word = match condition {
             ExpireIf::None => "NX",
@@ -129,27 +136,33 @@ impl Client {
         self.call(Cmd::write("PEXPIRE").key(key).int(millis(after)).arg(word))
     }
 
-    /// Lets a key end at a Unix time in milliseconds; answers whether there is such a key.
+    /// Makes a key expire at a Unix time in milliseconds. Returns `false` if the key does not exist.
     pub fn expire_at_ms(&self, key: impl AsRef<[u8]>, unix_ms: u64) -> Call<bool> {
         self.call(Cmd::write("PEXPIREAT").key(key).int(unix_ms))
     }
 
-    /// Takes the end of a key away; answers whether it had one.
+    /// Removes a key's expiry. Returns `true` if it had one.
     pub fn persist(&self, key: impl AsRef<[u8]>) -> Call<bool> {
         self.call(Cmd::write("PERSIST").key(key))
     }
 
-    /// Milliseconds that a key has left; -1 without an end, -2 without the key.
+    /// Returns a key's remaining time to live in milliseconds.
+    ///
+    /// Returns -1 if the key has no expiry, and -2 if it does not exist.
     pub fn pttl(&self, key: impl AsRef<[u8]>) -> Call<i64> {
         self.call(Cmd::read("PTTL").key(key))
     }
 
-    /// Unix time in milliseconds at which a key ends; -1 without an end, -2 without the key.
+    /// Returns the Unix time in milliseconds at which a key expires.
+    ///
+    /// Returns -1 if the key has no expiry, and -2 if it does not exist.
     pub fn pexpiretime(&self, key: impl AsRef<[u8]>) -> Call<i64> {
         self.call(Cmd::read("PEXPIRETIME").key(key))
     }
 
-    /// Sets the string at a key; answers whether it did, which only a condition can prevent.
+    /// Sets a key to a string value. Returns `true` unless a condition prevented the write.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -160,15 +173,17 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`crate::Error::Unknown`] when the answer was lost.
+    ///
+    /// Returns [`Error::Unknown`] if the reply was lost.
     pub fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Set {
         Set { client: self.clone(), cmd: Cmd::write("SET").key(key).arg(value) }
     }
 
-    /// The string at a key.
+    /// Returns the string value of a key, or `None` if the key does not exist.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `WRONGTYPE` if it holds something else.
+    ///
+    /// Returns [`Error::Server`] with code `WRONGTYPE` if the value is not a string.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Call<Option<Bytes>> {
         self.call(Cmd::read("GET").key(key))
     }

@@ -1,7 +1,7 @@
-//! The commands, one method of [`crate::Client`] each.
+//! Typed commands, as methods of [`Client`](crate::Client).
 //!
-//! A command without options is a [`crate::Call`]; one with options is a builder of its own that ends in one. Both are run
-//! by awaiting them. Keys, fields, values and names are anything that is bytes, borrowed or owned.
+//! A command without options returns a [`Call`](crate::Call). A command with options returns a builder
+//! that converts into one. Both run when awaited.
 
 mod add;
 mod groups;
@@ -19,17 +19,19 @@ pub use pending::{AutoClaimed, Nack, PendingEntry, PendingSummary, XAutoClaim, X
 pub use reads::{Claimed, XRange, XRead, XReadGroup, XReadGroupClaim};
 pub use server::{Raw, Transaction};
 
-/// Lets a builder be awaited as the call that it builds, and given a timeout.
+/// Implements `call`, `timeout` and `IntoFuture` for a builder.
 macro_rules! awaits {
     ($builder:ty => $reply:ty) => {
         impl $builder {
-            /// The call, as it stands; awaiting the builder does the same.
+            /// Converts the builder into a [`Call`](crate::Call), for example to add it to a transaction.
+            ///
+            /// The builder can also be awaited directly.
             pub fn call(self) -> $crate::Call<$reply> {
                 let client = self.client.clone();
                 client.call(self.into_cmd())
             }
 
-            /// Another limit than [`crate::Options::timeout`] for this call.
+            /// Overrides [`Options::timeout`](crate::Options::timeout) for this call.
             pub fn timeout(self, timeout: std::time::Duration) -> $crate::Call<$reply> {
                 self.call().timeout(timeout)
             }
@@ -47,12 +49,12 @@ macro_rules! awaits {
 }
 pub(crate) use awaits;
 
-/// Whole milliseconds, rounded up, so that a short time does not become none.
+/// Converts to milliseconds, rounding up so that a short duration does not become zero.
 pub(crate) fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).min(i64::MAX as u64)
 }
 
-/// Several keys as arguments.
+/// Appends keys to a command.
 fn keys<K: AsRef<[u8]>>(
     mut cmd: crate::command::Cmd,
     keys: impl IntoIterator<Item = K>,
@@ -61,7 +63,7 @@ fn keys<K: AsRef<[u8]>>(
     cmd
 }
 
-/// Several ids as arguments.
+/// Appends entry IDs to a command.
 fn ids(mut cmd: crate::command::Cmd, ids: impl IntoIterator<Item = crate::EntryId>) -> crate::command::Cmd {
     ids.into_iter().for_each(|id| {
         cmd.args.push_id(id);
@@ -69,7 +71,7 @@ fn ids(mut cmd: crate::command::Cmd, ids: impl IntoIterator<Item = crate::EntryI
     cmd
 }
 
-/// `IDS`, their number, and the ids.
+/// Appends `IDS`, the number of IDs, and the IDs to a command.
 fn counted_ids(
     cmd: crate::command::Cmd,
     all: impl IntoIterator<Item = crate::EntryId>,

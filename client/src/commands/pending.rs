@@ -1,4 +1,4 @@
-//! The pending entries of a group: XACK, XPENDING, XCLAIM, XAUTOCLAIM.
+//! Commands that list, acknowledge, release and claim pending entries.
 
 use super::add::{Refs, Removal};
 use super::{awaits, counted_ids, ids, millis};
@@ -10,14 +10,14 @@ use bytes::Bytes;
 use std::time::Duration;
 use weir_resp::Value;
 
-/// What XPENDING without a range answers.
+/// A summary of a group's pending entries, returned by [`Client::xpending`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PendingSummary {
-    /// Number of pending entries of the group.
+    /// The number of pending entries in the group.
     pub count: u64,
-    /// Lowest and highest id, if there is any.
+    /// The lowest and highest pending ID, or `None` if nothing is pending.
     pub range: Option<(EntryId, EntryId)>,
-    /// How many each consumer has; those without any are left out.
+    /// The name and pending count of each consumer that has pending entries.
     pub consumers: Vec<(Bytes, u64)>,
 }
 
@@ -37,16 +37,17 @@ impl FromValue for PendingSummary {
     }
 }
 
-/// One pending entry.
+/// An entry that was delivered but not yet acknowledged, returned by [`Client::xpending_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// Its id.
+    /// The ID of the entry.
     pub id: EntryId,
-    /// Who it was delivered to; empty if it was given back.
+    /// The consumer that owns the entry. Empty if it was released with [`Client::xnack`].
     pub consumer: Bytes,
-    /// Time since it was last delivered, in whole milliseconds.
+    /// The time since the last delivery, in whole milliseconds. A released entry reports `u64::MAX`
+    /// milliseconds.
     pub idle: Duration,
-    /// How often it was delivered.
+    /// The number of times the entry was delivered.
     pub deliveries: u64,
 }
 
@@ -69,7 +70,7 @@ impl FromValue for PendingEntry {
     }
 }
 
-/// XPENDING of single entries in the making: see [`Client::xpending_entries`].
+/// A builder for the extended form of `XPENDING`, created by [`Client::xpending_entries`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XPending {
     client: Client,
@@ -82,19 +83,19 @@ pub struct XPending {
 }
 
 impl XPending {
-    /// Only entries idle for this long.
+    /// Returns only entries that have been idle for at least `min`.
     pub fn idle(mut self, min: Duration) -> Self {
         self.idle = Some(min);
         self
     }
 
-    /// Only entries from `start` to `end`, both included.
+    /// Returns only entries with IDs from `start` to `end`, inclusive.
     pub fn range(mut self, start: EntryId, end: EntryId) -> Self {
         self.range = (start, end);
         self
     }
 
-    /// Only entries of this consumer.
+    /// Returns only entries owned by `consumer`.
     pub fn consumer(mut self, consumer: impl AsRef<[u8]>) -> Self {
         self.consumer = Some(consumer.as_ref().to_vec());
         self
@@ -115,7 +116,7 @@ impl XPending {
 
 awaits!(XPending => Vec<PendingEntry>);
 
-/// XCLAIM in the making: see [`Client::xclaim`].
+/// A builder for `XCLAIM`, created by [`Client::xclaim`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XClaim {
     client: Client,
@@ -123,25 +124,25 @@ pub struct XClaim {
 }
 
 impl XClaim {
-    /// Sets the time since the last delivery instead of starting it anew.
+    /// Sets the idle time of the claimed entries instead of resetting it to zero.
     pub fn idle(mut self, idle: Duration) -> Self {
         self.cmd.args.push("IDLE").push_int(millis(idle));
         self
     }
 
-    /// Sets the number of deliveries.
+    /// Sets the delivery count of the claimed entries.
     pub fn retry_count(mut self, deliveries: u64) -> Self {
         self.cmd.args.push("RETRYCOUNT").push_int(deliveries);
         self
     }
 
-    /// Also claims entries that are not pending yet.
+    /// Also claims entries that are in the stream but not pending.
     pub fn force(mut self) -> Self {
         self.cmd.args.push("FORCE");
         self
     }
 
-    /// Answers ids alone and does not count as a delivery.
+    /// Returns only the IDs, and does not increment the delivery count.
     pub fn just_id(mut self) -> XClaimIds {
         self.cmd.args.push("JUSTID");
         XClaimIds { client: self.client, cmd: self.cmd }
@@ -154,7 +155,7 @@ impl XClaim {
 
 awaits!(XClaim => Vec<Entry>);
 
-/// XCLAIM JUSTID in the making: see [`XClaim::just_id`].
+/// An `XCLAIM` with `JUSTID`, created by [`XClaim::just_id`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XClaimIds {
     client: Client,
@@ -169,14 +170,14 @@ impl XClaimIds {
 
 awaits!(XClaimIds => Vec<EntryId>);
 
-/// What XAUTOCLAIM answers.
+/// The result of [`Client::xautoclaim`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AutoClaimed {
-    /// Where to go on; [`EntryId::MIN`] when all were looked at.
+    /// The `start` for the next call, or [`EntryId::MIN`] if the scan is complete.
     pub next: EntryId,
-    /// What was claimed.
+    /// The claimed entries.
     pub entries: Vec<Entry>,
-    /// Pending entries that had left the stream and were dropped from the group.
+    /// The IDs that were removed from the pending list because their entries are no longer in the stream.
     pub gone: Vec<EntryId>,
 }
 
@@ -197,7 +198,7 @@ impl FromValue for AutoClaimed {
     }
 }
 
-/// XAUTOCLAIM in the making: see [`Client::xautoclaim`].
+/// A builder for `XAUTOCLAIM`, created by [`Client::xautoclaim`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XAutoClaim {
     client: Client,
@@ -205,7 +206,7 @@ pub struct XAutoClaim {
 }
 
 impl XAutoClaim {
-    /// At most this many entries. The server takes 100 without.
+    /// Claims at most this many entries. The server's default is 100.
     pub fn count(mut self, entries: u64) -> Self {
         self.cmd.args.push("COUNT").push_int(entries);
         self
@@ -218,22 +219,23 @@ impl XAutoClaim {
 
 awaits!(XAutoClaim => AutoClaimed);
 
-/// Why a consumer gives an entry back.
+/// The reason for releasing an entry with [`Client::xnack`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Nack {
-    /// It did not try: the delivery does not count.
+    /// The consumer did not try to process the entry. The delivery is not counted.
     Silent,
-    /// It failed: the delivery counts.
+    /// Processing failed. The delivery is counted.
     Fail,
-    /// Nobody can do it: the number of deliveries becomes the largest there is.
+    /// No consumer can process the entry. Its delivery count is set to the maximum.
     Fatal,
 }
 
 impl Client {
-    /// Acknowledges entries of a group and removes them from the stream; what became of each.
+    /// Acknowledges entries and deletes them from the stream, subject to `refs`. Returns the result for each.
     ///
     /// # Errors
-    /// As [`Client::xack`].
+    ///
+    /// See [`Client::xack`].
     pub fn xackdel(
         &self,
         key: impl AsRef<[u8]>,
@@ -244,11 +246,12 @@ impl Client {
         self.call(counted_ids(Cmd::write("XACKDEL").key(key).arg(group).arg(refs.word()), entries))
     }
 
-    /// Gives pending entries back, for any consumer to claim at once; answers how many.
+    /// Releases pending entries so that any consumer can claim them immediately. Returns the number released.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group; [`crate::Error::Unknown`] when the
-    /// answer was lost.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
+    /// Returns [`Error::Unknown`](crate::Error::Unknown) if the reply was lost.
     pub fn xnack(
         &self,
         key: impl AsRef<[u8]>,
@@ -264,10 +267,13 @@ impl Client {
         self.call(counted_ids(Cmd::write("XNACK").key(key).arg(group).arg(word), entries))
     }
 
-    /// Acknowledges entries of a group and answers how many were pending. An answered acknowledgement is final.
+    /// Acknowledges entries and returns the number that were pending.
+    ///
+    /// Once the call succeeds, the acknowledgement is final.
     ///
     /// # Errors
-    /// [`crate::Error::Unknown`] when the answer was lost; doing it again is harmless.
+    ///
+    /// Returns [`Error::Unknown`](crate::Error::Unknown) if the reply was lost. It is safe to retry.
     pub fn xack(
         &self,
         key: impl AsRef<[u8]>,
@@ -277,18 +283,20 @@ impl Client {
         self.call(ids(Cmd::write("XACK").key(key).arg(group), entries))
     }
 
-    /// How much is pending in a group, and with whom.
+    /// Returns the number of pending entries in a group, in total and per consumer.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xpending(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<PendingSummary> {
         self.call(Cmd::read("XPENDING").key(key).arg(group))
     }
 
-    /// Pending entries of a group one by one, at most `count`, in order of their ids.
+    /// Lists up to `count` pending entries of a group, in ID order.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
     pub fn xpending_entries(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>, count: u64) -> XPending {
         XPending {
             client: self.clone(),
@@ -301,11 +309,14 @@ impl Client {
         }
     }
 
-    /// Hands pending entries that are idle for at least `min_idle` to a consumer; answers those that were.
+    /// Transfers pending entries to `consumer` and returns those that were transferred.
+    ///
+    /// Only entries that have been idle for at least `min_idle` are claimed.
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if there is no such group; [`crate::Error::Unknown`] when the
-    /// answer was lost.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if the group does not exist.
+    /// Returns [`Error::Unknown`](crate::Error::Unknown) if the reply was lost.
     pub fn xclaim(
         &self,
         key: impl AsRef<[u8]>,
@@ -318,10 +329,12 @@ impl Client {
         XClaim { client: self.clone(), cmd: ids(cmd, entries) }
     }
 
-    /// Walks the pending entries from `start` on and hands those idle for at least `min_idle` to a consumer.
+    /// Scans the pending list from `start` and transfers entries that have been idle for at least
+    /// `min_idle` to `consumer`.
     ///
     /// # Errors
-    /// As [`Client::xclaim`].
+    ///
+    /// See [`Client::xclaim`].
     pub fn xautoclaim(
         &self,
         key: impl AsRef<[u8]>,

@@ -1,4 +1,4 @@
-//! XLEN, XRANGE, XREVRANGE, XREAD, XREADGROUP.
+//! Commands that read streams.
 
 use super::{awaits, millis};
 use crate::client::{Call, Client};
@@ -8,7 +8,7 @@ use crate::{Entry, EntryId};
 use std::time::Duration;
 use weir_resp::Value;
 
-/// XRANGE or XREVRANGE in the making.
+/// A builder for a range query, created by [`Client::xrange`] or [`Client::xrevrange`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XRange {
     client: Client,
@@ -16,7 +16,7 @@ pub struct XRange {
 }
 
 impl XRange {
-    /// At most this many entries.
+    /// Returns at most this many entries.
     pub fn count(mut self, entries: u64) -> Self {
         self.cmd.args.push("COUNT").push_int(entries);
         self
@@ -29,7 +29,7 @@ impl XRange {
 
 awaits!(XRange => Vec<Entry>);
 
-/// XREAD in the making: see [`Client::xread`].
+/// A builder for `XREAD`, created by [`Client::xread`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XRead {
     client: Client,
@@ -37,7 +37,7 @@ pub struct XRead {
     limits: Limits,
 }
 
-/// How much is read and how long is waited.
+/// The size limits and blocking time of a read.
 #[derive(Debug, Clone, Copy, Default)]
 struct Limits {
     count: Option<u64>,
@@ -47,39 +47,42 @@ struct Limits {
 }
 
 impl XRead {
-    /// Also entries of this stream with an id above `after`.
+    /// Adds a stream, reading entries with IDs greater than `after`.
     pub fn after(mut self, key: impl AsRef<[u8]>, after: EntryId) -> Self {
         self.streams.push((key.as_ref().to_vec(), after.to_string().into_bytes()));
         self
     }
 
-    /// Also entries of this stream that are added while the call waits. If the call has to be made again because an
-    /// answer was lost, entries added in between are not seen; to follow a stream without gaps use
-    /// [`XRead::after`] or [`Client::read_many`].
+    /// Adds a stream, reading only entries that arrive while the call blocks (`$`).
+    ///
+    /// If the call is retried after a lost reply, it misses entries added between the attempts. To
+    /// follow a stream without gaps, use [`XRead::after`] or [`Client::read_many`].
     pub fn new_of(mut self, key: impl AsRef<[u8]>) -> Self {
         self.streams.push((key.as_ref().to_vec(), b"$".to_vec()));
         self
     }
 
-    /// At most this many entries of each stream.
+    /// Returns at most this many entries per stream.
     pub fn count(mut self, entries: u64) -> Self {
         self.limits.count = Some(entries);
         self
     }
 
-    /// At most this many entries of all streams together.
+    /// Returns at most this many entries across all streams.
     pub fn maxcount(mut self, entries: u64) -> Self {
         self.limits.maxcount = Some(entries);
         self
     }
 
-    /// No further entry once the reply holds this many bytes; at least one entry in any case.
+    /// Stops adding entries once the reply reaches this many bytes. The first entry is always included.
     pub fn maxsize(mut self, bytes: u64) -> Self {
         self.limits.maxsize = Some(bytes);
         self
     }
 
-    /// If there is nothing yet, waits this long at the server (at least a millisecond).
+    /// Blocks on the server for up to `time` if there are no new entries.
+    ///
+    /// The minimum is one millisecond, so zero does not block forever.
     pub fn block(mut self, time: Duration) -> Self {
         self.limits.block = Some(time.max(Duration::from_millis(1)));
         self
@@ -95,7 +98,7 @@ impl XRead {
 
 awaits!(XRead => Streams);
 
-/// XREADGROUP in the making: see [`Client::xreadgroup`].
+/// A builder for `XREADGROUP`, created by [`Client::xreadgroup`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XReadGroup {
     client: Client,
@@ -107,52 +110,57 @@ pub struct XReadGroup {
 }
 
 impl XReadGroup {
-    /// Entries of this stream that were never delivered in the group.
+    /// Adds a stream, reading entries that were never delivered to the group (`>`).
     pub fn new_of(mut self, key: impl AsRef<[u8]>) -> Self {
         self.streams.push((key.as_ref().to_vec(), b">".to_vec()));
         self
     }
 
-    /// The consumer's own pending entries of this stream with an id above `after`, once more.
+    /// Adds a stream, rereading this consumer's pending entries with IDs greater than `after`.
     pub fn pending_after(mut self, key: impl AsRef<[u8]>, after: EntryId) -> Self {
         self.streams.push((key.as_ref().to_vec(), after.to_string().into_bytes()));
         self
     }
 
-    /// At most this many entries of each stream.
+    /// Returns at most this many entries per stream.
     pub fn count(mut self, entries: u64) -> Self {
         self.limits.count = Some(entries);
         self
     }
 
-    /// At most this many entries of all streams together.
+    /// Returns at most this many entries across all streams.
     pub fn maxcount(mut self, entries: u64) -> Self {
         self.limits.maxcount = Some(entries);
         self
     }
 
-    /// No further entry once the reply holds this many bytes; at least one entry in any case.
+    /// Stops adding entries once the reply reaches this many bytes. The first entry is always included.
     pub fn maxsize(mut self, bytes: u64) -> Self {
         self.limits.maxsize = Some(bytes);
         self
     }
 
-    /// If there is nothing new, waits this long at the server (at least a millisecond).
+    /// Blocks on the server for up to `time` if there are no new entries.
+    ///
+    /// The minimum is one millisecond, so zero does not block forever.
     pub fn block(mut self, time: Duration) -> Self {
         self.limits.block = Some(time.max(Duration::from_millis(1)));
         self
     }
 
-    /// Entries count as acknowledged when they are delivered.
+    /// Treats entries as acknowledged on delivery (`NOACK`).
     pub fn noack(mut self) -> Self {
         self.noack = true;
         self
     }
 
-    /// Also entries that are pending with anyone and idle for at least `min_idle`, longest first: they come before new
-    /// ones and are this consumer's from then on. That does not replace looking after a group, as [`crate::Worker`] does:
-    /// nothing is taken over while nobody reads, entries that left the stream stay pending until XAUTOCLAIM or XCLAIM
-    /// meets them, and what no consumer can handle comes again for ever.
+    /// Also claims any consumer's pending entries that have been idle for at least `min_idle`.
+    ///
+    /// Claimed entries are returned before new ones, longest idle first, and then belong to this consumer.
+    ///
+    /// This does not replace a [`Worker`](crate::Worker). Entries are claimed only while a consumer
+    /// reads, deleted entries stay pending until `XAUTOCLAIM` or `XCLAIM` finds them, and an entry that
+    /// always fails is redelivered forever.
     pub fn claim(self, min_idle: Duration) -> XReadGroupClaim {
         XReadGroupClaim { client: self.client.clone(), read: self, min_idle }
     }
@@ -177,7 +185,7 @@ impl XReadGroup {
 
 awaits!(XReadGroup => Streams);
 
-/// XREADGROUP with CLAIM in the making: see [`XReadGroup::claim`].
+/// An `XREADGROUP` with `CLAIM`, created by [`XReadGroup::claim`].
 #[must_use = "a call does nothing until it is awaited"]
 pub struct XReadGroupClaim {
     client: Client,
@@ -193,14 +201,14 @@ impl XReadGroupClaim {
 
 awaits!(XReadGroupClaim => Streams<Claimed>);
 
-/// An entry read with CLAIM.
+/// An entry read with [`XReadGroup::claim`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claimed {
     /// The entry.
     pub entry: Entry,
-    /// Time since it was delivered to whoever had it, in whole milliseconds; zero for a new entry.
+    /// The time since the previous delivery, in whole milliseconds. Zero for a new entry.
     pub idle: Duration,
-    /// How often it was delivered before; 0 for a new entry.
+    /// The number of previous deliveries. Zero for a new entry.
     pub deliveries: u64,
 }
 
@@ -244,12 +252,14 @@ fn streams(cmd: &mut Cmd, streams: &[(Vec<u8>, Vec<u8>)]) {
 }
 
 impl Client {
-    /// Number of entries of a stream; 0 if it is missing.
+    /// Returns the number of entries in a stream, or 0 if it does not exist.
     pub fn xlen(&self, key: impl AsRef<[u8]>) -> Call<u64> {
         self.call(Cmd::read("XLEN").key(key))
     }
 
-    /// The entries from `start` to `end`, both included, oldest first.
+    /// Returns the entries from `start` to `end`, inclusive, oldest first.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -262,13 +272,16 @@ impl Client {
         XRange { client: self.clone(), cmd: Cmd::read("XRANGE").key(key).id(start).id(end) }
     }
 
-    /// The entries from `end` down to `start`, both included, newest first.
+    /// Returns the entries from `end` down to `start`, inclusive, newest first.
     pub fn xrevrange(&self, key: impl AsRef<[u8]>, end: EntryId, start: EntryId) -> XRange {
         XRange { client: self.clone(), cmd: Cmd::read("XREVRANGE").key(key).id(end).id(start) }
     }
 
-    /// Reads entries after given ids, of one stream or of several in one slot; may wait for them.
-    /// For streams in different slots see [`Client::read_many`].
+    /// Reads from one or more streams in the same slot, optionally blocking for new entries.
+    ///
+    /// For streams in different slots, use [`Client::read_many`].
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -284,14 +297,19 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`crate::Error::CrossSlot`] for streams in different slots.
+    ///
+    /// Returns [`Error::CrossSlot`](crate::Error::CrossSlot) if the streams are in different slots.
     pub fn xread(&self) -> XRead {
         XRead { client: self.clone(), streams: Vec::new(), limits: Limits::default() }
     }
 
-    /// Delivers entries to a consumer of a group. It changes the group, so it is not repeated when its answer is
-    /// lost: what was delivered is then pending, to be read again with [`XReadGroup::pending_after`].
-    /// [`crate::Worker`] does all of that.
+    /// Reads entries as a consumer in a group.
+    ///
+    /// This modifies the group, so it is not retried after a lost reply. Entries in a lost reply stay
+    /// pending, and [`XReadGroup::pending_after`] reads them again. A [`Worker`](crate::Worker) does
+    /// this automatically.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -304,8 +322,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`crate::Error::Server`] with code `NOGROUP` if a stream or its group is missing;
-    /// [`crate::Error::Unknown`] when the answer was lost.
+    ///
+    /// Returns [`Error::Server`](crate::Error::Server) with code `NOGROUP` if a stream or its group
+    /// does not exist. Returns [`Error::Unknown`](crate::Error::Unknown) if the reply was lost.
     pub fn xreadgroup(&self, group: impl AsRef<[u8]>, consumer: impl AsRef<[u8]>) -> XReadGroup {
         XReadGroup {
             client: self.clone(),

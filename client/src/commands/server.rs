@@ -1,4 +1,4 @@
-//! Whatever has no method of its own: any command, and transactions.
+//! Raw commands, transactions and `PING`.
 
 use crate::client::{Call, Client};
 use crate::command::{Cmd, Repeat, Target, Unit};
@@ -7,7 +7,7 @@ use crate::reply::FromValue;
 use std::time::Duration;
 use weir_resp::Value;
 
-/// Any command in the making: see [`Client::raw`].
+/// A builder for an arbitrary command, created by [`Client::raw`].
 #[must_use = "a call does nothing until it is sent"]
 pub struct Raw {
     client: Client,
@@ -15,49 +15,52 @@ pub struct Raw {
 }
 
 impl Raw {
-    /// Adds an argument that is a key: it decides where the command goes.
+    /// Adds a key argument. Keys determine which node receives the command.
     pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.cmd.add_key(key);
         self
     }
 
-    /// Adds an argument.
+    /// Adds an argument that is not a key.
     pub fn arg(mut self, arg: impl AsRef<[u8]>) -> Self {
         self.cmd.args.push(arg);
         self
     }
 
-    /// Adds arguments.
+    /// Adds several arguments that are not keys.
     pub fn args<A: AsRef<[u8]>>(self, args: impl IntoIterator<Item = A>) -> Self {
         args.into_iter().fold(self, |raw, arg| raw.arg(arg))
     }
 
-    /// Says that the command changes nothing, so that it may be sent again when an answer is lost.
+    /// Marks the command as read-only, so that it is retried after a lost reply.
     pub fn is_read(mut self) -> Self {
         self.cmd.repeat = Repeat::Read;
         self
     }
 
-    /// Says that doing the command twice is the same as doing it once, so that it may be sent again when an answer
-    /// is lost. If no answer ever comes, the outcome is still [`Error::Unknown`].
+    /// Marks the command as idempotent, so that it is retried after a lost reply.
+    ///
+    /// If no retry succeeds, the call still fails with [`Error::Unknown`].
     pub fn is_idempotent(mut self) -> Self {
         self.cmd.repeat = Repeat::Idempotent;
         self
     }
 
-    /// Says that the command may wait this long at the server: it gets a connection of its own.
+    /// Declares that the command may block on the server for up to `time`.
+    ///
+    /// The call uses a dedicated connection, and its timeout is extended by `time`.
     pub fn blocks(mut self, time: Duration) -> Self {
         self.cmd.block = Some(time);
         self
     }
 
-    /// The call, with its reply read as a `T`; [`Value`] takes any.
+    /// Returns a call that decodes the reply as `T`. Use [`Value`] to accept any reply.
     pub fn query<T: FromValue>(self) -> Call<T> {
         self.client.call(self.cmd)
     }
 }
 
-/// Commands that are done together or not at all: see [`Client::transaction`].
+/// A builder for a `MULTI`/`EXEC` transaction, created by [`Client::transaction`].
 #[must_use = "a transaction does nothing until it is run"]
 pub struct Transaction {
     client: Client,
@@ -65,18 +68,24 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Adds a call or a builder of one; the rest of its options (timeout) count for nothing here.
+    /// Adds a call to the transaction. The call's own timeout is ignored.
+    ///
+    /// To add a builder, convert it with its `call` method first.
     pub fn with<T>(mut self, call: Call<T>) -> Self {
         self.cmds.push(call.cmd);
         self
     }
 
-    /// Runs all of it as one step. Answers the reply of each command, which may be an error of its own: as in
-    /// Redis, the others are done all the same.
+    /// Executes the transaction atomically and returns one result per command.
+    ///
+    /// As in Redis, there is no rollback: if one command fails during execution, the others are still
+    /// applied.
     ///
     /// # Errors
-    /// [`Error::CrossSlot`] for keys in different slots; [`Error::Unknown`] when the answer was lost: all of it was
-    /// done, or nothing.
+    ///
+    /// - [`Error::CrossSlot`] if the commands are for different slots.
+    /// - [`Error::Invalid`] if a command blocks, or if its own keys are in different slots.
+    /// - [`Error::Unknown`] if the reply was lost. Either the whole transaction ran or none of it did.
     pub async fn run(self) -> Result<Vec<Result<Value, ServerError>>, Error> {
         if self.cmds.iter().any(|cmd| cmd.block.is_some() || cmd.target == Target::Crossing) {
             return Err(Error::Invalid("nothing can wait, and no keys can cross, in a transaction".into()));
@@ -98,7 +107,12 @@ impl Transaction {
 }
 
 impl Client {
-    /// Any command, by its name; a subcommand is a word of its own. Without a key it goes to any node.
+    /// Builds an arbitrary command.
+    ///
+    /// `name` may include a subcommand, as in `"XINFO STREAM"`. A command without a key is sent to a
+    /// random node.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -110,12 +124,18 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As any write, unless [`Raw::is_read`] or [`Raw::is_idempotent`] says more.
+    ///
+    /// The command is treated as a write, and fails with [`Error::Unknown`] if its reply is lost. Use
+    /// [`Raw::is_read`] or [`Raw::is_idempotent`] to allow retries.
     pub fn raw(&self, name: &'static str) -> Raw {
         Raw { client: self.clone(), cmd: Cmd::write(name) }
     }
 
-    /// Commands on keys of one slot that are done together, as one entry of the shard's log, or not at all.
+    /// Builds a transaction on keys in one slot.
+    ///
+    /// Weir replicates it as a single entry in the shard's log, so it runs entirely or not at all.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -132,7 +152,7 @@ impl Client {
         Transaction { client: self.clone(), cmds: Vec::new() }
     }
 
-    /// Asks any node whether it is there.
+    /// Sends `PING` to a random node.
     pub fn ping(&self) -> Call<()> {
         self.call(Cmd::read("PING"))
     }

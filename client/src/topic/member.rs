@@ -1,12 +1,13 @@
-//! A member of a group that shares a topic.
+//! Group membership and partition assignment for topics.
 //!
-//! Who owns a partition is who has its entry pending in the `owners` stream. One command, a read of one's own pending
-//! entries, says which those are, starts their idle time anew, and shows that the member lives; it cannot take
-//! anything from others. A partition that nobody renewed for the lease can be claimed, and so can one that was given
-//! back: it is handed to a consumer that does not exist, as idle as can be.
+//! A member owns a partition while that partition's entry in the `owners` stream is pending for it. The
+//! heartbeat is one read of the member's own pending entries: it lists its partitions, renews their
+//! leases and marks the member as alive, and it cannot take a partition from another member. A
+//! partition can be claimed once its lease expires. To release one, a member assigns it to a
+//! placeholder consumer with a very large idle time.
 //!
-//! Members decide alone, from the same list of living members: each aims at its even share, gives back what it has
-//! more, after finishing what is in hand there, and claims what it has less.
+//! There is no coordinator. Each member computes its even share from the same list of live members,
+//! then drains and releases surplus partitions or claims missing ones.
 
 use super::Topic;
 use crate::EntryId;
@@ -25,12 +26,12 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use weir_env::time::{Instant, sleep, timeout};
 
-/// Who has a partition that was given back.
+/// The placeholder consumer that owns released partitions.
 const NOBODY: &[u8] = b":nobody";
-/// How idle a partition is that was given back.
+/// The idle time assigned to a released partition.
 const FREE: Duration = Duration::from_secs(100 * 24 * 3600);
 
-/// Settings of a [`TopicConsumer`]: see [`Topic::consumer`].
+/// A builder for a [`TopicConsumer`], created by [`Topic::consumer`].
 #[must_use = "a consumer is started by `run`"]
 pub struct TopicConsumerBuilder {
     topic: Topic,
@@ -53,21 +54,28 @@ impl TopicConsumerBuilder {
         }
     }
 
-    /// Where the group starts in a partition if it has to be created. Default: with the first entry.
+    /// Sets where the group starts in partitions where it does not exist yet.
+    ///
+    /// The default is [`GroupStart::First`].
     pub fn start(mut self, start: GroupStart) -> Self {
         self.start = start;
         self
     }
 
-    /// How long partitions stay with a member that is not heard of. Default 10 s, at least 1 s. A member that cannot
-    /// renew for 0.7 of it lets go by itself. All members of a group must agree.
+    /// Sets how long an unresponsive member keeps its partitions.
+    ///
+    /// A member that cannot renew for 70% of the lease stops processing them. All members of a group
+    /// must use the same value. The default is 10 seconds, and the minimum is 1 second.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease.max(Duration::from_secs(1));
         self
     }
 
-    /// Settings of the worker of each partition: handler timeout, deliveries, dead letters, concurrency (more than one
-    /// gives up the order within the partition). Its lease and start are those of the consumer.
+    /// Configures the [`Worker`] of each partition, for example its handler timeout, delivery limit or
+    /// dead letters.
+    ///
+    /// A concurrency above 1 gives up ordering within a partition. The default prefetch is 16. The
+    /// worker's lease and start position are always taken from this builder.
     pub fn workers(
         mut self,
         configure: impl Fn(WorkerBuilder) -> WorkerBuilder + Send + Sync + 'static,
@@ -76,14 +84,17 @@ impl TopicConsumerBuilder {
         self
     }
 
-    /// Joins the group and works on the partitions that become this member's.
+    /// Joins the group and starts processing the partitions assigned to this member.
     ///
-    /// Within a partition, the handler runs for one entry after the other. When a member joins or leaves, partitions
-    /// move one by one, each after what was in hand is finished and acknowledged; nothing is delivered twice for it.
-    /// When a member dies, its partitions move after the lease, and entries it had in hand are delivered again.
+    /// By default, the entries of a partition are handled one at a time. When a member joins or leaves,
+    /// each affected partition moves after its in-flight entries have been handled and acknowledged, so
+    /// rebalancing causes no duplicates. When a member crashes, its partitions move after the lease
+    /// expires, and its unacknowledged entries are redelivered.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an empty or reserved name; what creating a group can meet.
+    ///
+    /// Returns [`Error::Invalid`] if the member name is empty or the reserved name `:nobody`. Also
+    /// fails if the group cannot be created.
     pub async fn run<F, R, E>(self, handler: F) -> Result<TopicConsumer, Error>
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -131,7 +142,9 @@ impl TopicConsumerBuilder {
     }
 }
 
-/// A member of a group at work. Dropping it makes it leave in the background, as [`TopicConsumer::stop`] does.
+/// A handle to a running member of a topic's consumer group.
+///
+/// Dropping it makes the member leave in the background, like [`TopicConsumer::stop`].
 #[derive(Debug)]
 pub struct TopicConsumer {
     owned: Arc<Mutex<Vec<u32>>>,
@@ -140,15 +153,17 @@ pub struct TopicConsumer {
 }
 
 impl TopicConsumer {
-    /// The partitions it works on now, in order.
+    /// Returns the partitions that this member is processing, in ascending order.
     pub fn owned(&self) -> Vec<u32> {
         self.owned.lock().clone()
     }
 
-    /// Finishes what is in hand, gives its partitions to the others, and leaves the group.
+    /// Finishes in-flight entries, releases all partitions and leaves the group.
     ///
     /// # Errors
-    /// What ended a worker by itself before, as [`Worker::stop`] tells.
+    ///
+    /// Returns the permanent error, if any, that stopped the member or one of its workers. See
+    /// [`Worker::stop`].
     pub async fn stop(mut self) -> Result<WorkDone, Error> {
         self.stop.send_replace(true);
         (&mut self.end).await.unwrap_or(Err(Error::Closed))
@@ -166,11 +181,11 @@ struct Member {
     owners: String,
     settings: TopicConsumerBuilder,
     handler: Handler,
-    /// Owned and worked on.
+    /// The partitions being processed.
     partitions: BTreeMap<u32, Worker>,
-    /// Being finished, to be given back then.
+    /// The partitions being drained before they are released.
     leaving: BTreeMap<u32, oneshot::Receiver<Result<WorkDone, Error>>>,
-    /// Until when what is owned is certainly owned.
+    /// The time until which ownership is guaranteed.
     valid: watch::Sender<Instant>,
     valid_until: watch::Receiver<Instant>,
     shown: Arc<Mutex<Vec<u32>>>,
@@ -222,7 +237,7 @@ impl Member {
         }
     }
 
-    /// Renews, learns what is owned, and moves towards the even share. Answers whether nothing was owned.
+    /// Renews the leases and rebalances. Returns `true` if the member owned no partitions.
     async fn beat(&mut self, stopping: bool) -> Result<bool, Error> {
         let owned = self.renew().await?;
         self.drop_what_is_not_owned(&owned);
@@ -252,7 +267,7 @@ impl Member {
         Ok(owns_nothing)
     }
 
-    /// Reads its own pending entries: what it owns, all renewed.
+    /// Renews and returns this member's partitions by reading its pending entries.
     async fn renew(&mut self) -> Result<Vec<u32>, Error> {
         let began = Instant::now();
         let (group, member) = (&self.settings.group, &self.settings.member);
@@ -264,7 +279,7 @@ impl Member {
         Ok(entries.iter().filter_map(|entry| partition_at(entry.id)).collect())
     }
 
-    /// How many partitions this member should have.
+    /// Returns the number of partitions that this member should own.
     async fn share(&self) -> Result<usize, Error> {
         let consumers = self.client.xinfo_consumers(&self.owners, &self.settings.group).await?;
         let mut living: Vec<&Bytes> = consumers
@@ -278,7 +293,7 @@ impl Member {
         Ok(all / living.len().max(1) + usize::from(place < all % living.len().max(1)))
     }
 
-    /// Takes up to `count` partitions that nobody has.
+    /// Claims up to `count` unowned partitions.
     async fn claim(&self, count: usize) -> Result<Vec<u32>, Error> {
         let (group, member, lease) = (&self.settings.group, &self.settings.member, self.settings.lease);
         let new = self.client.xreadgroup(group, member).new_of(&self.owners).count(count as u64).await?;
@@ -316,7 +331,7 @@ impl Member {
         Ok(())
     }
 
-    /// Has the worker finish what is in hand.
+    /// Starts draining a partition's worker.
     fn begin_leaving(&mut self, partition: u32) {
         let (done, left) = oneshot::channel();
         let Some(worker) = self.partitions.remove(&partition) else {
@@ -332,7 +347,7 @@ impl Member {
         self.leaving.insert(partition, left);
     }
 
-    /// Gives back partitions whose workers have finished.
+    /// Releases partitions whose workers have finished.
     async fn settle_leaving(&mut self, owned: &[u32]) -> Result<(), Error> {
         let mut finished = Vec::new();
         for (partition, left) in &mut self.leaving {
@@ -366,7 +381,7 @@ impl Member {
         Ok(())
     }
 
-    /// Ends what others own by now, and notices workers that ended by themselves.
+    /// Aborts the workers of lost partitions, and removes workers that have exited.
     fn drop_what_is_not_owned(&mut self, owned: &[u32]) {
         let mut gone = Vec::new();
         for (partition, worker) in &mut self.partitions {
@@ -387,7 +402,7 @@ impl Member {
         }
     }
 
-    /// The workers have ended by themselves when what they own became uncertain.
+    /// Drops all partitions once ownership is no longer guaranteed. Their workers stop on their own.
     fn forget_what_is_out_of_time(&mut self) {
         if *self.valid_until.borrow() <= Instant::now() {
             self.drop_what_is_not_owned(&[]);
@@ -415,7 +430,7 @@ impl Member {
     }
 }
 
-/// The entry of a partition in the stream of owners.
+/// Returns the ID of a partition's entry in the `owners` stream.
 fn place_of(partition: u32) -> EntryId {
     EntryId::new(u64::from(partition) + 1, 0)
 }

@@ -1,16 +1,4 @@
-//! Topics: a fixed number of streams that together carry what one stream cannot, spread over the shards.
-//!
-//! For those who know Kafka:
-//!
-//! | there | here |
-//! |---|---|
-//! | topic, partition | [`Topic`], one stream each |
-//! | produce with a key | [`TopicProducer::append`] (`XADD`) |
-//! | consumer group, rebalance | [`TopicConsumer`]: members hold leases of partitions |
-//! | poll | `XREADGROUP`, done by the consumer |
-//! | commit of an offset | an acknowledgement of each entry (`XACK`) |
-//! | offset, lag | entry id, `lag` of `XINFO GROUPS` |
-//! | retention | `MAXLEN` and `MINID` of `XADD` and `XTRIM` |
+//! Partitioned topics, built on streams.
 
 mod member;
 
@@ -26,13 +14,30 @@ use tokio::sync::OnceCell;
 
 pub use member::{TopicConsumer, TopicConsumerBuilder};
 
-/// Partitions of one topic at most.
+/// The maximum number of partitions in a topic.
 const PARTITIONS_MAX: u32 = 1024;
 
-/// A number of streams under one name. Entries with the same key go to the same partition, and keep their order.
+/// A fixed set of streams, called partitions, that spreads load across shards.
 ///
-/// Partition `p` of `orders` is the stream `{orders/p}`. Beside them, `{orders}:partitions` holds their number, and
-/// `{orders}:owners` has one entry for each, whose pending entries say who consumes which partition.
+/// Created by [`Client::topic`]. Entries with the same key go to the same partition and keep their order.
+///
+/// # Storage
+///
+/// Partition `p` of the topic `orders` is the stream `{orders/p}`. The key `{orders}:partitions` stores
+/// the partition count. The stream `{orders}:owners` has one entry per partition, and its pending lists
+/// record which member owns each one.
+///
+/// # Comparison with Kafka
+///
+/// | Kafka | Weir |
+/// |---|---|
+/// | Topic, partition | [`Topic`], with one stream per partition |
+/// | Produce with a key | [`TopicProducer::append`] (`XADD`) |
+/// | Consumer group, rebalance | [`TopicConsumer`], with a lease per partition |
+/// | Poll | `XREADGROUP`, sent by the consumer |
+/// | Offset commit | One acknowledgement per entry (`XACK`) |
+/// | Offset, lag | Entry ID, `lag` in `XINFO GROUPS` |
+/// | Retention | `MAXLEN` or `MINID` in `XADD` and `XTRIM` |
 #[derive(Debug, Clone)]
 pub struct Topic {
     client: Client,
@@ -41,8 +46,12 @@ pub struct Topic {
 }
 
 impl Client {
-    /// Opens a topic, and creates it with this many partitions (1 to 1024) if it is missing. The number cannot change
-    /// later, since it decides where a key goes.
+    /// Opens a topic, creating it if it does not exist.
+    ///
+    /// `partitions` must be from 1 to 1,024. It cannot change later, because it determines the
+    /// partition of each key.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -60,7 +69,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the name has braces, or if the topic exists with another number of partitions.
+    ///
+    /// Returns [`Error::Invalid`] if the name is empty or contains braces, if `partitions` is out of
+    /// range, or if the topic exists with a different partition count.
     pub async fn topic(&self, name: &str, partitions: u32) -> Result<Topic, Error> {
         if name.is_empty() || name.contains(['{', '}']) || !(1..=PARTITIONS_MAX).contains(&partitions) {
             return Err(Error::Invalid(format!(
@@ -96,22 +107,22 @@ impl Client {
 }
 
 impl Topic {
-    /// Its name.
+    /// Returns the name of the topic.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Number of partitions.
+    /// Returns the number of partitions.
     pub fn partitions(&self) -> u32 {
         self.partitions
     }
 
-    /// The partition of a key, `0..partitions`: the key's hash slot modulo their number.
+    /// Returns the partition for a key: its hash slot modulo the number of partitions.
     pub fn partition_of(&self, key: impl AsRef<[u8]>) -> u32 {
         u32::from(key_slot(key)) % self.partitions
     }
 
-    /// The stream of a partition.
+    /// Returns the key of the stream that stores a partition.
     pub fn stream_of(&self, partition: u32) -> String {
         format!("{{{}/{partition}}}", self.name)
     }
@@ -120,12 +131,12 @@ impl Topic {
         format!("{{{}}}:owners", self.name)
     }
 
-    /// Appends to the topic, each entry exactly once and in order of its key's partition.
+    /// Creates a producer that appends each entry exactly once, in order within its partition.
     pub fn producer(&self) -> TopicProducer {
         self.producer_with(|builder| builder)
     }
 
-    /// As [`Topic::producer`], with the settings that `configure` makes for the producer of each partition.
+    /// Like [`Topic::producer`], but applies `configure` to the producer of each partition.
     pub fn producer_with(
         &self,
         configure: impl Fn(ProducerBuilder) -> ProducerBuilder + Send + Sync + 'static,
@@ -138,14 +149,17 @@ impl Topic {
         }
     }
 
-    /// A member of a group that shares the topic's partitions among its members. `member` is its name, which no other
-    /// living member may have.
+    /// Builds a member of a consumer group. The members divide the partitions among themselves.
+    ///
+    /// The name `member` must be unique among the group's running members.
     pub fn consumer(&self, group: impl AsRef<[u8]>, member: impl AsRef<[u8]>) -> TopicConsumerBuilder {
         TopicConsumerBuilder::new(self.clone(), group.as_ref(), member.as_ref())
     }
 }
 
-/// Appends to a topic: see [`Topic::producer`]. Clones share what it is made of.
+/// Appends entries to a topic by key.
+///
+/// Created by [`Topic::producer`]. Clones share one [`Producer`] per partition.
 #[derive(Clone)]
 pub struct TopicProducer {
     topic: Topic,
@@ -154,10 +168,12 @@ pub struct TopicProducer {
 }
 
 impl TopicProducer {
-    /// Puts an entry into the queue of its key's partition: see [`Producer::send`].
+    /// Queues an entry for the partition of `key`, like [`Producer::send`].
     ///
     /// # Errors
-    /// As [`Producer::send`], and [`ProducerBuilder::open`] when it is the first of its partition.
+    ///
+    /// See [`Producer::send`]. The first entry for a partition opens its producer, and can also fail
+    /// like [`ProducerBuilder::open`].
     pub async fn send(&self, key: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<Appended, Error> {
         let partition = self.topic.partition_of(key);
         let open = || {
@@ -167,10 +183,11 @@ impl TopicProducer {
         self.partitions[partition as usize].get_or_try_init(open).await?.send(entry).await
     }
 
-    /// [`TopicProducer::send`] and its outcome in one.
+    /// Appends an entry to the partition of `key` and waits for its ID.
     ///
     /// # Errors
-    /// As [`TopicProducer::send`] and [`Appended`].
+    ///
+    /// See [`TopicProducer::send`] and [`Appended`].
     pub async fn append(&self, key: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<EntryId, Error> {
         self.send(key, entry).await?.await
     }

@@ -1,4 +1,4 @@
-//! Working on the entries of a group: a [`Worker`] reads, runs a handler for each entry, and acknowledges.
+//! Consumer group workers, which read entries, run a handler for each, and acknowledge them.
 
 mod ops;
 mod runner;
@@ -19,21 +19,23 @@ use weir_env::BoxFuture;
 use weir_env::time::Instant;
 use weir_types::hash_tag;
 
-/// An entry handed to a handler.
+/// An entry passed to a worker's handler.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    /// The stream it is from.
+    /// The key of the stream that contains the entry.
     pub stream: Bytes,
     /// The entry.
     pub entry: Entry,
-    /// How often it was delivered, this time included, to whomever.
+    /// The number of times the entry was delivered to any consumer in the group, including this time.
     pub deliveries: u64,
     lost: Arc<AtomicBool>,
 }
 
 impl Delivery {
-    /// Whether this worker still holds the entry, as far as it knows. It loses one when it cannot renew its hold for
-    /// longer than the lease, because the process or the network stood still, and another consumer took the entry.
+    /// Returns `false` once the worker has detected that it no longer owns the entry.
+    ///
+    /// Another consumer can claim the entry if a process pause or network failure prevents renewal for
+    /// longer than the lease. Detection is delayed, so `true` does not guarantee ownership.
     pub fn is_ours(&self) -> bool {
         !self.lost.load(Ordering::Acquire)
     }
@@ -41,7 +43,7 @@ impl Delivery {
 
 pub(crate) type Handler = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Settings of a [`Worker`]: see [`Client::worker`].
+/// A builder for a [`Worker`], created by [`Client::worker`].
 #[derive(Debug, Clone)]
 #[must_use = "a worker is started by `run`"]
 pub struct WorkerBuilder {
@@ -65,17 +67,20 @@ pub(crate) struct Config {
     pub(crate) dead_letters_max: u64,
     pub(crate) retry: (Duration, Duration),
     pub(crate) forget_after: Option<Duration>,
-    /// Nobody else works on this stream: whatever is pending is taken over at once.
+    /// Whether this is the stream's only worker, which claims all pending entries immediately.
     pub(crate) exclusive: bool,
-    /// Nothing is begun after this moment; it is moved on as long as the stream is ours.
+    /// The time at which the worker aborts. Extended whenever the partition's lease is renewed.
     pub(crate) valid_until: Option<watch::Receiver<Instant>>,
 }
 
 impl Client {
-    /// A worker that runs a handler for every entry of a group, and acknowledges those that succeeded.
+    /// Builds a [`Worker`], which runs a handler for each entry of a consumer group and acknowledges it
+    /// on success.
     ///
-    /// `consumer` is the worker's name in the group. After a restart under the same name it goes on at once with what
-    /// it had not finished; under another name, those entries are taken over when their lease is over.
+    /// `consumer` is the worker's name in the group. A worker that restarts with the same name resumes
+    /// its pending entries immediately. Workers with other names claim them after the lease expires.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
@@ -128,7 +133,7 @@ impl Client {
     }
 }
 
-/// `{orders}:dead` for `orders`, `{a}b:dead` for `{a}b`: in the slot of the stream.
+/// Returns the default dead-letter key: `{orders}:dead` for `orders`, and `{a}b:dead` for `{a}b`.
 fn dead_letters_of(stream: &[u8]) -> Bytes {
     if hash_tag(stream).len() == stream.len() {
         [b"{", stream, b"}:dead"].concat().into()
@@ -138,96 +143,126 @@ fn dead_letters_of(stream: &[u8]) -> Bytes {
 }
 
 impl WorkerBuilder {
-    /// Where the group starts if it has to be created; one that is there goes on where it was. Default: with the first
-    /// entry. [`GroupStart::New`] is for streams whose old entries were dealt with otherwise, or are worth nothing by now.
+    /// Sets where the group starts if it has to be created. An existing group keeps its position.
+    ///
+    /// The default is [`GroupStart::First`]. Use [`GroupStart::New`] if the existing entries are
+    /// obsolete or were already processed.
     pub fn start(mut self, start: GroupStart) -> Self {
         self.config.start = start;
         self
     }
 
-    /// Handlers that run at once. Default 1, which keeps the order of ids, a failing entry holding up those behind it.
+    /// Sets the maximum number of handlers that run concurrently.
+    ///
+    /// The default is 1, which processes entries in ID order. A failing entry then delays the entries
+    /// after it.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.config.concurrency = handlers.max(1);
         self
     }
 
-    /// Entries held in all, those whose handler has not begun included. Default: as many as handlers run.
+    /// Sets the maximum number of entries that the worker holds, including those being handled.
+    ///
+    /// The default, and the minimum, is the [concurrency](Self::concurrency).
     pub fn prefetch(mut self, entries: usize) -> Self {
         self.config.prefetch = entries;
         self
     }
 
-    /// How long an entry stays with a consumer that is not heard of. A living worker renews its hold each third of
-    /// it, however long a handler takes; entries of a dead one are taken over after it. Default 30 s. All workers of
-    /// a group should agree.
+    /// Sets how long an unresponsive consumer keeps its entries before other workers claim them.
+    ///
+    /// A running worker renews every third of the lease, so a handler may run longer than the lease.
+    /// All workers in a group should use the same value. The default is 30 seconds, and the minimum is
+    /// 100 ms.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.config.lease = lease.max(Duration::from_millis(100));
         self
     }
 
-    /// How long a read waits at the server for new entries; a stop takes up to this long. Default 1 s.
+    /// Sets how long each read blocks on the server while waiting for new entries.
+    ///
+    /// [`Worker::stop`] waits for the current read. The default is 1 second.
     pub fn block(mut self, time: Duration) -> Self {
         self.config.block = time.max(Duration::from_millis(1));
         self
     }
 
-    /// A handler that runs longer has failed; it is dropped at its next await. Default: no limit.
+    /// Sets a time limit for the handler.
+    ///
+    /// A handler that exceeds it is cancelled at its next `.await` and counts as failed. By default
+    /// there is no limit.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.config.handler_timeout = Some(timeout);
         self
     }
 
-    /// After this many deliveries without success an entry goes to the dead-letter stream. Default 10. Every delivery
-    /// counts: failures, panics, timeouts, and lives of workers that ended in between.
+    /// Sets the number of unsuccessful deliveries after which an entry moves to the dead-letter stream.
+    ///
+    /// Errors, panics, timeouts and deliveries to workers that crashed all count. The default is 10.
     pub fn deliveries_max(mut self, deliveries: u64) -> Self {
         self.config.deliveries_max = deliveries.max(1);
         self
     }
 
-    /// Where entries go that do not succeed; must be in the slot of the stream. Default: the stream's name followed
-    /// by `:dead`, in braces where needed (`{orders}:dead`). They keep their fields and get `dead-stream`,
+    /// Sets the dead-letter stream, which must be in the same slot as the source stream.
+    ///
+    /// The default is the stream's key followed by `:dead`, with a hash tag added if it has none:
+    /// `{orders}:dead` for `orders`. Dead letters keep their fields and gain `dead-stream`,
     /// `dead-group`, `dead-id`, `dead-deliveries` and `dead-reason`.
     pub fn dead_letters(mut self, stream: impl AsRef<[u8]>) -> Self {
         self.config.dead_letters = Some(Bytes::copy_from_slice(stream.as_ref()));
         self
     }
 
-    /// Entries that the dead-letter stream keeps, or somewhat more: older ones are trimmed, so that a handler that fails
-    /// for everything does not fill the memory. Default 100,000; `u64::MAX` keeps all.
+    /// Sets the approximate maximum length of the dead-letter stream.
+    ///
+    /// Older entries are trimmed, so that a handler that always fails cannot exhaust the server's
+    /// memory. The stream may keep slightly more. The default is 100,000, and `u64::MAX` disables
+    /// trimming.
     pub fn dead_letters_max(mut self, entries: u64) -> Self {
         self.config.dead_letters_max = entries;
         self
     }
 
-    /// Entries that do not succeed are tried for ever.
+    /// Disables the dead-letter stream. Failing entries are retried indefinitely.
     pub fn no_dead_letters(mut self) -> Self {
         self.config.dead_letters = None;
         self
     }
 
-    /// Pauses before an entry is tried again: doubled from `min` to `max`, each shortened by a random part of up to
-    /// a half. Default 200 ms to 30 s.
+    /// Sets the delay before a failed entry is retried.
+    ///
+    /// The delay doubles from `min` up to `max`, and random jitter shortens it by up to half. The
+    /// default is 200 ms to 30 seconds.
     pub fn retry(mut self, min: Duration, max: Duration) -> Self {
         self.config.retry = (min, max.max(min));
         self
     }
 
-    /// Consumers of the group that hold nothing and were not heard of for this long are removed, so that names which never
-    /// return do not gather. Default: a day; `None` keeps them all. See [`Client::forget_consumers`].
+    /// Sets the idle time after which consumers with no pending entries are removed from the group.
+    ///
+    /// This keeps unused names from accumulating; see [`Client::forget_consumers`]. The effective value
+    /// is at least the lease, and at least twice the blocking time. The default is one day, and `None`
+    /// disables removal.
     pub fn forget_after(mut self, idle: Option<Duration>) -> Self {
         self.config.forget_after = idle;
         self
     }
 
-    /// Creates the group if it is missing, takes up what this consumer left pending, and starts to work.
+    /// Creates the stream and group if necessary, and starts the worker in the background.
     ///
-    /// The handler runs as a task of its own for each entry. `Ok` acknowledges the entry; `Err`, a panic and a
-    /// timeout are failures: the entry stays with this worker and is tried again after a pause, or by another worker if
-    /// this one stops before. Delivery is at least once: an entry may come again when a worker died, or stood still for
-    /// longer than the lease, after it had done the work and before that was acknowledged.
+    /// The worker begins with the entries that this consumer left pending. Each handler call runs in
+    /// its own task. If it returns `Ok`, the entry is acknowledged. If it returns `Err`, panics or
+    /// times out, this worker retries the entry after a delay, or another worker does if this one stops
+    /// first.
+    ///
+    /// Delivery is **at least once**. An entry is handled again if a worker crashes, or stalls for
+    /// longer than the lease, before acknowledging it.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the dead-letter stream is in another slot; what creating a group can meet.
+    ///
+    /// Returns [`Error::Invalid`] if the dead-letter stream is in a different slot. Also fails if the
+    /// group cannot be created.
     pub async fn run<F, R, E>(self, handler: F) -> Result<Worker, Error>
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -263,49 +298,62 @@ impl WorkerBuilder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
     No,
-    /// Finish what is in hand.
+    /// Finish in-flight entries first.
     Gently,
-    /// Drop everything.
+    /// Cancel all handlers.
     Now,
 }
 
-/// A worker at work. Dropping it stops it gently in the background.
+/// A handle to a running worker, created by [`WorkerBuilder::run`].
+///
+/// Dropping it requests a graceful shutdown in the background. Use [`Worker::stop`] to make sure that
+/// handled entries are acknowledged.
 #[derive(Debug)]
 pub struct Worker {
     stop: watch::Sender<Stop>,
     end: oneshot::Receiver<Result<WorkDone, Error>>,
 }
 
-/// What a worker has done.
+/// Statistics returned when a worker or topic consumer stops.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WorkDone {
-    /// Entries that succeeded and were acknowledged.
+    /// The number of entries that were handled successfully and acknowledged.
     pub acknowledged: u64,
-    /// Handlers that failed, panicked or took too long.
+    /// The number of handler calls that returned an error, panicked or timed out.
     pub failures: u64,
-    /// Entries moved to the dead-letter stream.
+    /// The number of entries moved to the dead-letter stream.
     pub dead_lettered: u64,
-    /// Entries taken over from other consumers or from an earlier life.
+    /// The number of pending entries claimed from other consumers, or recovered after a restart or a
+    /// lost reply.
     pub claimed: u64,
 }
 
 impl Worker {
-    /// Takes nothing new, finishes and acknowledges what is in hand, and ends. An entry that waits for another try is
-    /// given back (XNACK): a worker that starts has it at once, those that run find it within half a lease. Where the
-    /// server does not know XNACK, it stays for this consumer's next life, or for others after the lease.
-    /// While no server answers, this waits; [`Worker::stop_within`] does not.
+    /// Shuts the worker down gracefully.
+    ///
+    /// The worker stops reading, then handles and acknowledges the entries that it already holds. It
+    /// does **not** drain the stream; the [quick start](crate#quick-start) shows how to wait for that.
+    ///
+    /// Entries that are waiting for a retry are released with `XNACK`. A new worker claims them
+    /// immediately, and a running one within half a lease. If the server lacks `XNACK`, they stay
+    /// pending until this consumer restarts or the lease expires.
+    ///
+    /// This method keeps waiting while the cluster is unavailable. Use [`Worker::stop_within`] to set a
+    /// limit.
     ///
     /// # Errors
-    /// What made the worker end by itself before: [`Error::Auth`], or a refusal that does not pass (`WRONGTYPE`).
+    ///
+    /// Returns the permanent error, if any, that stopped the worker, such as [`Error::Auth`] or `WRONGTYPE`.
     pub async fn stop(mut self) -> Result<WorkDone, Error> {
         self.stop.send_replace(Stop::Gently);
         (&mut self.end).await.unwrap_or(Err(Error::Closed))
     }
 
-    /// As [`Worker::stop`], but handlers that have not ended after `time` are dropped and their entries stay pending.
+    /// Like [`Worker::stop`], but aborts the worker after `time`. Unfinished entries stay pending.
     ///
     /// # Errors
-    /// As [`Worker::stop`].
+    ///
+    /// See [`Worker::stop`].
     pub async fn stop_within(mut self, time: Duration) -> Result<WorkDone, Error> {
         self.stop.send_replace(Stop::Gently);
         if let Ok(end) = weir_env::time::timeout(time, &mut self.end).await {
@@ -314,16 +362,17 @@ impl Worker {
         self.abort().await
     }
 
-    /// Drops handlers where they are and acknowledges nothing more.
+    /// Stops the worker immediately, cancelling its handlers. Unacknowledged entries stay pending.
     ///
     /// # Errors
-    /// As [`Worker::stop`].
+    ///
+    /// See [`Worker::stop`].
     pub async fn abort(mut self) -> Result<WorkDone, Error> {
         self.stop.send_replace(Stop::Now);
         (&mut self.end).await.unwrap_or(Err(Error::Closed))
     }
 
-    /// How it ended, if it did.
+    /// Returns the worker's result if it has exited.
     pub(crate) fn try_end(&mut self) -> Option<Result<WorkDone, Error>> {
         match self.end.try_recv() {
             Ok(end) => Some(end),
@@ -332,15 +381,21 @@ impl Worker {
         }
     }
 
-    /// As [`Worker::abort`], without waiting.
+    /// Like [`Worker::abort`], but does not wait.
     pub(crate) fn abort_now(self) {
         self.stop.send_replace(Stop::Now);
     }
 
-    /// Waits until the worker ends by itself, which only an error makes it do.
+    /// Waits for the worker to exit on its own, which happens only after a permanent error.
     ///
     /// # Errors
-    /// As [`Worker::stop`].
+    ///
+    /// See [`Worker::stop`].
+    ///
+    /// # Panics
+    ///
+    /// The result can be received only once. After this method has returned, awaiting it again or
+    /// calling `stop`, `stop_within` or `abort` panics.
     pub async fn ended(&mut self) -> Result<WorkDone, Error> {
         (&mut self.end).await.unwrap_or(Err(Error::Closed))
     }
@@ -358,10 +413,10 @@ impl Drop for Worker {
     }
 }
 
-/// An entry with the number of its deliveries.
+/// An entry and its delivery count.
 pub(crate) type Taken = (Entry, u64);
 
-/// The ids of what was taken.
+/// Returns the IDs of the entries.
 pub(crate) fn ids_of(taken: &[Taken]) -> Vec<EntryId> {
     taken.iter().map(|(entry, _)| entry.id).collect()
 }
@@ -405,7 +460,7 @@ mod tests {
         }
     }
 
-    /// Keeps what a worker tells as lost.
+    /// Records the entries that a worker reports as lost.
     #[derive(Clone, Default)]
     struct Losses(Arc<Mutex<Vec<(EntryId, Duration)>>>);
 

@@ -1,4 +1,4 @@
-//! What a worker asks of the server, one step each.
+//! The requests that a worker sends to the server.
 
 use super::{Config, Taken};
 use crate::client::Client;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Creates the group unless it is there.
+/// Creates the group if it does not exist.
 pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), Error> {
     let cmd = Cmd::write("XGROUP CREATE").key(&config.stream).arg(&config.group).arg(config.start.text());
     match client.call::<()>(cmd.arg("MKSTREAM").idempotent()).await {
@@ -21,7 +21,7 @@ pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), E
     }
 }
 
-/// New entries, at most `count`.
+/// Reads up to `count` new entries.
 pub(super) async fn read_new(
     client: Client,
     config: Config,
@@ -33,16 +33,16 @@ pub(super) async fn read_new(
     Ok(read.count(count as u64).block(block).timeout(Duration::from_secs(3)).await?.into_only())
 }
 
-/// Which pending entries to take.
+/// Which pending entries to claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Whose {
-    /// This consumer's, from an earlier life or from a lost answer.
+    /// This consumer's entries, from a previous run or a lost reply.
     Own,
-    /// Those idle for this long, of anyone.
+    /// Any consumer's entries that have been idle for this long.
     Idle(Duration),
 }
 
-/// Takes pending entries that are not in hand. Answers them, and whether there may be more.
+/// Claims pending entries that the worker does not hold yet. Also returns whether there may be more.
 pub(super) async fn take(
     client: Client,
     config: Config,
@@ -73,7 +73,7 @@ pub(super) async fn take(
     Ok((taken.collect(), more))
 }
 
-/// Acknowledges. Doing it twice is harmless.
+/// Acknowledges entries. This is idempotent.
 pub(super) async fn ack(client: Client, config: Config, ids: Vec<EntryId>) -> Result<(), Error> {
     let mut cmd = Cmd::write("XACK").key(&config.stream).arg(&config.group).idempotent();
     ids.iter().for_each(|id| {
@@ -82,8 +82,8 @@ pub(super) async fn ack(client: Client, config: Config, ids: Vec<EntryId>) -> Re
     client.call::<()>(cmd).await
 }
 
-/// Renews the hold on entries. With `doubtful`, looks first which of them are still this consumer's. Answers those
-/// that are not.
+/// Renews the lease on entries. If `doubtful` is set, checks ownership first and returns the entries
+/// that were lost.
 pub(super) async fn renew(
     client: Client,
     config: Config,
@@ -115,7 +115,7 @@ pub(super) async fn renew(
     Ok(lost)
 }
 
-/// Counts one more delivery of an entry to this consumer; `None` if it left the stream meanwhile.
+/// Redelivers an entry to this consumer, incrementing its delivery count. Returns `None` if it was deleted.
 pub(super) async fn deliver_again(
     client: Client,
     config: Config,
@@ -126,8 +126,10 @@ pub(super) async fn deliver_again(
     Ok(claimed.into_iter().next())
 }
 
-/// Copies an entry to the dead-letter stream and then acknowledges it: whatever stops this in between, it is not
-/// lost. The copy carries an idempotent id, so doing it again does not double it while the server remembers.
+/// Copies an entry to the dead-letter stream, then acknowledges it.
+///
+/// In this order, a crash cannot lose the entry. The copy has an idempotency ID, so a retry within the
+/// deduplication window does not duplicate it.
 pub(super) async fn bury(
     client: Client,
     config: Config,

@@ -1,5 +1,6 @@
-//! The worker's task: one loop that owns what is in hand. Everything it asks of the server runs beside it as a
-//! future and comes back as an event; so do the handlers, each in a task of its own.
+//! The worker's event loop, which owns all in-flight entries.
+//!
+//! Requests run as concurrent futures and handlers run as tasks. Both report back to the loop as events.
 
 use super::ops::{self, Whose};
 use super::{Config, Delivery, Handler, Stop, Taken, WorkDone, ids_of};
@@ -17,9 +18,9 @@ use tokio::sync::{mpsc, watch};
 use weir_env::time::{Instant, sleep_until, timeout};
 use weir_env::{BoxFuture, TaskHandle};
 
-/// Acknowledgements sent at once.
+/// The maximum number of IDs in one `XACK`.
 const ACKS_MAX: usize = 1000;
-/// A lease that a consumer keeps though it stands still as long as it just did, and somewhat longer.
+/// The lease to suggest after losing an entry, as a multiple of the observed stall.
 const LEASE_OVER_SILENCE: u32 = 4;
 
 pub(super) struct Runner {
@@ -29,60 +30,60 @@ pub(super) struct Runner {
     stop: watch::Receiver<Stop>,
     jobs: BTreeMap<EntryId, Job>,
     running: usize,
-    /// Done and not acknowledged yet.
+    /// Entries that were handled but not yet acknowledged.
     to_ack: BTreeSet<EntryId>,
-    /// On their way to the server.
+    /// Requests in flight.
     asked: FuturesUnordered<BoxFuture<'static, Event>>,
     reading: bool,
     acking: bool,
     taking: bool,
     renewing: bool,
-    /// Answers to come about entries that went back to the group.
+    /// The number of `XNACK` requests in flight.
     giving_back: usize,
-    /// Own pending entries may be there that are not in hand.
+    /// Whether this consumer may have pending entries that are not in `jobs`.
     recover: bool,
     ends: (mpsc::UnboundedSender<End>, mpsc::UnboundedReceiver<End>),
-    /// Nothing is read or taken before this: a pause after a failure.
+    /// The end of the backoff after a failed request.
     quiet_until: Instant,
     failed_in_a_row: u32,
     next_claim: Instant,
     next_renewal: Instant,
-    /// When to look for consumers that never returned.
+    /// When to remove idle consumers next.
     next_sweep: Instant,
     done: WorkDone,
     fatal: Option<Error>,
 }
 
-/// An entry in hand.
+/// An entry that the worker holds.
 struct Job {
     entry: Entry,
     deliveries: u64,
     state: State,
-    /// When the hold was last certainly renewed.
+    /// The time of the last confirmed lease renewal.
     held_since: Instant,
     lost: Arc<AtomicBool>,
 }
 
 enum State {
-    /// Its handler has not begun.
+    /// The handler has not started.
     Ready,
     Running(TaskHandle),
-    /// It failed and waits for its next try.
+    /// The handler failed, and is retried at this time.
     Waits(Instant),
-    /// The server is asked for something about it.
+    /// A request for this entry is in flight.
     Asked,
-    /// It failed for good, for this reason, and has to go to the dead letters, not before this moment.
+    /// The entry failed permanently for this reason, and moves to the dead-letter stream at this time.
     Doomed(String, Instant),
 }
 
-/// How a handler ended.
+/// The result of a handler call.
 struct End {
     id: EntryId,
     took: Duration,
     failure: Option<String>,
 }
 
-/// What came back from the server.
+/// The result of a request.
 enum Event {
     Read(Result<Vec<Entry>, Error>),
     Took(Whose, Result<(Vec<Taken>, bool), Error>),
@@ -169,7 +170,7 @@ impl Runner {
         }
     }
 
-    /// The stream may belong to someone else by now.
+    /// Returns `true` if another member may own the partition by now.
     fn is_out_of_time(&self, now: Instant) -> bool {
         self.config.valid_until.as_ref().is_some_and(|until| *until.borrow() <= now)
     }
@@ -179,12 +180,12 @@ impl Runner {
         self.jobs.is_empty() && self.to_ack.is_empty() && !asks
     }
 
-    /// How many entries may come.
+    /// Returns how many more entries the worker can accept.
     fn room(&self) -> usize {
         if self.to_ack.len() >= ACKS_MAX { 0 } else { self.config.prefetch.saturating_sub(self.jobs.len()) }
     }
 
-    /// Starts all that may start now.
+    /// Starts all work that is due.
     fn begin(&mut self, now: Instant, stopping: bool) {
         self.acknowledge(now);
         self.renew(now);
@@ -215,7 +216,7 @@ impl Runner {
         }
     }
 
-    /// Has consumers removed that never returned.
+    /// Removes idle consumers if a sweep is due.
     fn sweep(&mut self, now: Instant) {
         let Some(idle) = self.config.forget_after.filter(|_| now >= self.next_sweep) else { return };
         // Whoever waits for entries, or works on one, is heard of this often.
@@ -269,7 +270,7 @@ impl Runner {
         self.ask(async move { Event::Renewed(ids, now, renew.await) });
     }
 
-    /// Starts handlers, next tries and burials.
+    /// Starts the handlers, retries and dead-letter moves that are due.
     fn go_on_with_jobs(&mut self, now: Instant, stopping: bool) {
         if stopping {
             self.give_back();
@@ -291,8 +292,8 @@ impl Runner {
         }
     }
 
-    /// Gives entries back whose next try would come too late. It is tried once: where it does not succeed, as on older
-    /// servers, others take them over after the lease.
+    /// Releases entries that are waiting for a retry at shutdown. If this fails, as on older servers,
+    /// other workers claim them after the lease expires.
     fn give_back(&mut self) {
         let waiting = self.jobs.extract_if(.., |_, job| matches!(job.state, State::Waits(_)));
         let ids: Vec<EntryId> = waiting.map(|(id, _)| id).collect();
@@ -324,7 +325,7 @@ impl Runner {
         }
     }
 
-    /// Runs the handler of an entry in a task of its own.
+    /// Spawns the handler for an entry.
     fn handle(&mut self, id: EntryId) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let delivery = Delivery {
@@ -528,7 +529,7 @@ impl Runner {
         }
     }
 
-    /// An entry was delivered to this consumer.
+    /// Records an entry that was delivered to this consumer.
     fn receive(&mut self, entry: Entry, deliveries: u64) {
         let id = entry.id;
         if self.jobs.contains_key(&id) || self.to_ack.contains(&id) {
@@ -546,7 +547,7 @@ impl Runner {
         self.failed_in_a_row = 0;
     }
 
-    /// Something that was asked failed: waits a while, makes the group again, or gives up.
+    /// Handles a failed request by backing off, recreating the group, or stopping the worker.
     fn failed(&mut self, error: &Error) {
         self.failed_in_a_row += 1;
         let options = self.client.options();
@@ -574,7 +575,7 @@ impl Runner {
         }
     }
 
-    /// When to look again without an event.
+    /// Returns the time of the next timer.
     fn next_moment(&self, now: Instant, stopping: bool) -> Instant {
         let mut next = now + self.config.lease;
         let mut sooner = |at: Instant| next = next.min(at);
@@ -608,7 +609,7 @@ impl Job {
     }
 }
 
-/// What a panic said.
+/// Extracts the message from a panic payload.
 fn text_of(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a text")
