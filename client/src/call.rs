@@ -99,7 +99,7 @@ impl Call<'_> {
                         if self.attempts == 1 {
                             continue;
                         }
-                        format!("{at} sends to {addr}")
+                        format!("{at} redirected to {addr}")
                     }
                     Verdict::Later(why) => {
                         self.inner.ask_for_map();
@@ -135,7 +135,7 @@ impl Call<'_> {
         let inner = self.inner;
         let now = Instant::now();
         if now >= self.limits.deadline {
-            return Attempt::NotSent("the deadline has passed".into());
+            return Attempt::NotSent("deadline exceeded".into());
         }
         // What cannot be repeated is waited for as long as there is time: a later answer is better than none.
         let patience = match self.unit.repeat {
@@ -147,7 +147,7 @@ impl Call<'_> {
             OpenError::Later(why) => Attempt::NotSent(format!("{at}: {why}")),
             OpenError::Never(error) => Attempt::Never(error),
         };
-        let no_connection = || Attempt::NotSent(format!("{at}: no connection in time"));
+        let no_connection = || Attempt::NotSent(format!("{at}: timed out waiting for a connection"));
         let (connection, lent) = if self.unit.block.is_some() {
             match timeout_at(until, inner.nodes.lend(at)).await {
                 Ok(Ok(lent)) => (lent.connection.clone(), Some(lent)),
@@ -221,7 +221,7 @@ impl Call<'_> {
             return given_up(why);
         }
         self.inner.options.observer.retried(self.unit.name, &why, pause);
-        tracing::debug!(target: "weir_client", command = self.unit.name, why, ?pause, "trying again");
+        tracing::debug!(target: "weir_client", command = self.unit.name, why, ?pause, "retrying command");
         sleep_until(until).await;
         // Timers tick in whole milliseconds: a pause that was to end just before the deadline may end on it.
         if Instant::now() >= self.limits.deadline { given_up(why) } else { Ok(()) }

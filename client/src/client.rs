@@ -246,7 +246,11 @@ impl Inner {
                     tried = failures.into_iter().map(|(addr, e)| (addr.to_string(), text(e))).collect();
                 }
                 Err(_) if tried.is_empty() => {
-                    tried = self.seeds.iter().map(|a| (a.to_string(), "no answer in time".into())).collect();
+                    tried = self
+                        .seeds
+                        .iter()
+                        .map(|a| (a.to_string(), "timed out waiting for a reply".into()))
+                        .collect();
                 }
                 Err(_) => {}
             }
@@ -315,7 +319,9 @@ impl Inner {
                     }
                 }
                 Some(value) => match Topology::parse(&value, &addr) {
-                    Some(map) if map.serves_nothing() => Err(OpenError::Later("it knows no leader".into())),
+                    Some(map) if map.serves_nothing() => {
+                        Err(OpenError::Later("node reports no leader for any slot".into()))
+                    }
                     Some(map) => Ok(map),
                     None => Err(OpenError::Never(Error::unexpected("CLUSTER SLOTS", &value))),
                 },
@@ -339,7 +345,7 @@ async fn keep_map(client: Weak<Inner>, wanted: Arc<Notify>, every: Duration) {
         let _ = timeout(every, wanted.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         if let Err(failures) = inner.refresh().await {
-            tracing::debug!(target: "weir_client", ?failures, "no node tells the map");
+            tracing::debug!(target: "weir_client", ?failures, "failed to refresh the slot map");
         }
         drop(inner);
         sleep(MAP_PAUSE).await;

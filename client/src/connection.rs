@@ -106,7 +106,7 @@ impl Connection {
         addr: &Arc<str>,
     ) -> Result<Connection, OpenError> {
         let opened = timeout(options.connect_timeout, greet(options, secure, addr)).await;
-        let result = opened.unwrap_or_else(|_| Err(OpenError::Later("no connection in time".into())));
+        let result = opened.unwrap_or_else(|_| Err(OpenError::Later("connection attempt timed out".into())));
         let (stream, input) = match result {
             Ok(opened) => opened,
             Err(error) => {
@@ -115,7 +115,7 @@ impl Connection {
                     OpenError::Never(error) => error.to_string(),
                 };
                 options.observer.disconnected(addr, &why);
-                tracing::debug!(target: "weir_client", addr = %addr, why, "no connection");
+                tracing::debug!(target: "weir_client", addr = %addr, why, "failed to connect");
                 return Err(error);
             }
         };
@@ -168,15 +168,20 @@ impl Connection {
         match timeout_at(until, self.requests.send(request)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Broken::NotSent(format!("{}: the connection is closed", self.addr))),
-            Err(_) => return Err(Broken::NotSent(format!("{}: too many calls wait", self.addr))),
+            Err(_) => {
+                return Err(Broken::NotSent(format!(
+                    "{}: timed out because the request queue is full",
+                    self.addr
+                )));
+            }
         }
         match timeout_at(until, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Broken::Lost(format!("{}: the connection's task is gone", self.addr))),
+            Ok(Err(_)) => Err(Broken::Lost(format!("{}: connection task exited", self.addr))),
             Err(_) => {
                 let waiting =
                     stage.compare_exchange(WAITING, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire).is_ok();
-                let why = format!("{}: no answer in time", self.addr);
+                let why = format!("{}: timed out waiting for a reply", self.addr);
                 Err(if waiting { Broken::NotSent(why) } else { Broken::Lost(why) })
             }
         }
@@ -225,7 +230,7 @@ async fn greet(
         Value::Map(_) | Value::Array(_) | Value::Simple(_) => Ok((stream, input)),
         other => Err(OpenError::Never(Error::Protocol {
             addr: addr.to_string(),
-            detail: format!("the greeting was answered {}", shortened(&other)),
+            detail: format!("unexpected handshake reply: {}", shortened(&other)),
         })),
     }
 }
@@ -280,7 +285,7 @@ async fn exchange(
             }
         }
         if stream.read_buf(input).await.map_err(later)? == 0 {
-            return Err(OpenError::Later("closed by the other side".into()));
+            return Err(OpenError::Later("connection closed by the server".into()));
         }
     }
 }
@@ -317,12 +322,12 @@ impl Task {
     async fn run(mut self, stream: BoxStream) {
         let end = self.serve(stream).await;
         let (why, garbage) = match end {
-            Ok(()) => ("closed: not used any more".to_owned(), false),
+            Ok(()) => ("connection no longer in use".to_owned(), false),
             Err(End::Io(error)) => (error.to_string(), false),
             Err(End::Garbage(what)) => (what, true),
         };
         self.observer.disconnected(&self.addr, &why);
-        tracing::debug!(target: "weir_client", addr = %self.addr, why, "connection ended");
+        tracing::debug!(target: "weir_client", addr = %self.addr, why, "connection closed");
         let why = format!("{}: {why}", self.addr);
         for call in self.in_flight.drain(..) {
             let broken = if call.ends_at > self.written {
@@ -401,7 +406,7 @@ impl Task {
         }
         if let Some(bound) = request.not_after {
             if bound.is_over(&*self.clock) {
-                let _ = request.done.send(Err(Broken::NotSent("its time is over".into())));
+                let _ = request.done.send(Err(Broken::NotSent("deadline exceeded before sending".into())));
                 return;
             }
             let earlier = self.not_after.filter(|other| other.mono <= bound.mono);
@@ -424,10 +429,10 @@ impl Task {
                 Ok(Some(Value::Push(_))) => continue,
                 Ok(Some(value)) => value,
                 Ok(None) => break,
-                Err(error) => return Err(End::Garbage(format!("the answer is not RESP: {error}"))),
+                Err(error) => return Err(End::Garbage(format!("invalid RESP reply: {error}"))),
             };
             let Some(front) = self.in_flight.front_mut() else {
-                return Err(End::Garbage(format!("an answer nobody asked for: {}", shortened(&value))));
+                return Err(End::Garbage(format!("unsolicited reply: {}", shortened(&value))));
             };
             front.got.push(value);
             if front.got.len() == front.replies

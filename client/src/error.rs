@@ -10,7 +10,7 @@ use weir_resp::Value;
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Error {
     /// No node could be reached, or none returned a usable slot map. Nothing was applied.
-    #[error("no node answers: {}", list(.tried))]
+    #[error("cannot connect to the cluster: {}", list(.tried))]
     Unreachable {
         /// Each address that was tried, with the reason it failed.
         tried: Vec<(String, String)>,
@@ -19,13 +19,13 @@ pub enum Error {
     /// Credentials are missing or wrong, or the user lacks a permission.
     ///
     /// The command was not applied, and retrying does not help.
-    #[error("not let in: {0}")]
+    #[error("access denied: {0}")]
     Auth(ServerError),
 
     /// TLS could not be set up, because a certificate is unusable or only one side uses TLS.
     ///
     /// The command was not applied. Retrying does not help until the configuration is fixed.
-    #[error("{}no TLS: {error}", .addr.as_ref().map_or_else(String::new, |addr| format!("{addr}: ")))]
+    #[error("{}TLS error: {error}", .addr.as_ref().map_or_else(String::new, |addr| format!("{addr}: ")))]
     Tls {
         /// The server's `host:port`, or `None` if the problem is in the client's own files.
         addr: Option<String>,
@@ -50,7 +50,7 @@ pub enum Error {
     Server(ServerError),
 
     /// The call timed out because no leader or connection was available. The command was not applied.
-    #[error("not served within {waited:?}: {last}")]
+    #[error("cluster unavailable after {waited:?}: {last}")]
     Unavailable {
         /// The total time spent on the call.
         waited: Duration,
@@ -66,7 +66,7 @@ pub enum Error {
     /// The client does not retry further. You can read back the data to find out, or retry if the
     /// command is idempotent (such as `XACK` or `DEL`). For appends, use a
     /// [`Producer`](crate::Producer), whose retries the server deduplicates.
-    #[error("it is unknown whether this was done: {why}")]
+    #[error("outcome unknown, the command may have been applied: {why}")]
     Unknown {
         /// The reason the outcome is unknown.
         why: String,
@@ -82,7 +82,7 @@ pub enum Error {
     },
 
     /// The command's keys are in different slots, so it was not sent. See [`key_slot`](crate::key_slot).
-    #[error("the keys of {command} belong to different slots; give them the same part in braces")]
+    #[error("the keys of {command} belong to different slots; give them the same {{hash tag}}")]
     CrossSlot {
         /// The name of the command.
         command: String,
@@ -97,7 +97,7 @@ pub enum Error {
     Unsupported(String),
 
     /// The background task of the producer, worker or consumer has exited. The operation was not performed.
-    #[error("closed")]
+    #[error("background task has exited")]
     Closed,
 }
 

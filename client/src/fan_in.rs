@@ -180,7 +180,7 @@ fn passes(error: &Error) -> bool {
 /// Logs a failure and waits with exponential backoff.
 async fn pause(client: &Client, failures: &mut u32, error: &Error) {
     *failures += 1;
-    tracing::warn!(target: "weir_client", %error, "a read failed");
+    tracing::warn!(target: "weir_client", %error, "stream read failed; retrying");
     let options = client.options();
     let pause = jittered(client.env(), options.backoff_min, options.backoff_max, *failures);
     weir_env::time::sleep(pause).await;

@@ -25,7 +25,7 @@ use std::time::Duration;
 ///
 /// let options = Options::default().observer(Redirects::default());
 /// ```
-#[allow(unused_variables, reason = "the names tell what is told")]
+#[allow(unused_variables, reason = "parameter names appear in the documentation")]
 pub trait Observer: Send + Sync {
     /// Called when a connection to a node is established.
     fn connected(&self, addr: &str) {}

@@ -30,7 +30,7 @@ const DURATION_MIN: Duration = Duration::from_secs(4);
 
 /// A builder for a [`Producer`], created by [`Client::producer`].
 #[derive(Debug, Clone)]
-#[must_use = "a producer is made by `open`"]
+#[must_use = "call `open` to start the producer"]
 pub struct ProducerBuilder {
     client: Client,
     stream: Vec<u8>,
@@ -152,7 +152,7 @@ impl ProducerBuilder {
         let memory = self.client.memory(&self.stream, self.memory).await?;
         if memory.0 < DURATION_MIN {
             return Err(Error::Invalid(format!(
-                "the stream remembers appends for {:?}; {DURATION_MIN:?} is the least to retry within",
+                "deduplication window of {:?} is too short; set at least {DURATION_MIN:?} with `remember`",
                 memory.0
             )));
         }
@@ -299,7 +299,9 @@ impl Producer {
     pub async fn send_as(&self, id: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<Appended, Error> {
         let (id, add) = (id.as_ref().to_vec(), entry.into());
         if id.is_empty() || add.fields.is_empty() {
-            return Err(Error::Invalid("an entry to append needs an id and at least one field".to_owned()));
+            return Err(Error::Invalid(
+                "an entry needs a non-empty idempotency ID and at least one field".to_owned(),
+            ));
         }
         let bytes = add.fields.len().min(self.shared.bytes_max);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -341,7 +343,7 @@ impl Future for Appended {
     type Output = Result<EntryId, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let lost = |_| Err(Error::unknown("the producer's task is gone"));
+        let lost = |_| Err(Error::unknown("producer task exited"));
         Pin::new(&mut self.0).poll(cx).map(|outcome| outcome.unwrap_or_else(lost))
     }
 }

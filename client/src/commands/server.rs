@@ -88,7 +88,9 @@ impl Transaction {
     /// - [`Error::Unknown`] if the reply was lost. Either the whole transaction ran or none of it did.
     pub async fn run(self) -> Result<Vec<Result<Value, ServerError>>, Error> {
         if self.cmds.iter().any(|cmd| cmd.block.is_some() || cmd.target == Target::Crossing) {
-            return Err(Error::Invalid("nothing can wait, and no keys can cross, in a transaction".into()));
+            return Err(Error::Invalid(
+                "a transaction cannot contain blocking or cross-slot commands".into(),
+            ));
         }
         let unit = Unit::transaction("EXEC", &self.cmds);
         let count = self.cmds.len();

@@ -102,7 +102,7 @@ impl TopicConsumerBuilder {
         E: Display,
     {
         if self.member.is_empty() || self.member == NOBODY {
-            return Err(Error::Invalid("this is no name for a member".into()));
+            return Err(Error::Invalid("a member name must not be empty or `:nobody`".into()));
         }
         let client = self.topic.client.clone();
         let owners = self.topic.owners();
@@ -201,7 +201,7 @@ impl Member {
             let owns_nothing = match self.beat(stop).await {
                 Ok(owns_nothing) => owns_nothing,
                 Err(error) => {
-                    tracing::warn!(target: "weir_client", %error, "a topic member's heartbeat failed");
+                    tracing::warn!(target: "weir_client", %error, "topic consumer heartbeat failed");
                     if !error.is_passing() && !matches!(error, Error::Unknown { .. }) {
                         self.fatal.get_or_insert(error);
                     }
@@ -229,7 +229,7 @@ impl Member {
             // Its pending entries would go with it; it has just been seen to have none.
             let leave = Cmd::write("XGROUP DELCONSUMER").key(&self.owners).arg(&self.settings.group);
             let left = self.client.call::<u64>(leave.arg(&self.settings.member)).await;
-            tracing::debug!(target: "weir_client", ?left, "a member left");
+            tracing::debug!(target: "weir_client", ?left, "topic consumer left the group");
         }
         match self.fatal {
             Some(error) => Err(error),
@@ -327,7 +327,7 @@ impl Member {
         let worker = builder.run_boxed(self.handler.clone()).await?;
         self.partitions.insert(partition, worker);
         self.client.options().observer.partition_gained(&self.settings.topic.name, partition);
-        tracing::info!(target: "weir_client", topic = %self.settings.topic.name, partition, "owns a partition");
+        tracing::info!(target: "weir_client", topic = %self.settings.topic.name, partition, "acquired partition");
         Ok(())
     }
 
@@ -376,7 +376,7 @@ impl Member {
             }
             self.leaving.remove(&partition);
             self.client.options().observer.partition_lost(&self.settings.topic.name, partition, true);
-            tracing::info!(target: "weir_client", topic = %self.settings.topic.name, partition, "gave a partition up");
+            tracing::info!(target: "weir_client", topic = %self.settings.topic.name, partition, "released partition");
         }
         Ok(())
     }
@@ -395,7 +395,7 @@ impl Member {
                 worker.abort_now();
             }
             self.client.options().observer.partition_lost(&self.settings.topic.name, partition, false);
-            tracing::warn!(target: "weir_client", topic = %self.settings.topic.name, partition, "lost a partition");
+            tracing::warn!(target: "weir_client", topic = %self.settings.topic.name, partition, "lost partition");
             if let Some(end) = ended {
                 self.note(end);
             }

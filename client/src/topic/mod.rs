@@ -75,7 +75,7 @@ impl Client {
     pub async fn topic(&self, name: &str, partitions: u32) -> Result<Topic, Error> {
         if name.is_empty() || name.contains(['{', '}']) || !(1..=PARTITIONS_MAX).contains(&partitions) {
             return Err(Error::Invalid(format!(
-                "a topic has a name without braces and 1 to {PARTITIONS_MAX} partitions"
+                "a topic needs a non-empty name without braces and 1 to {PARTITIONS_MAX} partitions"
             )));
         }
         let topic = Topic { client: self.clone(), name: name.into(), partitions };

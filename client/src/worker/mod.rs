@@ -279,7 +279,9 @@ impl WorkerBuilder {
     pub(crate) async fn run_boxed(mut self, handler: Handler) -> Result<Worker, Error> {
         let config = &mut self.config;
         if config.dead_letters.as_ref().is_some_and(|dead| key_slot(dead) != key_slot(&config.stream)) {
-            return Err(Error::Invalid("the dead-letter stream is in another slot than the stream".into()));
+            return Err(Error::Invalid(
+                "the dead-letter stream must be in the source stream's slot; use the same hash tag".into(),
+            ));
         }
         config.prefetch = config.prefetch.max(config.concurrency);
         ops::make_group(&self.client, config).await?;

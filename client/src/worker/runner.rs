@@ -367,7 +367,7 @@ impl Runner {
             }
             Some(why) => {
                 self.done.failures += 1;
-                tracing::warn!(target: "weir_client", %id, deliveries = job.deliveries, why, "a handler failed");
+                tracing::warn!(target: "weir_client", %id, deliveries = job.deliveries, why, "handler failed");
                 if job.lost.load(Ordering::Acquire) {
                     // Someone else has it now.
                     self.jobs.remove(&id);
@@ -417,7 +417,7 @@ impl Runner {
                         if !taken.is_empty() {
                             self.done.claimed += taken.len() as u64;
                             self.client.options().observer.claimed(&self.config.stream, taken.len());
-                            tracing::info!(target: "weir_client", ids = ?ids_of(&taken), "took over entries");
+                            tracing::info!(target: "weir_client", ids = ?ids_of(&taken), "claimed pending entries");
                         }
                         taken.into_iter().for_each(|(entry, deliveries)| self.receive(entry, deliveries));
                     }
@@ -458,7 +458,7 @@ impl Runner {
                             let lease = silent * LEASE_OVER_SILENCE;
                             tracing::warn!(
                                 target: "weir_client", %id, ?silent, lease_proposed = ?lease,
-                                "lost an entry to another consumer while this one lives"
+                                "entry claimed by another consumer; consider a longer lease"
                             );
                             self.client.options().observer.lost(&self.config.stream, id, silent);
                             job.lost.store(true, Ordering::Release);
@@ -493,7 +493,7 @@ impl Runner {
                     self.jobs.remove(&id);
                     self.done.dead_lettered += 1;
                     self.client.options().observer.dead_lettered(&self.config.stream, id, &reason);
-                    tracing::warn!(target: "weir_client", %id, reason, "an entry went to the dead letters");
+                    tracing::warn!(target: "weir_client", %id, reason, "moved entry to the dead-letter stream");
                 }
                 Err(error) => {
                     if let Some(job) = self.jobs.get_mut(&id) {
@@ -507,16 +507,16 @@ impl Runner {
             },
             Event::Forgot(Ok(0)) => {}
             Event::Forgot(Ok(count)) => {
-                tracing::info!(target: "weir_client", count, "removed consumers that never returned");
+                tracing::info!(target: "weir_client", count, "removed idle consumers");
             }
             // Housekeeping: an old server has no such script, and what failed now is done later.
             Event::Forgot(Err(error)) => {
-                tracing::debug!(target: "weir_client", %error, "consumers that never returned are still there");
+                tracing::debug!(target: "weir_client", %error, "failed to remove idle consumers");
             }
             Event::GaveBack(result) => {
                 self.giving_back -= 1;
                 if let Err(error) = result {
-                    tracing::debug!(target: "weir_client", %error, "entries are kept until the lease ends");
+                    tracing::debug!(target: "weir_client", %error, "failed to release entries before lease expiry");
                 }
             }
             Event::GroupMade(result) => {
@@ -556,20 +556,20 @@ impl Runner {
         self.quiet_until = Instant::now() + pause;
         match error {
             Error::Server(refusal) if refusal.code() == "NOGROUP" && !self.taking => {
-                tracing::warn!(target: "weir_client", "the group is gone; making it again");
+                tracing::warn!(target: "weir_client", "consumer group not found; recreating it");
                 self.taking = true;
                 let (client, config) = (self.client.clone(), self.config.clone());
                 self.ask(async move { Event::GroupMade(ops::make_group(&client, &config).await) });
             }
             Error::Server(refusal) if refusal.code() == "NOGROUP" => {}
             Error::Unknown { .. } | Error::Unavailable { .. } | Error::Unreachable { .. } => {
-                tracing::warn!(target: "weir_client", %error, "a worker's call failed");
+                tracing::warn!(target: "weir_client", %error, "worker request failed; retrying");
             }
             Error::Server(refusal) if refusal.is_passing() => {
-                tracing::warn!(target: "weir_client", %error, "a worker's call failed");
+                tracing::warn!(target: "weir_client", %error, "worker request failed; retrying");
             }
             other => {
-                tracing::error!(target: "weir_client", error = %other, "a worker ends");
+                tracing::error!(target: "weir_client", error = %other, "stopping worker after a permanent error");
                 self.fatal.get_or_insert_with(|| other.clone());
             }
         }
