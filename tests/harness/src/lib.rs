@@ -3,11 +3,13 @@
 //! [`process`] starts, pauses and kills nodes on [`ports`] reserved for them. [`connection`] and [`client`] talk to
 //! them. [`testing`] wraps these in short calls that panic on failure; start there to write a test.
 
+mod binaries;
 pub mod certificates;
 pub mod client;
 pub mod connection;
 pub mod ports;
 pub mod process;
+pub mod resources;
 pub mod slow;
 pub mod testing;
 

@@ -1,35 +1,80 @@
-//! Free ports on the loopback address.
+//! Reserves loopback ports for tests that run in parallel threads and processes.
 
-use std::collections::BTreeSet;
-use std::net::TcpListener;
+use std::collections::VecDeque;
+use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
 use std::sync::Mutex;
 
-/// TLS ports, where a test has them, lie this far above the client port.
+/// Distance from a node's client port to its TLS port, if it has one.
 pub const TLS_OFFSET: u16 = 4_500;
-/// Plain ports likewise.
+/// Distance to its plain port, if it has one.
 pub const PLAIN_OFFSET: u16 = 9_000;
-/// So do TLS, plain, peer and admin ports.
+/// Distances to its client, TLS, plain, peer and admin ports.
 pub const OFFSETS: [u16; 5] = [0, TLS_OFFSET, PLAIN_OFFSET, 10_000, 20_000];
 
-/// What this process gave out: tests that run at once must not get the same.
-static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+/// Narrow enough that no two offsets overlap, and low enough that all stay below the ephemeral ports.
+const CLIENT_PORTS: Range<u16> = 10_000..11_000;
+/// How many reservations [`free_ports`] keeps.
+const RECENT_MAX: usize = 32;
 
-/// A client port P such that P to P+`nodes`-1 and their peer and admin ports are free at the moment. All stay below
-/// the range that systems give to outgoing connections.
+/// Consecutive client ports that no other reservation gets, even while their nodes are down.
+///
+/// The lock on a TCP port is a UDP socket with the same number: it is visible to all processes and ends with this one.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub(crate) first: u16,
+    _locks: Vec<UdpSocket>,
+}
+
+impl Reservation {
+    pub(crate) fn new(nodes: u16) -> Self {
+        (0..2000)
+            .find_map(|_| {
+                Self::at(rand::random_range(CLIENT_PORTS.start + 1..CLIENT_PORTS.end - nodes), nodes)
+            })
+            .unwrap_or_else(|| panic!("no {nodes} consecutive free ports in {CLIENT_PORTS:?}"))
+    }
+
+    fn at(first: u16, nodes: u16) -> Option<Self> {
+        let lock = |port: u16| {
+            let lock = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+            OFFSETS
+                .iter()
+                .all(|offset| TcpListener::bind(("127.0.0.1", port + offset)).is_ok())
+                .then_some(lock)
+        };
+        // `weir dev` opens its plain port just below the first client port.
+        let locks = (first - 1..first + nodes).map(lock).collect::<Option<_>>()?;
+        Some(Self { first, _locks: locks })
+    }
+}
+
+/// Returns the first of `nodes` consecutive client ports that are free at all [`OFFSETS`].
+///
+/// They stay reserved during the next 31 calls.
 ///
 /// # Panics
-/// When nothing is free.
+/// No such ports are free.
 pub fn free_ports(nodes: u16) -> u16 {
-    let mut given = GIVEN.lock().expect("no panic here");
-    let first = (0..500)
-        .map(|_| rand::random_range(8_000..12_000u16))
-        .find(|&first| {
-            (first..first + nodes).all(|port| {
-                !given.contains(&port)
-                    && OFFSETS.iter().all(|&offset| TcpListener::bind(("127.0.0.1", port + offset)).is_ok())
-            })
-        })
-        .expect("no free ports between 8000 and 12000");
-    given.extend(first..first + nodes);
+    static RECENT: Mutex<VecDeque<Reservation>> = Mutex::new(VecDeque::new());
+    let reservation = Reservation::new(nodes);
+    let first = reservation.first;
+    let mut recent = RECENT.lock().expect("no panic while locked");
+    recent.push_front(reservation);
+    recent.truncate(RECENT_MAX);
     first
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserved_ports_can_be_bound_but_not_reserved_again() {
+        let first = free_ports(3);
+        for port in first - 1..first + 3 {
+            assert!(Reservation::at(port, 1).is_none());
+            TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+        }
+    }
 }

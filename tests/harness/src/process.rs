@@ -1,7 +1,9 @@
 //! Nodes as operating system processes.
 
-use crate::ports::{PLAIN_OFFSET, TLS_OFFSET, free_ports};
+pub use crate::binaries::{example_binary, sim_binary, weir_binary};
+use crate::ports::{PLAIN_OFFSET, Reservation, TLS_OFFSET};
 use anyhow::{Context, Result, bail};
+use rustix::process::{Pid, Signal as OsSignal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -11,57 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a healthy cluster may take to serve after a start, on a slow machine.
 pub const READY_WITHIN: Duration = Duration::from_secs(30);
-
-/// The `weir` program to test: `WEIR_BIN`, or the one beside this program, built if it is not up to date.
-///
-/// # Errors
-/// It cannot be built.
-pub fn weir_binary() -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os("WEIR_BIN") {
-        return Ok(path.into());
-    }
-    // Of the whole workspace, as `just build` makes it: another choice of packages would build most of them once more.
-    built(&["--workspace", "--bin", "weir"], "weir")
-}
-
-/// An example of the client library, built if it is not up to date.
-///
-/// # Errors
-/// It cannot be built.
-pub fn example_binary(name: &str) -> Result<PathBuf> {
-    built(&["--workspace", "--example", name], &format!("examples/{name}"))
-}
-
-/// What cargo makes of these arguments, in the profile of this program and beside it.
-fn built(arguments: &[&str], file: &str) -> Result<PathBuf> {
-    let me = std::env::current_exe()?;
-    let directory =
-        me.ancestors().skip(1).find(|d| !d.ends_with("deps")).context("this program has no directory")?;
-    let profile = match directory.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
-        Some(name) => name,
-    };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).context("the workspace")?;
-    let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // What a test is told about its own package: build scripts that look at it would run again, and all that
-    // depends on them would be built again, here and by the next cargo outside a test.
-    for (name, _) in std::env::vars_os() {
-        let name = name.to_string_lossy();
-        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR" {
-            cargo.env_remove(&*name);
-        }
-    }
-    let built = cargo
-        .args(["build", "--quiet", "--profile", profile])
-        .args(arguments)
-        .current_dir(root)
-        .status()
-        .with_context(|| format!("cargo build {}", arguments.join(" ")))?;
-    if !built.success() {
-        bail!("cargo build {} failed", arguments.join(" "));
-    }
-    Ok(directory.join(file))
-}
 
 /// What can be sent to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,7 +124,7 @@ impl Process {
         }
     }
 
-    /// Sends a signal.
+    /// Sends a signal. For [`Signal::Stop`], returns once every thread has stopped.
     ///
     /// # Errors
     /// The process is gone.
@@ -181,15 +132,18 @@ impl Process {
         if let Some(status) = self.child.try_wait()? {
             bail!("it has ended with {status}\n{}", self.tail());
         }
-        let name = match signal {
-            Signal::Kill => return Ok(self.child.kill()?),
-            Signal::Terminate => "-TERM",
-            Signal::Stop => "-STOP",
-            Signal::Continue => "-CONT",
-            Signal::HangUp => "-HUP",
+        let number = match signal {
+            Signal::Kill => OsSignal::KILL,
+            Signal::Terminate => OsSignal::TERM,
+            Signal::Stop => OsSignal::STOP,
+            Signal::Continue => OsSignal::CONT,
+            Signal::HangUp => OsSignal::HUP,
         };
-        let sent = Command::new("kill").args([name, &self.child.id().to_string()]).status()?;
-        anyhow::ensure!(sent.success(), "kill {name} failed");
+        let pid = Pid::from_child(&self.child);
+        kill_process(pid, number)?;
+        if signal == Signal::Stop {
+            waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        }
         Ok(())
     }
 
@@ -246,6 +200,7 @@ pub struct ClusterOptions {
 pub struct Cluster {
     options: ClusterOptions,
     nodes: Vec<Option<Process>>,
+    _ports: Option<Reservation>,
 }
 
 impl Cluster {
@@ -265,11 +220,11 @@ impl Cluster {
     /// The directory cannot be made.
     pub fn prepare(mut options: ClusterOptions) -> Result<Cluster> {
         std::fs::create_dir_all(&options.dir)?;
-        if options.hosts.is_empty() {
-            let first_port = free_ports(options.nodes);
+        let ports = options.hosts.is_empty().then(|| Reservation::new(options.nodes));
+        if let Some(ports) = &ports {
             let host = |node: u16| Host {
                 name: "127.0.0.1".into(),
-                port: first_port + node,
+                port: ports.first + node,
                 data: options.dir.join(name(usize::from(node))),
                 through: Vec::new(),
                 variables: Vec::new(),
@@ -278,7 +233,7 @@ impl Cluster {
         }
         anyhow::ensure!(options.hosts.len() == usize::from(options.nodes), "one host a node");
         let nodes = (0..options.nodes).map(|_| None).collect();
-        Ok(Cluster { options, nodes })
+        Ok(Cluster { options, nodes, _ports: ports })
     }
 
     /// Starts every node that does not run and waits until all are ready.

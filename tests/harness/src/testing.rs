@@ -9,6 +9,14 @@ use std::time::Duration;
 use tempfile::TempDir;
 use weir_resp::Value;
 
+/// Election timeouts for tests that expect a leader to stay. With the defaults, a node that gets no CPU for 270 ms
+/// loses its leadership, which happens on a busy machine.
+pub const STEADY_TIMEOUTS: [(&str, &str); 2] =
+    [("election-timeout-ms-min", "700"), ("election-timeout-ms-max", "1000")];
+
+/// How long to wait for something that must happen.
+const PATIENCE: Duration = Duration::from_secs(30);
+
 /// A cluster whose data goes with it.
 #[derive(Debug)]
 pub struct TestCluster {
@@ -30,11 +38,27 @@ impl DerefMut for TestCluster {
     }
 }
 
-/// Ports and directories for `nodes` nodes with these further arguments; nothing runs yet.
+/// Reserves ports and directories for `nodes` nodes with [`STEADY_TIMEOUTS`] and these extra arguments. Starts nothing.
 ///
 /// # Panics
-/// No temporary directory, no program.
+/// The directory cannot be created, or the binary cannot be built.
 pub fn prepare(nodes: u16, arguments: &str) -> TestCluster {
+    let mut cluster = prepare_with_defaults(nodes, arguments);
+    // Two workers exercise concurrency. The default on a large machine would add up to hundreds of threads.
+    let large = std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 4);
+    for (setting, value) in STEADY_TIMEOUTS.into_iter().chain(large.then_some(("worker-threads", "2"))) {
+        let variable = format!("WEIR_{}", setting.to_uppercase().replace('-', "_"));
+        (0..cluster.len()).for_each(|node| cluster.set_variable(node, &variable, value));
+    }
+    cluster
+}
+
+/// As [`prepare`], with the server's default settings.
+///
+/// # Panics
+/// As [`prepare`].
+pub fn prepare_with_defaults(nodes: u16, arguments: &str) -> TestCluster {
+    crate::resources::admit();
     let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
     let options = ClusterOptions {
         weir: weir_binary().expect("the weir program"),
@@ -56,6 +80,31 @@ pub async fn start(nodes: u16, arguments: &str) -> TestCluster {
     cluster
 }
 
+/// As [`start`], with the server's default settings.
+///
+/// # Panics
+/// It does not get ready.
+pub async fn start_with_defaults(nodes: u16, arguments: &str) -> TestCluster {
+    let mut cluster = prepare_with_defaults(nodes, arguments);
+    cluster.start_all().await.expect("the cluster gets ready");
+    cluster
+}
+
+/// Polls until `check` returns a value. `what` describes the condition.
+///
+/// # Panics
+/// It returns none for 30 s.
+pub async fn wait_for<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    loop {
+        if let Some(value) = check().await {
+            return value;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// A connection to a node.
 ///
 /// # Panics
@@ -67,7 +116,7 @@ pub async fn connect(cluster: &Cluster, node: usize) -> Connection {
 /// A reply in one line (see [`show`]) to a command line without spaces in its arguments.
 ///
 /// # Panics
-/// No reply within 10 s.
+/// No reply within 30 s.
 pub async fn ask(connection: &mut Connection, command: &str) -> String {
     show(&ask_value(connection, command).await)
 }
@@ -75,18 +124,18 @@ pub async fn ask(connection: &mut Connection, command: &str) -> String {
 /// As [`ask`], as a value.
 ///
 /// # Panics
-/// No reply within 10 s.
+/// No reply within 30 s.
 pub async fn ask_value(connection: &mut Connection, command: &str) -> Value {
-    let reply = connection.call(&words(command), Duration::from_secs(10)).await;
+    let reply = connection.call(&words(command), PATIENCE).await;
     reply.unwrap_or_else(|error| panic!("{command}: {error}"))
 }
 
 /// Asks again and again until the reply is as wanted.
 ///
 /// # Panics
-/// It is not, for 15 s.
+/// It is not, for 30 s.
 pub async fn ask_until(connection: &mut Connection, command: &str, wanted: impl Fn(&str) -> bool) -> String {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(15);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
         let reply = ask(connection, command).await;
         if wanted(&reply) {
@@ -122,7 +171,11 @@ pub async fn http_get(port: u16, path: &str) -> (String, String) {
 /// # Panics
 /// It leads nothing.
 pub async fn key_led_by(cluster: &Cluster, node: usize) -> String {
-    let rows = slot_map(&cluster.addresses()).await.expect("a slot map");
+    let rows = wait_for("the node leads a shard", async || {
+        let rows = slot_map(&cluster.addresses()).await.ok()?;
+        rows.iter().any(|(_, _, at)| *at == cluster.address(node)).then_some(rows)
+    })
+    .await;
     let leads = |key: &String| {
         let slot = slot_of(key.as_bytes());
         rows.iter().any(|(first, last, at)| (*first..=*last).contains(&slot) && *at == cluster.address(node))
@@ -135,10 +188,13 @@ pub async fn key_led_by(cluster: &Cluster, node: usize) -> String {
 /// # Panics
 /// None does.
 pub async fn leader_of(cluster: &Cluster, key: &str) -> usize {
-    let rows = slot_map(&cluster.addresses()).await.expect("a slot map");
-    let slot = slot_of(key.as_bytes());
-    let row = rows.iter().find(|(first, last, _)| (*first..=*last).contains(&slot));
-    row.and_then(|(_, _, at)| cluster.node_at(at)).expect("a leader")
+    wait_for("the key has a leader", async || {
+        let rows = slot_map(&cluster.addresses()).await.ok()?;
+        let slot = slot_of(key.as_bytes());
+        let row = rows.iter().find(|(first, last, _)| (*first..=*last).contains(&slot));
+        row.and_then(|(_, _, at)| cluster.node_at(at))
+    })
+    .await
 }
 
 /// A number on the page of `/metrics` of a node, by its name and label values (in the order of the page).
