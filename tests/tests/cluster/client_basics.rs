@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use weir_client::{AddId, Client, EntryId, Error, GroupStart, Nack, Refs, Removal, Trim};
-use weir_harness::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start, start_with_defaults};
 
 #[tokio::test]
 async fn every_typed_command_is_answered_in_its_type() {
@@ -103,7 +103,7 @@ async fn every_typed_command_is_answered_in_its_type() {
 
 #[tokio::test]
 async fn calls_go_on_when_the_leader_dies() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let client = Client::connect(cluster.addresses()).await.expect("connected");
     let key = key_led_by(&cluster, 0).await;
     client.xadd(&key).field("n", "before").await.expect("added");

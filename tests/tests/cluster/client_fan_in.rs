@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 use weir_client::{Client, GroupStart};
-use weir_harness::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start, start_with_defaults};
 
 const EACH: usize = 300;
 
 #[tokio::test]
 async fn streams_of_all_shards_come_in_their_order_once_although_a_leader_dies() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let client = Client::connect(cluster.addresses()).await.expect("connected");
     let mut keys = Vec::new();
     for node in 0..3 {

@@ -27,7 +27,7 @@ impl Setup {
     /// With `maxmemory 500mb`; a node that allocates more than 2 GiB aborts.
     async fn start_capped() -> Self {
         let mut setup = Self::start("--maxmemory 500mb").await;
-        for node in (0..3).filter(|_| cfg!(target_os = "linux")) {
+        for node in 0..3 {
             let pid = setup.cluster.process(node).unwrap().pid().to_string();
             let capped =
                 std::process::Command::new("prlimit").args(["--pid", &pid, "--data=2147483648"]).status();
@@ -134,85 +134,6 @@ const LARGE_VALUES: &str = "SET @k #1048576
     PING";
 
 #[tokio::test]
-async fn a_read_that_repeats_a_large_value_gets_an_error() {
-    let mut setup = Setup::start_capped().await;
-    let mut client = setup.client(setup.ports()[1]).await;
-    client.expect(LARGE_VALUES, "PONG").await;
-    client.expect(&format!("RPUSH @l{}", many(" h")), "3000").await;
-    for port in setup.ports() {
-        let mut client = setup.client(port).await;
-        for command in [
-            format!("MGET{}", many(" @k")),
-            format!("HMGET @h{}", many(" f")),
-            format!("XREAD STREAMS{}{}", many(" @s"), many(" 0")),
-            "SRANDMEMBER @set -3000".into(),
-            "HRANDFIELD @h -3000 WITHVALUES".into(),
-            "ZRANDMEMBER @z -3000".into(),
-            "SORT @l BY nosort GET @*->f".into(),
-            "SORT @l BY @*->f ALPHA".into(),
-            format!("MULTI\n{}EXEC", many("GET @k\n")),
-            format!("MULTI\n{}EXEC", many("DUMP @h\n")),
-            format!("MULTI\n{}EXEC", many("XRANGE @s - +\n")),
-            format!("COMMAND DOCS{}", many(" client")),
-        ] {
-            client.expect(&command, "-ERR reply too large").await;
-        }
-        client.expect("SORT @l BY nosort GET @*->f STORE @out", "-OOM").await;
-        // Large enough to be measured first, and within the limit.
-        for command in [
-            format!("HMGET @h{}", " f".repeat(20)),
-            format!("XREAD STREAMS{}{}", " @s".repeat(20), " 0".repeat(20)),
-            "SORT @l BY nosort LIMIT 0 20 GET @*->f".into(),
-        ] {
-            assert_eq!(show(&client.call(&command).await).len() / MB, 20, "{command}");
-        }
-    }
-    setup.cluster.assert_all_run().unwrap();
-}
-
-#[tokio::test]
-async fn a_write_with_an_oversized_reply_is_applied_and_reported_as_unknown() {
-    let mut setup = Setup::start_capped().await;
-    let mut client = setup.client(setup.ports()[1]).await;
-    client.expect(LARGE_VALUES, "PONG").await;
-    let unknown = "-UNKNOWN reply too large";
-    client.expect(&format!("HGETEX @h EXAT 9999999999 FIELDS 3000{}", many(" f")), unknown).await;
-    client.expect("HEXPIRETIME @h FIELDS 1 f", "[9999999999]").await;
-    client.expect(&format!("XREADGROUP GROUP g c STREAMS{}{}", many(" @s"), many(" 0")), unknown).await;
-    assert!(show(&client.call("XPENDING @s g - + 1").await).ends_with(" 3001]]"));
-    client.expect(&format!("XCLAIM @s g other 0{}", many(" 1-1")), unknown).await;
-    let exec =
-        client.call(&format!("MULTI\n{}GETEX @k PERSIST\nINCR @n\nGETDEL @k\nEXEC", many("GET @k\n"))).await;
-    let Value::Array(replies) = exec else { panic!("{}", show(&exec)) };
-    assert_eq!(replies[0].bytes().unwrap().len(), MB);
-    assert!(show(&replies[2999]).starts_with("-ERR reply too large"));
-    assert!(show(&replies[3000]).starts_with(unknown));
-    assert_eq!(replies[3001], Value::Int(1));
-    assert_eq!(replies[3002].bytes().unwrap().len(), MB);
-    client.expect("EXISTS @k", "0").await;
-    setup.cluster.assert_all_run().unwrap();
-}
-
-#[tokio::test]
-async fn a_large_value_for_many_clients_is_not_copied_for_each() {
-    let mut setup = Setup::start_capped().await;
-    let [port, _] = setup.ports();
-    let mut subscribers = setup.clients(port, 300, "SUBSCRIBE news").await;
-    for subscriber in &mut subscribers {
-        subscriber.receive_ok().await;
-    }
-    let mut readers = setup.clients(port, 300, "XREAD BLOCK 0 STREAMS @s $").await;
-    setup.wait_for_blocked(300).await;
-    let mut writer = setup.client(port).await;
-    writer.expect("XADD @s 1-1 f #10485760", "1-1").await;
-    writer.expect("PUBLISH news #10485760", "300").await;
-    for client in [&mut subscribers[299], &mut readers[299]] {
-        assert!(show(&client.receive_ok().await).len() > 10 * MB);
-    }
-    setup.cluster.assert_all_run().unwrap();
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn concurrent_oversized_reads_do_not_add_up() {
     let mut setup = Setup::start_capped().await;
@@ -261,26 +182,9 @@ async fn pipeline(commands: &str, times: usize, entries: usize) {
 }
 
 #[tokio::test]
-async fn half_a_million_commands_sent_before_the_first_read_all_get_replies() {
-    pipeline("XADD @s * field #64", 500_000, 500_000).await;
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn five_million_commands_sent_before_the_first_read_all_get_replies() {
     pipeline("XADD @s * field value", 5_000_000, 5_000_000).await;
-}
-
-#[tokio::test]
-async fn an_unread_pipeline_may_mix_reads_transactions_scripts_and_blocking_commands() {
-    let commands = "MULTI
-        XADD @s * f #100000
-        EXEC
-        XRANGE @s - + COUNT 3
-        EVAL return(ARGV[1]) 1 @s #100000
-        XREAD COUNT 1 BLOCK 0 STREAMS @s 0
-        ECHO #800000";
-    pipeline(commands, 60, 60).await;
 }
 
 #[tokio::test]
@@ -337,6 +241,7 @@ async fn blocked_clients_that_disconnect_during_a_leader_pause_do_not_affect_oth
 #[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn thousands_of_blocked_clients_that_disconnect_do_not_affect_others() {
+    weir_harness::resources::require_open_files(5000);
     disconnect_during_a_pause(2000).await;
 }
 
@@ -351,4 +256,116 @@ async fn a_pipeline_of_small_commands_that_store_much_stops_at_maxmemory() {
         stored += usize::from(!show(&client.receive().await).starts_with("-OOM"));
     }
     assert!((1..=21).contains(&stored), "{stored} MB stored");
+}
+
+mod system {
+    use super::*;
+    use weir_harness::resources::admit_heavy;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_read_that_repeats_a_large_value_gets_an_error() {
+        admit_heavy();
+        let mut setup = Setup::start_capped().await;
+        let mut client = setup.client(setup.ports()[1]).await;
+        client.expect(LARGE_VALUES, "PONG").await;
+        client.expect(&format!("RPUSH @l{}", many(" h")), "3000").await;
+        for port in setup.ports() {
+            let mut client = setup.client(port).await;
+            for command in [
+                format!("MGET{}", many(" @k")),
+                format!("HMGET @h{}", many(" f")),
+                format!("XREAD STREAMS{}{}", many(" @s"), many(" 0")),
+                "SRANDMEMBER @set -3000".into(),
+                "HRANDFIELD @h -3000 WITHVALUES".into(),
+                "ZRANDMEMBER @z -3000".into(),
+                "SORT @l BY nosort GET @*->f".into(),
+                "SORT @l BY @*->f ALPHA".into(),
+                format!("MULTI\n{}EXEC", many("GET @k\n")),
+                format!("MULTI\n{}EXEC", many("DUMP @h\n")),
+                format!("MULTI\n{}EXEC", many("XRANGE @s - +\n")),
+                format!("COMMAND DOCS{}", many(" client")),
+            ] {
+                client.expect(&command, "-ERR reply too large").await;
+            }
+            client.expect("SORT @l BY nosort GET @*->f STORE @out", "-OOM").await;
+            // Large enough to be measured first, and within the limit.
+            for command in [
+                format!("HMGET @h{}", " f".repeat(20)),
+                format!("XREAD STREAMS{}{}", " @s".repeat(20), " 0".repeat(20)),
+                "SORT @l BY nosort LIMIT 0 20 GET @*->f".into(),
+            ] {
+                assert_eq!(show(&client.call(&command).await).len() / MB, 20, "{command}");
+            }
+        }
+        setup.cluster.assert_all_run().unwrap();
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_write_with_an_oversized_reply_is_applied_and_reported_as_unknown() {
+        admit_heavy();
+        let mut setup = Setup::start_capped().await;
+        let mut client = setup.client(setup.ports()[1]).await;
+        client.expect(LARGE_VALUES, "PONG").await;
+        let unknown = "-UNKNOWN reply too large";
+        client.expect(&format!("HGETEX @h EXAT 9999999999 FIELDS 3000{}", many(" f")), unknown).await;
+        client.expect("HEXPIRETIME @h FIELDS 1 f", "[9999999999]").await;
+        client.expect(&format!("XREADGROUP GROUP g c STREAMS{}{}", many(" @s"), many(" 0")), unknown).await;
+        assert!(show(&client.call("XPENDING @s g - + 1").await).ends_with(" 3001]]"));
+        client.expect(&format!("XCLAIM @s g other 0{}", many(" 1-1")), unknown).await;
+        let exec = client
+            .call(&format!("MULTI\n{}GETEX @k PERSIST\nINCR @n\nGETDEL @k\nEXEC", many("GET @k\n")))
+            .await;
+        let Value::Array(replies) = exec else { panic!("{}", show(&exec)) };
+        assert_eq!(replies[0].bytes().unwrap().len(), MB);
+        assert!(show(&replies[2999]).starts_with("-ERR reply too large"));
+        assert!(show(&replies[3000]).starts_with(unknown));
+        assert_eq!(replies[3001], Value::Int(1));
+        assert_eq!(replies[3002].bytes().unwrap().len(), MB);
+        client.expect("EXISTS @k", "0").await;
+        setup.cluster.assert_all_run().unwrap();
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_large_value_for_many_clients_is_not_copied_for_each() {
+        admit_heavy();
+        let mut setup = Setup::start_capped().await;
+        let [port, _] = setup.ports();
+        let mut subscribers = setup.clients(port, 300, "SUBSCRIBE news").await;
+        for subscriber in &mut subscribers {
+            subscriber.receive_ok().await;
+        }
+        let mut readers = setup.clients(port, 300, "XREAD BLOCK 0 STREAMS @s $").await;
+        setup.wait_for_blocked(300).await;
+        let mut writer = setup.client(port).await;
+        writer.expect("XADD @s 1-1 f #10485760", "1-1").await;
+        writer.expect("PUBLISH news #10485760", "300").await;
+        for client in [&mut subscribers[299], &mut readers[299]] {
+            assert!(show(&client.receive_ok().await).len() > 10 * MB);
+        }
+        setup.cluster.assert_all_run().unwrap();
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn half_a_million_commands_sent_before_the_first_read_all_get_replies() {
+        admit_heavy();
+        pipeline("XADD @s * field #64", 500_000, 500_000).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn an_unread_pipeline_may_mix_reads_transactions_scripts_and_blocking_commands() {
+        admit_heavy();
+        let commands = "MULTI
+            XADD @s * f #100000
+            EXEC
+            XRANGE @s - + COUNT 3
+            EVAL return(ARGV[1]) 1 @s #100000
+            XREAD COUNT 1 BLOCK 0 STREAMS @s 0
+            ECHO #800000";
+        pipeline(commands, 60, 60).await;
+    }
 }

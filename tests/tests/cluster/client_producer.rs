@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 use weir_client::{Client, EntryId};
-use weir_harness::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, leader_of, start, start_with_defaults};
 
 const ENTRIES: usize = 4000;
 
 #[tokio::test]
 async fn entries_are_there_once_and_in_order_although_leaders_die_meanwhile() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let key = key_led_by(&cluster, 0).await;
     let client = Client::connect(cluster.addresses()).await.expect("connected");
     let producer = client.producer(&key).entries_max(500).open().await.expect("a producer");
@@ -29,7 +29,7 @@ async fn entries_are_there_once_and_in_order_although_leaders_die_meanwhile() {
     });
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let leader = client.leader_of(&key).and_then(|at| cluster.node_at(&at)).expect("a leader");
+        let leader = leader_of(&cluster, &key).await;
         cluster.kill(leader).await.expect("killed");
         tokio::time::sleep(Duration::from_millis(1500)).await;
         cluster.spawn(leader).expect("started");

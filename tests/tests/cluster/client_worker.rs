@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_client::{Client, Delivery, EntryId, GroupStart, Observer, Options, WorkDone};
-use weir_harness::testing::{TestCluster, key_led_by, start};
+use weir_harness::testing::{TestCluster, key_led_by, start, start_with_defaults};
 
 const WITHIN: Duration = Duration::from_secs(30);
 
@@ -102,53 +102,6 @@ async fn pending(client: &Client, key: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn what_a_dead_worker_held_is_done_by_another_and_nothing_twice_without_need() {
-    let cluster = start(3, "").await;
-    let client = connect(&cluster).await;
-    add(&client, "s", 0..300).await;
-    let seen = Seen::default();
-    let begun = Arc::new(AtomicUsize::new(0));
-    let lease = Duration::from_secs(1);
-    let (seen_by_one, begun_by_one) = (seen.clone(), begun.clone());
-    let one = client
-        .worker("s", "g", "one")
-        .concurrency(8)
-        .lease(lease)
-        .run(move |delivery| {
-            let (seen, begun) = (seen_by_one.clone(), begun_by_one.clone());
-            async move {
-                // It dies with eight entries in hand.
-                if begun.fetch_add(1, Ordering::SeqCst) >= 40 {
-                    std::future::pending::<()>().await;
-                }
-                seen.note(&delivery);
-                Ok::<(), String>(())
-            }
-        })
-        .await
-        .expect("at work");
-    until("the first worker hangs", async || begun.load(Ordering::SeqCst) == 48).await;
-    until("what it did is acknowledged", async || pending(&client, "s").await == 8).await;
-    // It still renews its hold: nobody else may have them.
-    let seen_by_two = seen.clone();
-    let two = client.worker("s", "g", "two").concurrency(8).lease(lease).run(move |delivery| {
-        seen_by_two.note(&delivery);
-        std::future::ready(Ok::<(), String>(()))
-    });
-    let two = two.await.expect("at work");
-    until("the second worker does the rest", async || seen.count() == 292).await;
-    sleep(lease * 2).await;
-    assert_eq!((seen.count(), pending(&client, "s").await), (292, 8), "a held entry was taken");
-    let done = one.abort().await.expect("aborted");
-    assert_eq!(done.acknowledged, 40);
-    until("the second worker takes over", async || pending(&client, "s").await == 0).await;
-    let done = two.stop().await.expect("stopped");
-    assert_eq!((done.acknowledged, done.claimed, done.failures), (260, 8, 0));
-    let seen = seen.0.lock().expect("unbroken").clone();
-    assert!(seen.len() == 300 && seen.values().all(|times| *times == 1), "{seen:?}");
-}
-
-#[tokio::test]
 async fn a_restarted_worker_goes_on_at_once_with_what_it_had() {
     let cluster = start(3, "").await;
     let client = connect(&cluster).await;
@@ -217,36 +170,6 @@ async fn a_group_that_starts_with_new_entries_replays_nothing_after_a_restart() 
     second.stop().await.expect("stopped");
     let wanted: BTreeMap<usize, usize> = (10..30).map(|n| (n, 1)).collect();
     assert_eq!(*seen.0.lock().expect("unbroken"), wanted);
-}
-
-#[tokio::test]
-async fn what_waits_in_hand_for_longer_than_the_lease_is_not_taken_by_others() {
-    let cluster = start(3, "").await;
-    let client = connect(&cluster).await;
-    add(&client, "s", 0..10).await;
-    let lease = Duration::from_secs(1);
-    let seen = Seen::default();
-    let noted = seen.clone();
-    let one = client.worker("s", "g", "one").prefetch(10).lease(lease).run(move |delivery| {
-        noted.note(&delivery);
-        async {
-            sleep(Duration::from_millis(400)).await;
-            Ok::<(), String>(())
-        }
-    });
-    let one = one.await.expect("at work");
-    until("the first worker has them all in hand", async || seen.count() > 0).await;
-    let noted = seen.clone();
-    let two = client.worker("s", "g", "two").lease(lease).run(move |delivery| {
-        noted.note(&delivery);
-        std::future::ready(Ok::<(), String>(()))
-    });
-    let two = two.await.expect("at work");
-    until("all is done", async || seen.count() == 10 && pending(&client, "s").await == 0).await;
-    assert_eq!(two.stop().await, Ok(WorkDone::default()));
-    assert_eq!(one.stop().await.expect("stopped").acknowledged, 10);
-    let seen = seen.0.lock().expect("unbroken").clone();
-    assert!(seen.values().all(|times| *times == 1), "{seen:?}");
 }
 
 #[tokio::test]
@@ -452,16 +375,23 @@ async fn a_stop_finishes_what_is_in_hand_and_leaves_the_rest() {
     add(&client, "s", 0..20).await;
     let begun = Arc::new(AtomicUsize::new(0));
     let counted = begun.clone();
+    let (release, released) = tokio::sync::watch::channel(false);
     let worker = client.worker("s", "g", "one").concurrency(4).run(move |_| {
         counted.fetch_add(1, Ordering::SeqCst);
-        async {
-            sleep(Duration::from_millis(700)).await;
+        let mut released = released.clone();
+        async move {
+            released.wait_for(|released| *released).await.expect("the test still runs");
             Ok::<(), String>(())
         }
     });
     let worker = worker.await.expect("at work");
     until("four have begun", async || begun.load(Ordering::SeqCst) == 4).await;
-    let done = worker.stop().await.expect("stopped");
+    // The handlers finish only after the stop was requested.
+    let (done, ()) = tokio::join!(worker.stop(), async {
+        sleep(Duration::from_millis(100)).await;
+        release.send_replace(true);
+    });
+    let done = done.expect("stopped");
     assert_eq!((done.acknowledged, begun.load(Ordering::SeqCst)), (4, 4));
     assert_eq!(pending(&client, "s").await, 0);
     assert_eq!(client.xinfo_groups("s").await.expect("groups")[0].lag, Some(16));
@@ -496,7 +426,7 @@ async fn a_stop_gives_back_what_waits_for_its_next_try() {
 
 #[tokio::test]
 async fn workers_go_on_when_the_leader_dies() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let ear = Ear::default();
     let client = ear.connect(&cluster).await;
     let key = key_led_by(&cluster, 0).await;
@@ -533,4 +463,87 @@ async fn workers_go_on_when_the_leader_dies() {
     let lost = told.connections.iter().position(|told| *told == (false, cluster.address(0)));
     let since = &told.connections[lost.expect("a lost connection")..];
     assert!(since.iter().any(|(made, _)| *made), "{since:?}");
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn what_a_dead_worker_held_is_done_by_another_and_nothing_twice_without_need() {
+        let cluster = start(3, "").await;
+        let client = connect(&cluster).await;
+        add(&client, "s", 0..300).await;
+        let seen = Seen::default();
+        let begun = Arc::new(AtomicUsize::new(0));
+        let lease = Duration::from_secs(2);
+        let (seen_by_one, begun_by_one) = (seen.clone(), begun.clone());
+        let one = client
+            .worker("s", "g", "one")
+            .concurrency(8)
+            .lease(lease)
+            .run(move |delivery| {
+                let (seen, begun) = (seen_by_one.clone(), begun_by_one.clone());
+                async move {
+                    // It dies with eight entries in hand.
+                    if begun.fetch_add(1, Ordering::SeqCst) >= 40 {
+                        std::future::pending::<()>().await;
+                    }
+                    seen.note(&delivery);
+                    Ok::<(), String>(())
+                }
+            })
+            .await
+            .expect("at work");
+        until("the first worker hangs", async || begun.load(Ordering::SeqCst) == 48).await;
+        until("what it did is acknowledged", async || pending(&client, "s").await == 8).await;
+        // It still renews its hold: nobody else may have them.
+        let seen_by_two = seen.clone();
+        let two = client.worker("s", "g", "two").concurrency(8).lease(lease).run(move |delivery| {
+            seen_by_two.note(&delivery);
+            std::future::ready(Ok::<(), String>(()))
+        });
+        let two = two.await.expect("at work");
+        until("the second worker does the rest", async || seen.count() == 292).await;
+        sleep(lease * 2).await;
+        assert_eq!((seen.count(), pending(&client, "s").await), (292, 8), "a held entry was taken");
+        let done = one.abort().await.expect("aborted");
+        assert_eq!(done.acknowledged, 40);
+        until("the second worker takes over", async || pending(&client, "s").await == 0).await;
+        let done = two.stop().await.expect("stopped");
+        assert_eq!((done.acknowledged, done.claimed, done.failures), (260, 8, 0));
+        let seen = seen.0.lock().expect("unbroken").clone();
+        assert!(seen.len() == 300 && seen.values().all(|times| *times == 1), "{seen:?}");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn what_waits_in_hand_for_longer_than_the_lease_is_not_taken_by_others() {
+        let cluster = start(3, "").await;
+        let client = connect(&cluster).await;
+        add(&client, "s", 0..10).await;
+        let lease = Duration::from_secs(2);
+        let seen = Seen::default();
+        let noted = seen.clone();
+        let one = client.worker("s", "g", "one").prefetch(10).lease(lease).run(move |delivery| {
+            noted.note(&delivery);
+            async {
+                sleep(Duration::from_millis(600)).await;
+                Ok::<(), String>(())
+            }
+        });
+        let one = one.await.expect("at work");
+        until("the first worker has them all in hand", async || seen.count() > 0).await;
+        let noted = seen.clone();
+        let two = client.worker("s", "g", "two").lease(lease).run(move |delivery| {
+            noted.note(&delivery);
+            std::future::ready(Ok::<(), String>(()))
+        });
+        let two = two.await.expect("at work");
+        until("all is done", async || seen.count() == 10 && pending(&client, "s").await == 0).await;
+        assert_eq!(two.stop().await, Ok(WorkDone::default()));
+        assert_eq!(one.stop().await.expect("stopped").acknowledged, 10);
+        let seen = seen.0.lock().expect("unbroken").clone();
+        assert!(seen.values().all(|times| *times == 1), "{seen:?}");
+    }
 }

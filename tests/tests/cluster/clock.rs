@@ -2,6 +2,7 @@
 // Builds without debug assertions have no clock hook.
 #![cfg(debug_assertions)]
 
+use crate::environment::wait_for_log;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
@@ -136,6 +137,7 @@ async fn a_step_past_the_limit_raises_an_alarm_whose_remedy_works() {
     assert_eq!(clocks.hours_ahead().await, [0; 3]);
     assert_eq!(clocks.call("GET lease").await, "v");
     for node in 0..3 {
+        wait_for_log(&clocks.cluster.log(node), "CONFIG SET clock").await;
         let log = clocks.cluster.process(node).unwrap().output();
         let remedy = log.split('`').find(|text| text.starts_with("CONFIG SET clock")).expect("a remedy");
         assert_eq!(ask(&mut connect(&clocks.cluster, node).await, remedy).await, "OK");

@@ -1,9 +1,10 @@
 //! Data directories, ports and member lists that do not fit: one clear line, a non-zero exit, nothing lost.
 
+use crate::space::Mount;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use weir_harness::process::{Process, weir_binary};
+use weir_harness::process::{Process, READY_WITHIN, weir_binary};
 use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare, start};
 
 /// Starts node `node` with changed arguments; its last line must hold all of `texts`, its exit must not be 0.
@@ -96,26 +97,6 @@ async fn a_place_that_cannot_hold_data_is_refused() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_tried_again_then_named() {
-    let mut cluster = prepare(1, "");
-    // Clients, peers, administration.
-    for offset in [0, 10_000, 20_000] {
-        let port = cluster.port(0) + offset;
-        let taken = TcpListener::bind(("127.0.0.1", port)).expect("free before");
-        let began = Instant::now();
-        refuses(&cluster, 0, |_| {}, &[&port.to_string()]).await;
-        assert!(began.elapsed() >= Duration::from_secs(4), "gave up after {:?}", began.elapsed());
-        drop(taken);
-    }
-    // Taken for a moment only.
-    let taken = TcpListener::bind(("127.0.0.1", cluster.port(0))).expect("free before");
-    cluster.spawn(0).expect("it starts");
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    drop(taken);
-    cluster.wait_ready(0).await.expect("ready after all");
-}
-
-#[tokio::test]
 async fn settings_that_make_no_sense_are_named() {
     let cluster = prepare(1, "");
     refuses(&cluster, 0, |a| set(a, "--cluster", "n1=nowhere"), &["--cluster"]).await;
@@ -151,7 +132,7 @@ async fn nodes_whose_lists_disagree_found_no_cluster() {
     set(&mut arguments, "--port", &elsewhere.to_string());
     let log = cluster.dir.path().join("odd.log");
     let mut odd = Process::spawn(&weir_binary().expect("weir"), &arguments, &log).expect("it starts");
-    odd.wait_ready(Duration::from_secs(4)).await.expect_err("no cluster of two opinions");
+    odd.wait_ready(READY_WITHIN).await.expect_err("no cluster of two opinions");
     cluster.process(0).expect("n1").wait_ready(Duration::from_millis(1)).await.expect_err("nor here");
     assert!(odd.output().contains("--cluster"), "{}", odd.output());
 }
@@ -193,89 +174,6 @@ fn fullest_file(dir: &Path) -> Option<std::path::PathBuf> {
     found.into_iter().max().map(|(_, path)| path)
 }
 
-/// A small file system of its own, which only root can make; elsewhere there is nothing to see here.
-#[tokio::test]
-async fn a_full_disk_refuses_adds_and_keeps_what_was_answered() {
-    let mut cluster = prepare(1, "--wal-segment-bytes 1048576");
-    let Some(_unmount) = small_disk(&cluster) else { return };
-    cluster.start_all().await.expect("ready");
-    let mut c = connect(&cluster, 0).await;
-    let value = "x".repeat(64 * 1024);
-    let mut answered = 0;
-    let refusal = loop {
-        let reply = ask(&mut c, &format!("XADD s * f {value}")).await;
-        if reply.starts_with('-') {
-            break reply;
-        }
-        answered += 1;
-        assert!(answered < 2_000, "24 MB hold 125 MB");
-    };
-    assert!(refusal.starts_with("-OOM"), "{refusal}");
-    assert_eq!(ask(&mut c, "XLEN s").await, answered.to_string());
-    assert!(ask(&mut c, "XADD s * f 1").await.starts_with("-OOM"));
-    // What frees memory still works.
-    assert_eq!(ask(&mut c, "XTRIM s MAXLEN 1").await, (answered - 1).to_string());
-    cluster.terminate(0).await.expect("a clean end");
-    cluster.start_all().await.expect("ready again");
-    let mut c = connect(&cluster, 0).await;
-    assert_eq!(ask(&mut c, "XLEN s").await, "1");
-    cluster.terminate(0).await.expect("a clean end");
-}
-
-#[tokio::test]
-async fn a_node_that_ran_out_of_disk_serves_again_when_there_is_room() {
-    let mut cluster = prepare(1, "--wal-segment-bytes 1048576 --write-timeout-ms 1000");
-    let Some(_unmount) = small_disk(&cluster) else { return };
-    cluster.start_all().await.expect("ready");
-    let other = cluster.data(0).join("somebody-elses");
-    std::fs::write(&other, vec![1; 8 << 20]).expect("written");
-    let mut c = connect(&cluster, 0).await;
-    let value = "x".repeat(64 * 1024);
-    let mut answered = 0;
-    while !ask(&mut c, &format!("XADD s * f {value}")).await.starts_with("-OOM") {
-        answered += 1;
-        assert!(answered < 2_000, "24 MB hold 125 MB");
-    }
-    // Compaction keeps making room for acknowledgements: these are more than the volume holds.
-    let ack = format!("XACK s {} 1-1", "g".repeat(64 * 1024));
-    for _ in 0..400 {
-        assert_eq!(ask(&mut c, &ack).await, "0");
-    }
-    cluster.assert_all_run().expect("the node waits for space");
-    assert_eq!(ask(&mut c, "PING").await, "PONG");
-    std::fs::remove_file(&other).expect("removed");
-    let added = ask_until(&mut c, "XADD s * f 1", |reply| !reply.starts_with('-')).await;
-    assert!(added.contains('-'), "{added}");
-    cluster.terminate(0).await.expect("a clean end");
-    cluster.start_all().await.expect("ready again");
-    let mut c = connect(&cluster, 0).await;
-    assert_eq!(ask(&mut c, "XLEN s").await, (answered + 1).to_string());
-    cluster.terminate(0).await.expect("a clean end");
-}
-
-/// The first node's directory on 24 MB of its own; `None` where that cannot be made.
-fn small_disk(cluster: &TestCluster) -> Option<Unmount> {
-    let data = cluster.data(0);
-    std::fs::create_dir_all(&data).expect("a directory");
-    let mounted = std::process::Command::new("mount")
-        .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
-        .arg(&data)
-        .status()
-        .is_ok_and(|status| status.success());
-    if !mounted {
-        eprintln!("not root, or no right to mount: a full disk cannot be made here");
-    }
-    mounted.then(|| Unmount(data))
-}
-
-struct Unmount(std::path::PathBuf);
-
-impl Drop for Unmount {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
-
 #[tokio::test]
 async fn a_missing_or_damaged_snapshot_is_named_once() {
     let mut cluster = start(1, "--snapshot-log-bytes 100000 --wal-segment-bytes 262144").await;
@@ -291,6 +189,13 @@ async fn a_missing_or_damaged_snapshot_is_named_once() {
     for _ in 0..100 {
         ask(&mut c, &format!("XADD s * f {value}")).await;
     }
+    ask_until(&mut c, "INFO persistence", |info| {
+        info.lines().any(|line| {
+            line.strip_prefix("wal_live_bytes:")
+                .is_some_and(|bytes| bytes.parse::<u64>().expect("a number") < 900_000)
+        })
+    })
+    .await;
     cluster.terminate(0).await.expect("a clean end");
     let file = snapshot(&groups).expect("a snapshot");
     let good = std::fs::read(&file).expect("read");
@@ -332,5 +237,91 @@ fn copy_dir(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copied");
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_port_that_is_taken_is_tried_again_then_named() {
+        let mut cluster = prepare(1, "");
+        // Clients, peers, administration.
+        for offset in [0, 10_000, 20_000] {
+            let port = cluster.port(0) + offset;
+            let taken = TcpListener::bind(("127.0.0.1", port)).expect("free before");
+            let began = Instant::now();
+            refuses(&cluster, 0, |_| {}, &[&port.to_string()]).await;
+            assert!(began.elapsed() >= Duration::from_secs(4), "gave up after {:?}", began.elapsed());
+            drop(taken);
+        }
+        // Taken for a moment only.
+        let taken = TcpListener::bind(("127.0.0.1", cluster.port(0))).expect("free before");
+        cluster.spawn(0).expect("it starts");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(taken);
+        cluster.wait_ready(0).await.expect("ready after all");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_full_disk_refuses_adds_and_keeps_what_was_answered() {
+        let mut cluster = prepare(1, "--wal-segment-bytes 1048576");
+        let _volume = Mount::new(cluster.data(0), 24 << 20);
+        cluster.start_all().await.expect("ready");
+        let mut c = connect(&cluster, 0).await;
+        let value = "x".repeat(64 * 1024);
+        let mut answered = 0;
+        let refusal = loop {
+            let reply = ask(&mut c, &format!("XADD s * f {value}")).await;
+            if reply.starts_with('-') {
+                break reply;
+            }
+            answered += 1;
+            assert!(answered < 2_000, "24 MB hold 125 MB");
+        };
+        assert!(refusal.starts_with("-OOM"), "{refusal}");
+        assert_eq!(ask(&mut c, "XLEN s").await, answered.to_string());
+        assert!(ask(&mut c, "XADD s * f 1").await.starts_with("-OOM"));
+        // What frees memory still works.
+        assert_eq!(ask(&mut c, "XTRIM s MAXLEN 1").await, (answered - 1).to_string());
+        cluster.terminate(0).await.expect("a clean end");
+        cluster.start_all().await.expect("ready again");
+        let mut c = connect(&cluster, 0).await;
+        assert_eq!(ask(&mut c, "XLEN s").await, "1");
+        cluster.terminate(0).await.expect("a clean end");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_node_that_ran_out_of_disk_serves_again_when_there_is_room() {
+        let mut cluster = prepare(1, "--wal-segment-bytes 1048576 --write-timeout-ms 1000");
+        let _volume = Mount::new(cluster.data(0), 24 << 20);
+        cluster.start_all().await.expect("ready");
+        let other = cluster.data(0).join("somebody-elses");
+        std::fs::write(&other, vec![1; 8 << 20]).expect("written");
+        let mut c = connect(&cluster, 0).await;
+        let value = "x".repeat(64 * 1024);
+        let mut answered = 0;
+        while !ask(&mut c, &format!("XADD s * f {value}")).await.starts_with("-OOM") {
+            answered += 1;
+            assert!(answered < 2_000, "24 MB hold 125 MB");
+        }
+        // Compaction keeps making room for acknowledgements: these are more than the volume holds.
+        let ack = format!("XACK s {} 1-1", "g".repeat(64 * 1024));
+        for _ in 0..400 {
+            assert_eq!(ask(&mut c, &ack).await, "0");
+        }
+        cluster.assert_all_run().expect("the node waits for space");
+        assert_eq!(ask(&mut c, "PING").await, "PONG");
+        std::fs::remove_file(&other).expect("removed");
+        let added = ask_until(&mut c, "XADD s * f 1", |reply| !reply.starts_with('-')).await;
+        assert!(added.contains('-'), "{added}");
+        cluster.terminate(0).await.expect("a clean end");
+        cluster.start_all().await.expect("ready again");
+        let mut c = connect(&cluster, 0).await;
+        assert_eq!(ask(&mut c, "XLEN s").await, (answered + 1).to_string());
+        cluster.terminate(0).await.expect("a clean end");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, connect, key_led_by, start};
+use weir_harness::testing::{TestCluster, ask, connect, key_led_by, start, start_with_defaults};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const LIBRARY: &str = "#!lua name=lib
@@ -84,7 +84,7 @@ async fn several_movers_move_each_job_once_while_their_leader_dies() {
             redis.call('ZREM', KEYS[1], job)
         end
         return #due";
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let tag = key_led_by(&cluster, 0).await;
     let (due, jobs) = (format!("{{{tag}}}:due"), format!("{{{tag}}}:jobs"));
     let mut client = ClusterClient::new(&cluster.addresses(), PATIENCE);

@@ -4,20 +4,19 @@
 use std::time::Duration;
 use tokio::time::timeout;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, start};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, start, wait_for};
 
-/// Sends bytes on a connection of their own; all that is answered, and whether the server then closed it.
-async fn spit(cluster: &TestCluster, bytes: &[u8]) -> (Vec<String>, bool) {
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Sends bytes on a new connection and returns all replies up to the point where the server closes it.
+async fn replies_until_closed(cluster: &TestCluster, bytes: &[u8]) -> Vec<String> {
     let mut connection = connect(cluster, 0).await;
     connection.send_raw(bytes).await.expect("sent");
     let mut answers = Vec::new();
-    loop {
-        match timeout(Duration::from_millis(500), connection.receive()).await {
-            Ok(Ok(value)) => answers.push(show(&value)),
-            Ok(Err(_)) => return (answers, true),
-            Err(_) => return (answers, false),
-        }
+    while let Ok(value) = timeout(PATIENCE, connection.receive()).await.expect("the server closes") {
+        answers.push(show(&value));
     }
+    answers
 }
 
 #[tokio::test]
@@ -35,18 +34,18 @@ async fn malformed_protocol_is_answered_once_and_closes_only_that_connection() {
     ];
     for (bytes, error) in cases {
         let text = String::from_utf8_lossy(bytes);
-        let (answers, closed) = spit(&cluster, bytes).await;
-        assert_eq!((answers, closed), (vec![(*error).to_owned()], true), "{text:?}");
+        let answers = replies_until_closed(&cluster, bytes).await;
+        assert_eq!(answers, [*error], "{text:?}");
         // What came before in the same piece is still answered, in order.
-        let (answers, closed) = spit(&cluster, &[b"PING\r\n", *bytes].concat()).await;
-        assert_eq!((answers, closed), (vec!["PONG".into(), (*error).to_owned()], true), "{text:?}");
+        let answers = replies_until_closed(&cluster, &[b"PING\r\n", *bytes].concat()).await;
+        assert_eq!(answers, ["PONG", *error], "{text:?}");
         assert_eq!(ask(&mut bystander, "PING").await, "PONG");
     }
-    let (answers, closed) = spit(&cluster, &vec![b'a'; 70 * 1024]).await;
-    assert_eq!((answers, closed), (vec!["-ERR Protocol error: too big inline request".into()], true));
+    let answers = replies_until_closed(&cluster, &vec![b'a'; 70 * 1024]).await;
+    assert_eq!(answers, ["-ERR Protocol error: too big inline request"]);
     // Line noise of every byte, without structure.
     let noise: Vec<u8> = (0..4096u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    spit(&cluster, &noise).await;
+    replies_until_closed(&cluster, &[&noise[..], b"\r\nQUIT\r\n"].concat()).await;
     assert_eq!(ask(&mut bystander, "PING").await, "PONG");
 }
 
@@ -56,8 +55,8 @@ async fn a_web_page_cannot_slip_commands_into_a_request() {
     let mut bystander = connect(&cluster, 0).await;
     for head in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n"] {
         let request = format!("{head}Content-Type: text/plain\r\n\r\nSET slipped in\r\n");
-        let (answers, closed) = spit(&cluster, request.as_bytes()).await;
-        assert!(closed && !answers.iter().any(|answer| answer == "OK"), "{answers:?}");
+        let answers = replies_until_closed(&cluster, request.as_bytes()).await;
+        assert!(!answers.iter().any(|answer| answer == "OK"), "{answers:?}");
         assert_eq!(ask(&mut bystander, "EXISTS slipped").await, "0");
     }
 }
@@ -103,7 +102,7 @@ async fn keys_and_values_are_any_bytes() {
     let mut c = connect(&cluster, 0).await;
     let every: Vec<u8> = (0..=255).collect();
     let key = [b"k\0\xff\r\n".as_slice(), &every].concat();
-    let limit = Duration::from_secs(5);
+    let limit = PATIENCE;
     let id = c
         .call(&[b"XADD".as_slice(), &key, b"*", &every, b"\r\n$-1\r\n", b"", b""], limit)
         .await
@@ -177,37 +176,40 @@ async fn one_connection_too_many_is_told_so() {
     for c in &mut crowd {
         assert_eq!(ask(c, "PING").await, "PONG");
     }
-    let refused = spit(&cluster, b"").await;
-    assert_eq!(refused, (vec!["-ERR max number of clients reached".into()], true));
+    let refused = replies_until_closed(&cluster, b"").await;
+    assert_eq!(refused, ["-ERR max number of clients reached"]);
     crowd.pop();
     // The server notices the end in its own time.
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
-    while spit(&cluster, b"PING\r\n").await.0 != ["PONG"] {
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "the place of a closed connection is not given away again"
-        );
-    }
+    wait_for("a new connection is accepted", async || {
+        let reply = connect(&cluster, 0).await.call(&["PING"], PATIENCE).await;
+        reply.ok().filter(|reply| show(reply) == "PONG")
+    })
+    .await;
     assert_eq!(ask(&mut crowd[0], "PING").await, "PONG");
 }
 
-#[tokio::test]
-async fn ten_thousand_idle_connections_disturb_nobody() {
-    let cluster = start(1, "").await;
-    let limits = std::fs::read_to_string("/proc/self/limits").expect("limits");
-    let files = limits.lines().find(|line| line.starts_with("Max open files")).expect("a limit");
-    let files: usize = files.split_whitespace().nth(3).and_then(|n| n.parse().ok()).unwrap_or(1024);
-    // One less than the default of maxclients; fewer where this process may not open so many files.
-    let wanted = 9_999.min(files.saturating_sub(100));
-    let mut idle = Vec::with_capacity(wanted);
-    for _ in 0..wanted {
-        idle.push(connect(&cluster, 0).await);
+mod system {
+    use super::*;
+    use weir_harness::resources::admit_heavy;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn ten_thousand_idle_connections_disturb_nobody() {
+        admit_heavy();
+        let cluster = start(1, "").await;
+        weir_harness::resources::require_open_files(12_000);
+        // One less than the default of maxclients.
+        let wanted = 9_999;
+        let mut idle = Vec::with_capacity(wanted);
+        for _ in 0..wanted {
+            idle.push(connect(&cluster, 0).await);
+        }
+        let mut c = idle.pop().expect("a connection");
+        for n in 1..=50 {
+            ask(&mut c, "XADD s * a 1").await;
+            assert_eq!(ask(&mut c, "XLEN s").await, n.to_string());
+        }
+        drop(idle);
+        ask_until(&mut c, "CLIENT LIST", |list| list.lines().count() == 1).await;
     }
-    let mut c = idle.pop().expect("a connection");
-    for n in 1..=50 {
-        ask(&mut c, "XADD s * a 1").await;
-        assert_eq!(ask(&mut c, "XLEN s").await, n.to_string());
-    }
-    drop(idle);
-    ask_until(&mut c, "CLIENT LIST", |list| list.lines().count() == 1).await;
 }

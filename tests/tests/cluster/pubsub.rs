@@ -70,7 +70,7 @@ async fn a_shard_channel_is_served_by_its_leader_and_heard_on_after_a_change_of_
 
     // The node stands still until another leads its shard, and then hears what is published there.
     cluster.pause(0).expect("stopped");
-    let mut client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    let mut client = ClusterClient::new(&cluster.addresses()[1..], Duration::from_secs(1));
     client
         .insist(&channel, &words(&format!("SET {channel} v")), Duration::from_secs(20))
         .await

@@ -172,7 +172,7 @@ async fn a_follower_answers_reads_after_readonly_and_sends_the_rest_to_the_leade
 
 #[tokio::test]
 async fn nothing_is_delivered_and_nobody_is_woken_before_a_majority_has_it() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start(3, "--write-timeout-ms 2000").await;
     let key = key_led_by(&cluster, 0).await;
     let mut c = connect(&cluster, 0).await;
     assert_eq!(ask(&mut c, &format!("XADD {key} 1-0 n 1")).await, "1-0");

@@ -87,18 +87,13 @@ async fn scripts_handle_8_000_elements() {
 }
 
 #[tokio::test]
-async fn scripts_handle_100_000_elements() {
-    check_collections(100_000).await;
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn scripts_handle_a_million_elements() {
     check_collections(1_000_000).await;
 }
 
 #[tokio::test]
-async fn long_argument_lists_and_large_libraries_work() {
+async fn long_argument_lists_work() {
     let (_cluster, mut c) = setup("").await;
     for (body, expected) in [
         ("return redis.call('rpush', KEYS[1], unpack(t))", "7999"),
@@ -117,10 +112,6 @@ async fn long_argument_lists_and_large_libraries_work() {
         let script = format!("local t = {{}} for i = 1, 7999 do t[i] = 'x' end {body}");
         assert_eq!(eval(&mut c, &script).await, expected, "{body}");
     }
-    let library =
-        "#!lua name=many\nfor i = 1, 9000 do redis.register_function('f' .. i, function() return i end) end";
-    assert_eq!(call(&mut c, &["FUNCTION", "LOAD", library]).await, "many");
-    assert_eq!(ask(&mut c, "FCALL f9000 0").await, "9000");
 }
 
 #[tokio::test]
@@ -158,45 +149,6 @@ async fn a_limit_rolls_back_even_if_caught_but_an_ordinary_error_does_not() {
     let evict = "assert(redis.pcall('rpush', KEYS[2], 'x').err) return redis.call('lpop', KEYS[1])";
     assert_eq!(eval(&mut c, evict).await, "job");
     assert_eq!(ask(&mut c, "LLEN {q}a").await, "0");
-}
-
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn one_megabyte_used_3_000_times_is_refused_within_2_gb() {
-    let (mut cluster, mut c) = setup("--maxmemory 500mb").await;
-    for node in 0..3 {
-        let pid = cluster.process(node).expect("it runs").pid().to_string();
-        let capped = std::process::Command::new("prlimit").args(["--as=2147483648", "--pid", &pid]).status();
-        assert!(capped.expect("prlimit from util-linux").success());
-    }
-    assert_eq!(call(&mut c, &["SET", "{q}big", &"x".repeat(1 << 20)]).await, "OK");
-    let prefix = "local s, t = redis.call('get', '{q}big'), {} for i = 1, 3000 do t[i] = s end";
-    for body in [
-        "return t",
-        "for i = 1, #t do t[i] = {ok = s} end return t",
-        "pcall(cjson.encode, t)",
-        "pcall(cmsgpack.pack, t)",
-        "pcall(struct.pack, string.rep('s', #t), unpack(t))",
-        "pcall(table.concat, t)",
-        "redis.pcall('rpush', KEYS[2], unpack(t))",
-        "for i = 1, #t do redis.pcall('xadd', KEYS[2], '*', 'f', s) end",
-        "for i = 1, #t do redis.pcall('publish', 'channel', s) end",
-        "for i = 1, #t do redis.pcall('setrange', KEYS[2] .. i, #s, 'x') end",
-        "for i = 1, #t do pcall(redis.log, redis.LOG_WARNING, s) end",
-        "for i = 1, #t do t[i] = '{q}big' end return redis.pcall('mget', unpack(t))",
-    ] {
-        assert_rolled_back(&mut c, &format!("{prefix} {body}"), ROLLED_BACK).await;
-    }
-    for repeated in ["GET {q}big", "EVAL return(redis.call('get',KEYS[1])) 1 {q}big"] {
-        assert_eq!(ask(&mut c, "MULTI").await, "OK");
-        assert_eq!(eval(&mut c, "redis.call('set', KEYS[1], 1)").await, "QUEUED");
-        for _ in 0..3000 {
-            assert_eq!(ask(&mut c, repeated).await, "QUEUED");
-        }
-        assert!(call(&mut c, &["EXEC"]).await.contains(ROLLED_BACK), "{repeated}");
-        assert_eq!(ask(&mut c, "EXISTS {q}a").await, "0");
-    }
-    cluster.assert_all_run().expect("no node has exited");
 }
 
 /// Sends SCRIPT KILL until `victim` gets its reply.
@@ -258,18 +210,19 @@ async fn the_time_limit_stops_library_calls_and_slow_instructions() {
 #[tokio::test]
 async fn inputs_from_lua_advisories_are_harmless() {
     let (mut cluster, mut c) = setup("").await;
+    // CVE-2025-49844: the chunk name must survive collections during parsing.
+    let parse = "local words = {} for i = 1, 5000 do words[i] = '\"word' .. i .. '\"' end
+        local text = 'local t = {' .. table.concat(words, ',') .. '} error(\"here\")'
+        for i = ARGV[1] * 10 + 1, ARGV[1] * 10 + 10 do
+            local long = '\"' .. string.rep('x', i * 1000) .. '\"'
+            local _, e = pcall(loadstring('local s = ' .. long .. text, '=name' .. i .. '\\0'))
+            assert(e == 'name' .. i .. ':1: here', e)
+        end return 'intact'";
+    // In parts, to stay far below the time limit of a script.
+    for part in 0..20 {
+        assert_eq!(call(&mut c, &["EVAL", parse, "1", "{q}a", &part.to_string()]).await, "intact");
+    }
     for (script, expected) in [
-        // CVE-2025-49844: the chunk name must survive collections during parsing.
-        (
-            "local words = {} for i = 1, 5000 do words[i] = '\"word' .. i .. '\"' end
-            local text = 'local t = {' .. table.concat(words, ',') .. '} error(\"here\")'
-            for i = 1, 200 do
-                local long = '\"' .. string.rep('x', i * 1000) .. '\"'
-                local _, e = pcall(loadstring('local s = ' .. long .. text, '=name' .. i .. '\\0'))
-                assert(e == 'name' .. i .. ':1: here', e)
-            end return 'intact'",
-            "intact",
-        ),
         // CVE-2025-46817
         ("return unpack({1, 2, 3}, 0, 2^31 - 1)", "too many results to unpack"),
         ("return unpack({1, 2, 3}, -2^31, 2^31 - 1)", "too many results to unpack"),
@@ -316,24 +269,92 @@ async fn a_stopped_script_leaves_nothing_for_the_next_one() {
     assert_eq!(eval(&mut c, "return redis.left").await, "nil");
 }
 
-#[tokio::test]
-async fn concurrent_loads_all_succeed() {
-    let mut cluster = start(3, "").await;
-    let mut clients = JoinSet::new();
-    for n in 0..600 {
-        let mut c = connect(&cluster, n % 3).await;
-        clients.spawn(async move {
-            let sha = call(&mut c, &["SCRIPT", "LOAD", &format!("return {n}")]).await;
-            assert_eq!(call(&mut c, &["EVALSHA", &sha, "0"]).await, n.to_string(), "{sha}");
-            if n < 60 {
-                let library = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
-                assert_eq!(call(&mut c, &["FUNCTION", "LOAD", &library]).await, format!("l{n}"));
-            }
-        });
+mod system {
+    use super::*;
+    use weir_harness::resources::admit_heavy;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn scripts_handle_100_000_elements() {
+        admit_heavy();
+        check_collections(100_000).await;
     }
-    clients.join_all().await;
-    for node in 0..3 {
-        let log = cluster.process(node).expect("it runs").output();
-        assert_eq!(log.lines().find(|line| line.contains("cannot be written")), None);
+
+    /// Needs a free core: the server limits FUNCTION LOAD by wall time.
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_library_may_have_9_000_functions() {
+        admit_heavy();
+        let (_cluster, mut c) = setup("").await;
+        let library = "#!lua name=many\nfor i = 1, 9000 do redis.register_function('f' .. i, function() return i end) end";
+        assert_eq!(call(&mut c, &["FUNCTION", "LOAD", library]).await, "many");
+        assert_eq!(ask(&mut c, "FCALL f9000 0").await, "9000");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn one_megabyte_used_3_000_times_is_refused_within_2_gb() {
+        admit_heavy();
+        let (mut cluster, mut c) = setup("--maxmemory 500mb").await;
+        for node in 0..3 {
+            let pid = cluster.process(node).expect("it runs").pid().to_string();
+            let capped =
+                std::process::Command::new("prlimit").args(["--as=2147483648", "--pid", &pid]).status();
+            assert!(capped.expect("prlimit from util-linux").success());
+        }
+        assert_eq!(call(&mut c, &["SET", "{q}big", &"x".repeat(1 << 20)]).await, "OK");
+        let prefix = "local s, t = redis.call('get', '{q}big'), {} for i = 1, 3000 do t[i] = s end";
+        for body in [
+            "return t",
+            "for i = 1, #t do t[i] = {ok = s} end return t",
+            "pcall(cjson.encode, t)",
+            "pcall(cmsgpack.pack, t)",
+            "pcall(struct.pack, string.rep('s', #t), unpack(t))",
+            "pcall(table.concat, t)",
+            "redis.pcall('rpush', KEYS[2], unpack(t))",
+            "for i = 1, #t do redis.pcall('xadd', KEYS[2], '*', 'f', s) end",
+            "for i = 1, #t do redis.pcall('publish', 'channel', s) end",
+            "for i = 1, #t do redis.pcall('setrange', KEYS[2] .. i, #s, 'x') end",
+            "for i = 1, #t do pcall(redis.log, redis.LOG_WARNING, s) end",
+            "for i = 1, #t do t[i] = '{q}big' end return redis.pcall('mget', unpack(t))",
+        ] {
+            assert_rolled_back(&mut c, &format!("{prefix} {body}"), ROLLED_BACK).await;
+        }
+        for repeated in ["GET {q}big", "EVAL return(redis.call('get',KEYS[1])) 1 {q}big"] {
+            assert_eq!(ask(&mut c, "MULTI").await, "OK");
+            assert_eq!(eval(&mut c, "redis.call('set', KEYS[1], 1)").await, "QUEUED");
+            for _ in 0..3000 {
+                assert_eq!(ask(&mut c, repeated).await, "QUEUED");
+            }
+            assert!(call(&mut c, &["EXEC"]).await.contains(ROLLED_BACK), "{repeated}");
+            assert_eq!(ask(&mut c, "EXISTS {q}a").await, "0");
+        }
+        cluster.assert_all_run().expect("no node has exited");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn concurrent_loads_all_succeed() {
+        admit_heavy();
+        weir_harness::resources::require_open_files(2000);
+        let mut cluster = start(3, "").await;
+        let mut clients = JoinSet::new();
+        for n in 0..600 {
+            let mut c = connect(&cluster, n % 3).await;
+            clients.spawn(async move {
+                let sha = call(&mut c, &["SCRIPT", "LOAD", &format!("return {n}")]).await;
+                assert_eq!(call(&mut c, &["EVALSHA", &sha, "0"]).await, n.to_string(), "{sha}");
+                if n < 60 {
+                    let library = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
+                    assert_eq!(call(&mut c, &["FUNCTION", "LOAD", &library]).await, format!("l{n}"));
+                }
+            });
+        }
+        clients.join_all().await;
+        for node in 0..3 {
+            let log = cluster.process(node).expect("it runs").output();
+            assert_eq!(log.lines().find(|line| line.contains("cannot be written")), None);
+        }
     }
 }

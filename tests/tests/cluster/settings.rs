@@ -123,64 +123,6 @@ async fn assert_clients_are_sent_to(host: &str, arguments: &str, expected: &str)
 }
 
 #[tokio::test]
-async fn ipv4_and_host_name_forms_give_clients_an_address_to_dial() {
-    assert_clients_are_sent_to("0.0.0.0", "--bind *", "127.0.0.1").await;
-    assert_clients_are_sent_to(
-        "localhost",
-        "--bind localhost 127.0.0.2 --advertise 127.0.0.2:{port}",
-        "127.0.0.2",
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn ipv6_forms_give_clients_an_address_to_dial() {
-    assert_clients_are_sent_to("[::1]", "", "::1").await;
-    assert_clients_are_sent_to("::1", "--bind 0.0.0.0,[::] --advertise 127.0.0.1", "127.0.0.1").await;
-}
-
-#[tokio::test]
-async fn dev_follows_bind_and_the_admin_port_has_its_own_address() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let port = free_ports(3);
-    let admin = port + weir_harness::ports::TLS_OFFSET;
-    let line = format!(
-        "dev --port {port} --plain-port 0 --bind 127.0.0.2 --admin-bind 127.0.0.1 --admin-port {admin} --dir {}/data",
-        dir.path().display()
-    );
-    let log = dir.path().join("log");
-    let mut dev = Process::spawn(&weir_binary().expect("weir"), &words(&line), &log).expect("started");
-    dev.wait_ready(READY_WITHIN).await.expect("ready");
-    wait_for_log(&log, &format!("redis-cli -c -h 127.0.0.2 -p {port}")).await;
-    wait_for_log(&log, &format!("curl localhost:{admin}/metrics")).await;
-    for admin in admin..admin + 3 {
-        assert_eq!(http_get(admin, "/healthz").await.1, "ok\n");
-        assert!(TcpStream::connect(("127.0.0.2", admin)).await.is_err());
-    }
-}
-
-#[tokio::test]
-async fn tcp_keepalive_sets_the_timer_of_new_client_sockets() {
-    let cluster = start(3, "--tcp-keepalive 20m").await;
-    let mut first = connect(&cluster, 0).await;
-    assert_eq!(ask(&mut first, "CONFIG SET tcp-keepalive 0").await, "OK");
-    let mut second = connect(&cluster, 0).await;
-    assert_eq!(ask(&mut second, "PING").await, "PONG");
-    let filter = format!("-Htno state established sport = :{}", cluster.port(0));
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    // A socket shows its retransmission timer until the last reply is acknowledged.
-    loop {
-        let sockets = Command::new("ss").args(words(&filter)).output().expect("ss runs").stdout;
-        let sockets = String::from_utf8_lossy(&sockets);
-        if sockets.matches("timer:").count() == 1 && sockets.contains("keepalive,19min") {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{sockets}");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test]
 async fn consumer_names_cannot_control_the_terminal() {
     let cluster = start(3, "").await;
     let mut client = ClusterClient::new(&cluster.addresses(), PATIENCE);
@@ -197,4 +139,70 @@ async fn consumer_names_cannot_control_the_terminal() {
     let (json, _) = run(&format!("consumers s g --json --at {}", cluster.address(0)));
     assert!(!json.contains(['\x1b', '\u{9b}', '\u{202e}']));
     assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")[1]["name"], name);
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn ipv4_and_host_name_forms_give_clients_an_address_to_dial() {
+        assert_clients_are_sent_to("0.0.0.0", "--bind *", "127.0.0.1").await;
+        assert_clients_are_sent_to(
+            "localhost",
+            "--bind localhost 127.0.0.2 --advertise 127.0.0.2:{port}",
+            "127.0.0.2",
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn ipv6_forms_give_clients_an_address_to_dial() {
+        assert_clients_are_sent_to("[::1]", "", "::1").await;
+        assert_clients_are_sent_to("::1", "--bind 0.0.0.0,[::] --advertise 127.0.0.1", "127.0.0.1").await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn dev_follows_bind_and_the_admin_port_has_its_own_address() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let port = free_ports(3);
+        let admin = port + weir_harness::ports::TLS_OFFSET;
+        let line = format!(
+            "dev --port {port} --plain-port 0 --bind 127.0.0.2 --admin-bind 127.0.0.1 --admin-port {admin} --dir {}/data",
+            dir.path().display()
+        );
+        let log = dir.path().join("log");
+        let mut dev = Process::spawn(&weir_binary().expect("weir"), &words(&line), &log).expect("started");
+        dev.wait_ready(READY_WITHIN).await.expect("ready");
+        wait_for_log(&log, &format!("redis-cli -c -h 127.0.0.2 -p {port}")).await;
+        wait_for_log(&log, &format!("curl localhost:{admin}/metrics")).await;
+        for admin in admin..admin + 3 {
+            assert_eq!(http_get(admin, "/healthz").await.1, "ok\n");
+            assert!(TcpStream::connect(("127.0.0.2", admin)).await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn tcp_keepalive_sets_the_timer_of_new_client_sockets() {
+        let cluster = start(3, "--tcp-keepalive 20m").await;
+        let mut first = connect(&cluster, 0).await;
+        assert_eq!(ask(&mut first, "CONFIG SET tcp-keepalive 0").await, "OK");
+        let mut second = connect(&cluster, 0).await;
+        assert_eq!(ask(&mut second, "PING").await, "PONG");
+        let filter = format!("-Htno state established sport = :{}", cluster.port(0));
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        // A socket shows its retransmission timer until the last reply is acknowledged.
+        loop {
+            let sockets = Command::new("ss").args(words(&filter)).output().expect("ss runs").stdout;
+            let sockets = String::from_utf8_lossy(&sockets);
+            if sockets.matches("timer:").count() == 1 && sockets.contains("keepalive,19min") {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{sockets}");
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    }
 }

@@ -8,7 +8,9 @@ use weir_harness::connection::{show, words};
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, ClusterOptions, Host, name, weir_binary};
 use weir_harness::slow::{Conditions, Quality};
-use weir_harness::testing::{TestCluster, ask, connect, http_get, key_led_by, leader_of, prepare, start};
+use weir_harness::testing::{
+    TestCluster, ask, connect, http_get, key_led_by, leader_of, prepare_with_defaults, start_with_defaults,
+};
 
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -56,7 +58,7 @@ async fn wait_for_log(cluster: &Cluster, node: usize, text: &str) {
 }
 
 async fn fail_over_with_syncs_of(before_ms: u64, after_ms: u64, within: Duration) {
-    let (mut cluster, conditions) = start_with(prepare(3, ""), Quality::default()).await;
+    let (mut cluster, conditions) = start_with(prepare_with_defaults(3, ""), Quality::default()).await;
     let key = key_led_by(&cluster, 0).await;
     conditions.set_sync_ms(before_ms);
     let mut connection = connect(&cluster, 0).await;
@@ -70,16 +72,6 @@ async fn fail_over_with_syncs_of(before_ms: u64, after_ms: u64, within: Duration
 }
 
 #[tokio::test]
-async fn a_leader_is_elected_when_syncs_suddenly_take_500_ms() {
-    fail_over_with_syncs_of(0, 500, FAILOVER_MAX).await;
-}
-
-#[tokio::test]
-async fn a_leader_is_elected_when_syncs_take_220_ms() {
-    fail_over_with_syncs_of(220, 220, FAILOVER_MAX).await;
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn a_leader_is_elected_when_syncs_take_2200_ms() {
     fail_over_with_syncs_of(2200, 2200, FAILOVER_MAX * 5).await;
@@ -87,7 +79,7 @@ async fn a_leader_is_elected_when_syncs_take_2200_ms() {
 
 async fn serve_and_fail_over_with_round_trip(ms: u64, within: Duration) {
     let links = Quality { delay: Duration::from_millis(ms / 2), ..Quality::default() };
-    let (mut cluster, _conditions) = start_with(prepare(3, ""), links).await;
+    let (mut cluster, _conditions) = start_with(prepare_with_defaults(3, ""), links).await;
     let leader = leader_of(&cluster, "k").await;
     let mut connection = connect(&cluster, leader).await;
     for n in 1..=3 {
@@ -100,11 +92,6 @@ async fn serve_and_fail_over_with_round_trip(ms: u64, within: Duration) {
 }
 
 #[tokio::test]
-async fn a_cluster_serves_with_a_round_trip_of_110_ms() {
-    serve_and_fail_over_with_round_trip(110, FAILOVER_MAX).await;
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn a_cluster_serves_with_round_trips_of_300_and_1100_ms() {
     serve_and_fail_over_with_round_trip(300, FAILOVER_MAX).await;
@@ -112,7 +99,7 @@ async fn a_cluster_serves_with_round_trips_of_300_and_1100_ms() {
 }
 
 async fn rejoin_with_lookups_of(ms: u64) {
-    let mut cluster = prepare(3, "");
+    let mut cluster = prepare_with_defaults(3, "");
     let (dir, port) = (cluster.dir.path().to_owned(), free_ports(3));
     let host = |node: u16| Host {
         name: "localhost".into(),
@@ -136,11 +123,6 @@ async fn rejoin_with_lookups_of(ms: u64) {
 }
 
 #[tokio::test]
-async fn a_node_rejoins_when_name_lookups_take_600_ms() {
-    rejoin_with_lookups_of(600).await;
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn a_node_rejoins_when_name_lookups_take_6_s() {
     rejoin_with_lookups_of(6000).await;
@@ -160,16 +142,11 @@ async fn write_without_election(cluster: &Cluster, command: &[impl AsRef<[u8]>])
 }
 
 async fn append_entries_of(megabytes: usize, count: usize) {
-    let cluster = start(3, "").await;
+    let cluster = start_with_defaults(3, "").await;
     let value = "x".repeat(megabytes << 20);
     for id in (1..=count).map(|n| format!("{n}-0")) {
         assert_eq!(write_without_election(&cluster, &["XADD", "k", &id, "f", &value]).await, id);
     }
-}
-
-#[tokio::test]
-async fn entries_of_100_mb_cause_no_election() {
-    append_entries_of(100, 2).await;
 }
 
 #[tokio::test]
@@ -180,13 +157,8 @@ async fn an_entry_of_512_mb_causes_no_election() {
 
 async fn set_over_slow_links(bytes: usize, bytes_per_second: u32) {
     let links = Quality { bytes_per_second: Some(bytes_per_second), ..Quality::default() };
-    let (cluster, _conditions) = start_with(prepare(3, ""), links).await;
+    let (cluster, _conditions) = start_with(prepare_with_defaults(3, ""), links).await;
     assert_eq!(write_without_election(&cluster, &["SET", "k", &"x".repeat(bytes)]).await, "OK");
-}
-
-#[tokio::test]
-async fn a_value_of_8_mb_crosses_links_of_1_mb_per_second() {
-    set_over_slow_links(8_000_000, 1_000_000).await;
 }
 
 #[tokio::test]
@@ -195,59 +167,107 @@ async fn a_value_of_80_mb_crosses_links_of_1_mb_per_second() {
     set_over_slow_links(80_000_000, 1_000_000).await;
 }
 
-#[tokio::test]
-async fn a_small_command_that_does_much_work_causes_no_election() {
-    let cluster = start(3, "").await;
-    let mut connection = connect(&cluster, leader_of(&cluster, "k").await).await;
-    for part in 0..40 {
-        let members: String = (0..10_000).map(|n| format!(" {part}:{n}")).collect();
-        assert_eq!(ask(&mut connection, &format!("SADD k{members}")).await, "10000");
-    }
-    assert_eq!(write_without_election(&cluster, &words("ZUNIONSTORE {k}all 4 k k k k")).await, "400000");
-}
-
-#[tokio::test]
-async fn three_of_five_elect_while_the_old_leader_still_reaches_one_of_them() {
-    let (mut cluster, conditions) = start_with(prepare(5, "--replicas 5"), Quality::default()).await;
-    let key = key_led_by(&cluster, 0).await;
-    cluster.kill(4).await.unwrap();
-    conditions.cut(0, 2);
-    conditions.cut(0, 3);
-    // Only node 1 receives this entry, so it becomes the leader, and is in reach of the preferred leader.
-    connect(&cluster, 0).await.send(&["SET", &key, "uncommitted"]).await.unwrap();
-    let leader = next_leader(&cluster, &[1, 2, 3], &key, FAILOVER_MAX).await;
-    // Leader balancing must not hand the shard back to a node without a quorum.
-    let mut connection = connect(&cluster, leader).await;
-    let before = first_shard_term(&cluster, leader).await;
-    for _ in 0..40 {
-        assert_eq!(ask(&mut connection, &format!("SET {key} again")).await, "OK");
-        sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(first_shard_term(&cluster, leader).await, before);
-}
-
 /// The term of the first shard, whose preferred leader is node 0.
 async fn first_shard_term(cluster: &Cluster, node: usize) -> f64 {
     weir_harness::testing::metric(cluster, node, "weir_raft_term", &[]).await.unwrap()
 }
 
-#[tokio::test]
-async fn a_busy_healthy_cluster_logs_no_errors() {
-    // The default on eight cores.
-    let cluster = start(3, "--worker-threads 4").await;
-    let leader = leader_of(&cluster, "k").await;
-    let mut clients = tokio::task::JoinSet::new();
-    for client in 0..8 {
-        let mut connection = connect(&cluster, leader).await;
-        clients.spawn(async move {
-            for _ in 0..1000 {
-                ask(&mut connection, ["XADD k * f v", "XLEN k"][client % 2]).await;
-            }
-        });
+mod system {
+    use super::*;
+    use weir_harness::resources::admit_heavy;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_leader_is_elected_when_syncs_suddenly_take_500_ms() {
+        fail_over_with_syncs_of(0, 500, FAILOVER_MAX).await;
     }
-    clients.join_all().await;
-    for node in 0..3 {
-        let log = std::fs::read_to_string(cluster.log(node)).unwrap();
-        assert!(!log.contains("ERROR"), "{log}");
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_leader_is_elected_when_syncs_take_220_ms() {
+        fail_over_with_syncs_of(220, 220, FAILOVER_MAX).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_cluster_serves_with_a_round_trip_of_110_ms() {
+        serve_and_fail_over_with_round_trip(110, FAILOVER_MAX).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_node_rejoins_when_name_lookups_take_600_ms() {
+        rejoin_with_lookups_of(600).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn entries_of_100_mb_cause_no_election() {
+        admit_heavy();
+        append_entries_of(100, 2).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_value_of_8_mb_crosses_links_of_1_mb_per_second() {
+        set_over_slow_links(8_000_000, 1_000_000).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_small_command_that_does_much_work_causes_no_election() {
+        admit_heavy();
+        let cluster = start_with_defaults(3, "").await;
+        let mut connection = connect(&cluster, leader_of(&cluster, "k").await).await;
+        for part in 0..40 {
+            let members: String = (0..10_000).map(|n| format!(" {part}:{n}")).collect();
+            assert_eq!(ask(&mut connection, &format!("SADD k{members}")).await, "10000");
+        }
+        assert_eq!(write_without_election(&cluster, &words("ZUNIONSTORE {k}all 4 k k k k")).await, "400000");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn three_of_five_elect_while_the_old_leader_still_reaches_one_of_them() {
+        let (mut cluster, conditions) =
+            start_with(prepare_with_defaults(5, "--replicas 5"), Quality::default()).await;
+        let key = key_led_by(&cluster, 0).await;
+        cluster.kill(4).await.unwrap();
+        conditions.cut(0, 2);
+        conditions.cut(0, 3);
+        // Only node 1 receives this entry, so it becomes the leader, and is in reach of the preferred leader.
+        connect(&cluster, 0).await.send(&["SET", &key, "uncommitted"]).await.unwrap();
+        let leader = next_leader(&cluster, &[1, 2, 3], &key, FAILOVER_MAX).await;
+        // Leader balancing must not hand the shard back to a node without a quorum.
+        let mut connection = connect(&cluster, leader).await;
+        let before = first_shard_term(&cluster, leader).await;
+        for _ in 0..40 {
+            assert_eq!(ask(&mut connection, &format!("SET {key} again")).await, "OK");
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(first_shard_term(&cluster, leader).await, before);
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_busy_healthy_cluster_logs_no_errors() {
+        admit_heavy();
+        // The default on eight cores.
+        let cluster = start_with_defaults(3, "--worker-threads 4").await;
+        let leader = leader_of(&cluster, "k").await;
+        let mut clients = tokio::task::JoinSet::new();
+        for client in 0..8 {
+            let mut connection = connect(&cluster, leader).await;
+            clients.spawn(async move {
+                for _ in 0..1000 {
+                    ask(&mut connection, ["XADD k * f v", "XLEN k"][client % 2]).await;
+                }
+            });
+        }
+        clients.join_all().await;
+        for node in 0..3 {
+            let log = std::fs::read_to_string(cluster.log(node)).unwrap();
+            assert!(!log.contains("ERROR"), "{log}");
+        }
     }
 }

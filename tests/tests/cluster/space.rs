@@ -1,4 +1,4 @@
-//! Small volumes, snapshot cost and follower catch-up. Tests that mount a volume need root and are skipped without it.
+//! Small volumes, snapshot cost and follower catch-up. Tests that mount a volume need root.
 
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// One key in each of three shards.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-struct Mount(PathBuf);
+/// A tmpfs volume that is unmounted on drop.
+pub(crate) struct Mount(PathBuf);
+
+impl Mount {
+    pub(crate) fn new(path: PathBuf, bytes: usize) -> Self {
+        mount_tmpfs(&path, Some(bytes as u64)).expect("this test needs root, to mount a tmpfs");
+        Self(path)
+    }
+}
 
 impl Drop for Mount {
     fn drop(&mut self) {
@@ -25,23 +33,15 @@ impl Drop for Mount {
 }
 
 /// Three running nodes, each on a volume of its own.
-async fn on_volumes(bytes: usize, arguments: &str) -> Option<(TestCluster, Vec<Mount>)> {
+async fn on_volumes(bytes: usize, arguments: &str) -> (TestCluster, Vec<Mount>) {
     let mut cluster = prepare(3, arguments);
-    let mounts = mount_volumes(&cluster, bytes)?;
+    let mounts = mount_volumes(&cluster, bytes);
     cluster.start_all().await.expect("ready");
-    Some((cluster, mounts))
+    (cluster, mounts)
 }
 
-fn mount_volumes(cluster: &Cluster, bytes: usize) -> Option<Vec<Mount>> {
-    let mut mounts = Vec::new();
-    for node in 0..3 {
-        if let Err(error) = mount_tmpfs(&cluster.data(node), Some(bytes as u64)) {
-            eprintln!("skipped, cannot mount a volume: {error}");
-            return None;
-        }
-        mounts.push(Mount(cluster.data(node)));
-    }
-    Some(mounts)
+fn mount_volumes(cluster: &Cluster, bytes: usize) -> Vec<Mount> {
+    (0..3).map(|node| Mount::new(cluster.data(node), bytes)).collect()
 }
 
 /// Runs `command` with `count` values of `bytes`. Follows redirects; any other error, such as OOM, is returned.
@@ -108,30 +108,9 @@ fn bytes_in(dir: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn capped_streams_never_fill_a_small_volume() {
-    let Some((cluster, _mounts)) = on_volumes(256 * MIB, "").await else { return };
-    churn(&cluster, &KEYS, 100_000, 50 * MIB, 400 * MIB).await;
-    expect_all_ready(&cluster).await;
-}
-
-#[tokio::test]
-async fn idle_shards_a_dead_follower_and_other_files_do_not_stop_writes() {
-    let Some((mut cluster, _mounts)) = on_volumes(64 * MIB, "--shards 8").await else { return };
-    assert_eq!(run(&cluster, "SET b idle").await, "OK");
-    for node in 0..3 {
-        std::fs::write(cluster.data(node).join("other"), vec![1; 20 * MIB]).expect("written");
-    }
-    cluster.kill(2).await.expect("killed");
-    churn(&cluster, &["a"], 100_000, 12 * MIB, 128 * MIB).await;
-    cluster.start_all().await.expect("the follower catches up");
-    expect_all_ready(&cluster).await;
-    assert!(run(&cluster, "GET b").await.contains("idle"));
-}
-
-#[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn capped_streams_write_three_times_a_volume_of_1_gib() {
-    let Some((cluster, _mounts)) = on_volumes(1024 * MIB, "").await else { return };
+    let (cluster, _mounts) = on_volumes(1024 * MIB, "").await;
     churn(&cluster, &KEYS, 10_000, 3_000_000, 3072 * MIB).await;
     expect_all_ready(&cluster).await;
 }
@@ -139,131 +118,9 @@ async fn capped_streams_write_three_times_a_volume_of_1_gib() {
 #[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn values_of_20_mb_never_fill_a_small_volume() {
-    let Some((mut cluster, _mounts)) = on_volumes(256 * MIB, "").await else { return };
+    let (mut cluster, _mounts) = on_volumes(256 * MIB, "").await;
     churn(&cluster, &KEYS[..2], 20_000_000, 40_000_000, 640_000_000).await;
     cluster.assert_all_run().expect("no node ran out of space");
-}
-
-#[tokio::test]
-async fn a_full_disk_is_reported_and_deleting_frees_it() {
-    let Some((cluster, _mounts)) = on_volumes(64 * MIB, "--shards 1").await else { return };
-    for delete in ["DEL a", "XTRIM a MAXLEN 0", "FLUSHALL SYNC"] {
-        let refusal = write(&cluster.addresses(), "XADD a * f", 100_000, 1000).await.expect_err("too much");
-        assert!(refusal.starts_with("OOM disk full"), "{refusal}");
-        assert!(run(&cluster, "XLEN a").await.parse::<usize>().expect("a length") > 200, "{refusal}");
-        eventually("a node reports the full disk", async || {
-            let reports = (0..3).map(async |node| {
-                http_get(cluster.port(node) + 20_000, "/readyz").await.1.starts_with("disk full")
-                    && ask_node(&cluster, node, "INFO persistence")
-                        .await
-                        .contains("aof_last_write_status:err")
-            });
-            join_all(reports).await.contains(&true)
-        })
-        .await;
-
-        let reply = ask_node(&cluster, leader_of(&cluster, "a").await, delete).await;
-        assert!(!reply.starts_with('-'), "{delete}: {reply}");
-        eventually("the files shrink", async || (0..3).all(|n| bytes_in(&cluster.data(n)) < 8 * MIB)).await;
-        expect_all_ready(&cluster).await;
-    }
-}
-
-#[tokio::test]
-async fn deleting_frees_a_volume_that_another_program_filled_to_the_last_byte() {
-    let Some((cluster, _mounts)) = on_volumes(64 * MIB, "").await else { return };
-    write(&cluster.addresses(), "XADD a * f", 100_000, 150).await.expect("it fits");
-    for node in 0..3 {
-        std::fs::write(cluster.data(node).join("other"), vec![1; 64 * MIB]).expect_err("the volume fills up");
-    }
-    for node in 0..3 {
-        expect_probe(&cluster, node, "/readyz", "503", "disk full").await;
-    }
-    assert!(ask_node(&cluster, 0, "SAVE").await.starts_with("-ERR"));
-    let info = ask_node(&cluster, 0, "INFO persistence").await;
-    assert_eq!(info.matches("_status:err").count(), 3, "{info}");
-
-    assert_eq!(run(&cluster, "DEL a").await, "1");
-    eventually("every node reports success again", async || {
-        let infos = join_all((0..3).map(|node| ask_node(&cluster, node, "INFO persistence"))).await;
-        infos.iter().all(|info| info.matches("_status:ok").count() == 3)
-    })
-    .await;
-    eventually("writes resume", async || write(&cluster.addresses(), "SET a", 1, 1).await.is_ok()).await;
-    churn(&cluster, &["b"], 100_000, MIB, 32 * MIB).await;
-}
-
-/// The planted bug, which needs debug assertions, sizes the log as releases without a disk budget did.
-#[cfg(debug_assertions)]
-#[tokio::test]
-async fn a_volume_that_fixed_thresholds_filled_recovers() {
-    use weir_harness::process::{Process, weir_binary};
-
-    let mut cluster = prepare(3, "");
-    let Some(_mounts) = mount_volumes(&cluster, 256 * MIB) else { return };
-    let (weir, bug) = (weir_binary().expect("weir"), [("WEIR_TEST_BUG".into(), "ignore-free-space".into())]);
-    let spawn = |node| Process::spawn_with(&weir, &cluster.arguments(node), &bug, &cluster.log(node));
-    let mut old = [0, 1, 2].map(|node| spawn(node).expect("it starts"));
-    for process in &mut old {
-        process.wait_ready(PATIENCE).await.expect("ready");
-    }
-    let refusal = write(&cluster.addresses(), "XADD a MAXLEN 10 * f", MIB, 256).await.expect_err("it fills");
-    assert!(refusal.starts_with("OOM disk full"), "{refusal}");
-    drop(old);
-
-    cluster.start_all().await.expect("ready");
-    expect_all_ready(&cluster).await;
-    assert_eq!(run(&cluster, "XLEN a").await, "10");
-    churn(&cluster, &KEYS, MIB, 6 * MIB, 64 * MIB).await;
-}
-
-/// The leader keeps writing, taking snapshots and purging while the follower receives its snapshot.
-#[tokio::test]
-async fn a_follower_needs_one_snapshot_and_is_ready_only_when_caught_up() {
-    let mut cluster = start(3, "--shards 1").await;
-    cluster.kill(2).await.expect("killed");
-    churn(&cluster, &["a"], 500_000, 40 * MIB, 100 * MIB).await;
-    for node in 0..2 {
-        assert_eq!(ask_node(&cluster, node, "SAVE").await, "OK");
-    }
-    let committed = metric(&cluster, 0, "weir_raft_committed_index", &["0"]).await;
-
-    let addresses = cluster.addresses();
-    let mut leader = connect(&cluster, leader_of(&cluster, "a").await).await;
-    let load = async {
-        loop {
-            write(&addresses[..2], "XADD a MAXLEN 80 * f", 500_000, 20).await.expect("writes continue");
-            ask(&mut leader, "BGSAVE").await;
-        }
-    };
-    tokio::select! {
-        started = cluster.start_all() => started.expect("the follower gets ready"),
-        () = load => {}
-    }
-    assert!(metric(&cluster, 2, "weir_raft_applied_index", &["0"]).await >= committed, "ready too early");
-    expect_probe(&cluster, 0, "/safe-to-stop", "200", "safe to stop").await;
-    assert_eq!(metric(&cluster, 2, "weir_snapshot_installs_total", &["0"]).await, Some(1.0));
-
-    cluster.kill(0).await.expect("killed");
-    assert_eq!(run(&cluster, "SET b 1").await, "OK");
-    for node in 1..3 {
-        expect_probe(&cluster, node, "/safe-to-stop", "503", "too few other replicas").await;
-    }
-}
-
-/// Counts log entries rather than time: a fixed quota of 1,000 keys would need 60.
-#[tokio::test]
-async fn expiry_takes_more_keys_per_round_when_it_falls_behind() {
-    let cluster = start(3, "--shards 1").await;
-    let leader = leader_of(&cluster, "a").await;
-    let entries = async || metric(&cluster, leader, "weir_raft_last_index", &["0"]).await.expect("a gauge");
-    let before = entries().await;
-    let pairs: String = (0..60_000).map(|n| format!("{{a}}{n} v ")).collect();
-    assert_eq!(ask_node(&cluster, leader, &format!("MSETEX 60000 {pairs}PX 1")).await, "1");
-    let empty = async || ask_node(&cluster, leader, "INFO memory").await.contains("used_memory:0");
-    eventually("all keys have expired", empty).await;
-    let used = entries().await - before;
-    assert!(used < 40.0, "{used} log entries");
 }
 
 /// Appends `APPEND_MB` megabytes (default 2,000) to one stream and prints what a node wrote.
@@ -287,4 +144,172 @@ async fn bytes_written_are_linear_in_bytes_appended() {
         "bytes per byte appended at {megabytes} MB: log {log:.2}, snapshots {snapshots:.2}, process {all:.2}"
     );
     assert!(log + snapshots < 3.1);
+}
+
+mod system {
+    use super::*;
+    use weir_harness::resources::admit_heavy;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn capped_streams_never_fill_a_small_volume() {
+        admit_heavy();
+        let (cluster, _mounts) = on_volumes(256 * MIB, "").await;
+        churn(&cluster, &KEYS, 100_000, 50 * MIB, 400 * MIB).await;
+        expect_all_ready(&cluster).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn idle_shards_a_dead_follower_and_other_files_do_not_stop_writes() {
+        admit_heavy();
+        let (mut cluster, _mounts) = on_volumes(64 * MIB, "--shards 8").await;
+        assert_eq!(run(&cluster, "SET b idle").await, "OK");
+        for node in 0..3 {
+            std::fs::write(cluster.data(node).join("other"), vec![1; 20 * MIB]).expect("written");
+        }
+        cluster.kill(2).await.expect("killed");
+        churn(&cluster, &["a"], 100_000, 12 * MIB, 128 * MIB).await;
+        cluster.start_all().await.expect("the follower catches up");
+        expect_all_ready(&cluster).await;
+        assert!(run(&cluster, "GET b").await.contains("idle"));
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_full_disk_is_reported_and_deleting_frees_it() {
+        admit_heavy();
+        let (cluster, _mounts) = on_volumes(64 * MIB, "--shards 1").await;
+        for delete in ["DEL a", "XTRIM a MAXLEN 0", "FLUSHALL SYNC"] {
+            let refusal =
+                write(&cluster.addresses(), "XADD a * f", 100_000, 1000).await.expect_err("too much");
+            assert!(refusal.starts_with("OOM disk full"), "{refusal}");
+            assert!(run(&cluster, "XLEN a").await.parse::<usize>().expect("a length") > 200, "{refusal}");
+            eventually("a node reports the full disk", async || {
+                let reports = (0..3).map(async |node| {
+                    http_get(cluster.port(node) + 20_000, "/readyz").await.1.starts_with("disk full")
+                        && ask_node(&cluster, node, "INFO persistence")
+                            .await
+                            .contains("aof_last_write_status:err")
+                });
+                join_all(reports).await.contains(&true)
+            })
+            .await;
+
+            let reply = ask_node(&cluster, leader_of(&cluster, "a").await, delete).await;
+            assert!(!reply.starts_with('-'), "{delete}: {reply}");
+            eventually("the files shrink", async || (0..3).all(|n| bytes_in(&cluster.data(n)) < 8 * MIB))
+                .await;
+            expect_all_ready(&cluster).await;
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn deleting_frees_a_volume_that_another_program_filled_to_the_last_byte() {
+        admit_heavy();
+        let (cluster, _mounts) = on_volumes(64 * MIB, "").await;
+        write(&cluster.addresses(), "XADD a * f", 100_000, 150).await.expect("it fits");
+        for node in 0..3 {
+            std::fs::write(cluster.data(node).join("other"), vec![1; 64 * MIB])
+                .expect_err("the volume fills up");
+        }
+        for node in 0..3 {
+            expect_probe(&cluster, node, "/readyz", "503", "disk full").await;
+        }
+        assert!(ask_node(&cluster, 0, "SAVE").await.starts_with("-ERR"));
+        let info = ask_node(&cluster, 0, "INFO persistence").await;
+        assert_eq!(info.matches("_status:err").count(), 3, "{info}");
+
+        assert_eq!(run(&cluster, "DEL a").await, "1");
+        eventually("every node reports success again", async || {
+            let infos = join_all((0..3).map(|node| ask_node(&cluster, node, "INFO persistence"))).await;
+            infos.iter().all(|info| info.matches("_status:ok").count() == 3)
+        })
+        .await;
+        eventually("writes resume", async || write(&cluster.addresses(), "SET a", 1, 1).await.is_ok()).await;
+        churn(&cluster, &["b"], 100_000, MIB, 32 * MIB).await;
+    }
+
+    /// The planted bug, which needs debug assertions, sizes the log as releases without a disk budget did.
+    #[cfg(debug_assertions)]
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_volume_that_fixed_thresholds_filled_recovers() {
+        admit_heavy();
+        use weir_harness::process::{Process, weir_binary};
+
+        let mut cluster = prepare(3, "");
+        let _mounts = mount_volumes(&cluster, 256 * MIB);
+        let (weir, bug) =
+            (weir_binary().expect("weir"), [("WEIR_TEST_BUG".into(), "ignore-free-space".into())]);
+        let spawn = |node| Process::spawn_with(&weir, &cluster.arguments(node), &bug, &cluster.log(node));
+        let mut old = [0, 1, 2].map(|node| spawn(node).expect("it starts"));
+        for process in &mut old {
+            process.wait_ready(PATIENCE).await.expect("ready");
+        }
+        let refusal =
+            write(&cluster.addresses(), "XADD a MAXLEN 10 * f", MIB, 256).await.expect_err("it fills");
+        assert!(refusal.starts_with("OOM disk full"), "{refusal}");
+        drop(old);
+
+        cluster.start_all().await.expect("ready");
+        expect_all_ready(&cluster).await;
+        assert_eq!(run(&cluster, "XLEN a").await, "10");
+        churn(&cluster, &KEYS, MIB, 6 * MIB, 64 * MIB).await;
+    }
+
+    /// The leader keeps writing, taking snapshots and purging while the follower receives its snapshot.
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_follower_needs_one_snapshot_and_is_ready_only_when_caught_up() {
+        admit_heavy();
+        let mut cluster = start(3, "--shards 1").await;
+        cluster.kill(2).await.expect("killed");
+        churn(&cluster, &["a"], 500_000, 40 * MIB, 100 * MIB).await;
+        for node in 0..2 {
+            assert_eq!(ask_node(&cluster, node, "SAVE").await, "OK");
+        }
+        let committed = metric(&cluster, 0, "weir_raft_committed_index", &["0"]).await;
+
+        let addresses = cluster.addresses();
+        let mut leader = connect(&cluster, leader_of(&cluster, "a").await).await;
+        let load = async {
+            loop {
+                write(&addresses[..2], "XADD a MAXLEN 80 * f", 500_000, 20).await.expect("writes continue");
+                ask(&mut leader, "BGSAVE").await;
+            }
+        };
+        tokio::select! {
+            started = cluster.start_all() => started.expect("the follower gets ready"),
+            () = load => {}
+        }
+        assert!(metric(&cluster, 2, "weir_raft_applied_index", &["0"]).await >= committed, "ready too early");
+        expect_probe(&cluster, 0, "/safe-to-stop", "200", "safe to stop").await;
+        assert_eq!(metric(&cluster, 2, "weir_snapshot_installs_total", &["0"]).await, Some(1.0));
+
+        cluster.kill(0).await.expect("killed");
+        assert_eq!(run(&cluster, "SET b 1").await, "OK");
+        for node in 1..3 {
+            expect_probe(&cluster, node, "/safe-to-stop", "503", "too few other replicas").await;
+        }
+    }
+
+    /// Counts log entries rather than time: a fixed quota of 1,000 keys would need 60.
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn expiry_takes_more_keys_per_round_when_it_falls_behind() {
+        admit_heavy();
+        let cluster = start(3, "--shards 1").await;
+        let leader = leader_of(&cluster, "a").await;
+        let entries =
+            async || metric(&cluster, leader, "weir_raft_last_index", &["0"]).await.expect("a gauge");
+        let before = entries().await;
+        let pairs: String = (0..60_000).map(|n| format!("{{a}}{n} v ")).collect();
+        assert_eq!(ask_node(&cluster, leader, &format!("MSETEX 60000 {pairs}PX 1")).await, "1");
+        let empty = async || ask_node(&cluster, leader, "INFO memory").await.contains("used_memory:0");
+        eventually("all keys have expired", empty).await;
+        let used = entries().await - before;
+        assert!(used < 40.0, "{used} log entries");
+    }
 }

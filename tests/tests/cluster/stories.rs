@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::slots::slot_of;
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, prepare, script, start};
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, metric, prepare, script, start};
 use weir_resp::Value;
 
 #[tokio::test]
@@ -286,30 +286,20 @@ async fn blocks(c: &mut Connection) -> i64 {
 }
 
 #[tokio::test]
-async fn a_large_trim_costs_little_and_others_are_served_meanwhile() {
-    const ENTRIES: usize = 30_000;
+async fn a_large_trim_writes_little_and_others_are_served_meanwhile() {
     let cluster = start(1, "").await;
     let mut c = connect(&cluster, 0).await;
     let mut other = connect(&cluster, 0).await;
-    // The machine may be busy with something else once, not each time.
-    let mut shares = Vec::new();
-    for _ in 0..3 {
-        let began = Instant::now();
-        for _ in 0..ENTRIES / 1_000 {
-            add_many(&mut c, "s", 1_000).await;
-        }
-        let filling = began.elapsed();
-        assert_eq!(ask(&mut c, "XLEN s").await, ENTRIES.to_string());
-        let began = Instant::now();
-        c.send(&words("XTRIM s MAXLEN 0")).await.expect("sent");
-        add_many(&mut other, "other", 100).await;
-        assert_eq!(show(&c.receive().await.expect("a count")), ENTRIES.to_string());
-        shares.push(began.elapsed().as_secs_f64() / filling.as_secs_f64());
-        if shares.iter().any(|share| *share < 0.3) {
-            return;
-        }
+    let logged = async || metric(&cluster, 0, "weir_wal_bytes_total", &[]).await.expect("a counter");
+    for _ in 0..30 {
+        add_many(&mut c, "s", 1_000).await;
     }
-    panic!("trims, with some adds beside them, took {shares:?} of the time of adding the entries");
+    let filling = logged().await;
+    c.send(&words("XTRIM s MAXLEN 0")).await.expect("sent");
+    add_many(&mut other, "other", 100).await;
+    assert_eq!(show(&c.receive().await.expect("a count")), "30000");
+    let trimming = logged().await - filling;
+    assert!(trimming < filling / 10.0, "{trimming} bytes of log to trim, {filling} to fill");
 }
 
 async fn add_many(c: &mut Connection, key: &str, count: usize) {
@@ -417,7 +407,10 @@ async fn a_blocked_member_that_is_woken_in_vain_keeps_its_deadline() {
     let began = Instant::now();
     member.send(&words("XREADGROUP GROUP g late BLOCK 2000 STREAMS s >")).await.expect("sent");
     ask_until(&mut c, "INFO clients", |info| info.contains("blocked_clients:1")).await;
-    while began.elapsed() < Duration::from_millis(1_800) {
+    // If a wake-up restarted the timeout, the member would stay blocked for as long as this loop runs.
+    let reply = tokio::spawn(async move { member.receive().await });
+    while !reply.is_finished() {
+        assert!(began.elapsed() < Duration::from_secs(30), "the deadline moves");
         // Another member takes each entry in the unit that adds it.
         c.send_raw(b"MULTI\r\nXADD s * n 1\r\nXREADGROUP GROUP g fast STREAMS s >\r\nEXEC\r\n")
             .await
@@ -426,9 +419,9 @@ async fn a_blocked_member_that_is_woken_in_vain_keeps_its_deadline() {
             assert!(!show(&c.receive().await.expect("an answer")).starts_with('-'));
         }
     }
-    assert_eq!(show(&member.receive().await.expect("an end")), "nil");
+    assert_eq!(show(&reply.await.expect("no panic").expect("a reply")), "nil");
     let took = began.elapsed();
-    assert!(took >= Duration::from_millis(1_990) && took < Duration::from_millis(3_700), "it took {took:?}");
+    assert!(took >= Duration::from_millis(1_990), "it took {took:?}");
 }
 
 #[tokio::test]

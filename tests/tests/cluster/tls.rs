@@ -72,6 +72,8 @@ async fn a_whole_cluster_over_tls_tells_tls_clients_tls_ports_also_after_a_failo
 
     cluster.kill(1).await.expect("killed");
     for n in 0..30 {
+        // A write on the dead connection would have an unknown outcome; a read finds the new leader.
+        assert_eq!(client.xlen(format!("k{n}")).await, Ok(1));
         client.xadd(format!("k{n}")).field("n", "again").await.expect("added after a failover");
     }
     // Large values need more than one TLS record and several writes.
@@ -130,56 +132,6 @@ async fn wrong_expired_and_missing_certificates_are_typed_errors_within_the_dead
 }
 
 #[tokio::test]
-async fn a_node_whose_certificate_does_not_fit_is_no_member_until_it_does() {
-    let files = tempfile::tempdir().expect("a directory");
-    let dir = files.path();
-    let (ours, theirs) = (Authority::new(), Authority::new());
-    ours.write(dir, "ca");
-    let place = dir.display();
-    let mut cluster = prepare(
-        3,
-        &format!(
-            "--tls-cluster --tls-cert-file {place}/{{port}}.crt --tls-key-file {place}/{{port}}.key \
-             --tls-ca-cert-file {place}/ca.crt"
-        ),
-    );
-    let own = |cluster: &TestCluster, node: usize| cluster.port(node).to_string();
-    for node in 0..3 {
-        ours.sign(dir, &own(&cluster, node), &[HERE], Good::Now);
-    }
-    cluster.start_all().await.expect("ready");
-    let last = own(&cluster, 2);
-    let mut c = connect(&cluster, 0).await;
-    let alone = |nodes: &str| nodes.contains("fail");
-    for round in 0..3 {
-        cluster.kill(2).await.expect("killed");
-        match round {
-            0 => ours.sign(dir, &last, &[HERE], Good::Past),
-            1 => theirs.sign(dir, &last, &[HERE], Good::Now),
-            // A client's certificate, by the same authority.
-            _ => ours.sign(dir, &last, &["app"], Good::Now),
-        };
-        cluster.spawn(2).expect("started");
-        ask_until(&mut c, "CLUSTER NODES", alone).await;
-        // Longer than an election, and than some announcements.
-        let stays_out = async {
-            loop {
-                let nodes = ask(&mut c, "CLUSTER NODES").await;
-                assert!(alone(&nodes), "round {round}: {nodes}");
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        let _ = timeout(Duration::from_millis(1500), stays_out).await;
-
-        ours.sign(dir, &last, &[HERE], Good::Now);
-        cluster.process(2).expect("runs").signal(Signal::HangUp).expect("told");
-        cluster.wait_ready(2).await.expect("a member again without a restart");
-        let mut c = connect(&cluster, 0).await;
-        ask_until(&mut c, "CLUSTER NODES", |nodes| !alone(nodes)).await;
-    }
-}
-
-#[tokio::test]
 async fn files_that_do_not_fit_keep_a_node_from_starting_with_one_line() {
     let files = tempfile::tempdir().expect("a directory");
     let dir = files.path();
@@ -229,23 +181,84 @@ async fn a_certificate_that_would_be_rejected_does_not_replace_a_good_one() {
     }
 }
 
-#[tokio::test]
-async fn the_plain_port_uses_tls_on_request_and_warns_otherwise() {
-    let files = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new();
-    let ca = authority.write(files.path(), "ca");
-    authority.sign(files.path(), "node", &[HERE], Good::Now);
-    let mut cluster = prepare(3, &arguments(files.path(), "--tls-auth-clients no --plain-port {plain-port}"));
-    cluster.set_variable(0, "WEIR_PLAIN_PORT_TLS", "yes");
-    cluster.start_all().await.expect("ready");
-    let port = cluster.plain_port(0).to_string();
-    assert_eq!(why(dial(&[format!("{HERE}:{port}")], None).await), TlsReason::NotTls);
-    // These keys are in three different shards.
-    for key in ["a", "b", "c"] {
-        let mut cli = std::process::Command::new("redis-cli");
-        let output = cli.args(["--tls", "--cacert"]).arg(&ca).args(["-p", &port, "INCR", key]).output();
-        assert_eq!(output.expect("redis-cli runs").stdout, b"1\n");
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_node_whose_certificate_does_not_fit_is_no_member_until_it_does() {
+        let files = tempfile::tempdir().expect("a directory");
+        let dir = files.path();
+        let (ours, theirs) = (Authority::new(), Authority::new());
+        ours.write(dir, "ca");
+        let place = dir.display();
+        let mut cluster = prepare(
+            3,
+            &format!(
+                "--tls-cluster --tls-cert-file {place}/{{port}}.crt --tls-key-file {place}/{{port}}.key \
+                 --tls-ca-cert-file {place}/ca.crt"
+            ),
+        );
+        let own = |cluster: &TestCluster, node: usize| cluster.port(node).to_string();
+        for node in 0..3 {
+            ours.sign(dir, &own(&cluster, node), &[HERE], Good::Now);
+        }
+        cluster.start_all().await.expect("ready");
+        let last = own(&cluster, 2);
+        let mut c = connect(&cluster, 0).await;
+        let address = format!("{}@", cluster.address(2));
+        let alone = |nodes: &str| nodes.lines().any(|line| line.contains(&address) && line.contains("fail"));
+        for round in 0..3 {
+            cluster.kill(2).await.expect("killed");
+            match round {
+                0 => ours.sign(dir, &last, &[HERE], Good::Past),
+                1 => theirs.sign(dir, &last, &[HERE], Good::Now),
+                // A client's certificate, by the same authority.
+                _ => ours.sign(dir, &last, &["app"], Good::Now),
+            };
+            std::fs::write(cluster.log(2), "").expect("the log is emptied");
+            cluster.spawn(2).expect("started");
+            // Wait until the new process has been rejected. Earlier, a last message of the killed one can clear the flag.
+            wait_for_log(&cluster.log(2), "peer stopped responding").await;
+            ask_until(&mut c, "CLUSTER NODES", alone).await;
+            // Longer than an election, and than some announcements.
+            let stays_out = async {
+                loop {
+                    let nodes = ask(&mut c, "CLUSTER NODES").await;
+                    assert!(alone(&nodes), "round {round}: {nodes}");
+                    sleep(Duration::from_millis(50)).await;
+                }
+            };
+            let _ = timeout(Duration::from_millis(1500), stays_out).await;
+
+            ours.sign(dir, &last, &[HERE], Good::Now);
+            cluster.process(2).expect("runs").signal(Signal::HangUp).expect("told");
+            cluster.wait_ready(2).await.expect("a member again without a restart");
+            let mut c = connect(&cluster, 0).await;
+            ask_until(&mut c, "CLUSTER NODES", |nodes| !alone(nodes)).await;
+        }
     }
-    wait_for_log(&cluster.log(1), "set plain-port-tls").await;
-    assert!(!cluster.process(0).expect("runs").output().contains("set plain-port-tls"));
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_plain_port_uses_tls_on_request_and_warns_otherwise() {
+        let files = tempfile::tempdir().expect("a directory");
+        let authority = Authority::new();
+        let ca = authority.write(files.path(), "ca");
+        authority.sign(files.path(), "node", &[HERE], Good::Now);
+        let mut cluster =
+            prepare(3, &arguments(files.path(), "--tls-auth-clients no --plain-port {plain-port}"));
+        cluster.set_variable(0, "WEIR_PLAIN_PORT_TLS", "yes");
+        cluster.start_all().await.expect("ready");
+        let port = cluster.plain_port(0).to_string();
+        assert_eq!(why(dial(&[format!("{HERE}:{port}")], None).await), TlsReason::NotTls);
+        // These keys are in three different shards.
+        for key in ["a", "b", "c"] {
+            let mut cli = std::process::Command::new("redis-cli");
+            let output = cli.args(["--tls", "--cacert"]).arg(&ca).args(["-p", &port, "INCR", key]).output();
+            assert_eq!(output.expect("redis-cli runs").stdout, b"1\n");
+        }
+        wait_for_log(&cluster.log(1), "set plain-port-tls").await;
+        assert!(!cluster.process(0).expect("runs").output().contains("set plain-port-tls"));
+    }
 }

@@ -1,7 +1,7 @@
 //! Users on a whole cluster: the same on every node at once, kept over restarts, and checked where they work.
 
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use weir_client::{Client, Error, Options};
 use weir_harness::connection::Connection;
 use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
@@ -88,30 +88,6 @@ async fn gone(connection: &mut Connection) {
 }
 
 #[tokio::test]
-async fn users_can_be_changed_through_a_failover_and_never_half() {
-    let mut cluster = start(3, "").await;
-    cluster.kill(0).await.expect("killed");
-    for n in 0..20 {
-        let node = 1 + n % 2;
-        let mut c = connect(&cluster, node).await;
-        let made = ask(&mut c, &format!("ACL SETUSER u{n} on >p{n} ~k{n} +@read")).await;
-        assert_eq!(made, "OK");
-    }
-    cluster.start_all().await.expect("ready");
-    let mut c = connect(&cluster, 0).await;
-    let all = ask_until(&mut c, "ACL USERS", |users| users.matches('u').count() >= 21).await;
-    for n in 0..20 {
-        assert!(all.contains(&format!("u{n}")), "{all}");
-    }
-    // Without a majority nothing is changed, and the answer does not claim otherwise.
-    cluster.kill(1).await.expect("killed");
-    cluster.kill(2).await.expect("killed");
-    sleep(Duration::from_millis(1500)).await;
-    let reply = ask(&mut c, "ACL SETUSER late on").await;
-    assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-UNKNOWN"), "{reply}");
-}
-
-#[tokio::test]
 async fn a_wrong_password_is_a_typed_error_and_the_right_one_works_through_the_client() {
     let cluster = start(3, "--requirepass first").await;
     let mut c = connect(&cluster, 0).await;
@@ -136,4 +112,33 @@ async fn a_wrong_password_is_a_typed_error_and_the_right_one_works_through_the_c
     app.xadd("app:1").field("n", "1").await.expect("its own key");
     let refused = app.xadd("k1").field("n", "1").await.expect_err("not its key");
     assert!(matches!(&refused, Error::Auth(error) if error.code() == "NOPERM"), "{refused}");
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn users_can_be_changed_through_a_failover_and_never_half() {
+        let mut cluster = start(3, "").await;
+        cluster.kill(0).await.expect("killed");
+        for n in 0..20 {
+            let node = 1 + n % 2;
+            let mut c = connect(&cluster, node).await;
+            let made = ask(&mut c, &format!("ACL SETUSER u{n} on >p{n} ~k{n} +@read")).await;
+            assert_eq!(made, "OK");
+        }
+        cluster.start_all().await.expect("ready");
+        let mut c = connect(&cluster, 0).await;
+        let all = ask_until(&mut c, "ACL USERS", |users| users.matches('u').count() >= 21).await;
+        for n in 0..20 {
+            assert!(all.contains(&format!("u{n}")), "{all}");
+        }
+        // Without a majority nothing is changed, and the answer does not claim otherwise.
+        cluster.kill(1).await.expect("killed");
+        cluster.kill(2).await.expect("killed");
+        ask_until(&mut c, "CLUSTER INFO", |info| info.contains("cluster_state:fail")).await;
+        let reply = ask(&mut c, "ACL SETUSER late on").await;
+        assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-UNKNOWN"), "{reply}");
+    }
 }

@@ -4,7 +4,9 @@
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, script, start};
+use weir_harness::testing::{
+    ask, ask_until, connect, key_led_by, script, start, start_with_defaults, wait_for,
+};
 
 const WITHIN: Duration = Duration::from_secs(20);
 
@@ -34,8 +36,8 @@ async fn watched_keys_share_a_slot_and_a_watch_ends_with_its_transaction() {
     }
     assert_eq!(answers, ["1", "OK", "OK", "QUEUED", "[1]"]);
     // A key that is due by its clock is watched as a key that is not there.
-    script(&mut c, &format!("PEXPIRE {key} 40 => 1\nWATCH {key} => OK")).await;
-    tokio::time::sleep(Duration::from_millis(60)).await;
+    script(&mut c, &format!("PEXPIRE {key} 1500 => 1\nWATCH {key} => OK")).await;
+    ask_until(&mut other, &format!("EXISTS {key}"), |reply| reply == "0").await;
     script(&mut c, &format!("MULTI => OK\nXLEN {key} => QUEUED\nEXEC => nil")).await;
     script(&mut c, &format!("WATCH {key} => OK\nMULTI => OK\nXLEN {key} => QUEUED\nEXEC => [0]")).await;
 }
@@ -72,43 +74,54 @@ async fn count_on(c: &mut Connection, key: &str) -> Result<bool, String> {
 
 #[tokio::test]
 async fn transactions_that_watch_never_overtake_each_other_also_when_leaders_change() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let key = key_led_by(&cluster, 0).await;
     let addresses = cluster.addresses();
-    let stop = tokio::time::Instant::now() + Duration::from_secs(6);
+    let (stop, stopped) = tokio::sync::watch::channel(false);
     let clients: Vec<_> = (0..4)
         .map(|_| {
-            let (addresses, key) = (addresses.clone(), key.clone());
+            let (addresses, key, stopped) = (addresses.clone(), key.clone(), stopped.clone());
             tokio::spawn(async move {
                 let (mut done, mut refused) = (0, 0);
-                while tokio::time::Instant::now() < stop {
+                while !*stopped.borrow() {
                     for address in &addresses {
                         let Ok(mut c) = Connection::open(address, Duration::from_secs(1)).await else {
                             continue;
                         };
-                        while tokio::time::Instant::now() < stop {
+                        while !*stopped.borrow() {
                             match count_on(&mut c, &key).await {
                                 Ok(true) => done += 1,
                                 Ok(false) => refused += 1,
                                 Err(_) => break,
                             }
                         }
+                        tokio::time::sleep(Duration::from_millis(5)).await;
                     }
                 }
                 (done, refused)
             })
         })
         .collect();
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    let others = [cluster.address(1), cluster.address(2)];
+    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut reach = async |wanted: usize| {
+        wait_for("enough transactions commit", async || {
+            let length = client.insist(&key, &["XLEN", &key], WITHIN).await.expect("a length");
+            show(&length).parse::<usize>().ok().filter(|length| *length >= wanted)
+        })
+        .await
+    };
+    reach(100).await;
     cluster.kill(0).await.expect("killed");
+    let at_failover = reach(0).await;
+    reach(at_failover + 100).await;
+    stop.send_replace(true);
     let (mut done, mut refused) = (0, 0);
     for client in clients {
         let (client_done, client_refused) = client.await.expect("a client");
         done += client_done;
         refused += client_refused;
     }
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
     let entries = client.insist(&key, &words(&format!("XRANGE {key} - +")), WITHIN).await.expect("entries");
     let weir_resp::Value::Array(entries) = entries else { panic!("{entries:?}") };
     for (at, entry) in entries.iter().enumerate() {
