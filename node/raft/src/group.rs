@@ -414,6 +414,11 @@ impl Group {
     }
 
     #[cfg(test)]
+    pub(crate) fn read_rounds(&self) -> usize {
+        self.0.reads.rounds()
+    }
+
+    #[cfg(test)]
     pub(crate) fn reversions(&self) -> &Reversions {
         &self.0.reversions
     }

@@ -40,6 +40,8 @@ type Answer = Result<u64, ReadError>;
 struct Waiters {
     asking: Vec<oneshot::Sender<Answer>>,
     stopped: bool,
+    #[cfg(test)]
+    rounds: usize,
 }
 
 /// The queue before the next round.
@@ -66,6 +68,11 @@ impl ReadIndex {
         told.await.unwrap_or(Err(ReadError::Stopped))
     }
 
+    #[cfg(test)]
+    pub(crate) fn rounds(&self) -> usize {
+        self.waiters.lock().rounds
+    }
+
     pub(crate) fn stop(&self) {
         let mut waiters = self.waiters.lock();
         waiters.stopped = true;
@@ -79,6 +86,10 @@ impl ReadIndex {
             let asking = std::mem::take(&mut self.waiters.lock().asking);
             if asking.is_empty() {
                 continue;
+            }
+            #[cfg(test)]
+            {
+                self.waiters.lock().rounds += 1;
             }
             let answer = round(&raft, lease.quorum_timeout()).await;
             for asker in asking {

@@ -43,6 +43,12 @@ fn pending(delivered_ms: u64) -> Machine {
         machine.apply(at(1), &Command::Xadd(add), false);
     }
     machine.apply(at(delivered_ms), &Command::Xreadgroup(read(None)), false);
+    make_one_idle(&mut machine, delivered_ms);
+    assert_eq!(machine.stats().pending, PENDING);
+    machine
+}
+
+fn make_one_idle(machine: &mut Machine, now_ms: u64) {
     let older = Xclaim {
         key: key(),
         group: group(),
@@ -55,31 +61,34 @@ fn pending(delivered_ms: u64) -> Machine {
         justid: true,
         last_id: None,
     };
-    machine.apply(at(delivered_ms), &Command::Xclaim(older), false);
-    assert_eq!(machine.stats().pending, PENDING);
-    machine
+    machine.apply(Stamp { now_ms }, &Command::Xclaim(older), false);
 }
 
 #[test]
 fn a_claim_finds_the_one_idle_entry_among_a_million() {
+    let began = Instant::now();
     let mut machine = pending(1_000_000);
+    let filling = began.elapsed();
     let claim = Command::XreadgroupWithin {
         read: Xreadgroup { consumer: Bytes::from_static(b"d"), ..read(Some(10)) },
         claim_min_idle_ms: Some(IDLE_MS / 2),
         limits: ReadLimits::default(),
     };
-    let began = Instant::now();
-    let reply = machine.apply(Stamp { now_ms: 1_000_100 }, &claim, true).reply;
-    let took = began.elapsed();
-    let Reply::Streams(streams) = reply else { panic!("{reply:?}") };
-    let ids: Vec<EntryId> = streams[0].1.iter().map(|entry| entry.id).collect();
-    assert_eq!(ids, [EntryId::new(PENDING / 2, 0)]);
-    let began = Instant::now();
-    let nothing = machine.apply(Stamp { now_ms: 1_000_100 }, &claim, true).reply;
-    println!("found one of {PENDING} in {took:?}, that there is none more in {:?}", began.elapsed());
-    assert_eq!(nothing, Reply::NilArray);
-    // A walk over all of them takes some fifty milliseconds where this takes a fraction of one.
-    assert!(took.as_millis() < 10, "{took:?}");
+    let mut samples = Vec::new();
+    for _ in 0..21 {
+        make_one_idle(&mut machine, 1_000_100);
+        let began = Instant::now();
+        let reply = machine.apply(Stamp { now_ms: 1_000_100 }, &claim, true).reply;
+        samples.push(began.elapsed());
+        let Reply::Streams(streams) = reply else { panic!("{reply:?}") };
+        let ids: Vec<EntryId> = streams[0].1.iter().map(|entry| entry.id).collect();
+        assert_eq!(ids, [EntryId::new(PENDING / 2, 0)]);
+        assert_eq!(machine.apply(Stamp { now_ms: 1_000_100 }, &claim, true).reply, Reply::NilArray);
+    }
+    // A full scan would cost a few percent of the filling. The ratio does not depend on the machine's speed, and the
+    // median does not depend on the scheduler.
+    samples.sort();
+    assert!(samples[10] < filling / 500, "{samples:?} after filling for {filling:?}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use weir_env::{Env, OpenMode, TaskHandle};
 use weir_store::{Durability, GroupId, SnapshotStore, Wal, WalOptions};
 
@@ -24,6 +24,12 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) const CLUSTER: &str = "c0ffee";
 pub(super) const GROUP: GroupId = GroupId(1);
 
+/// Longer than the defaults, so that a busy machine does not cause elections.
+pub(super) const TIMINGS: RaftTimings =
+    RaftTimings { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 700 };
+
+/// Tests are threads of one process, and share its open file limit.
+static CLUSTERS: Semaphore = Semaphore::const_new(4);
 static NONCE: AtomicU64 = AtomicU64::new(1);
 
 pub(super) fn fresh_nonce() -> u64 {
@@ -102,12 +108,7 @@ pub(super) struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            nodes: 3,
-            timings: RaftTimings::default(),
-            snapshot_log_bytes: 1 << 30,
-            durability: Durability::Always,
-        }
+        Self { nodes: 3, timings: TIMINGS, snapshot_log_bytes: 1 << 30, durability: Durability::Always }
     }
 }
 
@@ -118,6 +119,7 @@ pub(super) struct Cluster {
     settings: Settings,
     addrs: BTreeMap<u64, String>,
     dir: tempfile::TempDir,
+    _permit: SemaphorePermit<'static>,
 }
 
 impl Cluster {
@@ -128,6 +130,7 @@ impl Cluster {
 
     pub(super) async fn start_with(settings: Settings) -> Self {
         let mut cluster = Self {
+            _permit: CLUSTERS.acquire().await.unwrap(),
             nodes: BTreeMap::new(),
             net: Loopback::new(Env::system().net),
             disks: (1..=9).map(|id| (id, SlowDisk::new(Env::system().disk))).collect(),

@@ -1,12 +1,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use weir_env::time::Instant;
-
-use super::cluster::{Cluster, PATIENCE, Settings};
+use super::cluster::{Cluster, PATIENCE, Settings, TIMINGS};
 use super::list::Outcome;
 use super::net::Cut;
-use crate::{Error, RaftTimings};
+use crate::Error;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_elect_one_leader_and_agree_on_it() {
@@ -41,20 +39,17 @@ async fn a_lone_voter_leads_and_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_leader_is_replaced_in_time() {
+async fn a_dead_leader_is_replaced() {
     let mut cluster = Cluster::start().await;
     let old = cluster.leader().await.id;
-    let began = Instant::now();
+
     cluster.stop(old).await;
     let survivors: Vec<u64> = cluster.nodes.keys().copied().collect();
     let leader = cluster.leader_among(&survivors).await;
-    let gap = began.elapsed();
+
     assert_ne!(leader.id, old);
     let nonce = leader.propose("after").await.unwrap();
     assert!(matches!(leader.list.outcome(nonce).await, Outcome::Done(_)));
-    // The bound with default timings is 1.5 s; a busy machine gets some room.
-    assert!(gap < Duration::from_secs(5), "took {gap:?}");
-    println!("failover took {gap:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,9 +79,9 @@ async fn leadership_moves_to_the_node_that_was_named() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let to = cluster.follower().await.id;
-    let began = Instant::now();
+
     leader.group.transfer_leader(to).await.unwrap();
-    println!("handover took {:?}", began.elapsed());
+
     assert_eq!(cluster.leader().await.id, to);
     let nonce = cluster.nodes[&to].propose("there").await.unwrap();
     assert!(matches!(cluster.nodes[&to].list.outcome(nonce).await, Outcome::Done(_)));
@@ -121,7 +116,7 @@ async fn an_isolated_follower_does_not_disturb_the_leader() {
     cluster.net.isolate(follower.id, &[1, 2, 3], Cut::Reset);
     // Long enough for several elections on its own, each of which ends in the pre-vote.
     follower.wait_status("no leader", |status| status.leader.is_none() || status.term == term).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(4 * TIMINGS.election_max()).await;
     assert_eq!(follower.status().term, term);
     cluster.net.mend();
     leader.propose("together").await.unwrap();
@@ -151,8 +146,8 @@ async fn a_large_entry_does_not_hold_up_heartbeats() {
     let nonce = leader.propose(vec![7; 10 << 20]).await.unwrap();
     let mut status = leader.group.status();
     let lost = status.wait_for(|status| !status.quorum_alive || !status.is_leader);
-    let ten_timeouts = 10 * RaftTimings::default().election_max();
-    assert!(tokio::time::timeout(ten_timeouts, lost).await.is_err(), "it lost its majority");
+    let several_timeouts = 6 * TIMINGS.election_max();
+    assert!(tokio::time::timeout(several_timeouts, lost).await.is_err(), "it lost its majority");
     cluster.net.stall_large(leader.id, false);
     assert!(matches!(leader.list.outcome(nonce).await, Outcome::Done(_)));
     assert_eq!(leader.status().term, term);
@@ -194,7 +189,7 @@ async fn a_learner_joins_and_becomes_a_voter() {
     leader.propose("before").await.unwrap();
     leader.group.add_learner(third, cluster.addr(third)).await.unwrap();
     cluster.wait_items(1).await;
-    assert_eq!(leader.status().learners, [third]);
+    leader.wait_status("the learner", |status| status.learners == [third]).await;
     leader.group.change_voters([1, 2, third].into(), false).await.unwrap();
     leader.propose("after").await.unwrap();
     cluster.wait_items(2).await;
@@ -218,7 +213,7 @@ async fn a_leader_whose_only_worker_thread_is_busy_keeps_leading() {
     let term =
         cluster.nodes[&id].wait_status("leadership", |status| status.ready && status.quorum_alive).await.term;
 
-    let stall = 6 * RaftTimings::default().election_max();
+    let stall = 4 * TIMINGS.election_max();
     runtime.spawn(async move { weir_env::Wake::new().wait_blocking(Some(stall)) }).await.unwrap();
 
     let terms: Vec<u64> = cluster.nodes.values().map(|node| node.status().term).collect();

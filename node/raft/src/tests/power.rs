@@ -7,11 +7,9 @@ use weir_store::Durability;
 use super::cluster::{Cluster, PATIENCE, Settings};
 use super::list::{ListView, Outcome};
 use super::net::Cut;
-use crate::RaftTimings;
 
 fn weak() -> Settings {
-    let timings = RaftTimings { heartbeat_ms: 50, election_min_ms: 100, election_max_ms: 150 };
-    Settings { durability: Durability::Os, timings, ..Settings::default() }
+    Settings { durability: Durability::Os, ..Settings::default() }
 }
 
 /// Proposes until so many items were answered in all.
@@ -49,8 +47,8 @@ async fn a_majority_that_lost_answered_entries_elects_nobody() {
     cluster.net.mend();
     cluster.restart(unlucky, ListView::new()).await;
     assert!(*cluster.nodes[&unlucky].group.tail_lost().borrow());
-    // Ten of the longest election timeouts, in which any pair of whole replicas elects a leader.
-    let end = tokio::time::Instant::now() + 10 * weak().timings.election_max();
+    // Four of the longest election timeouts, in which any pair of whole replicas elects a leader.
+    let end = tokio::time::Instant::now() + 4 * weak().timings.election_max();
     while tokio::time::Instant::now() < end {
         for id in [unlucky, late] {
             assert!(!cluster.nodes[&id].status().is_leader, "node {id} leads without what was answered");
@@ -103,7 +101,7 @@ async fn after_a_power_loss_of_all_the_longest_log_that_is_left_goes_on() {
     for id in [1, 2] {
         cluster.restart(id, ListView::new()).await;
     }
-    let end = tokio::time::Instant::now() + 10 * weak().timings.election_max();
+    let end = tokio::time::Instant::now() + 4 * weak().timings.election_max();
     while tokio::time::Instant::now() < end {
         assert!([1, 2].iter().all(|id| !cluster.nodes[id].status().is_leader), "the third may have more");
         tokio::time::sleep(Duration::from_millis(5)).await;

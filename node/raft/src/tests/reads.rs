@@ -1,4 +1,6 @@
-use super::cluster::Cluster;
+use std::task::{Context, Waker};
+
+use super::cluster::{Cluster, TIMINGS};
 use super::list::Outcome;
 use super::net::Cut;
 use crate::ReadError;
@@ -16,21 +18,22 @@ async fn a_read_point_covers_every_write_answered_before() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// On one thread, so that no round can start until every reader has queued.
+#[tokio::test]
 async fn many_readers_share_rounds() {
     let cluster = Cluster::start().await;
-    let leader = cluster.leader().await;
-    let began = weir_env::time::Instant::now();
-    let reads: Vec<_> = (0..1000)
-        .map(|_| {
-            let group = leader.group.clone();
-            tokio::spawn(async move { group.read_index().await })
-        })
-        .collect();
-    for read in reads {
-        read.await.unwrap().unwrap();
+    let group = &cluster.leader().await.group;
+    let before = group.read_rounds();
+    for batch in 1..=3 {
+        let mut reads: Vec<_> = (0..1000).map(|_| Box::pin(group.read_index())).collect();
+        for read in &mut reads {
+            assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        for read in reads {
+            read.await.unwrap();
+        }
+        assert_eq!(group.read_rounds() - before, batch);
     }
-    println!("1000 reads took {:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,7 +75,7 @@ async fn a_slow_disk_neither_deposes_the_leader_nor_holds_up_reads() {
         cluster.disks[&id].hold();
     }
     let held = leader.propose("held up").await.unwrap();
-    let until = weir_env::time::Instant::now() + 4 * crate::RaftTimings::default().election_max();
+    let until = weir_env::time::Instant::now() + 4 * TIMINGS.election_max();
     while weir_env::time::Instant::now() < until {
         let index = leader.group.read_index().await.unwrap();
         leader.group.applied().reached(index).await;
@@ -96,7 +99,7 @@ async fn a_follower_of_an_idle_leader_keeps_hearing_it() {
     let Outcome::Done(at) = leader.list.outcome(nonce).await else { panic!("not done") };
     cluster.wait_items(1).await;
     // Appends of the write are over by then: the commit index itself comes with them or with a heartbeat.
-    tokio::time::sleep(2 * crate::RaftTimings::default().election_max()).await;
+    tokio::time::sleep(2 * TIMINGS.election_max()).await;
     let idle_since = weir_env::time::Instant::now();
     for id in cluster.others(leader.id) {
         let group = &cluster.nodes[&id].group;

@@ -33,28 +33,23 @@ impl Server {
 
     /// `file`: path and text of a settings file.
     pub(crate) async fn start_from(file: Option<(PathBuf, String)>, settings: &[(&str, &str)]) -> Server {
-        let env = Env::system();
-        for _ in 0..50 {
-            // Peer and admin ports lie 10,000 and 20,000 above; all stay below those of outgoing connections.
-            let port = 12_100 + (env.rng.u64() % 600) as u16;
-            let dir = tempfile::tempdir().expect("a directory");
-            let flags = [
-                ("name", "n1".to_owned()),
-                ("dir", dir.path().display().to_string()),
-                ("port", port.to_string()),
-                ("cluster", format!("n1=127.0.0.1:{port}")),
-            ];
-            let settings = settings.iter().map(|(key, value)| (*key, (*value).to_owned()));
-            let flags = flags.into_iter().chain(settings);
-            let flags = flags.map(|(key, value)| (key.to_owned(), value)).collect();
-            let config =
-                Config::load(&Sources { flags, file: file.clone(), ..Sources::default() }).expect("settings");
-            if let Ok(node) = start_node(env.clone(), config).await {
-                timeout(Duration::from_secs(30), node.ready()).await.expect("ready in time");
-                return Server { node, port, _dir: dir };
-            }
-        }
-        panic!("no free port");
+        weir_harness::resources::admit();
+        let port = weir_harness::ports::free_ports(1);
+        let dir = tempfile::tempdir().expect("a directory");
+        let flags = [
+            ("name", "n1".to_owned()),
+            ("dir", dir.path().display().to_string()),
+            ("port", port.to_string()),
+            ("cluster", format!("n1=127.0.0.1:{port}")),
+        ];
+        let settings = settings.iter().map(|(key, value)| (*key, (*value).to_owned()));
+        let flags = flags.into_iter().chain(settings);
+        let flags = flags.map(|(key, value)| (key.to_owned(), value)).collect();
+        let config =
+            Config::load(&Sources { flags, file: file.clone(), ..Sources::default() }).expect("settings");
+        let node = start_node(Env::system(), config).await.expect("started");
+        timeout(Duration::from_secs(30), node.ready()).await.expect("ready in time");
+        Server { node, port, _dir: dir }
     }
 
     fn node(&self) -> &Arc<Node> {

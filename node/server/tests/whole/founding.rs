@@ -1,29 +1,16 @@
 //! Real nodes in this process: founding a cluster, stopping and coming back, and what must be refused.
 
-#![expect(clippy::disallowed_types, reason = "a test may look for free ports itself")]
+#![expect(clippy::disallowed_types, reason = "a test occupies a port")]
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
+use weir_harness::ports::free_ports;
 use weir_server::config::{Config, Sources};
 use weir_server::run::{RunningNode, start_node};
-
-/// A client port whose peer and admin ports are free too.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let base = 10_000 + (std::process::id() % 700) as u16 * 15;
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed);
-        if [0, 10_000, 20_000].into_iter().all(|offset| free(port + offset)) {
-            return port;
-        }
-    }
-}
 
 struct Place {
     dir: tempfile::TempDir,
@@ -32,7 +19,9 @@ struct Place {
 
 impl Place {
     fn new() -> Self {
-        Place { dir: tempfile::tempdir().unwrap(), ports: (0..3).map(|_| free_port()).collect() }
+        weir_harness::resources::admit();
+        let first = free_ports(3);
+        Place { dir: tempfile::tempdir().unwrap(), ports: (first..first + 3).collect() }
     }
 
     fn config(&self, number: usize, more: &[(&str, &str)]) -> Config {

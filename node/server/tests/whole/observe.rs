@@ -9,7 +9,8 @@ fn field(info: &str, name: &str) -> Option<String> {
 
 #[tokio::test]
 async fn a_client_that_knows_no_cluster_reads_the_port_that_it_came_by() {
-    let port = 13_000 + (std::process::id() % 900) as u16;
+    weir_harness::resources::admit();
+    let port = weir_harness::ports::free_ports(1);
     let server = Server::start_with(&[("plain-port", &port.to_string())]).await;
     let info = server.connect_to(port).await.ask("INFO server").await;
     assert_eq!(field(&info, "tcp_port"), Some(port.to_string()));
@@ -276,8 +277,8 @@ async fn paused_clients_wait_and_reads_go_on_where_only_writes_are_meant() {
     assert_eq!(admin.ask("CLIENT UNPAUSE").await, "OK");
     assert_eq!(c.answers(1).await, ["OK"]);
     assert_eq!(other.answers(1).await, ["[OK]"]);
-    assert_eq!(admin.ask("CLIENT PAUSE 150").await, "OK");
     let began = weir_env::time::Instant::now();
+    assert_eq!(admin.ask("CLIENT PAUSE 150").await, "OK");
     assert_eq!(other.ask("PING").await, "PONG");
     assert!(began.elapsed() > std::time::Duration::from_millis(100), "all wait, until the end");
 }

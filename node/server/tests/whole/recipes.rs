@@ -17,18 +17,19 @@ async fn marks_counters_and_leases_work_as_they_are_written_about() {
         DEL done:1-0 => 1
         SETNX done:1-0 c => 1
         XACK s g 1-0 => 1
-        SET ack:e1 1 NX EX 86400 => OK
-        SET ack:e1 1 NX EX 86400 => nil
-        TTL ack:e1 => 86400
+        SET ack:e1 1 NX EX 86499 => OK
+        SET ack:e1 1 NX EX 86499 => nil
+        TTL ack:e1 => 864*
         INCR failures:e1 => 1
-        EXPIRE failures:e1 604800 => 1
+        EXPIRE failures:e1 604899 => 1
         INCR failures:e1 => 2
-        TTL failures:e1 => 604800
+        TTL failures:e1 => 6048*
         DEL failures:e1 => 1
         INCR failures:e1 => 1
-        SET janitor:s one NX PX 150 => OK
+        SET janitor:s one NX PX 30000 => OK
         SET janitor:s two NX PX 30000 => nil
         GET janitor:s => one
+        PEXPIRE janitor:s 150 => 1
         ",
     )
     .await;

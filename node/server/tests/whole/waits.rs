@@ -1,23 +1,19 @@
 //! What WAIT, WAITAOF and FLUSHALL say, against three whole nodes in this process: numbers that are proven, and an end
 //! when nothing more can be proven here.
 
-#![expect(clippy::disallowed_types, reason = "a test may look for free ports itself")]
-
 use bytes::BytesMut;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_env::time::{Instant, sleep, timeout};
 use weir_env::{BoxStream, Env};
+use weir_harness::ports::{PLAIN_OFFSET, free_ports};
+use weir_harness::testing::STEADY_TIMEOUTS;
 use weir_resp::{Value, decode_value, encode_command};
 use weir_server::config::{Config, Sources};
 use weir_server::run::{RunningNode, start_node};
 use weir_server::shard::ShardHandle;
 use weir_stream::key_slot;
-
-/// From a node's port to its plain port.
-const PLAIN_ABOVE: u16 = 1_500;
 
 /// Three nodes and six shards, so that a node leads more than one.
 pub(crate) struct Cluster {
@@ -32,20 +28,10 @@ impl Cluster {
     }
 
     async fn start_in(durability: &str) -> Cluster {
-        let env = Env::system();
+        weir_harness::resources::admit();
         let dir = tempfile::tempdir().expect("a directory");
-        let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        let mut ports = Vec::new();
-        while ports.len() < 3 {
-            // Peer and admin ports lie 10,000 and 20,000 above, the plain one near; all stay below those of outgoing
-            // connections.
-            let port = 11_300 + (env.rng.u64() % 700) as u16;
-            if !ports.contains(&port)
-                && [0, PLAIN_ABOVE, 10_000, 20_000].into_iter().all(|above| free(port + above))
-            {
-                ports.push(port);
-            }
-        }
+        let first = free_ports(3);
+        let ports = Vec::from_iter(first..first + 3);
         let list: Vec<String> =
             ports.iter().enumerate().map(|(i, port)| format!("n{}=127.0.0.1:{port}", i + 1)).collect();
         let starts = ports.iter().enumerate().map(|(i, port)| {
@@ -53,15 +39,17 @@ impl Cluster {
                 ("name", format!("n{}", i + 1)),
                 ("dir", dir.path().join(i.to_string()).display().to_string()),
                 ("port", port.to_string()),
-                ("plain-port", (port + PLAIN_ABOVE).to_string()),
+                ("plain-port", (port + PLAIN_OFFSET).to_string()),
                 ("cluster", list.join(",")),
                 ("shards", "6".to_owned()),
                 ("wal-segment-bytes", "1mb".to_owned()),
                 ("durability", durability.to_owned()),
                 ("follower-read-staleness-ms-max", "300".to_owned()),
             ]
+            .into_iter()
+            .chain(STEADY_TIMEOUTS.map(|(key, value)| (key, value.to_owned())))
             .map(|(key, value)| (key.to_owned(), value))
-            .into();
+            .collect();
             let config = Config::load(&Sources { flags, ..Sources::default() }).expect("settings");
             start_node(Env::system(), config)
         });
@@ -91,7 +79,7 @@ impl Cluster {
 
     /// A connection to a node's port for clients that know no cluster.
     pub(crate) async fn connect_plain(&self, node: usize) -> Client {
-        self.connect_at(self.ports[node] + PLAIN_ABOVE).await
+        self.connect_at(self.ports[node] + PLAIN_OFFSET).await
     }
 
     async fn connect_at(&self, port: u16) -> Client {
