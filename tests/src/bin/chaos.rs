@@ -22,48 +22,47 @@ use weir_tests::report::print_violations;
 
 #[derive(Parser)]
 #[command(
-    about = "Rounds of faults against real weir processes in network namespaces, checked from what clients saw"
+    about = "Inject process, network, disk and clock faults into a real cluster and check the client history",
+    after_help = "Network faults and full disks need root and Linux namespaces. Exits with 1 if a check fails."
 )]
 struct Arguments {
-    /// Rounds to play, about ten seconds each.
+    /// Number of rounds, about ten seconds each
     #[arg(long, default_value_t = 30)]
     rounds: u64,
-    /// The first round: each draws its fault from the seed and its number alone.
+    /// Number of the first round. A round's fault depends only on the seed and this number
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Draws the faults and the clients' choices. Processes are not simulated: a repeated seed gives the same faults,
-    /// not the same run.
+    /// Seed for faults and client operations. It repeats the faults, but not their exact timing
     #[arg(long)]
     seed: Option<u64>,
-    /// Nodes of the cluster.
+    /// Number of nodes, 3 to 5
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=5))]
     nodes: u16,
-    /// Only these kinds of faults.
+    /// Inject only these faults (comma-separated)
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// XADDs a second of all producers together, at most.
+    /// Maximum XADDs per second, over all producers
     #[arg(long, default_value_t = 1500)]
     rate: u32,
-    /// Plants a bug in every node; the run then succeeds when it is caught. `all`: each in turn. Needs a weir with test
-    /// hooks.
+    /// Enable a planted bug, or `all` in turn, and succeed only if it is detected. Needs a build with debug assertions
     #[arg(long)]
     planted: Option<String>,
-    /// Writes every round as JSON, after each.
+    /// Write the results to this JSON file after every round
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Goes on where the run in this file ended (as --json wrote it) and writes it there; --rounds counts them all.
+    /// Continue the run saved by --json and update that file. --rounds includes the finished rounds
     #[arg(long, conflicts_with_all = ["json", "from"])]
     resume: Option<PathBuf>,
-    /// The weir program; else WEIR_BIN, else the one beside this program.
+    /// The weir binary to test [default: $WEIR_BIN, or built from this workspace]
     #[arg(long)]
     weir: Option<PathBuf>,
-    /// Where data, logs and a failed round's history go (default: a temporary directory, removed after a clean run).
+    /// Directory for data, logs and the history of a failure [default: temporary, removed on success]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Plain processes on the loopback address, as if namespaces were not allowed.
+    /// Run on the loopback interface without namespaces, and skip the faults that need them
     #[arg(long)]
     no_sandbox: bool,
-    /// This program runs inside already.
+    /// Set when the program has restarted itself inside the namespaces
     #[arg(long, hide = true)]
     inside: bool,
 }

@@ -17,18 +17,21 @@ use weir_client::{Client, EntryId, Producer};
 use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
 
 #[derive(Parser)]
-#[command(about = "Exactly-once appends through failovers of three weir processes")]
+#[command(
+    about = "Append entries with the Rust client while leaders are killed",
+    after_help = "Exits with a non-zero status if an entry is missing, duplicated or out of order."
+)]
 struct Arguments {
-    /// Appends of all producers together.
+    /// Total number of appends
     #[arg(long, default_value_t = 1_000_000)]
     appends: u64,
-    /// Leaders killed meanwhile, spread evenly over the appends.
+    /// Number of leaders to kill, spread evenly over the run
     #[arg(long, default_value_t = 20)]
     failovers: u64,
-    /// Streams; each has one producer.
+    /// Number of streams, each with one producer
     #[arg(long, default_value_t = 12)]
     streams: u64,
-    /// The weir program; else WEIR_BIN, else the one beside this program.
+    /// The weir binary to test [default: $WEIR_BIN, or built from this workspace]
     #[arg(long)]
     weir: Option<PathBuf>,
 }

@@ -17,31 +17,33 @@ use weir_tests::report::{self, Phase};
 use weir_tests::workload::{self, Clients, Crowd, Stage};
 
 #[derive(Parser)]
-#[command(about = "Faults against three weir processes, checked from what clients saw")]
+#[command(
+    about = "Kill, pause and restart three weir processes under load and check the client history",
+    after_help = "If a check fails, keeps the history, logs and data, and exits with a non-zero status."
+)]
 struct Arguments {
-    /// About how long faults go on; every kind comes at least once (about 60 s).
+    /// Approximate duration. Every kind of fault is injected at least once, which takes about 60 s
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Draws the faults and the clients' choices. Processes are not simulated: a repeated seed gives the same faults,
-    /// not the same run.
+    /// Seed for faults and client operations. It repeats the faults, but not their exact timing
     #[arg(long)]
     seed: Option<u64>,
-    /// XADDs a second of all producers together, at most.
+    /// Maximum XADDs per second, over all producers
     #[arg(long, default_value_t = 2000)]
     rate: u32,
-    /// The weir program; else WEIR_BIN, else the one beside this program.
+    /// The weir binary to test [default: $WEIR_BIN, or built from this workspace]
     #[arg(long)]
     weir: Option<PathBuf>,
-    /// Where data, logs and a failed run's history go (default: a temporary directory, removed after a clean run).
+    /// Directory for data, logs and the history of a failure [default: temporary, removed on success]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// No faults and no processes: the workload against nodes that run already, as host:port,host:port,...
+    /// Run the workload without faults against an existing cluster (host:port,host:port,...)
     #[arg(long, value_delimiter = ',')]
     attach: Vec<String>,
-    /// Writes the history, one JSON line a call, also after a clean run.
+    /// Write the history to this file, one JSON line per call, even on success
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Further arguments of `weir start`.
+    /// Extra arguments for `weir start`
     #[arg(last = true)]
     node_arguments: Vec<String>,
 }

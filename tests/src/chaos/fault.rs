@@ -16,65 +16,65 @@ use weir_harness::process::Signal;
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     Calm,
-    /// kill -9 of a leader.
+    /// Kill a leader.
     KillLeader,
-    /// kill -9 of a leader, and again while it comes back.
+    /// Kill a leader, and again while it restarts.
     KillTwice,
-    /// kill -9 of all but one, so that no majority is left for a while.
+    /// Kill all nodes but one.
     KillMajority,
-    /// kill -9 of every node at once.
+    /// Kill all nodes at once.
     KillAll,
-    /// As kill-all, of nodes whose disks forget what was not synced.
+    /// Kill all nodes and discard their unsynced writes.
     PowerLoss,
-    /// kill -9 of all, again and again while they come back.
+    /// Kill all nodes repeatedly while they restart.
     PowerFlickers,
-    /// SIGSTOP of a leader past any lease.
+    /// Pause a leader for longer than its lease.
     PauseLeader,
-    /// SIGSTOP of any node for a moment.
+    /// Pause a random node briefly.
     PauseNode,
-    /// SIGSTOP of all but one, past any lease.
+    /// Pause all nodes but one for longer than a lease.
     PauseMajority,
-    /// SIGTERM, exit 0, start, one node after the other.
+    /// Stop each node with SIGTERM and restart it, one at a time.
     RollingRestart,
-    /// A leader and the others exchange no packets; clients reach all.
+    /// Partition a leader from its peers, but not from clients.
     IsolateLeader,
-    /// As isolate-leader, and clients do not reach it either.
+    /// Partition a leader from its peers and from clients.
     IsolateLeaderFromAll,
-    /// A minority and a majority exchange no packets.
+    /// Partition the cluster into a minority and a majority.
     Split,
-    /// Nothing that a leader sends to other nodes arrives.
+    /// Drop all packets from a leader to its peers.
     LeaderMute,
-    /// Nothing that is sent to a leader by other nodes arrives.
+    /// Drop all packets to a leader from its peers.
     LeaderDeaf,
-    /// Two sides that only one node in the middle reaches.
+    /// Partition the cluster into two sides that share one node.
     Bridge,
-    /// Of all links, each in one direction, some carry nothing.
+    /// Cut random links in one direction.
     RandomLinks,
-    /// Links go and come.
+    /// Cut and restore links repeatedly.
     Flapping,
-    /// A leader is cut off, and while it is a node of the others dies.
+    /// Isolate a leader, then kill another node.
     IsolateAndKill,
-    /// A leader is cut off, all lose power, and they come back with the leader still cut off.
+    /// Isolate a leader, and keep it isolated through a power loss of all nodes.
     PowerLossWhileSplit,
-    /// A leader is cut off while it is paused, and comes back cut off.
+    /// Pause a leader, isolate it, then resume it.
     PauseAndIsolate,
-    /// What nodes send each other is late.
+    /// Delay traffic between nodes.
     SlowLinks,
-    /// What nodes send each other stalls, as after lost packets, and connections break.
+    /// Stall and break connections between nodes.
     LossyLinks,
-    /// The disk of a leader is full.
+    /// Fill a leader's disk.
     DiskFull,
-    /// The disks of a majority are full.
+    /// Fill the disks of a majority.
     DisksFull,
-    /// The disk of a leader is full to the last byte when it is killed and starts again.
+    /// Fill a leader's disk completely, then kill and restart it.
     FullAndKilled,
-    /// The wall clock of a node jumps ahead.
+    /// Step a node's wall clock forward.
     ClockAhead,
-    /// The wall clock of a node jumps back.
+    /// Step a node's wall clock back.
     ClockBack,
-    /// All wall clocks jump, each its own way, and a leader dies.
+    /// Step all wall clocks by different amounts and kill a leader.
     ClocksApart,
 }
 

@@ -60,13 +60,17 @@ const fn invariant(
 pub const ALL: [Invariant; 16] = [
     invariant(
         "adds_are_kept",
-        "an answered XADD is there at the end, with its id and content",
+        "an acknowledged XADD is in the final state, with its id and content",
         adds_are_kept::check,
     ),
-    invariant("acks_are_final", "an acknowledged entry never comes back in its group", acks_are_final::check),
+    invariant(
+        "acks_are_final",
+        "an acknowledged entry is never redelivered to its group",
+        acks_are_final::check,
+    ),
     invariant(
         "answers_are_in_time",
-        "a blocked read and a WAIT are answered when their time is up",
+        "blocking reads and WAIT return when their timeout expires",
         answers_are_in_time::check,
     ),
     invariant(
@@ -81,7 +85,7 @@ pub const ALL: [Invariant; 16] = [
     ),
     invariant(
         "errors_are_expected",
-        "no error but redirects and outages is answered",
+        "the only errors are redirects and temporary unavailability",
         errors_are_expected::check,
     ),
     invariant(
@@ -89,13 +93,17 @@ pub const ALL: [Invariant; 16] = [
         "a reader that closed its connection gets no entry added afterwards",
         gone_clients_get_nothing::check,
     ),
-    invariant("ids_increase", "ids of a stream rise in the order of real time", ids_increase::check),
+    invariant("ids_increase", "a stream's ids increase in real-time order", ids_increase::check),
     invariant(
         "noack_leaves_nothing",
-        "what was read with NOACK is never pending",
+        "an entry read with NOACK is never pending",
         noack_leaves_nothing::check,
     ),
-    invariant("nothing_invented", "only what was added is read, under one id, once", nothing_invented::check),
+    invariant(
+        "nothing_invented",
+        "every entry that is read was added, and appears once under one id",
+        nothing_invented::check,
+    ),
     invariant(
         "nothing_skipped",
         "every entry is delivered to each group, and pending there until it is acknowledged",
@@ -108,13 +116,13 @@ pub const ALL: [Invariant; 16] = [
     ),
     invariant(
         "reads_are_fresh",
-        "a leader's read shows all that was answered or read before, nothing from later, and no holes",
+        "a leader's read includes every entry acknowledged or read earlier, with no gaps or future entries",
         reads_are_fresh::check,
     ),
-    invariant("refusals_did_nothing", "a refused command did nothing", refusals_did_nothing::check),
+    invariant("refusals_did_nothing", "a rejected command has no effect", refusals_did_nothing::check),
     invariant(
         "transactions_are_whole",
-        "the writes of a transaction are all there, side by side, or not at all",
+        "a transaction's writes are applied consecutively or not at all",
         transactions_are_whole::check,
     ),
     invariant(

@@ -36,10 +36,10 @@ Needs root on Linux: the volumes are tmpfs mounts in a private namespace.
 Progress goes to stderr and the result to stdout. Exits with 1 if a check fails."
 )]
 struct Arguments {
-    /// Duration of the run; growth of disk and memory is judged from 9 minutes on
+    /// Duration of the run. Disk and memory growth are checked in runs of 9 minutes or more
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     minutes: u32,
-    /// The weir binary to test [default: built from this workspace]
+    /// The weir binary to test [default: $WEIR_BIN, or built from this workspace]
     #[arg(long, value_name = "PATH")]
     weir: Option<PathBuf>,
     /// Size of each node's volume
