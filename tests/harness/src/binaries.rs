@@ -63,8 +63,8 @@ fn build(target: [&str; 2], directory: &Path, is_test: bool) -> Result<()> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root).args(["build", "--quiet", "--workspace", "--profile", profile]).args(target);
     cargo.arg("--target-dir").arg(directory.parent().context("no target directory")?);
-    if is_test {
-        // Selecting an example enables the features of dev-dependencies, as `cargo test` does.
+    if is_test || profile == "dev" {
+        // Selecting an example enables the features of dev-dependencies, like `cargo test` and a dev `just build`.
         cargo.args(["--example", "survivor"]);
     }
     // Cargo sets these for the running test. Build scripts that watch them would run again.
