@@ -6,4 +6,3 @@
 pub mod check;
 pub mod history;
 pub mod reply;
-pub mod slots;

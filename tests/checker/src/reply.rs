@@ -1,9 +1,9 @@
 //! Turns commands and their replies into the terms of a history.
 
 use crate::history::{Id, Outcome, What, read_entries, read_stream_entries};
-use crate::slots::SLOTS;
 use std::io;
 use weir_resp::Value;
+use weir_types::SLOT_COUNT;
 
 /// What a caller knows after one attempt.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,7 +41,7 @@ pub fn is_passing(error: &str) -> bool {
 /// Slot and address of a `MOVED` error.
 pub fn parse_moved(error: &str) -> Option<(u16, String)> {
     let mut parts = error.strip_prefix("MOVED ")?.split(' ');
-    let slot = parts.next()?.parse().ok().filter(|&slot| slot < SLOTS)?;
+    let slot = parts.next()?.parse().ok().filter(|&slot| slot < SLOT_COUNT)?;
     Some((slot, parts.next()?.to_owned()))
 }
 

@@ -10,7 +10,6 @@ pub mod connection;
 pub mod ports;
 pub mod process;
 pub mod resources;
+pub mod slots;
 pub mod slow;
 pub mod testing;
-
-pub use weir_checker::slots;
