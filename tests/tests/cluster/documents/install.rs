@@ -13,6 +13,7 @@ use tempfile::TempDir;
 #[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn the_readme_installs_a_working_server_simulator_and_client() {
+    weir_harness::resources::admit_heavy();
     let workspace = Workspace::new();
     let (mut steps, mut commands) = (Vec::new(), Vec::new());
     for block in blocks(README) {

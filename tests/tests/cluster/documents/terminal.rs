@@ -29,9 +29,9 @@ struct Machine {
 
 impl Terminal {
     pub(super) fn new(weir: &Path) -> Terminal {
-        // `weir dev` also uses the port below the first node's.
-        let base = free_ports(4);
-        let machines = [base + 1, base + 2, base + 3].map(|port| Machine {
+        weir_harness::resources::admit();
+        let first = free_ports(3);
+        let machines = [first, first + 1, first + 2].map(|port| Machine {
             server: None,
             dir: tempfile::tempdir().expect("a temporary directory"),
             port,
