@@ -21,6 +21,7 @@ mod persistence;
 mod plain;
 mod protocol;
 mod pubsub;
+mod reference;
 mod replication;
 mod scan;
 mod script_limits;
