@@ -462,6 +462,35 @@ mod tests {
         }
     }
 
+    // Uses real time: a paused clock never reaches the timeout while a task spins.
+    #[tokio::test]
+    async fn a_dropped_worker_acknowledges_its_entry_and_exits() {
+        let world = World::default();
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {
+            "XGROUP" => say("+OK|"),
+            "XREADGROUP" => say("*1|*2|$1|s|*1|*2|$3|1-1|*2|$1|n|$1|1|"),
+            "XACK" => say(":1|"),
+            _ => say("*0|"),
+        });
+        let client = world.connect(&["a:1"]).await.unwrap();
+        let (started, mut calls) = tokio::sync::mpsc::unbounded_channel();
+        let handler = move |_: Delivery| {
+            let (finish, finished) = oneshot::channel::<()>();
+            started.send(finish).unwrap();
+            finished
+        };
+        let worker = client.worker("s", "g", "c").run(handler).await.unwrap();
+        let finish = calls.recv().await.unwrap();
+
+        drop(worker);
+        finish.send(()).unwrap();
+
+        // The channel closes when the worker's task exits and drops the handler.
+        let next = tokio::time::timeout(Duration::from_secs(60), calls.recv()).await;
+        assert!(next.expect("the worker exits").is_none());
+        assert!(world.log().contains(&"a:1 XACK s g 1-1".to_owned()), "{:?}", world.log());
+    }
+
     /// Records the entries that a worker reports as lost.
     #[derive(Clone, Default)]
     struct Losses(Arc<Mutex<Vec<(EntryId, Duration)>>>);

@@ -148,12 +148,9 @@ impl Runner {
             let wake = self.next_moment(now, stopping);
             tokio::select! {
                 biased;
-                changed = self.stop.changed() => {
-                    if changed.is_err() {
-                        // Nobody holds the worker any more, and dropping it said to stop.
-                        self.stop = watch::channel(Stop::Gently).1;
-                    }
-                }
+                // Dropping the handle requests a stop and closes the channel. A closed channel is always
+                // ready, so the pattern disables this branch to keep it from starving the others.
+                Ok(()) = self.stop.changed() => {}
                 Some(end) = self.ends.1.recv() => self.ended(end),
                 Some(event) = self.asked.next() => self.happened(event),
                 () = sleep_until(wake) => {}
