@@ -1,4 +1,4 @@
-//! What a replica may do that lost the end of its log in a power loss (`docs/adr/0012-a-lost-tail.md`).
+//! What a replica may do that lost the end of its log in a power loss (`docs/adr/0012-recovery-after-power-loss.md`).
 //!
 //! In the modes that do not sync each batch a replica confirms entries that a power loss takes from it. An entry
 //! that was committed by that confirmation may then be on fewer nodes than a majority, so a vote of this replica for

@@ -1,36 +1,31 @@
-//! The Weir server: one process of a cluster. Modules stand in the order in which a request travels.
+//! The Weir server: wires the node crates into one process. Start a node with [`runtime::start_node`].
+//!
+//! A module imports only from the lines below its own:
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`runtime`] | start-up, shutdown, peer RPC dispatch |
+//! | [`admin`], [`frontend`] | the HTTP admin port; client connections |
+//! | [`handlers`] | commands that the node executes itself: INFO, CLUSTER, CONFIG, ACL, SCAN |
+//! | [`node`], [`session`] | the set of services; the state of one connection |
+//! | [`control`] | cluster map changes, announcements, leader balancing |
+//! | [`routing`], [`messaging`] | slot routing and forwarding; Pub/Sub |
+//! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
+//! | [`client`] | the registry of connections |
 
-pub mod config;
-pub mod error;
-pub mod events;
-pub mod run;
-
-pub mod clients;
-pub mod command;
-pub mod connection;
-mod forward;
-pub mod listener;
-pub mod route;
-pub mod script;
-pub mod session;
-pub mod shard;
-pub mod topology;
-
-pub mod acl;
 pub mod admin;
-pub mod announce;
-pub mod balance;
-pub mod bootstrap;
-pub mod cluster;
-pub mod identity;
-pub mod info;
-pub mod meta;
-pub mod metrics;
+pub mod client;
+mod compat;
+pub mod control;
+pub mod frontend;
+pub mod handlers;
+pub mod messaging;
+pub mod net;
 pub mod node;
-pub mod observe;
-pub mod pause;
-pub mod pubsub;
-pub mod recent;
-pub mod redis_conf;
-pub mod settings;
-pub mod tls;
+pub mod routing;
+pub mod runtime;
+pub mod session;
+pub mod telemetry;
+
+#[doc(hidden)]
+pub use compat::*;

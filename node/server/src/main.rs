@@ -1,20 +1,21 @@
 //! The `weir` binary: flags, logging, signals and exit codes. Everything else is in the library.
 
 mod cli;
-mod consumers;
 
 use clap::ArgMatches;
 use cli::input::{read_text, sources, variables};
-use cli::output::{self, announce, print, report, start_logging};
+use cli::output::{self, announce, report, start_logging};
 use cli::signals::Signals;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use weir_cli::consumers;
+use weir_cli::terminal::print;
+use weir_config::address::{authority, local_host};
+use weir_config::{Config, DEFAULT_TOML};
 use weir_env::Env;
 use weir_env::hooks::Hooks;
-use weir_server::config::address::{authority, local_host};
-use weir_server::config::{self, Config, DEFAULT_TOML};
-use weir_server::run::{RunningNode, start_node};
+use weir_server::runtime::{RunningNode, start_node};
 
 /// The system's allocator gathers its small free pieces whenever a large buffer is freed, which happens with every
 /// batch of a shard.
@@ -78,7 +79,7 @@ const DEV_SEGMENT_BYTES: u64 = 8 << 20;
 fn print_settings(redis_conf: Option<&String>) -> anyhow::Result<()> {
     let Some(path) = redis_conf else { return print(DEFAULT_TOML.trim_end()) };
     let text = read_text("--redis-conf", Path::new(path))?;
-    let translation = weir_server::redis_conf::translate_with_warnings(&text)?;
+    let translation = weir_config::redis_conf::translate_with_warnings(&text)?;
     for warning in &translation.warnings {
         report(&format!("warning: {warning}"));
     }
@@ -94,7 +95,7 @@ fn start(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
     run_to_end(worker_threads(&config, 1), async {
         let mut signals = Signals::new()?;
         let (name, port, list) =
-            (config.name.clone(), config.port, weir_server::identity::list(&config.cluster));
+            (config.name.clone(), config.port, weir_cluster::identity::list(&config.cluster));
         let running = tokio::select! {
             started = start_node(world(hooks), config) => started?,
             () = signals.wait(&[]) => return Ok(()),
@@ -118,12 +119,12 @@ fn dev(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
     let mut sources = sources(matches)?;
     let nodes = *matches.get_one::<u16>("nodes").unwrap_or(&3);
     let first = Config::load(&sources)?;
-    let last = first.port.checked_add(nodes - 1).filter(|port| *port <= config::PORT_MAX);
+    let last = first.port.checked_add(nodes - 1).filter(|port| *port <= weir_config::PORT_MAX);
     anyhow::ensure!(
         last.is_some(),
         "--port {} is too high for {nodes} nodes: the highest client port is {}",
         first.port,
-        config::PORT_MAX
+        weir_config::PORT_MAX
     );
     let temporary = match first.dir.as_os_str().is_empty() {
         true => Some(tempfile::Builder::new().prefix("weir-dev-").tempdir()?),

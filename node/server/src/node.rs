@@ -1,24 +1,29 @@
-//! One running node: everything that a request may need. Made once by `run.rs`, shared as `Arc<Node>`.
+//! The services of a running node.
+//!
+//! The request layers (`frontend`, `handlers`, `admin`) find them here. A service never holds the `Node`: it is given the
+//! other services that it needs.
 
-use crate::acl::directory::Directory;
-use crate::acl::log::AclLog;
-use crate::clients::Clients;
-use crate::config::Config;
-use crate::identity::Identity;
-use crate::metrics::Metrics;
-use crate::observe::Observe;
-use crate::pubsub::hub::Hub;
-use crate::route::Held;
-use crate::settings::Settings;
-use crate::shard::stamp_clock::StampClock;
-use crate::shard::{ShardHandle, ShardId};
-use crate::tls::Tls;
-use crate::topology::Topology;
-use parking_lot::RwLock;
-use std::collections::BTreeMap;
+pub use weir_shard::Shards;
+
+use crate::client::Clients;
+use crate::control::metadata::MetadataClient;
+use crate::messaging::Publisher;
+use crate::messaging::hub::Hub;
+use crate::net::tls::Tls;
+use crate::routing::forward::Forwarder;
+use crate::routing::router::{Held, Router};
+use crate::telemetry::Observe;
+use crate::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use weir_cluster::acl::directory::Directory;
+use weir_cluster::acl::log::AclLog;
+use weir_cluster::clock::StampClock;
+use weir_cluster::identity::Identity;
+use weir_cluster::topology::Topology;
+use weir_config::Config;
+use weir_config::settings::Settings;
 use weir_env::Env;
 use weir_raft::{Group, NodeId, Peers};
 use weir_store::Wal;
@@ -34,7 +39,7 @@ pub struct Node {
     /// What it believes about the cluster.
     pub topology: Topology,
     /// The replicas that it holds.
-    pub shards: Shards,
+    pub shards: Arc<Shards>,
     /// Its client connections.
     pub clients: Clients,
     /// Who listens to what on it.
@@ -50,13 +55,13 @@ pub struct Node {
     /// Who may do what.
     pub acl: Arc<Directory>,
     /// Settings that CONFIG SET changes.
-    pub settings: Settings,
+    pub settings: Arc<Settings>,
     /// What its scripts share.
-    pub scripts: Arc<crate::script::Host>,
+    pub scripts: Arc<weir_script::Host>,
     /// CLIENT PAUSE.
-    pub pause: crate::pause::Pause,
+    pub pause: crate::client::pause::Pause,
     /// What operators look at.
-    pub observe: Observe,
+    pub observe: Arc<Observe>,
     /// SHUTDOWN was called: whoever runs the node stops it.
     pub(crate) asked_to_stop: tokio::sync::watch::Sender<bool>,
     /// What was refused lately.
@@ -66,9 +71,13 @@ pub struct Node {
     /// The clock of stamps.
     pub stamp_clock: Arc<StampClock>,
     /// Commands that wait for a leader.
-    pub held: Held,
+    pub held: Arc<Held>,
     /// 40 hex digits, new with each start (INFO run_id).
     pub run_id: String,
+    pub(crate) router: Arc<Router>,
+    pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) started: Duration,
     pub(crate) ready: AtomicBool,
 }
@@ -97,34 +106,5 @@ impl Node {
     /// Whether every slot has been served since it started. Once true it stays true.
     pub fn has_been_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
-    }
-}
-
-/// The replicas of this node. Cheap to read: a new map is made with each change.
-#[derive(Default)]
-pub struct Shards(RwLock<Arc<BTreeMap<ShardId, ShardHandle>>>);
-
-impl Shards {
-    /// The replica of this shard, if this node holds one.
-    pub fn get(&self, id: ShardId) -> Option<ShardHandle> {
-        self.0.read().get(&id).cloned()
-    }
-
-    /// All of them, by number.
-    pub fn all(&self) -> Vec<ShardHandle> {
-        self.0.read().values().cloned().collect()
-    }
-
-    /// Those that this node leads and serves at this moment: what node-wide commands cover.
-    pub fn led(&self) -> Vec<ShardHandle> {
-        self.0.read().values().filter(|shard| shard.serving()).cloned().collect()
-    }
-
-    /// Adds one.
-    pub fn insert(&self, shard: ShardHandle) {
-        let mut slot = self.0.write();
-        let mut next = BTreeMap::clone(&slot);
-        next.insert(shard.id(), shard);
-        *slot = Arc::new(next);
     }
 }

@@ -1,19 +1,20 @@
 //! What a connection remembers between commands.
 
-use crate::acl::check::Checked;
-use crate::acl::directory::Directory;
-use crate::clients::Client;
-use crate::command::import::Fieldsets;
-use crate::command::late::Late;
-use crate::command::parse::Refused;
-use crate::command::scripts::ScriptCall;
-use crate::command::table::Row;
-use crate::command::{Control, ReplyMode};
-use crate::metrics::{CommandMetrics, Metrics};
-use crate::pubsub::hub::{SubscriptionKind, Subscriptions};
-use crate::shard::ShardId;
+use crate::client::Client;
+use crate::messaging::hub::{Hub, Subscriptions};
+use crate::telemetry::metrics::{CommandMetrics, Metrics};
 use bytes::Bytes;
 use std::sync::Arc;
+use weir_cluster::ShardId;
+use weir_cluster::acl::check::Checked;
+use weir_cluster::acl::directory::Directory;
+use weir_command::late::Late;
+use weir_command::request::client::ReplyMode;
+use weir_command::request::import::Fieldsets;
+use weir_command::request::pubsub::SubscriptionKind;
+use weir_command::request::scripts::ScriptCall;
+use weir_command::table::Row;
+use weir_command::{Control, Refused};
 use weir_resp::Proto;
 use weir_stream::{Op, Reply, Slot};
 
@@ -137,6 +138,14 @@ impl Session {
     pub fn set_readonly(&mut self, readonly: bool) {
         self.readonly = readonly;
         self.client.update(|state| state.readonly = readonly);
+    }
+
+    /// Ends all subscriptions of the connection.
+    pub fn unsubscribe_all(&mut self, hub: &Hub) {
+        for (kind, channel) in self.subscriptions.take_all() {
+            hub.unsubscribe(kind, &channel, self.client.id);
+        }
+        self.show_subscriptions();
     }
 
     /// Lets others see how much it listens to.
@@ -300,11 +309,11 @@ impl Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::Clients;
-    use crate::listener::Kind;
-    use crate::shard::backlog::Backlog;
+    use crate::client::Clients;
+    use crate::client::Kind;
     use std::net::SocketAddr;
     use std::time::Duration;
+    use weir_shard::backlog::Backlog;
 
     fn session() -> Session {
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -329,7 +338,7 @@ mod tests {
     fn a_transaction_notices_a_second_slot() {
         let mut transaction = Transaction::default();
         let mut push = |slot| {
-            let row = crate::command::table::find(b"ping").unwrap();
+            let row = weir_command::table::find(b"ping").unwrap();
             transaction.push(Queued::Ready(Reply::Ok), Origin { row, args: Vec::new() }, slot, 0);
             transaction.crosses_slots
         };

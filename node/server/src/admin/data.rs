@@ -2,8 +2,8 @@
 
 use super::Page;
 use crate::node::Node;
-use crate::shard::ShardHandle;
 use std::fmt::Display;
+use weir_shard::ShardHandle;
 use weir_stream::{AGES_MS, GroupStats, Machine, StreamStats};
 
 type Labels<'a> = [(&'a str, &'a dyn Display)];

@@ -1,9 +1,8 @@
 //! Subcommands, flags and help texts.
 
-use crate::consumers;
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Arg, ArgAction, Command};
-use weir_server::config;
+use weir_cli::consumers;
 
 const ABOUT: &str = "Weir: a replicated Redis Streams cluster.
 By default, a write is acknowledged only after a majority of its shard's replicas have it on disk.";
@@ -86,7 +85,7 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
             .value_name("FILE")
             .help("TOML configuration file; flags and WEIR_* variables override it [env: WEIR_CONFIG]"),
     );
-    for setting in config::manual() {
+    for setting in weir_config::manual() {
         if dev && ["name", "cluster"].contains(&setting.key) {
             continue;
         }
@@ -112,7 +111,7 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
             _ if default.is_empty() || default == "false" => first,
             _ => format!("{first} [default: {default}]"),
         };
-        let variable = config::env_name(setting.key);
+        let variable = weir_config::env_name(setting.key);
         let default_line = if default.is_empty() { String::new() } else { format!("\n[default: {default}]") };
         let mut arg = Arg::new(setting.key)
             .long(setting.key)
@@ -138,13 +137,13 @@ mod tests {
     use super::*;
     use crate::cli::input::sources;
     use std::collections::BTreeMap;
-    use weir_server::config::{Config, Sources};
+    use weir_config::{Config, Sources};
 
     #[test]
     fn the_command_line_is_sound_and_every_setting_is_a_flag() {
         command().debug_assert();
         let start = command().find_subcommand("start").unwrap().clone();
-        for setting in config::manual() {
+        for setting in weir_config::manual() {
             assert!(start.get_arguments().any(|a| a.get_long() == Some(setting.key)), "{}", setting.key);
         }
     }
@@ -156,6 +155,6 @@ mod tests {
         let sources = sources(matches.subcommand_matches("start").unwrap()).unwrap();
         let config = Config::load(&Sources { environment: BTreeMap::new(), ..sources }).unwrap();
         assert_eq!((config.port, config.shards, config.log_json), (7009, 2, true));
-        assert_eq!(config.durability, config::Durability::Os);
+        assert_eq!(config.durability, weir_config::Durability::Os);
     }
 }

@@ -4,8 +4,8 @@ use super::output::report;
 use clap::ArgMatches;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use weir_server::config::environment::{is_service_link, key_of};
-use weir_server::config::{self, Sources};
+use weir_config::Sources;
+use weir_config::environment::{is_service_link, key_of};
 
 /// Collects all sources of settings.
 pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
@@ -15,7 +15,7 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
         None => None,
     };
     let mut flags = BTreeMap::new();
-    for setting in config::manual() {
+    for setting in weir_config::manual() {
         if let Ok(Some(values)) = matches.try_get_many::<String>(setting.key) {
             flags.insert(setting.key.to_owned(), values.cloned().collect::<Vec<_>>().join(" "));
         }

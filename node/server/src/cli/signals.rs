@@ -1,7 +1,7 @@
 //! Signal handling.
 
 use rustix::process::Signal;
-use weir_server::run::RunningNode;
+use weir_server::runtime::RunningNode;
 
 /// SIGTERM and Ctrl-C, and SIGHUP, which means: read the certificates again.
 pub(crate) struct Signals {

@@ -1,0 +1,56 @@
+//! Why a node cannot start or cannot go on: one line that says what, where and what to do.
+
+use std::io;
+use std::path::Path;
+
+/// An operator's error. Everything that a client can see is a reply instead.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Settings do not fit.
+    #[error(transparent)]
+    Config(#[from] weir_config::ConfigError),
+    /// Starting would break a promise; the text says what to do.
+    #[error("{0}")]
+    Refused(String),
+    /// A file or directory of this node failed.
+    #[error("{0}")]
+    Disk(String),
+    /// A port could not be opened.
+    #[error("{0}")]
+    Listen(String),
+    /// The log failed or is damaged.
+    #[error("{0}")]
+    Store(#[from] weir_store::Error),
+    /// A Raft group cannot start or cannot go on.
+    #[error("{0}")]
+    Raft(#[from] weir_raft::Error),
+}
+
+/// What an IO error on the data directory means for an operator.
+pub fn data_dir_error(path: &Path, what: &str, e: &io::Error) -> Error {
+    let path = path.display();
+    Error::Disk(match e.kind() {
+        io::ErrorKind::ResourceBusy => {
+            format!(
+                "data directory {path} is in use by another running process: stop that process, or \
+                 check --dir"
+            )
+        }
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            format!(
+                "{path} {what}: it is read-only for this user ({e}); check its owner, permissions and \
+                 mount options, and --dir"
+            )
+        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            format!(
+                "{path} {what}: the disk is full; enlarge the volume or free space outside the data \
+             directory, then restart"
+            )
+        }
+        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
+            format!("{path} {what}: part of the path is a file, not a directory; check --dir")
+        }
+        _ => format!("{path} {what}: {e}"),
+    })
+}

@@ -1,0 +1,168 @@
+//! The libraries of functions that the whole cluster knows, as part of the cluster map.
+
+use crate::recent::Recent;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What scripts may say of themselves after `flags=`, and functions with `flags`. Weir goes by [`NO_WRITES`] alone.
+pub const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// It writes nothing.
+pub const NO_WRITES: &str = FLAGS[0];
+
+/// Most bytes of the texts of all libraries.
+const BYTES_MAX: usize = 4 << 20;
+
+/// Libraries by their names.
+pub type Libraries = BTreeMap<String, FunctionLibrary>;
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Functions {
+    /// Rises with each change.
+    version: u64,
+    recent: Recent,
+    libraries: Libraries,
+    /// What the last change deleted, if it deleted one library.
+    deleted: Option<String>,
+}
+
+/// What FUNCTION LOAD was given.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FunctionLibrary {
+    /// Its Lua.
+    pub text: Bytes,
+    /// In the order in which it registers them.
+    pub functions: Vec<Declared>,
+}
+
+/// What a library says of a function.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    /// FCALL finds it whatever the case.
+    pub name: String,
+    /// For people.
+    pub description: Option<String>,
+    /// A bit for each of the flags, in the order of Redis' manual.
+    flags: u8,
+}
+
+impl Declared {
+    /// A function with these flags; `None` if one of them is unknown.
+    pub fn new(name: String, description: Option<String>, flags: &[String]) -> Option<Declared> {
+        let bits = flags.iter().map(|flag| FLAGS.iter().position(|known| known == flag).map(|bit| 1 << bit));
+        let flags = bits.sum::<Option<u8>>()?;
+        Some(Declared { name, description, flags })
+    }
+
+    /// What it says of itself.
+    pub fn flags(&self) -> impl Iterator<Item = &'static str> {
+        let flags = self.flags;
+        FLAGS.into_iter().enumerate().filter(move |(bit, _)| flags & 1 << bit != 0).map(|(_, flag)| flag)
+    }
+}
+
+/// All libraries from now on. It is made if nothing else was changed since `base`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FunctionsChange {
+    /// Drawn by the proposer, to recognise it.
+    pub id: u64,
+    /// [`Functions::version`] that it was made from.
+    pub base: u64,
+    /// What there is afterwards.
+    pub libraries: Libraries,
+    /// The one library that it deletes.
+    pub deleted: Option<String>,
+}
+
+impl Functions {
+    /// Rises with each change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// By name.
+    pub fn libraries(&self) -> &Libraries {
+        &self.libraries
+    }
+
+    /// Whether nothing happened since this library was deleted.
+    pub fn has_just_deleted(&self, name: &str) -> bool {
+        self.deleted.as_deref() == Some(name)
+    }
+
+    /// Whether the change with this id is among the last that were made.
+    pub fn made(&self, id: u64) -> bool {
+        self.recent.has(id)
+    }
+
+    /// Makes a change; false if it was made from an older version or was made before.
+    pub fn change(&mut self, change: FunctionsChange) -> bool {
+        if change.base != self.version || self.made(change.id) {
+            return false;
+        }
+        self.version += 1;
+        self.recent.note(change.id);
+        (self.libraries, self.deleted) = (change.libraries, change.deleted);
+        true
+    }
+}
+
+/// Whether libraries can stand beside each other.
+///
+/// # Errors
+/// The error line for two functions of one name, whatever its case, or for too many bytes.
+pub fn check(libraries: &Libraries) -> Result<(), String> {
+    let bytes: usize = libraries.values().map(|library| library.text.len()).sum();
+    if bytes > BYTES_MAX {
+        return Err(format!("ERR libraries of functions have at most {BYTES_MAX} bytes in all"));
+    }
+    let mut names: Vec<_> =
+        libraries.values().flat_map(|library| &library.functions).map(|function| &function.name).collect();
+    names.sort_by_key(|name| name.to_ascii_lowercase());
+    match names.windows(2).find(|pair| pair[0].eq_ignore_ascii_case(pair[1])) {
+        Some(pair) => Err(format!("ERR Function {} already exists", pair[0])),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn library(functions: &[&str]) -> FunctionLibrary {
+        let declared = |name: &&str| Declared::new((*name).to_owned(), None, &[]).unwrap();
+        FunctionLibrary { text: Bytes::new(), functions: functions.iter().map(declared).collect() }
+    }
+
+    #[test]
+    fn functions_of_one_name_cannot_stand_beside_each_other_whatever_their_case() {
+        let libraries = |second| Libraries::from([("a".into(), library(&["f", "g"])), ("b".into(), second)]);
+        assert_eq!(check(&libraries(library(&["h"]))), Ok(()));
+        assert!(check(&libraries(library(&["G"]))).is_err());
+    }
+
+    #[test]
+    fn a_change_is_made_once_and_from_what_is_there() {
+        let mut functions = Functions::default();
+        let change = |id, base| FunctionsChange {
+            id,
+            base,
+            libraries: Libraries::from([(id.to_string(), library(&[]))]),
+            deleted: None,
+        };
+        assert!(functions.change(change(7, 0)));
+        assert!(!functions.change(change(7, 1)), "made before");
+        assert!(!functions.change(change(8, 0)), "made from an older version");
+        assert!(functions.made(7) && !functions.made(8) && functions.libraries().contains_key("7"));
+    }
+
+    #[test]
+    fn flags_are_told_as_they_were_given() {
+        let flags = ["no-cluster".to_owned(), "no-writes".to_owned()];
+        let function = Declared::new("f".into(), None, &flags).unwrap();
+        assert_eq!(function.flags().collect::<Vec<_>>(), ["no-writes", "no-cluster"]);
+        assert_eq!(Declared::new("f".into(), None, &["x".to_owned()]), None);
+    }
+}

@@ -1,0 +1,22 @@
+//! What a node knows about its cluster.
+//!
+//! The [`map`] is replicated by the meta Raft group. It holds nodes, shards, users ([`acl`]), [`scripts`] and
+//! [`functions`]. The [`identity`] is agreed during [`bootstrap`] and stored in the data directory.
+//! The [`topology`] and the [`clock`] are soft state.
+//! This crate starts no tasks: the server drives it.
+
+pub mod acl;
+pub mod bootstrap;
+pub mod clock;
+pub mod error;
+pub mod functions;
+pub mod identity;
+pub mod ids;
+pub mod map;
+pub mod recent;
+pub mod rpc;
+pub mod scripts;
+pub mod topology;
+
+pub use error::Error;
+pub use ids::ShardId;

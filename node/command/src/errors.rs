@@ -1,0 +1,46 @@
+//! Error replies that several layers produce.
+
+use std::borrow::Cow;
+use weir_stream::{Refusal, Reply};
+
+/// The arguments make no sense: the full error text, prefix included.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refused(pub Cow<'static, str>);
+
+impl From<&'static str> for Refused {
+    fn from(text: &'static str) -> Self {
+        Refused(Cow::Borrowed(text))
+    }
+}
+
+impl From<String> for Refused {
+    fn from(text: String) -> Self {
+        Refused(Cow::Owned(text))
+    }
+}
+
+/// An error reply with this text, prefix included.
+pub fn error(text: impl Into<String>) -> Reply {
+    Reply::Error(Refusal::Text(text.into()))
+}
+
+impl From<Refused> for Reply {
+    fn from(refused: Refused) -> Reply {
+        error(refused.0)
+    }
+}
+
+/// The arity error of the command called `name`.
+pub fn wrong_arity(name: &str) -> Refused {
+    Refused::from(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+/// Not done: the shard has too much in hand.
+pub const BUSY: &str = "BUSY too many commands are in flight here, try again";
+/// Nobody can say whether it was done.
+pub const UNKNOWN: &str = "UNKNOWN the command may or may not have been applied";
+/// Not done: only the reserve of the disk is left.
+pub const DISK_FULL: &str = "OOM disk full";
+
+/// Refusal of commands that add data while [`out_of_memory`].
+pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";

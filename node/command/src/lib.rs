@@ -1,0 +1,20 @@
+//! The Redis commands that Weir knows: the command table, argument parsers and reply encoding. No IO.
+//!
+//! [`parse()`] looks a command up in the [`table`] and turns its arguments into a [`Request`]. The server executes the
+//! request, and [`reply`] encodes the result for RESP2 or RESP3.
+
+pub mod cost;
+pub mod errors;
+pub mod facts;
+pub mod late;
+mod parse;
+pub mod reply;
+pub mod request;
+pub mod syntax;
+pub mod table;
+#[cfg(test)]
+mod tests;
+
+pub use errors::{Refused, error};
+pub use request::{Block, Control, Request, ScanCall};
+pub use table::{parse, parse_as};

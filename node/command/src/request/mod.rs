@@ -1,0 +1,223 @@
+//! Parsed commands, grouped by where they execute.
+
+pub mod acl;
+pub mod client;
+pub mod diagnostics;
+pub mod functions;
+pub mod import;
+pub mod pubsub;
+pub mod scripts;
+
+use acl::AclCall;
+use bytes::Bytes;
+use client::ClientCall;
+use diagnostics::ObserveCall;
+use functions::FunctionCall;
+use scripts::{ScriptCall, Scripting};
+use std::time::Duration;
+use weir_resp::Proto;
+use weir_stream::{Command, Query, Reply};
+
+/// A parsed call.
+#[derive(Debug)]
+pub enum Request {
+    /// Goes into the log of the shard of its keys.
+    Write(Command, Option<Block>),
+    /// Is answered from a shard's state.
+    Read(Query, Option<Block>),
+    /// Runs a script.
+    Script(Box<ScriptCall>),
+    /// Is answered by the node.
+    Control(Control),
+    /// The answer is known already.
+    Ready(Reply),
+}
+
+/// `BLOCK`: how long to wait when there is nothing; `None` is for ever.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Block(pub Option<Duration>);
+
+impl Request {
+    pub(crate) fn write(command: Command) -> Request {
+        Request::Write(command, None)
+    }
+
+    pub(crate) fn read(query: Query) -> Request {
+        Request::Read(query, None)
+    }
+}
+
+/// What the node answers itself.
+#[derive(Debug)]
+pub enum Control {
+    /// PING, with or without a message.
+    Ping(Option<Bytes>),
+    /// ECHO.
+    Echo(Bytes),
+    /// QUIT.
+    Quit,
+    /// RESET.
+    Reset,
+    /// HELLO.
+    Hello {
+        /// Version to change to.
+        proto: Option<Proto>,
+        /// AUTH: user and password.
+        auth: Option<(Bytes, Bytes)>,
+        /// SETNAME.
+        name: Option<Bytes>,
+    },
+    /// AUTH.
+    Auth {
+        /// Without one, the default user.
+        user: Option<Bytes>,
+        /// What the user knows.
+        password: Bytes,
+    },
+    /// ACL.
+    Acl(AclCall),
+    /// SCRIPT.
+    Scripting(Scripting),
+    /// FUNCTION.
+    Function(FunctionCall),
+    /// PUBLISH, SUBSCRIBE and their like.
+    PubSub(pubsub::PubSubCall),
+    /// HIMPORT PREPARE and its like.
+    Fieldset(import::FieldsetCall),
+    /// HIMPORT SET: a write, once it is known what was prepared.
+    Import(import::Import),
+    /// CLIENT.
+    Client(ClientCall),
+    /// READONLY and READWRITE.
+    ReadOnly(bool),
+    /// ASKING.
+    Asking,
+    /// MULTI.
+    Multi,
+    /// EXEC.
+    Exec,
+    /// DISCARD.
+    Discard,
+    /// UNWATCH.
+    Unwatch,
+    /// INFO with its sections.
+    Info(Vec<Bytes>),
+    /// ROLE.
+    Role,
+    /// CONFIG GET with its patterns.
+    ConfigGet(Vec<Bytes>),
+    /// CONFIG SET.
+    ConfigSet(Vec<(Bytes, Bytes)>),
+    /// CONFIG REWRITE.
+    ConfigRewrite,
+    /// CONFIG RESETSTAT.
+    ConfigResetStat,
+    /// SLOWLOG, LATENCY, MONITOR, SAVE and their like.
+    Observe(ObserveCall),
+    /// CLUSTER, with all arguments.
+    Cluster(Vec<Bytes>),
+    /// DBSIZE.
+    DbSize,
+    /// SCAN.
+    Scan(ScanCall),
+    /// KEYS.
+    Keys(Bytes),
+    /// RANDOMKEY.
+    RandomKey,
+    /// FLUSHALL and FLUSHDB.
+    Flush,
+    /// TIME.
+    Time,
+    /// WAIT.
+    Wait {
+        /// Other voters wanted.
+        replicas: usize,
+        /// `None` waits for ever.
+        timeout: Option<Duration>,
+    },
+    /// WAITAOF.
+    WaitAof {
+        /// 1 when this node must have it synced.
+        local: usize,
+        /// Other voters wanted.
+        replicas: usize,
+        /// `None` waits for ever.
+        timeout: Option<Duration>,
+    },
+}
+
+impl Control {
+    /// Whether it can be answered inside a transaction: nothing waits there, and no other shard is asked.
+    pub fn fits_transaction(&self) -> bool {
+        if let Control::Acl(call) = self {
+            return !call.changes();
+        }
+        if let Control::Scripting(call) = self {
+            return !call.changes();
+        }
+        if let Control::Function(call) = self {
+            return !matches!(call, FunctionCall::Change(_));
+        }
+        if let Control::Observe(call) = self {
+            return !call.waits() && !matches!(call, ObserveCall::Monitor);
+        }
+        !matches!(
+            self,
+            Control::Cluster(_)
+                | Control::ConfigSet(_)
+                | Control::ConfigRewrite
+                | Control::DbSize
+                | Control::Scan(_)
+                | Control::Keys(_)
+                | Control::RandomKey
+                | Control::Flush
+                | Control::Wait { .. }
+                | Control::WaitAof { .. }
+        )
+    }
+
+    /// Whether the answer depends on what this connection sent before, so that those answers must come first.
+    pub fn looks_at_state(&self) -> bool {
+        if let Control::Acl(call) = self {
+            return call.changes();
+        }
+        if let Control::Scripting(call) = self {
+            return call.changes();
+        }
+        if let Control::Function(call) = self {
+            return matches!(call, FunctionCall::Change(_));
+        }
+        matches!(
+            self,
+            Control::Info(_)
+                | Control::ConfigSet(_)
+                | Control::ConfigRewrite
+                | Control::Observe(_)
+                | Control::PubSub(_)
+                | Control::Cluster(_)
+                | Control::DbSize
+                | Control::Scan(_)
+                | Control::Keys(_)
+                | Control::RandomKey
+                | Control::Flush
+                | Control::Wait { .. }
+                | Control::WaitAof { .. }
+                | Control::Client(
+                    ClientCall::Unblock { .. } | ClientCall::Kill(_) | ClientCall::KillAddress(_)
+                )
+        )
+    }
+}
+
+/// SCAN.
+#[derive(Debug)]
+pub struct ScanCall {
+    /// Where to go on; 0 is the beginning.
+    pub cursor: u64,
+    /// MATCH.
+    pub pattern: Option<Bytes>,
+    /// COUNT.
+    pub count: u64,
+    /// TYPE.
+    pub type_name: Option<Bytes>,
+}

@@ -1,0 +1,5 @@
+//! Tests that run the parsers through the command table.
+
+mod bad_input;
+mod page;
+mod parsing;

@@ -1,0 +1,188 @@
+//! Validation of value ranges and of settings that depend on each other.
+
+use crate::ports::{PEER_PORT_OFFSET, PORT_MAX};
+use crate::schema::{Config, ConfigError};
+
+/// A segment of the log holds at least some records, and its offsets have 32 bits.
+const WAL_SEGMENT_BYTES: std::ops::RangeInclusive<u64> = (64 << 10)..=(2 << 30);
+
+impl Config {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        let fail = |text: String| Err(ConfigError(text));
+        if self.port == 0 || self.port > PORT_MAX {
+            return fail(format!(
+                "port {} is out of range: peers use port+10000 and admin port+20000, so choose \
+                 1..={PORT_MAX}",
+                self.port
+            ));
+        }
+        for member in &self.cluster {
+            if member.port == 0 || member.port > PORT_MAX {
+                return fail(format!("cluster: port of {member} is out of range; choose 1..={PORT_MAX}"));
+            }
+            if self.cluster.iter().filter(|m| m.name == member.name).count() > 1 {
+                return fail(format!("cluster: the name {} is listed twice", member.name));
+            }
+            if self.cluster.iter().filter(|m| m.host == member.host && m.port == member.port).count() > 1 {
+                return fail(format!("cluster: the address {}:{} is listed twice", member.host, member.port));
+            }
+        }
+        let taken = [self.port + PEER_PORT_OFFSET, self.effective_admin_port()];
+        if [self.port, taken[0]].contains(&self.admin_port) {
+            return fail(format!(
+                "admin-port {} is this node's client or peer port, choose another",
+                self.admin_port
+            ));
+        }
+        if self.plain_port != 0 && [taken[0], taken[1], self.port, self.tls_port].contains(&self.plain_port) {
+            return fail(format!(
+                "plain-port {} conflicts with another port of this node; choose a different one",
+                self.plain_port
+            ));
+        }
+        if taken.contains(&self.tls_port) {
+            return fail(format!(
+                "tls-port {} is this node's peer or admin port, choose another",
+                self.tls_port
+            ));
+        }
+        if ![0, 1, 3, 5].contains(&self.replicas) {
+            return fail(format!(
+                "replicas = {} is not supported: choose 1, 3 or 5, or 0 for the default",
+                self.replicas
+            ));
+        }
+        if !self.cluster.is_empty() && self.replicas as usize > self.cluster.len() {
+            return fail(format!(
+                "replicas = {} needs at least that many nodes, but `cluster` lists {}",
+                self.replicas,
+                self.cluster.len()
+            ));
+        }
+        if self.shards > 1024 {
+            return fail(format!(
+                "shards = {} is too many: each shard is a Raft group; choose at most 1024",
+                self.shards
+            ));
+        }
+        if self.heartbeat_ms == 0 {
+            return fail("heartbeat-ms = 0 would send heartbeats continuously; choose at least 1".into());
+        }
+        if self.election_timeout_ms_min < 2 * self.heartbeat_ms {
+            return fail(format!(
+                "election-timeout-ms-min = {} is below two heartbeats of {} ms: a lost packet would start elections",
+                self.election_timeout_ms_min, self.heartbeat_ms
+            ));
+        }
+        if self.election_timeout_ms_max <= self.election_timeout_ms_min {
+            return fail(format!(
+                "election-timeout-ms-max = {} must be above election-timeout-ms-min = {}",
+                self.election_timeout_ms_max, self.election_timeout_ms_min
+            ));
+        }
+        for (key, value) in [
+            ("maxclients", self.maxclients),
+            ("pipeline-commands-max", self.pipeline_commands_max),
+            ("batch-commands-max", self.batch_commands_max),
+            ("batch-bytes-max", self.batch_bytes_max),
+            ("batches-in-flight-max", self.batches_in_flight_max),
+            ("command-part-max", self.command_part_max),
+            ("queue-commands-max", self.queue_commands_max),
+            ("queue-bytes-max", self.queue_bytes_max),
+            ("proto-max-args", self.proto_max_args),
+            ("proto-max-bulk-len", self.proto_max_bulk_len),
+            ("client-query-buffer-limit", self.client_query_buffer_limit),
+            ("client-output-buffer-limit", self.client_output_buffer_limit),
+        ] {
+            if value == 0 {
+                return fail(format!("{key} = 0 is out of range; choose at least 1"));
+            }
+        }
+        if self.write_timeout_ms == 0 {
+            return fail(
+                "write-timeout-ms = 0 would make every write return UNKNOWN; choose at least 1".into(),
+            );
+        }
+        if self.snapshot_log_bytes == 0 {
+            return fail(
+                "snapshot-log-bytes = 0 would take a snapshot after every entry, choose at least 1".into(),
+            );
+        }
+        if !WAL_SEGMENT_BYTES.contains(&self.wal_segment_bytes) {
+            return fail(format!(
+                "wal-segment-bytes = {} is out of range: choose {} to {}",
+                self.wal_segment_bytes,
+                WAL_SEGMENT_BYTES.start(),
+                WAL_SEGMENT_BYTES.end()
+            ));
+        }
+        Ok(())
+    }
+
+    /// What `weir start` needs beyond values that are right one by one.
+    ///
+    /// # Errors
+    /// A missing name, directory or list, or a name that the list does not have.
+    pub fn check_start(&self) -> Result<(), ConfigError> {
+        let fail = |text: String| Err(ConfigError(text));
+        if self.name.is_empty() {
+            return fail("--name is missing: set it to this node's name in --cluster".into());
+        }
+        if self.dir.as_os_str().is_empty() {
+            return fail("--dir is missing: set it to this node's data directory".into());
+        }
+        if self.cluster.is_empty() {
+            return fail(
+                "--cluster is missing: list all nodes as n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT".into(),
+            );
+        }
+        if self.me().is_none() {
+            let names: Vec<&str> = self.cluster.iter().map(|m| m.name.as_str()).collect();
+            return fail(format!(
+                "--name {} is not in --cluster, which lists {}",
+                self.name,
+                names.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    /// That this node listens where the list says.
+    ///
+    /// # Errors
+    /// `--port` is another one.
+    pub fn check_port(&self) -> Result<(), ConfigError> {
+        match self.me() {
+            Some(me) if me.port != self.port => {
+                Err(ConfigError(format!("--port {} does not match --cluster, which lists {me}", self.port)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds a warning for each value that is valid but probably a mistake.
+    pub(crate) fn warn_of_doubtful_values(&mut self) {
+        let tls = self.tls_port != 0 || self.tls_cluster || self.plain_port_tls;
+        let password = self.requirepass.get();
+        let doubts = [
+            (
+                tls && self.plain_port != 0 && !self.plain_port_tls,
+                "TLS is on, but the plain port accepts unencrypted connections; set plain-port-tls, or plain-port = 0",
+            ),
+            (
+                !tls && !self.tls_cert_file.as_os_str().is_empty(),
+                "tls-cert-file is set, but no port uses TLS; set tls-port, plain-port-tls or tls-cluster",
+            ),
+            (
+                password != password.trim(),
+                "requirepass begins or ends with a space or line break, which is part of the password",
+            ),
+            (self.dir.starts_with("~"), "dir begins with `~`, which is not expanded; write the full path"),
+            (
+                (1..1 << 20).contains(&self.maxmemory),
+                "maxmemory is below 1mb; a number without a unit counts bytes",
+            ),
+        ];
+        self.warnings.extend(doubts.iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_string()));
+    }
+}

@@ -1,0 +1,52 @@
+//! Divides a node's file descriptors, so that connections cannot take those that the WAL and snapshots need.
+
+use crate::schema::Config;
+
+/// Connections with one peer in one direction, including those that are being replaced.
+const PER_PEER: usize = 8;
+/// Snapshot files of one shard that can be open at once: one being written, and those being transferred.
+const PER_SHARD: usize = 3;
+/// Listening sockets, and the connection that each has just accepted.
+const LISTENERS: usize = 12;
+/// The client, TLS and plain ports.
+const CLIENT_PORTS: usize = 3;
+
+/// The most connections of each kind.
+#[derive(Debug, Clone, Copy)]
+pub struct Budget {
+    /// On all client ports together.
+    pub clients: usize,
+    /// Being refused, per client port.
+    pub refusals: usize,
+    /// On the peer port.
+    pub peer: usize,
+    /// On the admin port.
+    pub admin: usize,
+}
+
+impl Budget {
+    /// Divides `config.descriptors_max`.
+    pub fn of(config: &Config) -> Budget {
+        let total = config.descriptors_max.unwrap_or(usize::MAX);
+        let links = PER_PEER * config.cluster.len().saturating_sub(1);
+        // Below the admin server's own limit, at which it would stop accepting.
+        let admin = (total / 32).clamp(4, 60);
+        let (peer, refusals) = (links + admin, admin / 4);
+        let files = (total / 16).clamp(16, 256) + PER_SHARD * config.shard_count() as usize;
+        let reserved = files + LISTENERS + links + peer + admin + CLIENT_PORTS * refusals;
+        // The reserve covers the worst case. Under a tiny limit, serving a few clients matters more.
+        let clients = total.saturating_sub(reserved).max(total / 8).max(1);
+        Budget { clients, refusals, peer, admin }
+    }
+}
+
+/// Logs a warning if `maxclients` does not fit.
+pub fn warn_if_short(config: &Config) {
+    let clients = Budget::of(config).clients;
+    if clients < config.maxclients {
+        tracing::warn!(
+            "lowered maxclients from {} to {clients} to fit the open file limit; raise `ulimit -n` (systemd: LimitNOFILE)",
+            config.maxclients
+        );
+    }
+}

@@ -1,0 +1,62 @@
+//! The `cluster` list. Hosts keep their spelling, because nodes store the list and compare it.
+
+use crate::ports::{PEER_PORT_OFFSET, PORT_MAX};
+use serde::Deserialize;
+
+/// One node in the `cluster` list.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, Deserialize)]
+pub struct Member {
+    /// Its name.
+    pub name: String,
+    /// Host that clients and peers reach it at.
+    pub host: String,
+    /// Client port.
+    pub port: u16,
+}
+
+impl Member {
+    /// `host:port` for peers.
+    pub fn peer_addr(&self) -> String {
+        format!("{}:{}", self.host, self.port + PEER_PORT_OFFSET)
+    }
+}
+
+impl std::fmt::Display for Member {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}={}:{}", self.name, self.host, self.port)
+    }
+}
+
+/// `n1=HOST:PORT,n2=HOST:PORT`. White space and semicolons also separate members.
+///
+/// # Errors
+/// What is wrong with which part.
+pub fn parse_members(text: &str) -> Result<Vec<Member>, String> {
+    let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
+    crate::value::split_list(&text).map(parse_member).collect()
+}
+
+fn parse_member(part: &str) -> Result<Member, String> {
+    let wrong = || format!("`{part}` is not NAME=HOST:PORT");
+    let (name, addr) = part.split_once('=').ok_or_else(wrong)?;
+    let (host, port) = addr.rsplit_once(':').ok_or_else(wrong)?;
+    let named = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if !named || host.is_empty() {
+        return Err(wrong());
+    }
+    let port = match port.parse() {
+        Ok(port) => port,
+        Err(_) if !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit()) => {
+            return Err(format!("port of {part} is out of range; choose 1..={PORT_MAX}"));
+        }
+        Err(_) => return Err(wrong()),
+    };
+    Ok(Member { name: name.to_owned(), host: host.to_owned(), port })
+}
+
+pub(crate) fn member_list<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Member>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    parse_members(&text).map_err(serde::de::Error::custom)
+}

@@ -1,0 +1,312 @@
+//! `cjson`: values to JSON, and what can be set about it. Settings hold for the script that makes them.
+
+use super::{add, add_variadic, bad_argument, json_text, lua_type, string, whole};
+use crate::api::context::Now;
+use crate::budget::{self, STEP};
+use crate::values::Values;
+use mlua::{Error, Lua, MultiValue, Result, Table, Value, Variadic};
+
+/// What scripts set.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Config {
+    /// Significant digits of a number.
+    precision: usize,
+    encode_depth_max: usize,
+    pub(super) decode_depth_max: usize,
+    /// Arrays with too many holes become objects instead of errors.
+    sparse_is_object: bool,
+    /// An array has too many holes if it is this many times as long as what is in it ...
+    sparse_ratio: usize,
+    /// ... and longer than this.
+    sparse_safe: usize,
+}
+
+impl Default for Config {
+    fn default() -> Config {
+        Config {
+            precision: 14,
+            encode_depth_max: 1000,
+            decode_depth_max: 1000,
+            sparse_is_object: false,
+            sparse_ratio: 2,
+            sparse_safe: 10,
+        }
+    }
+}
+
+pub(super) fn library(lua: &Lua, now: &Now) -> Result<Table> {
+    let cjson = lua.create_table()?;
+    cjson.raw_set("_NAME", "cjson")?;
+    cjson.raw_set("_VERSION", "2.1.0")?;
+    cjson.raw_set("null", Value::NULL)?;
+    let config = config_of(now);
+    let encode = move |lua: &Lua, args: Variadic<Value>| {
+        let [value] = &args[..] else { return Err(bad_argument(1, "encode", "expected 1 argument")) };
+        let mut out = Vec::new();
+        write(lua, value.clone(), &config(), &mut out)?;
+        lua.create_string(out)
+    };
+    add(lua, &cjson, "encode", encode)?;
+    let config = config_of(now);
+    let decode = move |lua: &Lua, args: Values| {
+        if args.len() != 1 {
+            return Err(bad_argument(1, "decode", "expected 1 argument"));
+        }
+        json_text::read(lua, &string(lua, &args, 1, "decode")?, config().decode_depth_max)
+    };
+    add_variadic(lua, &cjson, "decode", decode)?;
+    settings(lua, now, &cjson)?;
+    let copied = cjson.clone();
+    let new = move |lua: &Lua, _: MultiValue| {
+        let copy = lua.create_table()?;
+        copied.for_each(|name: Value, value: Value| copy.raw_set(name, value))?;
+        Ok(copy)
+    };
+    add(lua, &cjson, "new", new)?;
+    Ok(cjson)
+}
+
+fn config_of(now: &Now) -> impl Fn() -> Config + Send + 'static {
+    let now = now.clone();
+    move || now.lock().as_ref().map(|running| running.json).unwrap_or_default()
+}
+
+/// Functions that change a setting if they are given one, and answer it.
+fn settings(lua: &Lua, now: &Now, cjson: &Table) -> Result<()> {
+    type Set = fn(&mut Config, &[Value]) -> Vec<Value>;
+    fn set(place: &mut usize, value: Option<&Value>) -> Value {
+        if let Some(n) = value.and_then(whole).and_then(|n| usize::try_from(n).ok()) {
+            *place = n;
+        }
+        Value::Integer(*place as i64)
+    }
+    let all: [(&str, Set); 8] = [
+        ("encode_number_precision", |config, args| {
+            let digits = set(&mut config.precision, args.first());
+            config.precision = config.precision.clamp(1, 16);
+            vec![digits]
+        }),
+        ("encode_max_depth", |config, args| vec![set(&mut config.encode_depth_max, args.first())]),
+        ("decode_max_depth", |config, args| vec![set(&mut config.decode_depth_max, args.first())]),
+        ("encode_sparse_array", |config, args| {
+            if let Some(Value::Boolean(yes)) = args.first() {
+                config.sparse_is_object = *yes;
+            }
+            let ratio = set(&mut config.sparse_ratio, args.get(1));
+            vec![Value::Boolean(config.sparse_is_object), ratio, set(&mut config.sparse_safe, args.get(2))]
+        }),
+        // What these would change is as it is.
+        ("encode_invalid_numbers", |_, _| vec![Value::Boolean(false)]),
+        ("decode_invalid_numbers", |_, _| vec![Value::Boolean(true)]),
+        ("encode_keep_buffer", |_, _| vec![Value::Boolean(true)]),
+        ("decode_array_with_array_mt", |_, _| vec![Value::Boolean(false)]),
+    ];
+    for (name, set) in all {
+        let now = now.clone();
+        let function = move |_: &Lua, args: Variadic<Value>| {
+            let answers = now.lock().as_mut().map(|running| set(&mut running.json, &args));
+            Ok(Variadic::from_iter(answers.unwrap_or_default()))
+        };
+        add(lua, cjson, name, function)?;
+    }
+    Ok(())
+}
+
+/// Deeper objects keep their fields in a Lua table, so that all open objects together hold few references.
+const INLINE_DEPTH_MAX: usize = 8;
+
+/// A table that is being written.
+struct Open {
+    table: Table,
+    /// Of an array: the last place that was written, and the length.
+    array: Option<(usize, usize)>,
+    /// Of an object: keys and values in turn, and how many of them are written.
+    fields: Values,
+    written: usize,
+    first: bool,
+}
+
+/// Writes a value with all that is nested in it. The nesting lies in a list, since the stack of a thread is short.
+fn write(lua: &Lua, value: Value, config: &Config, out: &mut Vec<u8>) -> Result<()> {
+    let mut open: Vec<Open> = Vec::new();
+    let mut value = value;
+    loop {
+        budget::grow(out.len(), STEP)?;
+        match value {
+            Value::Nil => out.extend(b"null"),
+            ref null if *null == Value::NULL => out.extend(b"null"),
+            Value::Boolean(yes) => out.extend(yes.to_string().into_bytes()),
+            Value::Integer(n) => write_number(n as f64, config, out)?,
+            Value::Number(n) => write_number(n, config, out)?,
+            Value::String(text) => write_string(&text.as_bytes(), out)?,
+            Value::Table(table) => {
+                let depth = open.len() + 1;
+                if depth > config.encode_depth_max {
+                    return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
+                }
+                open.push(begin(lua, table, depth, config, out)?);
+            }
+            other => {
+                let kind = lua_type(&other);
+                return Err(Error::runtime(format!("Cannot serialise {kind}: type not supported")));
+            }
+        }
+        value = loop {
+            let Some(last) = open.last_mut() else { return Ok(()) };
+            match next(last, config, out)? {
+                Some(value) => break value,
+                None => open.truncate(open.len() - 1),
+            }
+        };
+    }
+}
+
+fn begin(lua: &Lua, table: Table, depth: usize, config: &Config, out: &mut Vec<u8>) -> Result<Open> {
+    let array = array_length(&table, config)?.map(|length| (0, length));
+    let mut fields = Values::new();
+    if array.is_none() {
+        if depth > INLINE_DEPTH_MAX {
+            fields = Values::Packed(lua.create_table()?, 0);
+        }
+        table.for_each(|key, value| {
+            fields.push(lua, key)?;
+            fields.push(lua, value)
+        })?;
+    }
+    out.push(if array.is_some() { b'[' } else { b'{' });
+    Ok(Open { table, array, fields, written: 0, first: true })
+}
+
+/// What comes next in a table, once all before it is written; `None` at its end, which is written too.
+fn next(open: &mut Open, config: &Config, out: &mut Vec<u8>) -> Result<Option<Value>> {
+    let comma = if std::mem::take(&mut open.first) { None } else { Some(b',') };
+    if let Some((at, length)) = &mut open.array {
+        if at == length {
+            out.push(b']');
+            return Ok(None);
+        }
+        out.extend(comma);
+        *at += 1;
+        return open.table.raw_get(*at).map(Some);
+    }
+    let Some((key, value)) = open.fields.get(open.written)?.zip(open.fields.get(open.written + 1)?) else {
+        out.push(b'}');
+        return Ok(None);
+    };
+    out.extend(comma);
+    open.written += 2;
+    match key {
+        Value::String(text) => write_string(&text.as_bytes(), out)?,
+        Value::Integer(_) | Value::Number(_) => {
+            out.push(b'"');
+            write_number(
+                key.as_number().or_else(|| key.as_integer().map(|n| n as f64)).unwrap_or(0.0),
+                config,
+                out,
+            )?;
+            out.push(b'"');
+        }
+        other => {
+            let kind = lua_type(&other);
+            return Err(Error::runtime(format!(
+                "Cannot serialise {kind}: table key must be a number or string"
+            )));
+        }
+    }
+    out.push(b':');
+    Ok(Some(value))
+}
+
+fn write_number(number: f64, config: &Config, out: &mut Vec<u8>) -> Result<()> {
+    if !number.is_finite() {
+        return Err(Error::runtime("Cannot serialise number: must not be NaN or Inf"));
+    }
+    out.extend(general(number, config.precision).into_bytes());
+    Ok(())
+}
+
+/// A number as `%.*g` of C writes it.
+fn general(number: f64, digits: usize) -> String {
+    let scientific = format!("{number:.*e}", digits - 1);
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let short = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    if (-4..digits as i32).contains(&exponent) {
+        return short(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize));
+    }
+    let sign = if exponent < 0 { '-' } else { '+' };
+    format!("{}e{sign}{:02}", short(mantissa), exponent.abs())
+}
+
+fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
+    out.push(b'"');
+    for piece in text.chunks(4096) {
+        budget::grow(out.len(), piece.len())?;
+        escape(piece, out);
+    }
+    out.push(b'"');
+    Ok(())
+}
+
+fn escape(text: &[u8], out: &mut Vec<u8>) {
+    for byte in text {
+        match byte {
+            b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
+            8 => out.extend(b"\\b"),
+            b'\t' => out.extend(b"\\t"),
+            b'\n' => out.extend(b"\\n"),
+            12 => out.extend(b"\\f"),
+            b'\r' => out.extend(b"\\r"),
+            0..32 | 127 => out.extend(format!("\\u{byte:04x}").into_bytes()),
+            _ => out.push(*byte),
+        }
+    }
+}
+
+/// The length of a table that is an array: it has something, and all keys are places.
+fn array_length(table: &Table, config: &Config) -> Result<Option<usize>> {
+    let (mut count, mut last) = (0, 0);
+    for pair in table.pairs::<Value, Value>() {
+        match whole(&pair?.0).and_then(|at| usize::try_from(at).ok()) {
+            Some(at @ 1..) => last = last.max(at),
+            _ => return Ok(None),
+        }
+        count += 1;
+        budget::spend(STEP)?;
+    }
+    let sparse = config.sparse_ratio > 0
+        && last > config.sparse_ratio.saturating_mul(count)
+        && last > config.sparse_safe;
+    match sparse {
+        true if config.sparse_is_object => Ok(None),
+        true => Err(Error::runtime("Cannot serialise table: excessively sparse array")),
+        false => Ok((count > 0).then_some(last)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::general;
+
+    #[test]
+    fn numbers_have_the_digits_that_c_gives_them() {
+        for (number, digits, text) in [
+            (1.5, 14, "1.5"),
+            (100.0, 14, "100"),
+            (1e13, 14, "10000000000000"),
+            (1e14, 14, "1e+14"),
+            (1.0 / 3.0, 14, "0.33333333333333"),
+            (12345678901234567.0, 14, "1.2345678901235e+16"),
+            (1e-7, 14, "1e-07"),
+            (0.0001, 14, "0.0001"),
+            (-0.0, 14, "-0"),
+            (1.23456, 3, "1.23"),
+            (1e300, 14, "1e+300"),
+        ] {
+            assert_eq!(general(number, digits), text);
+        }
+    }
+}

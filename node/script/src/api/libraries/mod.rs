@@ -1,0 +1,65 @@
+//! Libraries that Redis gives to scripts besides those of Lua. Errors have the texts of theirs.
+
+mod bit;
+mod json;
+mod json_text;
+mod msgpack;
+mod packing;
+
+pub(crate) use json::Config as JsonConfig;
+
+use super::context::Now;
+use super::redis::{add, add_variadic};
+use crate::values::Values;
+use mlua::{BorrowedBytes, Error, Lua, Result, Table, Value};
+
+/// All of them, by name.
+pub(crate) fn all(lua: &Lua, now: &Now) -> Result<Table> {
+    let libraries = lua.create_table()?;
+    libraries.raw_set("cjson", json::library(lua, now)?)?;
+    libraries.raw_set("cmsgpack", msgpack::library(lua)?)?;
+    libraries.raw_set("struct", packing::library(lua)?)?;
+    libraries.raw_set("bit", bit::library(lua)?)?;
+    Ok(libraries)
+}
+
+fn bad_argument(at: usize, function: &str, why: &str) -> Error {
+    Error::runtime(format!("bad argument #{at} to '{function}' ({why})"))
+}
+
+/// The argument at this place, counted from 1, as a number.
+fn number(lua: &Lua, args: &Values, at: usize, function: &str) -> Result<f64> {
+    let value = args.get(at - 1)?;
+    let number = lua.coerce_number(value.clone().unwrap_or(Value::Nil))?;
+    number.ok_or_else(|| wrong_type(at, function, "number", value.as_ref()))
+}
+
+/// The argument at this place, counted from 1, as a string.
+fn string(lua: &Lua, args: &Values, at: usize, function: &str) -> Result<BorrowedBytes> {
+    let value = args.get(at - 1)?;
+    let text = lua.coerce_string(value.clone().unwrap_or(Value::Nil))?;
+    text.map(|text| text.as_bytes()).ok_or_else(|| wrong_type(at, function, "string", value.as_ref()))
+}
+
+fn wrong_type(at: usize, function: &str, wanted: &str, value: Option<&Value>) -> Error {
+    let got = value.map_or("no value", lua_type);
+    bad_argument(at, function, &format!("{wanted} expected, got {got}"))
+}
+
+/// What `type` says.
+fn lua_type(value: &Value) -> &'static str {
+    match value {
+        Value::Integer(_) => "number",
+        Value::LightUserData(_) | Value::Error(_) => "userdata",
+        other => other.type_name(),
+    }
+}
+
+/// A number that is whole, as it is counted with.
+fn whole(value: &Value) -> Option<i64> {
+    match value {
+        Value::Integer(n) => Some(*n),
+        Value::Number(n) if n.trunc() == *n && n.abs() < i64::MAX as f64 => Some(*n as i64),
+        _ => None,
+    }
+}

@@ -1,0 +1,218 @@
+//! `redis.call`: a command from a script, through the command table, on the copy of the state.
+
+use crate::budget::{self, OUTPUT_BYTES_MAX, Reason, STEP, Stopped};
+use crate::job::{Job, Reach};
+use crate::progress::End;
+use bytes::Bytes;
+use std::sync::Arc;
+use weir_cluster::acl::check;
+use weir_command::cost::{command_grows, weight};
+use weir_command::errors::{DISK_FULL, OUT_OF_MEMORY};
+use weir_command::late::Late;
+use weir_command::request::import::Fieldsets;
+use weir_command::request::pubsub::{Message, PubSubCall};
+use weir_command::table::{self, DENYOOM, NOSCRIPT, Row, WRITE};
+use weir_command::{Control, Request, error, parse_as};
+use weir_stream::{Reply, Trial, key_slot};
+
+/// What a script does to the world, until it is known whether it counts.
+pub(crate) struct Calls {
+    pub(crate) job: Arc<Job>,
+    pub(crate) trial: Trial,
+    /// HIMPORT PREPARE.
+    fieldsets: Fieldsets,
+    /// Messages to send once it counts.
+    pub(crate) messages: Vec<Message>,
+    /// Only the reserve of the disk is left.
+    disk_full: bool,
+    /// A limit that the script saw as an error reply. If the script writes anything, all of it is rolled back.
+    pub(crate) refused: Option<Reason>,
+    /// Bytes of the writes, messages and fieldsets so far.
+    kept_bytes: usize,
+    /// [`Trial::memory_bytes`] when the script started.
+    initial_bytes: usize,
+    /// [`Trial::mark`] when the script started.
+    initial_mark: usize,
+    /// Bytes that the budget has been charged for.
+    charged_bytes: usize,
+}
+
+/// How a call ends.
+enum Called {
+    /// With a reply, which may be an error.
+    Reply(Reply),
+    /// The script has to run where this slot is.
+    Elsewhere(u16),
+}
+
+impl From<Reply> for Called {
+    fn from(reply: Reply) -> Called {
+        Called::Reply(reply)
+    }
+}
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
+/// Work of one command, apart from its arguments and reply.
+const COMMAND_WORK: usize = 64 * STEP;
+/// Approximate memory of a recorded argument, apart from its bytes.
+const ARGUMENT_BYTES: usize = 24;
+
+impl Calls {
+    pub(crate) fn new(job: Arc<Job>, trial: Trial, disk_full: bool) -> Calls {
+        Calls {
+            job,
+            initial_bytes: trial.memory_bytes(),
+            initial_mark: trial.mark(),
+            trial,
+            fieldsets: Fieldsets::default(),
+            messages: Vec::new(),
+            disk_full,
+            refused: None,
+            kept_bytes: 0,
+            charged_bytes: 0,
+        }
+    }
+
+    /// Runs a command and charges the budget for the memory that it leaves allocated.
+    pub(crate) fn call(&mut self, args: &[Bytes]) -> Result<Reply, Stopped> {
+        budget::spend(COMMAND_WORK)?;
+        let reply = match self.dispatch(args) {
+            Called::Reply(reply) if reply.is_too_large() => return Err(budget::stop(Reason::OUTPUT)),
+            Called::Reply(reply) => reply,
+            Called::Elsewhere(slot) => return Err(budget::stop(Reason(End::Elsewhere(slot), NOT_LOCAL))),
+        };
+        // Short commands such as SETRANGE and SUNIONSTORE can create much more data than their arguments hold.
+        let bytes = self.kept_bytes.max(self.trial.memory_bytes().saturating_sub(self.initial_bytes));
+        if bytes > self.charged_bytes {
+            budget::retain(bytes - std::mem::replace(&mut self.charged_bytes, bytes))?;
+        }
+        Ok(reply)
+    }
+
+    fn refuse(&mut self, text: &'static str) -> Reply {
+        // A script that is refused before its first write may go on to free space.
+        if self.trial.mark() > self.initial_mark {
+            self.refused = Some(Reason(End::Memory, text));
+        }
+        error(text)
+    }
+
+    /// All checks in the order of Redis, then the command.
+    fn dispatch(&mut self, args: &[Bytes]) -> Called {
+        let row = match row_of(args) {
+            Ok(row) => row,
+            Err(why) => return error(why).into(),
+        };
+        if row.is(NOSCRIPT) {
+            return error(NOT_ALLOWED).into();
+        }
+        if let Err(denied) = self.job.user.check(row, args) {
+            let why = check::refusal(denied, &self.job.user, row, args, false);
+            return error(format!("ERR ACL failure in script: {why}")).into();
+        }
+        if row.is(WRITE) && (self.job.read_only || self.job.source.no_writes) {
+            return error("ERR Write commands are not allowed from read-only scripts.").into();
+        }
+        if row.is(DENYOOM) && self.job.out_of_memory {
+            return self.refuse(OUT_OF_MEMORY).into();
+        }
+        match self.reaches(row, args) {
+            Ok(()) => self.run(row, args),
+            Err(called) => called,
+        }
+    }
+
+    /// Whether the script may touch all keys of the call.
+    fn reaches(&self, row: &Row, args: &[Bytes]) -> Result<(), Called> {
+        let mut slots = row.key_positions(args).map(|at| key_slot(&args[at]).0);
+        let Some(first) = slots.next().filter(|_| self.job.reach != Reach::Shard) else { return Ok(()) };
+        if slots.any(|slot| slot != first) {
+            let text = format!(
+                "ERR Command '{}' in script attempted to access keys that don't hash to the same slot",
+                row.name
+            );
+            return Err(error(text).into());
+        }
+        match self.job.reach {
+            Reach::Slot(slot) if slot != first => {
+                Err(error("ERR Script attempted to access keys that do not hash to the same slot").into())
+            }
+            Reach::Unknown => Err(Called::Elsewhere(first)),
+            _ => Ok(()),
+        }
+    }
+
+    fn run(&mut self, row: &'static Row, args: &[Bytes]) -> Called {
+        let request = match parse_as(row, args).and_then(|request| self.fieldsets.resolve(request)) {
+            Ok(request) => request,
+            Err(refused) => {
+                let Some(late) = Late::of(row.name, args, &refused) else {
+                    return Reply::from(refused).into();
+                };
+                let found = self.trial.read(&late.query);
+                return late.answer(found).into();
+            }
+        };
+        let named_were_checked = match &request {
+            Request::Write(command, _) => check::named_keys_were_checked(row, args, command.keys()),
+            Request::Read(query, _) => check::named_keys_were_checked(row, args, query.keys()),
+            _ => true,
+        };
+        if !named_were_checked {
+            return error("ERR ACL failure in script: No permissions to access a key").into();
+        }
+        let argument_bytes = || args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum::<usize>();
+        self.kept_bytes += match &request {
+            // HIMPORT expands to more than its arguments.
+            Request::Write(command, _) => argument_bytes().max(weight(command)),
+            Request::Control(Control::Fieldset(_) | Control::PubSub(_)) => argument_bytes(),
+            _ => 0,
+        };
+        match request {
+            // Nothing waits inside a script.
+            Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
+            Request::Write(command, _) => self.trial.write(command),
+            Request::Read(query, _) => self.trial.read(&query),
+            Request::Ready(reply) => reply,
+            // The table says that it is not for scripts.
+            Request::Script(_) => error(NOT_ALLOWED),
+            Request::Control(control) => self.control(control),
+        }
+        .into()
+    }
+
+    /// What needs no shard. The rest would look at this node, or at others.
+    fn control(&mut self, control: Control) -> Reply {
+        match control {
+            Control::Ping(None) => Reply::Simple("PONG"),
+            Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),
+            Control::Time => {
+                let now_ms = self.trial.now_ms();
+                let text = |n: u64| Reply::Bulk(n.to_string().into());
+                Reply::Array(vec![text(now_ms / 1000), text(now_ms % 1000 * 1000)])
+            }
+            Control::Fieldset(call) => self.fieldsets.change(call, OUTPUT_BYTES_MAX),
+            Control::PubSub(PubSubCall::Publish(message)) => {
+                self.messages.push(message);
+                // Who will listen when it is sent nobody knows yet.
+                Reply::Int(0)
+            }
+            _ => error(NOT_ALLOWED),
+        }
+    }
+}
+
+/// The row that a script's call means.
+pub(crate) fn row_of(args: &[Bytes]) -> Result<&'static Row, &'static str> {
+    let found = args.first().and_then(|name| table::find(name));
+    let row = match (found, args.get(1)) {
+        (Some(row), Some(sub)) if !row.subs.is_empty() => table::find_sub(row, sub),
+        (row, _) => row,
+    };
+    let row = row.ok_or("ERR Unknown Redis command called from script")?;
+    match row.arity_fits(args.len()) {
+        true => Ok(row),
+        false => Err("ERR Wrong number of args calling Redis command from script"),
+    }
+}

@@ -1,0 +1,225 @@
+//! Replies to Lua values and back, as Redis does it.
+//!
+//! | reply | Lua |
+//! |---|---|
+//! | integer | number |
+//! | bulk string | string |
+//! | array | table |
+//! | status, error | table with the one field `ok`, `err` |
+//! | nil | false; nil after `redis.setresp(3)` |
+//! | map, set, double, big number, verbatim string of RESP3 | table with the one field of that name |
+
+use crate::budget;
+use crate::values::{Values, sequence, string};
+use bytes::{Bytes, BytesMut};
+use mlua::{Lua, LuaString, Result, Table, Value as LuaValue};
+use weir_command::{error, reply};
+use weir_resp::{Encoder, Proto, Value, decode_value};
+use weir_stream::Reply;
+
+/// Tables inside tables are answered down to here.
+const DEPTH_MAX: usize = weir_resp::DEPTH_MAX - 2;
+
+/// A reply as a script sees it that speaks version `proto`.
+pub(crate) fn to_lua(lua: &Lua, answer: &Reply, proto: Proto) -> Result<LuaValue> {
+    // What most calls answer needs no detour.
+    match answer {
+        Reply::Ok => field(lua, "ok", lua.create_string("OK")?),
+        Reply::Int(n) => Ok(LuaValue::Number(*n as f64)),
+        Reply::Bulk(bytes) => string(lua, bytes),
+        Reply::NilBulk | Reply::NilArray if proto == Proto::Resp2 => Ok(LuaValue::Boolean(false)),
+        Reply::Error(refusal) => failure(lua, &refusal.to_string()),
+        Reply::Array(items) => sequence(lua, items.iter().map(|item| to_lua(lua, item, proto))),
+        Reply::Set(items) if proto == Proto::Resp2 => {
+            sequence(lua, items.iter().map(|item| to_lua(lua, item, proto)))
+        }
+        Reply::Map(pairs) | Reply::Pairs(pairs) if proto == Proto::Resp2 => sequence(
+            lua,
+            pairs.iter().flat_map(|(left, right)| [left, right]).map(|item| to_lua(lua, item, proto)),
+        ),
+        other => {
+            let mut bytes = Vec::new();
+            reply::encode(other, proto, &mut bytes);
+            budget::grow(0, bytes.len())?;
+            match decode_value(&mut BytesMut::from(Bytes::from(bytes))) {
+                Ok(Some(value)) => value_to_lua(lua, value),
+                _ => Err(mlua::Error::runtime("a reply of this server is unreadable")),
+            }
+        }
+    }
+}
+
+/// What a script sees of an error that it was answered.
+pub(crate) fn failure(lua: &Lua, text: &str) -> Result<LuaValue> {
+    let table = lua.create_table_with_capacity(0, 2)?;
+    table.raw_set("err", text)?;
+    table.raw_set("ignore_error_stats_update", true)?;
+    Ok(LuaValue::Table(table))
+}
+
+fn value_to_lua(lua: &Lua, value: Value) -> Result<LuaValue> {
+    let all = |items: Vec<Value>| items.into_iter().map(|item| value_to_lua(lua, item));
+    match value {
+        Value::Simple(text) => field(lua, "ok", lua.create_string(text)?),
+        Value::Error(text) => failure(lua, &String::from_utf8_lossy(&text)),
+        Value::Int(n) => Ok(LuaValue::Number(n as f64)),
+        Value::Bulk(bytes) => string(lua, &bytes),
+        Value::NilBulk | Value::NilArray => Ok(LuaValue::Boolean(false)),
+        Value::Null => Ok(LuaValue::Nil),
+        Value::Bool(yes) => Ok(LuaValue::Boolean(yes)),
+        Value::Double(number) => field(lua, "double", number),
+        Value::BigNumber(digits) => field(lua, "big_number", lua.create_string(digits)?),
+        Value::Verbatim(format, text) => {
+            let table = lua.create_table()?;
+            table.raw_set("string", lua.create_string(text)?)?;
+            table.raw_set("format", lua.create_string(format)?)?;
+            field(lua, "verbatim_string", table)
+        }
+        Value::Array(items) | Value::Push(items) => sequence(lua, all(items)),
+        Value::Set(items) => {
+            let set = lua.create_table()?;
+            for item in all(items) {
+                set.raw_set(item?, true)?;
+            }
+            field(lua, "set", set)
+        }
+        Value::Map(pairs) => {
+            let map = lua.create_table()?;
+            for (key, value) in pairs {
+                map.raw_set(value_to_lua(lua, key)?, value_to_lua(lua, value)?)?;
+            }
+            field(lua, "map", map)
+        }
+    }
+}
+
+fn field(lua: &Lua, name: &str, value: impl mlua::IntoLua) -> Result<LuaValue> {
+    let table = lua.create_table_with_capacity(0, 1)?;
+    table.raw_set(name, value)?;
+    Ok(LuaValue::Table(table))
+}
+
+/// Converts a script's result to its reply. The flag is set if tables nested too deeply were replaced by errors.
+pub(crate) fn from_lua(value: LuaValue, proto: Proto) -> Result<(Reply, bool)> {
+    let mut conversion = Conversion { proto, truncated: false };
+    Ok((reply_of(value, &mut conversion, 0)?, conversion.truncated))
+}
+
+struct Conversion {
+    proto: Proto,
+    truncated: bool,
+}
+
+fn reply_of(value: LuaValue, conversion: &mut Conversion, depth: usize) -> Result<Reply> {
+    budget::retain(size_of::<Reply>())?;
+    Ok(match value {
+        LuaValue::String(text) => Reply::Bulk(retained(&text)?),
+        LuaValue::Integer(n) => Reply::Int(n),
+        LuaValue::Number(n) => Reply::Int(truncated(n)),
+        LuaValue::Boolean(yes) if conversion.proto == Proto::Resp3 => Reply::Bool(yes),
+        LuaValue::Boolean(true) => Reply::Int(1),
+        LuaValue::Table(_) if depth > DEPTH_MAX => {
+            conversion.truncated = true;
+            error("ERR reached lua stack limit")
+        }
+        LuaValue::Table(table) => table_reply(&table, conversion, depth)?,
+        _ => Reply::NilBulk,
+    })
+}
+
+/// The whole part; what does not fit is the smallest integer.
+pub(crate) fn truncated(n: f64) -> i64 {
+    let fits = n >= i64::MIN as f64 && n < i64::MAX as f64;
+    if fits { n as i64 } else { i64::MIN }
+}
+
+fn table_reply(table: &Table, conversion: &mut Conversion, depth: usize) -> Result<Reply> {
+    let line = |text: LuaString| -> Result<Vec<u8>> {
+        Ok(retained(&text)?.iter().map(|b| if matches!(b, b'\r' | b'\n') { b' ' } else { *b }).collect())
+    };
+    if let LuaValue::String(text) = table.raw_get("err")? {
+        return Ok(error(String::from_utf8_lossy(&line(text)?)));
+    }
+    if let LuaValue::String(text) = table.raw_get("ok")? {
+        return Ok(Reply::Line(line(text)?.into()));
+    }
+    match table.raw_get("double")? {
+        LuaValue::Number(number) => return Ok(Reply::Double(number)),
+        LuaValue::Integer(number) => return Ok(Reply::Double(number as f64)),
+        _ => {}
+    }
+    if let LuaValue::Table(map) = table.raw_get("map")? {
+        let mut pairs = Vec::new();
+        for pair in map.pairs::<LuaValue, LuaValue>() {
+            let (key, value) = pair?;
+            pairs.push((reply_of(key, conversion, depth + 1)?, reply_of(value, conversion, depth + 1)?));
+        }
+        return Ok(Reply::Map(pairs));
+    }
+    if let LuaValue::Table(set) = table.raw_get("set")? {
+        let members = set.pairs::<LuaValue, LuaValue>().map(|pair| reply_of(pair?.0, conversion, depth + 1));
+        return Ok(Reply::Set(members.collect::<Result<_>>()?));
+    }
+    if let LuaValue::String(digits) = table.raw_get("big_number")? {
+        return Ok(Reply::BigNumber(line(digits)?.into()));
+    }
+    if let LuaValue::Table(verbatim) = table.raw_get("verbatim_string")?
+        && let (LuaValue::String(text), LuaValue::String(format)) =
+            (verbatim.raw_get("string")?, verbatim.raw_get("format")?)
+    {
+        return Ok(Reply::Verbatim(retained(&format)?, retained(&text)?));
+    }
+    // The length of a table with holes can be far larger than its contents.
+    let mut items = Vec::with_capacity(table.raw_len().min(4));
+    // Up to the first hole.
+    for at in 1.. {
+        match table.raw_get::<LuaValue>(at)? {
+            LuaValue::Nil => break,
+            item => items.push(reply_of(item, conversion, depth + 1)?),
+        }
+    }
+    Ok(Reply::Array(items))
+}
+
+/// Copies a string into the reply. A table can refer to one string many times, so the heap does not bound the copies.
+fn retained(text: &LuaString) -> Result<Bytes> {
+    let bytes = text.as_bytes();
+    budget::retain(bytes.len())?;
+    Ok(Bytes::copy_from_slice(&bytes))
+}
+
+/// The arguments of a command, or `None` if one is neither a string nor a number.
+pub(crate) fn arguments(values: &Values) -> Result<Option<Vec<Bytes>>> {
+    let (mut args, mut total) = (Vec::with_capacity(values.len()), 0);
+    values.try_for_each(|value| {
+        if let Some(arg) = argument(value) {
+            budget::grow(total, arg.len())?;
+            total += arg.len() + size_of::<Bytes>();
+            args.push(arg);
+        }
+        Ok(())
+    })?;
+    Ok((args.len() == values.len()).then_some(args))
+}
+
+/// A value as an argument of a command.
+pub(crate) fn argument(value: &LuaValue) -> Option<Bytes> {
+    match value {
+        LuaValue::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
+        LuaValue::Integer(n) => Some(text_of(*n as f64).into()),
+        LuaValue::Number(n) => Some(text_of(*n).into()),
+        _ => None,
+    }
+}
+
+/// A number as an argument of a command.
+pub(crate) fn text_of(number: f64) -> Vec<u8> {
+    if number.trunc() == number && number.abs() < 1e17 {
+        return (number as i64).to_string().into_bytes();
+    }
+    // The text that a reply has, behind its length.
+    let mut bulk = Vec::new();
+    Encoder::new(Proto::Resp2, &mut bulk).double(number);
+    let start = bulk.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    bulk[start..].trim_ascii_end().to_vec()
+}

@@ -1,0 +1,128 @@
+//! What is asked to run, and with whose rights.
+
+use crate::source::Source;
+use bytes::Bytes;
+use std::sync::Arc;
+use weir_cluster::acl::check::Checked;
+use weir_command::cost::weight;
+use weir_stream::{Op, Slot};
+
+/// One call of a script.
+#[derive(Debug)]
+pub struct Job {
+    /// What runs.
+    pub source: Arc<Source>,
+    /// `KEYS`.
+    pub keys: Vec<Bytes>,
+    /// `ARGV`.
+    pub args: Vec<Bytes>,
+    /// EVAL_RO: writes are refused.
+    pub read_only: bool,
+    /// Whose rights hold inside.
+    pub user: Arc<Checked>,
+    /// Which keys it may touch.
+    pub reach: Reach,
+    /// There was no memory left when it began: what adds data is refused.
+    pub out_of_memory: bool,
+}
+
+/// What is done on one copy of the state.
+#[derive(Debug, Clone)]
+pub enum Call {
+    /// EVAL and its like.
+    Script(Arc<Job>),
+    /// EXEC of a transaction with scripts in it.
+    Exec(Arc<Exec>),
+}
+
+/// A transaction with scripts in it.
+#[derive(Debug)]
+pub struct Exec {
+    /// WATCH: nothing is done if a key has another version.
+    pub watched: Vec<(Bytes, u64)>,
+    /// In their order.
+    pub steps: Vec<Step>,
+    /// All its keys.
+    pub reach: Reach,
+}
+
+/// One command of a transaction.
+#[derive(Debug, Clone)]
+pub enum Step {
+    /// What is no script.
+    Op(Op),
+    /// A script.
+    Script(Arc<Job>),
+}
+
+/// Which keys a script may touch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum Reach {
+    /// Those of one slot.
+    Slot(u16),
+    /// All of the shard: the client knows no cluster, and there is one shard.
+    Shard,
+    /// It named no key. The first that it touches tells where it has to run.
+    Unknown,
+}
+
+impl Reach {
+    /// Whether both may touch the same key.
+    pub fn meets(self, other: Reach) -> bool {
+        matches!((self, other), (Reach::Slot(a), Reach::Slot(b)) if a == b)
+            || self == Reach::Shard
+            || other == Reach::Shard
+    }
+}
+
+impl From<Slot> for Reach {
+    fn from(slot: Slot) -> Reach {
+        Reach::Slot(slot.0)
+    }
+}
+
+impl Job {
+    /// The same call once more.
+    pub fn again(&self) -> Job {
+        Job {
+            source: self.source.clone(),
+            keys: self.keys.clone(),
+            args: self.args.clone(),
+            user: self.user.clone(),
+            ..*self
+        }
+    }
+
+    /// Bytes of it, roughly.
+    pub fn weight(&self) -> usize {
+        self.source.text.len() + self.keys.iter().chain(&self.args).map(|arg| arg.len() + 16).sum::<usize>()
+    }
+}
+
+impl Call {
+    /// Which keys it may touch.
+    pub fn reach(&self) -> Reach {
+        match self {
+            Call::Script(job) => job.reach,
+            Call::Exec(exec) => exec.reach,
+        }
+    }
+
+    /// Bytes of it, roughly.
+    pub fn weight(&self) -> usize {
+        match self {
+            Call::Script(job) => job.weight(),
+            Call::Exec(exec) => exec.steps.iter().map(Step::weight).sum(),
+        }
+    }
+}
+
+impl Step {
+    fn weight(&self) -> usize {
+        match self {
+            Step::Op(Op::Command(command)) => weight(command),
+            Step::Op(_) => 64,
+            Step::Script(job) => job.weight(),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Lua scripts (EVAL) and functions (FCALL).
+//!
+//! A script runs speculatively on a copy of a shard's state (`weir_stream::Trial`) and touches nothing else. This crate
+//! knows nothing of replication: `weir-shard` schedules scripts and logs their effects as one entry (ADR 0019).
+//!
+//! * [`Host`]: the node's pool of VMs and its script cache. It runs a [`Call`].
+//! * [`vm`]: one sandboxed Lua state, set up by `prelude.lua`.
+//! * `api`: the globals that scripts see. `calls` executes `redis.call` through the command table.
+//! * `budget`: time and memory limits. `native` and `pattern` enforce them inside Lua's standard library.
+//! * `convert`, `values`: conversion between replies and Lua values.
+
+mod api;
+mod budget;
+mod calls;
+mod convert;
+mod function_index;
+mod host;
+mod job;
+mod native;
+mod pattern;
+pub mod progress;
+pub mod source;
+mod values;
+pub mod vm;
+
+pub use budget::Usage;
+pub use host::{Host, Services};
+pub use job::{Call, Exec, Job, Reach, Step};
+pub use source::Source;

@@ -1,0 +1,123 @@
+//! The text of a script or of a library of functions, its name and what it says about itself.
+
+use bytes::Bytes;
+use sha1::{Digest, Sha1};
+use weir_cluster::functions::{FLAGS, NO_WRITES};
+
+/// Names of places in scripts and in functions.
+pub(crate) const SCRIPT: &str = "user_script";
+pub(crate) const FUNCTION: &str = "user_function";
+
+/// A script that was looked at, but not compiled.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Source {
+    /// SHA-1 of the text, 40 hex digits. Scripts are called by it.
+    pub sha: String,
+    /// As the client sent it.
+    pub text: Bytes,
+    /// It says that it writes nothing.
+    pub no_writes: bool,
+    /// The text is a library, and this function of it is meant.
+    pub function: Option<String>,
+}
+
+impl Source {
+    /// Looks at a text.
+    ///
+    /// # Errors
+    /// The error line for a first line that makes no sense.
+    pub fn new(text: Bytes) -> Result<Source, String> {
+        let sha = sha1_hex(&text);
+        let no_writes = text.starts_with(b"#!") && says_no_writes(&text)?;
+        Ok(Source { sha, text, no_writes, function: None })
+    }
+
+    /// A function of the library with this text.
+    pub fn function(library: Bytes, name: String, no_writes: bool) -> Source {
+        Source { sha: sha1_hex(&library), text: library, no_writes, function: Some(name) }
+    }
+
+    /// What errors call it.
+    pub(crate) fn name(&self) -> &str {
+        self.function.as_ref().unwrap_or(&self.sha)
+    }
+
+    /// What places in it are called.
+    pub(crate) fn place(&self) -> &'static str {
+        if self.function.is_some() { FUNCTION } else { SCRIPT }
+    }
+
+    /// What Lua compiles: the text without a first line that is not Lua, whose end stays, so that lines keep their
+    /// numbers.
+    pub(crate) fn lua(&self) -> &[u8] {
+        match self.text.starts_with(b"#!") {
+            true => &self.text[self.text.iter().position(|byte| *byte == b'\n').unwrap_or(0)..],
+            false => &self.text,
+        }
+    }
+}
+
+fn says_no_writes(text: &[u8]) -> Result<bool, String> {
+    let end = text.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?;
+    let line = String::from_utf8_lossy(&text[..end]).into_owned();
+    let mut words = line.split_ascii_whitespace();
+    let engine = words.next().unwrap_or_default();
+    if engine != "#!lua" {
+        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+    }
+    let mut no_writes = false;
+    for word in words {
+        let Some(flags) = word.strip_prefix("flags=") else {
+            return Err(format!("ERR Unknown lua shebang option: {word}"));
+        };
+        for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
+            if !FLAGS.contains(&flag) {
+                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
+            }
+            no_writes |= flag == NO_WRITES;
+        }
+    }
+    Ok(no_writes)
+}
+
+/// The name that the first line of a library gives it.
+///
+/// # Errors
+/// The error line for one that gives none.
+pub fn library_name(text: &[u8]) -> Result<String, String> {
+    let rest = text.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
+    let end = rest.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid library metadata")?;
+    let line = String::from_utf8_lossy(&rest[..end]).into_owned();
+    let (engine, values) = line.split_once(|c: char| c.is_ascii_whitespace()).unwrap_or((&line, ""));
+    let mut name = None;
+    for value in values.split_ascii_whitespace() {
+        let given = value.split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case("name"));
+        let (_, given) = given.ok_or_else(|| format!("ERR Invalid metadata value given: {value}"))?;
+        if name.replace(given.trim_matches('"').to_owned()).is_some() {
+            return Err("ERR Invalid metadata value, name argument was given multiple times".to_owned());
+        }
+    }
+    let name = name.ok_or("ERR Library name was not given")?;
+    if !is_name(&name) {
+        return Err(BAD_NAME.to_owned());
+    }
+    match engine.eq_ignore_ascii_case("lua") {
+        true => Ok(name),
+        false => Err(format!("ERR Engine '{engine}' not found")),
+    }
+}
+
+/// What a library or a function may not be called, in the words of Redis for both.
+pub(crate) const BAD_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at \
+    least one character long";
+
+/// Whether a library or a function may be called so.
+pub(crate) fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// SHA-1 as 40 hex digits.
+pub fn sha1_hex(text: &[u8]) -> String {
+    let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');
+    Sha1::digest(text).iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+}

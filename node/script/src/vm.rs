@@ -1,0 +1,320 @@
+//! A Lua that runs scripts, one after another.
+//!
+//! Its libraries are shown read-only, so nothing of a script is left for the next one. `budget.rs` limits its time and
+//! memory.
+
+use crate::api::context::{Now, Running};
+use crate::api::declare::registered;
+use crate::api::random::Random;
+use crate::api::{libraries, redis};
+use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, Usage};
+use crate::calls::Calls;
+use crate::convert::from_lua;
+use crate::job::Job;
+use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
+use crate::source::Source;
+use crate::{native, values};
+use mlua::{Function, Lua, LuaOptions, Result, StdLib, Table, Value};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use weir_cluster::functions::Declared;
+use weir_command::error;
+use weir_command::request::pubsub::Message;
+use weir_resp::Proto;
+use weir_stream::{Machine, Reply, Trial};
+
+/// Heap that an interpreter may keep between two scripts.
+const MEMORY_KEPT_MAX: usize = 16 << 20;
+/// Scripts that are kept compiled. When there are more, all are forgotten.
+const COMPILED_MAX: usize = 1000;
+/// A library that takes longer to register its functions is refused.
+const STEPS_TO_REGISTER: u64 = STEPS_PER_SECOND;
+
+/// See the module.
+pub struct Vm {
+    lua: Lua,
+    now: Now,
+    prelude: Prelude,
+    compiled: BTreeMap<String, Function>,
+    /// For each library, a table of its functions by lower-case name.
+    registered: BTreeMap<String, Table>,
+    random: Random,
+    resources: Arc<Resources>,
+    /// Cleaning up after a script failed, so no other script may run here.
+    tainted: bool,
+}
+
+/// What `prelude.lua` answers.
+struct Prelude {
+    /// What the code of a library sees as its globals.
+    functions: Table,
+    run: Function,
+    register: Function,
+    call: Function,
+    clean: Function,
+}
+
+/// What is left of a script: its reply, or why it was ended and the error that tells it; and what it published.
+pub type Ran = (std::result::Result<Reply, (End, Reply)>, Vec<Message>);
+
+impl Vm {
+    /// A Lua that has run nothing yet.
+    ///
+    /// # Errors
+    /// There is not enough memory.
+    pub fn new() -> Result<Vm> {
+        Vm::sharing(Arc::default())
+    }
+
+    pub(crate) fn sharing(resources: Arc<Resources>) -> Result<Vm> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        native::install(&lua)?;
+        let now = Now::default();
+        let host = redis::host(&lua, &now)?;
+        host.raw_set("libraries", libraries::all(&lua, &now)?)?;
+        let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
+        let given: Table = prelude.call(host)?;
+        lua.set_globals(given.raw_get("environment")?)?;
+        let prelude = Prelude {
+            functions: given.raw_get("functions")?,
+            run: given.raw_get("run")?,
+            register: given.raw_get("register")?,
+            call: given.raw_get("call")?,
+            clean: given.raw_get("clean")?,
+        };
+        lua.set_memory_limit(HEAP_BYTES_MAX)?;
+        let (compiled, registered) = (BTreeMap::new(), BTreeMap::new());
+        Ok(Vm {
+            lua,
+            now,
+            prelude,
+            compiled,
+            registered,
+            random: Random::default(),
+            resources,
+            tainted: false,
+        })
+    }
+
+    /// Whether it holds so much that a new one is better.
+    pub fn is_large(&self) -> bool {
+        self.lua.used_memory() > MEMORY_KEPT_MAX
+    }
+
+    pub(crate) fn is_reusable(&self) -> bool {
+        !self.tainted && !self.is_large()
+    }
+
+    /// Whether the text is Lua.
+    ///
+    /// # Errors
+    /// The error line that says what is wrong.
+    pub fn compile(&mut self, source: &Source) -> std::result::Result<Function, String> {
+        let budget = Budget::start(&self.resources, &Progress::up_to(LONG_STEPS), Usage::default());
+        let compiled = self.load(source);
+        conclude(compiled, budget.finish().1).map_err(|Reason(_, text)| text)?
+    }
+
+    /// Compiles within the current budget. The inner error is the reply for a syntax error.
+    fn load(&mut self, source: &Source) -> Result<std::result::Result<Function, String>> {
+        if let Some(known) = self.compiled.get(&source.sha) {
+            return Ok(Ok(known.clone()));
+        }
+        let compiled = match native::compile(&self.lua, source.lua(), &format!("@{}", source.place()))? {
+            Ok(compiled) => compiled,
+            Err(why) if source.function.is_some() => {
+                return Ok(Err(format!("ERR Error compiling function: {why}")));
+            }
+            Err(why) => return Ok(Err(format!("ERR Error compiling script (new function): {why}"))),
+        };
+        if source.function.is_some() {
+            compiled.set_environment(self.prelude.functions.clone())?;
+        }
+        if self.compiled.len() >= COMPILED_MAX {
+            self.compiled.clear();
+            self.registered.clear();
+        }
+        self.compiled.insert(source.sha.clone(), compiled.clone());
+        Ok(Ok(compiled))
+    }
+
+    /// Loads a library, and tells what functions it has.
+    ///
+    /// # Errors
+    /// The error line that says what is wrong.
+    pub fn declared(&mut self, job: &Arc<Job>) -> std::result::Result<Vec<Declared>, String> {
+        let library = self.compile(&job.source)?;
+        let mut nothing = Trial::new(Machine::new(), 0);
+        let progress = Progress::up_to(STEPS_TO_REGISTER);
+        self.begin(job, &mut nothing, false, &progress);
+        let budget = Budget::start(&self.resources, &progress, Usage::default());
+        let registered = self.register(&library);
+        let (_, stopped) = budget.finish();
+        self.end(&mut nothing, &progress);
+        let (declared, _) = conclude(registered, stopped).map_err(|reason| match reason {
+            Reason::TIME => "ERR Error registering functions: ERR FUNCTION LOAD timeout",
+            _ => "ERR Error registering functions: ERR there is no memory",
+        })??;
+        if declared.is_empty() {
+            return Err("ERR No functions registered".to_owned());
+        }
+        Ok(declared)
+    }
+
+    /// Runs a library and returns its declarations and its callbacks by name, or the error reply.
+    fn register(&self, library: &Function) -> Result<std::result::Result<(Vec<Declared>, Table), String>> {
+        let failed = |why: &str| Ok(Err(format!("ERR Error registering functions: {why}")));
+        let (fine, found) = self.prelude.register.call::<(bool, Table)>(library)?;
+        if !fine {
+            return failed(&found.raw_get::<mlua::LuaString>("err")?.to_string_lossy());
+        }
+        let (mut declared, callbacks) = (Vec::new(), self.lua.create_table()?);
+        for entry in found.sequence_values::<Table>() {
+            let function = registered(&entry?)?;
+            let name = function.declared.name.to_ascii_lowercase();
+            budget::retain(name.len() + function.declared.description.as_ref().map_or(0, String::len))?;
+            if callbacks.contains_key(name.as_str())? {
+                return failed("ERR Function already exists in the library");
+            }
+            callbacks.raw_set(name, function.callback)?;
+            declared.push(function.declared);
+        }
+        Ok(Ok((declared, callbacks)))
+    }
+
+    /// The function that a job calls; an error line if its library does not have it.
+    fn function(&mut self, library: &Function, job: &Job) -> Result<std::result::Result<Function, String>> {
+        if !self.registered.contains_key(&job.source.sha) {
+            match self.register(library)? {
+                Ok((_, callbacks)) => self.registered.insert(job.source.sha.clone(), callbacks),
+                Err(why) => return Ok(Err(why)),
+            };
+        }
+        let found: Option<Function> =
+            self.registered[&job.source.sha].raw_get(job.source.name().to_ascii_lowercase())?;
+        Ok(found.ok_or_else(|| "ERR Function not found".to_owned()))
+    }
+
+    /// Runs a script on a copy of the state. What it did is taken back if it had to be ended.
+    pub fn run(
+        &mut self,
+        job: &Arc<Job>,
+        trial: &mut Trial,
+        disk_full: bool,
+        progress: &Arc<Progress>,
+    ) -> Ran {
+        self.run_metered(job, trial, disk_full, progress, &mut Usage::default())
+    }
+
+    /// As [`Vm::run`], continuing from `usage` and updating it.
+    pub(crate) fn run_metered(
+        &mut self,
+        job: &Arc<Job>,
+        trial: &mut Trial,
+        disk_full: bool,
+        progress: &Arc<Progress>,
+        usage: &mut Usage,
+    ) -> Ran {
+        let before = trial.mark();
+        self.begin(job, trial, disk_full, progress);
+        let budget = Budget::start(&self.resources, progress, *usage);
+        let reply = self.answer(job);
+        let stopped;
+        (*usage, stopped) = budget.finish();
+        let Running { calls: Calls { messages, refused, .. }, line, .. } = self.end(trial, progress);
+        let wrote = trial.mark() > before;
+        let refused = refused.filter(|_| wrote);
+        let Reason(end, text) = match conclude(reply, stopped.or(refused)) {
+            Ok(reply) => return (Ok(reply), messages),
+            Err(reason) => reason,
+        };
+        if wrote {
+            trial.undo(before);
+        }
+        let why = match end {
+            End::Killed | End::TooLong => self.placed(text, job, line.unwrap_or(1)),
+            End::Memory | End::Elsewhere(_) => error(text),
+        };
+        (Err((end, why)), Vec::new())
+    }
+
+    fn placed(&self, text: &str, job: &Job, line: usize) -> Reply {
+        error(format!("{text} script: {}, on @{}:{line}.", job.source.name(), job.source.place()))
+    }
+
+    /// From here on `redis.*` works, for this job and on this copy of the state, which is lent until [`Vm::end`].
+    fn begin(&mut self, job: &Arc<Job>, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) {
+        self.random.stir(trial.now_ms());
+        *progress.function.lock() = job.source.function.is_some().then(|| job.clone());
+        let lent = std::mem::replace(trial, Trial::new(Machine::new(), 0));
+        let calls = Calls::new(job.clone(), lent, disk_full);
+        *self.now.lock() = Some(Running {
+            calls,
+            proto: Proto::Resp2,
+            random: self.random,
+            json: libraries::JsonConfig::default(),
+            line: None,
+        });
+    }
+
+    /// Call this after the budget has finished: a limit must not interrupt the cleanup.
+    fn end(&mut self, trial: &mut Trial, progress: &Progress) -> Running {
+        self.tainted |= self.prelude.clean.call::<()>(()).is_err();
+        let Some(mut running) = self.now.lock().take() else {
+            unreachable!("begin put it there, and nobody else takes it")
+        };
+        self.random = running.random;
+        *progress.function.lock() = None;
+        std::mem::swap(trial, &mut running.calls.trial);
+        running
+    }
+
+    /// The reply of a script, or an error for want of memory, or since it was ended.
+    fn answer(&mut self, job: &Job) -> Result<Reply> {
+        let script = match self.load(&job.source)? {
+            Ok(script) => script,
+            Err(why) => return Ok(error(why)),
+        };
+        let function = match job.source.function {
+            Some(_) => match self.function(&script, job)? {
+                Ok(function) => Some(function),
+                Err(why) => return Ok(error(why)),
+            },
+            None => None,
+        };
+        let strings = |all: &[bytes::Bytes]| {
+            values::sequence(&self.lua, all.iter().map(|one| values::string(&self.lua, one)))
+        };
+        let (keys, args) = (strings(&job.keys)?, strings(&job.args)?);
+        let (fine, value): (bool, Value) = match function {
+            Some(function) => self.prelude.call.call((function, keys, args))?,
+            None => self.prelude.run.call((script, keys, args))?,
+        };
+        match (fine, value) {
+            (true, value) => {
+                let proto = self.now.lock().as_ref().map_or(Proto::Resp2, |running| running.proto);
+                let (reply, truncated) = from_lua(value, proto)?;
+                if truncated && let Some(running) = self.now.lock().as_mut() {
+                    running.calls.refused = Some(Reason::NESTING);
+                }
+                Ok(reply)
+            }
+            (false, Value::Table(failure)) => {
+                let text = failure.raw_get::<mlua::LuaString>("err")?.to_string_lossy();
+                budget::retain(text.len())?;
+                let line: usize = failure.raw_get("line")?;
+                Ok(self.placed(&text, job, line))
+            }
+            // Lua itself says that there is no memory.
+            (false, _) => Err(mlua::Error::runtime("ended")),
+        }
+    }
+}
+
+/// The result, unless a limit was reached. Ordinary errors are part of `T`: only a lack of memory escapes the prelude.
+fn conclude<T>(result: Result<T>, stopped: Option<Reason>) -> std::result::Result<T, Reason> {
+    match stopped {
+        Some(reason) => Err(reason),
+        None => result.map_err(|_| Reason::HEAP),
+    }
+}

@@ -1,0 +1,558 @@
+//! The admin port: is the process alive, does it serve, and its numbers for Prometheus. Plain HTTP, loopback unless
+//! `bind` says otherwise. Costs O(shards + listed streams), never a walk over data.
+
+mod data;
+mod disk;
+pub(crate) mod probes;
+
+use crate::handlers::info;
+use crate::node::Node;
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::fmt::{Display, Write};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use weir_env::{BoxStream, Env, Listener, in_place};
+use weir_metrics::Histogram;
+use weir_shard::ShardHandle;
+
+/// Most admin connections at once; more wait to be accepted.
+const CONNECTIONS_MAX: usize = 64;
+/// A caller that sends no whole request within this time is cut off.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the admin port shows: nothing of the node until it has joined its cluster.
+#[derive(Clone, Default)]
+pub struct Site(Arc<OnceLock<Arc<Node>>>);
+
+impl Site {
+    /// From now on the node's numbers are shown.
+    pub fn open(&self, node: &Arc<Node>) {
+        let _ = self.0.set(node.clone());
+    }
+}
+
+/// Serves until `shutdown` ends.
+pub async fn serve(
+    env: Env,
+    listener: Box<dyn Listener>,
+    site: Site,
+    shutdown: impl Future<Output = ()> + Send,
+) {
+    let places = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+    tokio::pin!(shutdown);
+    loop {
+        let accept = async {
+            let place = places.clone().acquire_owned().await;
+            (place, listener.accept().await)
+        };
+        let (place, accepted) = tokio::select! {
+            biased;
+            () = &mut shutdown => return,
+            accepted = accept => accepted,
+        };
+        match accepted {
+            Ok((stream, _)) => {
+                let site = site.clone();
+                env.spawn.spawn(
+                    "admin connection",
+                    Box::pin(async move {
+                        connection(stream, site).await;
+                        drop(place);
+                    }),
+                );
+            }
+            Err(e) => {
+                tracing::warn!(error = %e, "cannot accept an admin connection");
+                weir_env::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+async fn connection(stream: BoxStream, site: Site) {
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let site = site.clone();
+        async move { Ok::<_, Infallible>(answer(&site, request.uri().path()).await) }
+    });
+    let served = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), service)
+        .await;
+    if let Err(e) = served {
+        tracing::debug!(error = %e, "admin connection closed");
+    }
+}
+
+async fn answer(site: &Site, path: &str) -> Response<Full<Bytes>> {
+    let (status, text) = match (path, site.0.get()) {
+        ("/healthz", _) => (StatusCode::OK, "ok\n".to_owned()),
+        ("/readyz" | "/safe-to-stop", None) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "waiting for the cluster\n".to_owned())
+        }
+        ("/readyz", Some(node)) => verdict(probes::ready(node), "ready"),
+        ("/safe-to-stop", Some(node)) => verdict(probes::safe_to_stop(node).await, "safe to stop"),
+        ("/metrics", None) => (StatusCode::OK, build_info()),
+        ("/metrics", Some(node)) => (StatusCode::OK, in_place(|| metrics(node))),
+        ("/", _) => (StatusCode::OK, "weir admin: /healthz /readyz /safe-to-stop /metrics\n".to_owned()),
+        _ => (
+            StatusCode::NOT_FOUND,
+            "no such page; there are /healthz, /readyz, /safe-to-stop and /metrics\n".to_owned(),
+        ),
+    };
+    let mut response = Response::new(Full::new(Bytes::from(text)));
+    *response.status_mut() = status;
+    let kind = http::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(http::header::CONTENT_TYPE, kind);
+    response
+}
+
+fn verdict(probe: Result<(), String>, good: &str) -> (StatusCode, String) {
+    match probe {
+        Ok(()) => (StatusCode::OK, format!("{good}\n")),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+/// Prometheus' text format. `help` and `type` are printed once a name.
+#[derive(Default)]
+struct Page {
+    text: String,
+    named: BTreeSet<&'static str>,
+}
+
+impl Page {
+    fn head(&mut self, name: &'static str, kind: &str, help: &str) {
+        if self.named.insert(name) {
+            let _ = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        }
+    }
+
+    fn put(
+        &mut self,
+        name: &'static str,
+        kind: &str,
+        help: &str,
+        labels: &[(&str, &dyn Display)],
+        value: impl Display,
+    ) {
+        self.head(name, kind, help);
+        self.text.push_str(name);
+        self.labels(labels, None);
+        let _ = writeln!(self.text, " {value}");
+    }
+
+    fn gauge(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: &[(&str, &dyn Display)],
+        value: impl Display,
+    ) {
+        self.put(name, "gauge", help, labels, value);
+    }
+
+    fn counter(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: &[(&str, &dyn Display)],
+        value: impl Display,
+    ) {
+        self.put(name, "counter", help, labels, value);
+    }
+
+    /// `rows`: upper bound (`None` = +Inf) and the count at or below it.
+    fn buckets(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: &[(&str, &dyn Display)],
+        rows: impl Iterator<Item = (Option<f64>, u64)>,
+        sum: f64,
+        count: u64,
+    ) {
+        self.head(name, "histogram", help);
+        for (bound, below) in rows {
+            let bound = bound.map_or_else(|| "+Inf".to_owned(), |b| b.to_string());
+            let _ = write!(self.text, "{name}_bucket");
+            self.labels(labels, Some(&bound));
+            let _ = writeln!(self.text, " {below}");
+        }
+        for (suffix, value) in [("sum", sum.to_string()), ("count", count.to_string())] {
+            let _ = write!(self.text, "{name}_{suffix}");
+            self.labels(labels, None);
+            let _ = writeln!(self.text, " {value}");
+        }
+    }
+
+    fn histogram(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: &[(&str, &dyn Display)],
+        values: &Histogram,
+    ) {
+        let unit = if values.is_time() { 1e-6 } else { 1.0 };
+        let rows = values.cumulative();
+        let count = rows.last().map_or(0, |(_, n)| *n);
+        let scaled = rows.into_iter().map(|(bound, below)| (bound.map(|b| b as f64 * unit), below));
+        self.buckets(name, help, labels, scaled, values.sum() as f64 * unit, count);
+    }
+
+    fn labels(&mut self, labels: &[(&str, &dyn Display)], bound: Option<&str>) {
+        let all = labels.iter().map(|(k, v)| (*k, v.to_string())).chain(bound.map(|b| ("le", b.to_owned())));
+        let mut open = false;
+        for (name, value) in all {
+            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let _ = write!(self.text, "{}{name}=\"{value}\"", if open { "," } else { "{" });
+            open = true;
+        }
+        if open {
+            self.text.push('}');
+        }
+    }
+}
+
+fn build_info() -> String {
+    let mut page = Page::default();
+    page.gauge(
+        "weir_build_info",
+        "Always 1; the label holds the server version.",
+        &[("version", &info::WEIR_VERSION)],
+        1,
+    );
+    page.text
+}
+
+fn metrics(node: &Node) -> String {
+    let mut page = Page { text: build_info(), named: BTreeSet::from(["weir_build_info"]) };
+    process(node, &mut page);
+    commands(node, &mut page);
+    log(node, &mut page);
+    disk::metrics(node, &mut page);
+    for shard in node.shards.all() {
+        raft(node, &mut page, &shard.id().0, shard.group(), shard.serving());
+        shard_flow(node, &mut page, &shard);
+        data::shard(node, &mut page, &shard);
+    }
+    raft(node, &mut page, &"meta", &node.meta, node.meta.status().borrow().ready);
+    page.text
+}
+
+fn process(node: &Node, page: &mut Page) {
+    let m = &node.metrics;
+    let none: &[(&str, &dyn Display)] = &[];
+    page.gauge("weir_uptime_seconds", "Time since this process started.", none, node.uptime().as_secs_f64());
+    page.gauge(
+        "weir_ready",
+        "1 if every slot has a serving leader.",
+        none,
+        u8::from(node.topology.view().all_served()),
+    );
+    if let Some(bytes) = info::resident_bytes(node) {
+        page.gauge("weir_memory_resident_bytes", "Resident memory of this process.", none, bytes);
+    }
+    page.gauge("weir_connections_open", "Open client connections.", none, m.connections_open.get());
+    page.counter(
+        "weir_connections_accepted_total",
+        "Client connections accepted.",
+        none,
+        m.connections_accepted.get(),
+    );
+    page.counter(
+        "weir_connections_rejected_total",
+        "Client connections rejected at the maxclients limit.",
+        none,
+        m.connections_rejected.get(),
+    );
+    page.counter(
+        "weir_pubsub_published_total",
+        "Pub/Sub messages published by clients of this node.",
+        none,
+        m.pubsub_published.get(),
+    );
+    page.counter(
+        "weir_pubsub_dropped_total",
+        "Pub/Sub messages that may not have reached a peer.",
+        none,
+        m.pubsub_dropped.get(),
+    );
+    page.counter(
+        "weir_pubsub_disconnected_total",
+        "Subscribers disconnected for exceeding pubsub-output-buffer-limit.",
+        none,
+        m.pubsub_disconnected.get(),
+    );
+    page.gauge("weir_pubsub_clients", "Clients with subscriptions.", none, node.pubsub.clients());
+    page.counter("weir_input_bytes_total", "Bytes read from clients.", none, m.input_bytes.get());
+    page.counter("weir_output_bytes_total", "Bytes written to clients.", none, m.output_bytes.get());
+    page.gauge("weir_held_commands", "Commands queued awaiting a leader.", none, node.held.commands());
+    page.counter(
+        "weir_cluster_down_total",
+        "Commands rejected because no leader was available.",
+        none,
+        m.cluster_down.get(),
+    );
+    for peer in node.topology.map().nodes.iter().filter(|peer| peer.number != node.number()) {
+        let seconds = node.peers.round_trip(peer.number).as_secs_f64();
+        page.gauge(
+            "weir_peer_round_trip_seconds",
+            "Measured round-trip time to the peer.",
+            &[("peer", &peer.name)],
+            seconds,
+        );
+    }
+    let offset = node.stamp_clock.median_offset_ms();
+    page.gauge(
+        "weir_clock_offset_ms",
+        "Median wall clock of the cluster minus this node's wall clock.",
+        none,
+        offset,
+    );
+    page.gauge(
+        "weir_clock_refused_step_ms",
+        "How far cluster time is behind after a clock step above clock-step-ms-max.",
+        none,
+        node.stamp_clock.refused_step_ms(),
+    );
+    page.counter(
+        "weir_log_lines_dropped_total",
+        "Log lines dropped because the output was full or closed.",
+        none,
+        weir_env::console::dropped_lines(),
+    );
+    for (kind, count) in m.errors() {
+        page.counter(
+            "weir_error_replies_total",
+            "Error replies, by error prefix.",
+            &[("kind", &kind)],
+            count,
+        );
+    }
+}
+
+fn commands(node: &Node, page: &mut Page) {
+    let all = node.metrics.commands();
+    for (name, command) in &all {
+        page.counter(
+            "weir_commands_total",
+            "Commands processed.",
+            &[("command", name)],
+            command.latency.count(),
+        );
+    }
+    for (name, command) in &all {
+        page.counter(
+            "weir_command_errors_total",
+            "Commands that returned an error.",
+            &[("command", name)],
+            command.failed.get(),
+        );
+    }
+    for (name, command) in &all {
+        page.histogram(
+            "weir_command_seconds",
+            "Command latency, from parsing to reply.",
+            &[("command", name)],
+            &command.latency,
+        );
+    }
+}
+
+fn log(node: &Node, page: &mut Page) {
+    let wal = node.wal.stats();
+    let none: &[(&str, &dyn Display)] = &[];
+    let mut below = 0;
+    let last = wal.sync.buckets.len() - 1;
+    let rows = wal.sync.buckets.iter().enumerate().map(|(i, n)| {
+        below += n;
+        ((i < last).then(|| (1u64 << i) as f64 * 1e-6), below)
+    });
+    let sum = wal.sync.sum_us as f64 * 1e-6;
+    page.buckets("weir_wal_fsync_seconds", "Duration of WAL syncs.", none, rows, sum, wal.sync.count);
+    page.counter("weir_wal_batches_total", "Batches written to the WAL.", none, wal.batches);
+    page.counter("weir_wal_bytes_total", "Bytes written to the WAL.", none, wal.bytes);
+    page.counter("weir_wal_entries_total", "Raft log entries written to the WAL.", none, wal.entries);
+    page.counter(
+        "weir_wal_entries_moved_total",
+        "Log entries copied to reclaim old WAL segments.",
+        none,
+        wal.entries_moved,
+    );
+    page.gauge("weir_wal_segments", "Number of WAL segment files.", none, wal.segments);
+    page.gauge("weir_wal_segment_bytes", "Total size of the WAL segment files.", none, wal.segment_bytes);
+    page.gauge("weir_wal_live_bytes", "WAL bytes that cannot be reclaimed yet.", none, wal.live_bytes);
+    page.gauge("weir_wal_queued_bytes", "Bytes queued for writing to the WAL.", none, wal.queued_bytes);
+    page.gauge("weir_wal_cached_bytes", "Bytes of log entries cached in memory.", none, wal.cached_bytes);
+    page.counter("weir_wal_disk_reads_total", "WAL reads that missed the cache.", none, wal.disk_reads);
+}
+
+fn raft(node: &Node, page: &mut Page, shard: &dyn Display, group: &weir_raft::Group, serving: bool) {
+    let status = group.status().borrow().clone();
+    let view = node.topology.view();
+    let labels: &[(&str, &dyn Display)] = &[("shard", shard)];
+    page.gauge("weir_raft_term", "Current Raft term.", labels, status.term);
+    page.gauge(
+        "weir_raft_leader",
+        "Node number of the leader, or 0 if none is known.",
+        labels,
+        status.leader.unwrap_or(0),
+    );
+    page.gauge("weir_raft_is_leader", "1 if this node is the leader.", labels, u8::from(status.is_leader));
+    page.gauge(
+        "weir_raft_serving",
+        "1 if this node is the leader, is ready and has a quorum.",
+        labels,
+        u8::from(serving),
+    );
+    page.gauge(
+        "weir_raft_tail_lost",
+        "1 while this replica's voting is restricted because a power loss may have dropped log \
+         entries that it acknowledged.",
+        labels,
+        u8::from(*group.tail_lost().borrow()),
+    );
+    page.gauge("weir_raft_last_index", "Index of the last log entry.", labels, status.last_index);
+    page.gauge(
+        "weir_raft_durable_index",
+        "Index of the last log entry synced to this node's disk.",
+        labels,
+        group.durable_index(),
+    );
+    page.gauge(
+        "weir_raft_committed_index",
+        "Index of the last log entry known to be committed.",
+        labels,
+        status.committed,
+    );
+    page.gauge("weir_raft_applied_index", "Index of the last applied log entry.", labels, status.applied);
+    page.gauge(
+        "weir_raft_apply_lag_entries",
+        "Log entries committed but not yet applied.",
+        labels,
+        status.committed.saturating_sub(status.applied),
+    );
+    page.gauge(
+        "weir_raft_snapshot_index",
+        "Index of the last log entry in the latest snapshot.",
+        labels,
+        status.snapshot,
+    );
+    page.gauge(
+        "weir_raft_proposals_waiting",
+        "Proposals awaiting an outcome.",
+        labels,
+        group.metrics().waiting,
+    );
+    for (number, matched) in group.matched() {
+        let unknown = number.to_string();
+        let follower = view.map.node(number).map_or(unknown.as_str(), |n| n.name.as_str());
+        let labels: &[(&str, &dyn Display)] = &[("shard", shard), ("follower", &follower)];
+        let lag = status.last_index.saturating_sub(matched);
+        page.gauge(
+            "weir_raft_follower_lag_entries",
+            "Log entries that the follower has not acknowledged.",
+            labels,
+            lag,
+        );
+    }
+}
+
+fn shard_flow(node: &Node, page: &mut Page, shard: &ShardHandle) {
+    let m = node.metrics.shard(shard.id());
+    let id = shard.id().0;
+    let view = node.topology.view();
+    for (number, behind) in m.progress.behind(node.env.clock.mono(), &shard.group().matched()) {
+        let unknown = number.to_string();
+        let follower = view.map.node(number).map_or(unknown.as_str(), |n| n.name.as_str());
+        let labels: &[(&str, &dyn Display)] = &[("shard", &id), ("follower", &follower)];
+        page.gauge(
+            "weir_raft_follower_lag_ms",
+            "Age of the oldest log entry that the follower has not acknowledged.",
+            labels,
+            behind.as_millis(),
+        );
+    }
+    let labels: &[(&str, &dyn Display)] = &[("shard", &id)];
+    page.counter(
+        "weir_raft_elections_total",
+        "Raft term changes since this process started.",
+        labels,
+        m.elections.get(),
+    );
+    page.histogram("weir_batch_commands", "Commands per log entry.", labels, &m.batch_commands);
+    page.histogram("weir_batch_bytes", "Bytes per log entry.", labels, &m.batch_bytes);
+    page.histogram(
+        "weir_queue_seconds",
+        "Time a write is queued before it is proposed.",
+        labels,
+        &m.queue_time,
+    );
+    page.histogram("weir_commit_seconds", "Time from proposal to commit.", labels, &m.commit_time);
+    page.histogram("weir_apply_seconds", "Time to apply one log entry.", labels, &m.apply_time);
+    page.histogram(
+        "weir_shard_stall_seconds",
+        "Time for which one operation blocked the shard.",
+        labels,
+        &m.stall_time,
+    );
+    page.counter("weir_unknown_total", "Writes that returned UNKNOWN.", labels, m.unknown.get());
+    page.counter(
+        "weir_busy_total",
+        "Commands rejected because the shard's queue was full.",
+        labels,
+        m.busy.get(),
+    );
+    page.counter("weir_snapshots_total", "Snapshots taken.", labels, m.snapshots.get());
+    page.counter(
+        "weir_snapshot_installs_total",
+        "Snapshots received from a leader.",
+        labels,
+        m.installs.get(),
+    );
+    page.gauge("weir_waiters", "Clients waiting in a blocking command.", labels, shard.parked());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_what_prometheus_reads() {
+        let mut page = Page::default();
+        page.gauge("a", "Help.", &[("k", &"x\"y")], 1);
+        page.gauge("a", "Help.", &[], 2);
+        let histogram = Histogram::of_time();
+        histogram.time(Duration::from_millis(2));
+        page.histogram("b", "Time.", &[("k", &1)], &histogram);
+        assert!(
+            page.text.starts_with("# HELP a Help.\n# TYPE a gauge\na{k=\"x\\\"y\"} 1\na 2\n# HELP b Time.\n")
+        );
+        assert!(
+            page.text.contains("b_bucket{k=\"1\",le=\"0.001\"} 0\nb_bucket{k=\"1\",le=\"0.002\"} 1\n"),
+            "{}",
+            page.text
+        );
+        assert!(
+            page.text
+                .ends_with("b_bucket{k=\"1\",le=\"+Inf\"} 1\nb_sum{k=\"1\"} 0.002\nb_count{k=\"1\"} 1\n"),
+            "{}",
+            page.text
+        );
+    }
+
+    #[tokio::test]
+    async fn before_the_node_has_joined_it_is_alive_and_not_ready() {
+        let site = Site::default();
+        assert_eq!(answer(&site, "/healthz").await.status(), StatusCode::OK);
+        assert_eq!(answer(&site, "/readyz").await.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(answer(&site, "/nothing").await.status(), StatusCode::NOT_FOUND);
+    }
+}

@@ -1,0 +1,154 @@
+//! Proposes changes of the cluster map through the meta leader, and waits until they are visible.
+
+use crate::routing::redirect::NO_LEADER;
+use crate::routing::router::ELECTION_STEPS;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use weir_cluster::map::{ClusterMap, MetaCommand};
+use weir_cluster::rpc::Rpc;
+use weir_cluster::topology::Topology;
+use weir_command::errors::UNKNOWN;
+use weir_env::Env;
+use weir_env::time::{Instant, sleep, timeout};
+use weir_raft::{Group, Nonce, Peers};
+
+/// How long a peer waits for a map epoch before it reports failure.
+const HAS_MAP_MAX: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether a change was handed to the meta group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handed {
+    /// It was. That does not say that it will be made.
+    Yes,
+    /// It was not.
+    No,
+    /// Nobody can tell.
+    Unknown,
+}
+
+pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, String> {
+    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "the epoch must be eight bytes long")?);
+    let mut changed = topology.changed();
+    let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
+    let in_time = timeout(HAS_MAP_MAX, reached).await;
+    in_time
+        .map(|()| Bytes::new())
+        .map_err(|_| "the cluster map has not reached the requested epoch".to_owned())
+}
+
+/// A change that was not seen in the map within this time is proposed again: it is made once at most.
+const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// Pause while the meta group has no leader.
+const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
+
+/// Script loads in flight from one node.
+pub(super) const LOADS_MAX: usize = 32;
+
+/// This node's client of the meta group.
+pub(crate) struct MetadataClient {
+    pub(super) env: Env,
+    pub(super) topology: Topology,
+    peers: Peers,
+    group: Group,
+    write_timeout: Duration,
+    /// Keeps the script loads in flight well below the library's capacity. Otherwise they would evict each other before
+    /// their nodes had seen them, and be proposed again until they time out.
+    pub(super) script_loads: Semaphore,
+    /// Held while this node changes the function libraries. Concurrent changes would only invalidate each other.
+    pub(crate) function_change: Mutex<()>,
+}
+
+impl MetadataClient {
+    pub(crate) fn new(
+        env: Env,
+        topology: Topology,
+        peers: Peers,
+        group: Group,
+        write_timeout: Duration,
+    ) -> Self {
+        let (script_loads, function_change) = (Semaphore::new(LOADS_MAX), Mutex::default());
+        MetadataClient { env, topology, peers, group, write_timeout, script_loads, function_change }
+    }
+
+    /// How long a change may take at the measured latency.
+    pub(super) fn timeout(&self) -> Duration {
+        self.write_timeout + self.peers.extra_latency() * ELECTION_STEPS
+    }
+
+    /// Has the leader of the meta group propose a change. Whether it is made shows in the map alone.
+    pub(crate) async fn change_map(&self, command: &MetaCommand) -> Handed {
+        let payload = Bytes::from(command.encode());
+        let leader = self.group.status().borrow().leader;
+        match leader {
+            None => Handed::No,
+            Some(leader) if leader == self.peers.me() => {
+                match self.group.propose(Nonce(self.env.rng.u64()), payload).await {
+                    Ok(()) => Handed::Yes,
+                    Err(_) => Handed::No,
+                }
+            }
+            Some(leader) => {
+                match self.peers.call(leader, Rpc::ChangeMap.number(), payload, CALL_TIMEOUT).await {
+                    Ok(_) => Handed::Yes,
+                    Err(_) => Handed::Unknown,
+                }
+            }
+        }
+    }
+
+    /// Returns once every node that can be reached has the map of this epoch, or a newer one. One that takes too long is
+    /// not waited for.
+    pub(crate) async fn wait_for_map(&self, epoch: u64) {
+        let view = self.topology.view();
+        let others = view.map.nodes.iter().map(|n| n.number).filter(|n| *n != view.me && view.reachable(*n));
+        let payload = Bytes::copy_from_slice(&epoch.to_le_bytes());
+        let asked = others.map(|to| self.peers.call(to, Rpc::HasMap.number(), payload.clone(), HAS_MAP_MAX));
+        for answer in join_all(asked).await {
+            if let Err(e) = answer {
+                tracing::info!(error = %e, epoch, "a peer may not have the latest cluster map yet");
+            }
+        }
+    }
+
+    /// Proposes a change of the map, again if need be, and returns once `is_seen` in the map of this node.
+    ///
+    /// # Errors
+    /// The error line for the client: the cluster could not make the change, or nobody can tell.
+    pub(crate) async fn propose_until_seen(
+        &self,
+        command: &MetaCommand,
+        until: Instant,
+        is_seen: impl Fn(&ClusterMap) -> bool,
+    ) -> Result<(), String> {
+        let mut handed_over = false;
+        loop {
+            let handed = self.change_map(command).await;
+            handed_over |= handed != Handed::No;
+            let mut changed = self.topology.changed();
+            let seen = async { while !is_seen(&self.topology.map()) && changed.changed().await.is_ok() {} };
+            let pause = if handed == Handed::No {
+                NO_LEADER_PAUSE
+            } else {
+                AGAIN_AFTER + self.peers.extra_latency() * 2
+            };
+            if timeout(pause, seen).await.is_ok() {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                return Err(if handed_over { UNKNOWN.to_owned() } else { NO_LEADER.to_string() });
+            }
+            if handed == Handed::No {
+                sleep(NO_LEADER_PAUSE).await;
+            }
+        }
+    }
+
+    /// Deadline of a change that was queued at this time and map epoch. Waiting counts only if the map made no progress.
+    pub(crate) fn deadline(&self, (queued, epoch): (Instant, u64)) -> Instant {
+        let start = if self.topology.map().epoch == epoch { queued } else { Instant::now() };
+        start + self.timeout()
+    }
+}

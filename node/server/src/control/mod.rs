@@ -1,0 +1,9 @@
+//! The control plane: changes of the cluster map, and the background tasks that nodes run together.
+
+pub(crate) mod address;
+pub mod announce;
+pub(crate) mod balance;
+pub(crate) mod map;
+pub(crate) mod metadata;
+pub(crate) mod scripts;
+pub mod users;

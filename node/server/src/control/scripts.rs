@@ -1,0 +1,51 @@
+//! Replicates SCRIPT LOAD and SCRIPT FLUSH through the cluster map.
+
+use super::metadata::{LOADS_MAX, MetadataClient};
+use weir_cluster::map::MetaCommand;
+use weir_cluster::scripts::{BYTES_MAX, Library, LibraryChange};
+use weir_env::time::Instant;
+use weir_script::Source;
+
+/// A script of this size counts as one load.
+const LOAD_BYTES: usize = 16 << 10;
+
+/// Lets every node that can be reached know the script.
+///
+/// # Errors
+/// The error line for the client.
+pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(), String> {
+    if source.text.len() > BYTES_MAX {
+        return Err(format!("ERR a script that the cluster is to know has at most {BYTES_MAX} bytes"));
+    }
+    let (sha, text) = (source.sha.clone(), source.text.clone());
+    change(metadata, LibraryChange::Load { sha, text }, |library| library.find(&source.sha).is_some()).await
+}
+
+/// Lets every node that can be reached forget all scripts.
+///
+/// # Errors
+/// The error line for the client.
+pub(crate) async fn flush(metadata: &MetadataClient) -> Result<(), String> {
+    let flushed = metadata.topology.map().scripts.flushed();
+    change(metadata, LibraryChange::Flush { flushed }, |library| library.flushed() != flushed).await
+}
+
+async fn change(
+    metadata: &MetadataClient,
+    change: LibraryChange,
+    is_made: impl Fn(&Library) -> bool,
+) -> Result<(), String> {
+    if is_made(&metadata.topology.map().scripts) {
+        return Ok(());
+    }
+    let queued_at = (Instant::now(), metadata.topology.map().epoch);
+    let bytes = if let LibraryChange::Load { text, .. } = &change { text.len() } else { 0 };
+    let permit =
+        metadata.script_loads.acquire_many(bytes.div_ceil(LOAD_BYTES).clamp(1, LOADS_MAX) as u32).await;
+    let until = metadata.deadline(queued_at);
+    let command = MetaCommand::ChangeScripts(change);
+    metadata.propose_until_seen(&command, until, |map| is_made(&map.scripts)).await?;
+    drop(permit);
+    metadata.wait_for_map(metadata.topology.map().epoch).await;
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! From EVAL to the shard that runs it.
+
+use super::Connection;
+use super::dispatch::Class;
+use super::in_flight::{Done, Job, Stage, send};
+use crate::client::Client;
+use crate::node::Node;
+use crate::session::{Queued, Transaction};
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_command::error;
+use weir_command::request::scripts::ScriptCall;
+use weir_command::table::Row;
+use weir_env::time::Instant;
+use weir_script::progress::{End, LONG_STEPS, Progress};
+use weir_script::{Call, Exec, Reach, Step};
+use weir_stream::{Command, Machine, Op, Reply, Slot, Trial};
+
+impl Connection {
+    /// Starts a script where its keys are.
+    pub(super) fn script(&mut self, row: &'static Row, call: ScriptCall, slot: Option<Slot>, bytes: usize) {
+        let job = match self.script_job(call, slot) {
+            Ok(job) => job,
+            Err(refused) => return self.answer(row.name, refused),
+        };
+        match (slot, job.reach) {
+            (None, Reach::Unknown) => {
+                let until = Instant::now() + self.node.router.hold_max();
+                let task = without_keys(self.node.clone(), self.session.client.clone(), job, bytes, until);
+                self.push(row.name, Stage::Task(Box::pin(task)), Class::Alone, false, None);
+            }
+            // One shard has all slots.
+            (slot, _) => {
+                self.submit(row, Some(slot.unwrap_or(Slot(0))), Job::Script(Call::Script(job)), bytes, None)
+            }
+        }
+    }
+
+    /// What a shard needs to know of a call.
+    pub(super) fn script_job(
+        &self,
+        call: ScriptCall,
+        slot: Option<Slot>,
+    ) -> Result<Arc<weir_script::Job>, Reply> {
+        let source = call.text.source(&self.node)?;
+        if call.read_only && source.function.is_some() && !source.no_writes {
+            return Err(error("ERR Can not execute a script with write flag using *_ro command."));
+        }
+        let reach = match slot {
+            _ if self.one_shard() => Reach::Shard,
+            Some(slot) => slot.into(),
+            None => Reach::Unknown,
+        };
+        Ok(Arc::new(weir_script::Job {
+            source,
+            keys: call.keys,
+            args: call.args,
+            read_only: call.read_only,
+            user: self.session.user.clone(),
+            reach,
+            out_of_memory: self.node.shards.out_of_memory(&self.node.settings),
+        }))
+    }
+}
+
+impl Connection {
+    /// Whether EXEC runs scripts, which see what is applied alone.
+    pub(super) fn has_scripts(&self) -> bool {
+        let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
+        queued.any(|(queued, _)| matches!(queued, Queued::Script(_)))
+    }
+
+    /// Where a transaction runs in which nothing but scripts needs a shard, and these name no key: any that is led here.
+    pub(super) fn slot_for_scripts(&self, transaction: &Transaction) -> Option<Slot> {
+        let has_scripts = transaction.queued.iter().any(|(queued, _)| matches!(queued, Queued::Script(_)));
+        let here = || {
+            self.node
+                .shards
+                .led()
+                .iter()
+                .find_map(|shard| Some(shard.machine(|m| m.owned_ranges()).first()?.first))
+        };
+        has_scripts.then(|| here().unwrap_or(Slot(0)))
+    }
+
+    /// What EXEC does at its shard: one log entry as it is, unless scripts have to run first.
+    pub(super) fn exec_job(&self, watched: Vec<(Bytes, u64)>, steps: Vec<Step>, slot: Option<Slot>) -> Job {
+        if steps.iter().any(|step| matches!(step, Step::Script(_))) {
+            let reach = match slot {
+                Some(slot) if !self.one_shard() => slot.into(),
+                _ => Reach::Shard,
+            };
+            return Job::Script(Call::Exec(Arc::new(Exec { watched, steps, reach })));
+        }
+        let op = |step| match step {
+            Step::Op(op) => Some(op),
+            Step::Script(_) => None,
+        };
+        let ops: Vec<Op> = steps.into_iter().filter_map(op).collect();
+        let command = match watched.is_empty() {
+            true => Command::Exec(ops),
+            false => Command::ExecWatched { watched, ops },
+        };
+        Job::Write(command, None)
+    }
+}
+
+/// Runs a script that names no key. If it touches one, it runs again where that is.
+async fn without_keys(
+    node: Arc<Node>,
+    client: Arc<Client>,
+    job: Arc<weir_script::Job>,
+    bytes: usize,
+    until: Instant,
+) -> Done {
+    let (done, ended) = oneshot::channel();
+    let (scripts, running, now_ms) = (node.scripts.clone(), job.clone(), node.stamp_clock.now_ms());
+    let run = move || {
+        let progress = Progress::up_to(LONG_STEPS);
+        scripts.show(&progress);
+        // No slot is here.
+        let mut trial = Trial::new(Machine::new(), now_ms);
+        let _ = done.send(scripts.script(&running, &mut trial, false, &progress));
+    };
+    node.env.spawn.blocking("script", Box::new(run));
+    match ended.await {
+        Ok((Err((End::Elsewhere(slot), _)), _)) => {
+            let job = Arc::new(weir_script::Job { reach: Reach::Slot(slot), ..job.again() });
+            send(node, client, Slot(slot), Job::Script(Call::Script(job)), bytes, until).await
+        }
+        Ok((reply, messages)) => {
+            node.scripts.publish(messages);
+            Done::reply(reply.unwrap_or_else(|(_, why)| why))
+        }
+        Err(_) => Done::reply(error("ERR the script could not be run")),
+    }
+}

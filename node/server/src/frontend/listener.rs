@@ -1,0 +1,104 @@
+//! Accepts client connections, up to `maxclients`.
+
+use super::connection::Connection;
+use crate::client::Kind;
+use crate::node::Node;
+use crate::session::Session;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::Semaphore;
+use weir_config::descriptors::Budget;
+use weir_env::{BoxStream, Listener};
+use weir_shard::backlog::Backlog;
+
+/// Wait after a failed accept: without free file descriptors it would fail again at once.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
+
+/// As Redis words it, since its users know what to do then.
+const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password \
+     is set for the default user. In this mode connections are only accepted from the loopback interface. If you want \
+     to connect from external computers to Redis you may adopt one of the following solutions: 1) Just disable \
+     protected mode sending the command 'CONFIG SET protected-mode no' from the loopback interface by connecting to \
+     Redis from the same host the server is running, however MAKE SURE Redis is not publicly accessible from internet \
+     if you do so. Use CONFIG REWRITE to make this change permanent. 2) Alternatively you can just disable the \
+     protected mode by editing the Redis configuration file, and setting the protected mode option to 'no', and then \
+     restarting the server. 3) If you started the server manually just for testing, restart it with the \
+     '--protected-mode no' option. 4) Set up an authentication password for the default user. NOTE: You only need to \
+     do one of the above things in order for the server to start accepting connections from the outside.\r\n";
+
+/// Accepts for as long as it is polled. Connections go on when this is dropped;
+/// [`crate::client::Clients::kill_all`] closes them.
+pub async fn serve(node: Arc<Node>, listener: Box<dyn Listener>, kind: Kind) {
+    let encrypted = kind == Kind::Tls || kind == Kind::Whole && node.config.plain_port_tls;
+    let tls = node.tls.as_ref().and_then(|tls| tls.clients()).filter(|_| encrypted);
+    let refusals = Arc::new(Semaphore::new(Budget::of(&node.config).refusals));
+    loop {
+        let (stream, addr) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a client connection");
+                weir_env::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            }
+        };
+        // This only fails on a broken connection, which the first read reports.
+        let _ = stream.set_keepalive(Duration::from_secs(node.settings.tcp_keepalive.size() as u64));
+        let stream = match tls {
+            Some(tls) => tls.accept(stream),
+            None => stream,
+        };
+        let Err((stream, why)) = admit(&node, stream, addr, kind) else { continue };
+        node.metrics.connections_rejected.inc();
+        // A refusal holds a descriptor too. Over TLS it waits for the client's handshake, so when too many are
+        // in progress the connection is closed without a reply.
+        let permit = match encrypted {
+            true => refusals.clone().try_acquire_owned().ok(),
+            false => refusals.clone().acquire_owned().await.ok(),
+        };
+        if let Some(permit) = permit {
+            let refusal = async move {
+                refuse(stream, why).await;
+                drop(permit);
+            };
+            node.env.spawn.spawn("refused client", Box::pin(refusal));
+        }
+    }
+}
+
+/// Starts serving a connection, or returns it with the error reply that it should get.
+fn admit(
+    node: &Arc<Node>,
+    stream: BoxStream,
+    addr: SocketAddr,
+    kind: Kind,
+) -> Result<(), (BoxStream, &'static str)> {
+    let local_addr =
+        stream.local_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], node.config.port)));
+    if !addr.ip().to_canonical().is_loopback() && node.is_protected() {
+        return Err((stream, PROTECTED));
+    }
+    let now = node.env.clock.mono();
+    let backlog = Backlog::new(node.settings.client_output_buffer_limit.size());
+    match node.clients.register(node.settings.maxclients.size(), addr, local_addr, kind, now, backlog) {
+        Some(client) => {
+            node.metrics.connections_accepted.inc();
+            let connection = Connection::new(node.clone(), stream, Session::new(client, &node.acl));
+            node.env.spawn.spawn("client", Box::pin(connection.serve()));
+            Ok(())
+        }
+        None => Err((stream, TOO_MANY)),
+    }
+}
+
+/// One line and the end. A client that does not even take that is not waited for.
+async fn refuse(mut stream: BoxStream, why: &'static str) {
+    let told = async {
+        stream.write_all(why.as_bytes()).await?;
+        stream.shutdown().await
+    };
+    let _ = weir_env::time::timeout(Duration::from_secs(1), told).await;
+}

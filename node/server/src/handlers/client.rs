@@ -1,0 +1,85 @@
+//! CLIENT.
+
+use super::bulk;
+use crate::node::Node;
+use crate::session::Session;
+use std::sync::Arc;
+use weir_command::error;
+use weir_command::request::client::ClientCall;
+use weir_shard::Unblock;
+use weir_stream::Reply;
+
+pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall) -> Reply {
+    if let ClientCall::Kill(filter) = &call
+        && let Some(user) = &filter.user
+        && node.acl.get(user).is_none()
+    {
+        return error(format!("ERR No such user '{}'", String::from_utf8_lossy(user)));
+    }
+    let me = session.client.clone();
+    let now = node.env.clock.mono();
+    match call {
+        ClientCall::Id => Reply::Int(me.id as i64),
+        ClientCall::Info => bulk(me.line(now)),
+        ClientCall::GetName => {
+            let name = me.state().name;
+            if name.is_empty() { Reply::NilBulk } else { Reply::Bulk(name) }
+        }
+        ClientCall::SetName(name) => {
+            me.update(|state| state.name = name);
+            Reply::Ok
+        }
+        ClientCall::SetLibraryName(name) => {
+            me.update(|state| state.library_name = name);
+            Reply::Ok
+        }
+        ClientCall::SetLibraryVersion(version) => {
+            me.update(|state| state.library_version = version);
+            Reply::Ok
+        }
+        ClientCall::List(filter) => bulk(
+            node.clients
+                .matching(&filter, me.id, now)
+                .iter()
+                .map(|client| client.line(now))
+                .collect::<String>(),
+        ),
+        ClientCall::Kill(filter) | ClientCall::KillAddress(filter) if filter.skip_me => {
+            Reply::Int(node.clients.kill(&filter, me.id, now) as i64)
+        }
+        ClientCall::Kill(mut filter) => {
+            let all = node.clients.matching(&filter, me.id, now).len();
+            filter.skip_me = true;
+            let others = node.clients.kill(&filter, me.id, now);
+            // The caller goes after its answer.
+            session.closing |= all > others;
+            Reply::Int(all as i64)
+        }
+        ClientCall::KillAddress(mut filter) => {
+            let all = node.clients.matching(&filter, me.id, now).len();
+            filter.skip_me = true;
+            session.closing |= all > node.clients.kill(&filter, me.id, now);
+            if all > 0 { Reply::Ok } else { error("ERR No such client") }
+        }
+        ClientCall::Unblock { id, error } => {
+            let how = if error { Unblock::Error } else { Unblock::Timeout };
+            Reply::Int(i64::from(node.clients.unblock(id, how)))
+        }
+        ClientCall::Pause { limit, writes_only } => {
+            node.pause.begin(now + limit, writes_only);
+            let waits = node.clone();
+            let end = async move {
+                weir_env::time::sleep(limit).await;
+                waits.clients.wake_all();
+            };
+            node.env.spawn.spawn("pause", Box::pin(end));
+            Reply::Ok
+        }
+        ClientCall::Unpause => {
+            node.pause.end();
+            node.clients.wake_all();
+            Reply::Ok
+        }
+        ClientCall::Reply(_) => Reply::Ok,
+    }
+}

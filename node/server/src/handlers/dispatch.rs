@@ -1,0 +1,197 @@
+//! Selects the handler for a control command, and handles the connection handshake.
+
+use super::flush::flush;
+use super::plain_port::{self, NO_CLUSTER};
+use super::wait::{Ends, deadline, wait, wait_synced, waited_for};
+use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts};
+use crate::client::Kind;
+use crate::node::Node;
+use crate::session::{Session, Written};
+use bytes::Bytes;
+use std::sync::Arc;
+use weir_cluster::acl::log::{Event, Reason};
+use weir_command::facts::REDIS_VERSION;
+use weir_command::request::acl::DEFAULT;
+use weir_command::request::client::ClientCall;
+use weir_command::request::functions::FunctionCall;
+use weir_command::{Control, error};
+use weir_shard::Unblock;
+use weir_stream::Reply;
+
+/// Answers what needs no waiting; hands back what does.
+///
+/// MULTI, EXEC, DISCARD, HIMPORT SET and CLIENT REPLY are the connection's own business.
+pub(crate) fn now(node: &Arc<Node>, session: &mut Session, call: Control) -> Result<Reply, Control> {
+    let is_whole = session.client.kind == Kind::Whole;
+    Ok(match call {
+        Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
+        Control::Role if is_whole => info::whole_role(),
+        Control::Ping(None) => Reply::Simple("PONG"),
+        Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),
+        Control::Quit => {
+            session.closing = true;
+            Reply::Ok
+        }
+        Control::Reset => {
+            session.unsubscribe_all(&node.pubsub);
+            node.observe.monitors.remove(session.client.id);
+            while session.client.inbox.take().is_some() {}
+            session.reset(&node.acl);
+            Reply::Simple("RESET")
+        }
+        Control::Auth { user: None, .. } if node.acl.default_user().user.nopass => error(
+            "ERR AUTH <password> called without any password configured for the default user. \
+             Are you sure your configuration is correct?",
+        ),
+        Control::Auth { user, password } => {
+            let user = user.unwrap_or(Bytes::from_static(DEFAULT));
+            log_in(node, session, "AUTH", user, &password).err().unwrap_or(Reply::Ok)
+        }
+        Control::Acl(call) => match acl::now(node, session, call) {
+            Ok(reply) => reply,
+            Err(call) => return Err(Control::Acl(call)),
+        },
+        Control::Fieldset(call) => {
+            session.fieldsets.change(call, node.settings.client_query_buffer_limit.size())
+        }
+        Control::Scripting(call) => match scripts::now(node, call) {
+            Ok(reply) => reply,
+            Err(call) => return Err(Control::Scripting(call)),
+        },
+        Control::Function(call) => match functions::now(node, call) {
+            Ok(reply) => reply,
+            Err(call) => return Err(Control::Function(call)),
+        },
+        Control::Hello { proto, auth, name } => {
+            if let Some((user, password)) = auth
+                && let Err(refused) = log_in(node, session, "HELLO", user, &password)
+            {
+                return Ok(refused);
+            }
+            if session.must_log_in(&node.acl) {
+                return Ok(error(
+                    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
+                     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
+                     version at the same time",
+                ));
+            }
+            if let Some(name) = name {
+                session.client.update(|state| state.name = name);
+            }
+            if let Some(proto) = proto {
+                session.set_proto(proto);
+            }
+            hello(node, session)
+        }
+        Control::ReadOnly(readonly) => {
+            session.set_readonly(readonly);
+            Reply::Ok
+        }
+        Control::Unwatch => {
+            session.watched.clear();
+            Reply::Ok
+        }
+        // No slot is ever half moved yet, so there is nothing to ask for.
+        Control::Asking => Reply::Ok,
+        Control::Time => {
+            let now = node.env.clock.wall_ms();
+            Reply::Array(vec![bulk((now / 1000).to_string()), bulk((now % 1000 * 1000).to_string())])
+        }
+        Control::ConfigGet(patterns) => config::get(node, &patterns, is_whole),
+        Control::ConfigResetStat => config::reset_statistics(node),
+        Control::Observe(call) => match diagnostics::now(node, session, call) {
+            Ok(reply) => reply,
+            Err(call) => return Err(Control::Observe(call)),
+        },
+        Control::Client(ClientCall::Unblock { id, error }) if node.clients.forwarded(id).is_some() => {
+            return Err(Control::Client(ClientCall::Unblock { id, error }));
+        }
+        Control::Client(call) => client::execute(node, session, call),
+        Control::Role => info::role(node),
+        Control::Multi => error("ERR MULTI calls can not be nested"),
+        other => return Err(other),
+    })
+}
+
+/// Answers the rest, and tells what it wrote itself. Called once all answers before are known; `written` is what
+/// this connection wrote.
+pub(crate) async fn later(node: Arc<Node>, call: Control, written: Written, kind: Kind) -> (Reply, Written) {
+    let is_whole = kind == Kind::Whole;
+    let reply = match call {
+        Control::Info(sections) => bulk(info::info(&node, &sections, is_whole)),
+        Control::Cluster(args) => cluster::execute(&node, &args, kind == Kind::Tls).await,
+        Control::Acl(call) => acl::later(&node, call).await,
+        Control::Scripting(call) => scripts::later(&node, call).await,
+        Control::Function(FunctionCall::Change(change)) => functions::change(&node, change, is_whole).await,
+        Control::ConfigSet(pairs) => config::set(&node, &pairs).await,
+        Control::ConfigRewrite => config::rewrite(&node).await,
+        Control::Observe(call) => diagnostics::later(&node, call).await,
+        Control::DbSize => plain_port::db_size(&node, is_whole).await,
+        Control::Scan(call) => scan::scan(&node, &call, is_whole).await,
+        Control::Keys(pattern) => scan::keys(&node, &pattern, is_whole).await,
+        Control::RandomKey => scan::random_key(&node, is_whole).await,
+        Control::Client(ClientCall::Unblock { id, error }) => {
+            plain_port::unblock(&node, id, if error { Unblock::Error } else { Unblock::Timeout }).await
+        }
+        Control::Flush if is_whole => return plain_port::flush(&node).await,
+        Control::Flush => return flush(&node).await,
+        Control::Wait { replicas, timeout } if is_whole => {
+            plain_port::wait(&node, &written, replicas, deadline(timeout)).await
+        }
+        Control::WaitAof { .. } if is_whole => {
+            error("ERR WAITAOF needs a connection to a node's client port")
+        }
+        Control::Wait { replicas, timeout } => {
+            let ends = Ends::at(deadline(timeout));
+            Reply::Int(wait(&waited_for(&node, &written), replicas, &ends).await as i64)
+        }
+        Control::WaitAof { local, replicas, timeout } => {
+            wait_synced(&node, &written, local, replicas, deadline(timeout)).await
+        }
+        other => error(format!("ERR {other:?} cannot be answered here")),
+    };
+    (reply, Written::default())
+}
+
+/// Changes the user of the connection, or refuses.
+fn log_in(
+    node: &Node,
+    session: &mut Session,
+    by: &'static str,
+    user: Bytes,
+    password: &[u8],
+) -> Result<(), Reply> {
+    match node.acl.log_in(&user, password) {
+        Some(user) => {
+            session.log_in(user);
+            Ok(())
+        }
+        None => {
+            let event = Event {
+                reason: Reason::Auth,
+                in_transaction: session.transaction.is_some(),
+                object: Bytes::from_static(by.as_bytes()),
+                user,
+                client: session.client.line(node.env.clock.mono()),
+            };
+            node.acl_log.note(event, node.env.clock.wall_ms());
+            node.metrics.acl_denied_auth.inc();
+            Err(error("WRONGPASS invalid username-password pair or user is disabled."))
+        }
+    }
+}
+
+fn hello(node: &Node, session: &Session) -> Reply {
+    let field = |name: &str, value: Reply| (bulk(name), value);
+    let is_whole = session.client.kind == Kind::Whole;
+    Reply::Map(vec![
+        field("server", bulk("redis")),
+        field("version", bulk(REDIS_VERSION)),
+        field("proto", Reply::Int(session.proto.number())),
+        field("id", Reply::Int(session.client.id as i64)),
+        field("mode", bulk(if is_whole { "standalone" } else { "cluster" })),
+        field("role", bulk(if is_whole { "master" } else { info::role_name(node) })),
+        field("modules", Reply::Array(Vec::new())),
+        field("weir_version", bulk(info::WEIR_VERSION)),
+    ])
+}

@@ -1,0 +1,58 @@
+//! MEMORY DOCTOR: what holds the memory of this node, and what to do about it.
+
+use super::info;
+use crate::node::Node;
+use weir_stream::{Ghosts, Machine};
+
+/// Below this nothing can be told from what the process itself needs.
+const LITTLE_BYTES: u64 = 5 << 20;
+/// Most groups that are named.
+const NAMED_MAX: usize = 10;
+
+/// Sentences, one a line.
+pub fn memory(node: &Node) -> String {
+    let data = node.shards.data_bytes();
+    let mut advice = ghosts(node);
+    if data >= LITTLE_BYTES {
+        advice.extend(of_process(node, data).map(str::to_owned));
+    }
+    match advice.is_empty() {
+        true if data < LITTLE_BYTES => {
+            "This node holds too little data to tell anything about its memory.\n".to_owned()
+        }
+        true => "Nothing is wrong with the memory of this node.\n".to_owned(),
+        false => advice.join("\n") + "\n",
+    }
+}
+
+fn of_process(node: &Node, data: u64) -> impl Iterator<Item = &'static str> {
+    let resident = info::resident_bytes(node).unwrap_or(data);
+    let max = node.settings.maxmemory.get() as u64;
+    let total = info::memory_total(node).unwrap_or(u64::MAX);
+    let near_max = (max > 0 && data >= max - max / 10)
+        .then_some("Data is within a tenth of maxmemory: writes that add will be answered -OOM.");
+    let no_max = (max == 0 && resident >= total / 2).then_some(
+        "Half of the machine's memory is used and maxmemory is not set: set it before the system runs out.",
+    );
+    let overhead = (resident > 4 * data).then_some(
+        "The process needs four times what its data needs: look at wal-cache-bytes and at slow clients (omem in CLIENT LIST).",
+    );
+    [near_max, no_max, overhead].into_iter().flatten()
+}
+
+/// Groups that remember entries which are gone. Looks at clones, so that no shard waits for it.
+fn ghosts(node: &Node) -> Vec<String> {
+    let clones = node.shards.all().into_iter().map(|shard| shard.machine(Machine::clone));
+    let mut all: Vec<Ghosts> = clones.flat_map(|machine| machine.ghosts()).collect();
+    all.sort_by_key(|ghosts| std::cmp::Reverse(ghosts.gone));
+    all.iter().take(NAMED_MAX).map(in_words).collect()
+}
+
+fn in_words(Ghosts { key, group, pending, gone }: &Ghosts) -> String {
+    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    format!(
+        "Stream '{key}', group '{group}': {gone} of {pending} pending entries have left the stream. They were \
+         trimmed or deleted before they were acknowledged, and no consumer can finish them: more consumers do not help. \
+         XAUTOCLAIM takes them out of the list; then keep more of the stream, or acknowledge sooner."
+    )
+}

@@ -1,0 +1,109 @@
+//! FLUSHALL and FLUSHDB on the shards that this node leads.
+
+use crate::node::Node;
+use crate::routing::redirect::{NO_LEADER, Redirect};
+use crate::session::Written;
+use futures_util::future::join_all;
+use std::time::Duration;
+use weir_command::error;
+use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
+use weir_env::time::Instant;
+use weir_shard::{Answer, ShardHandle};
+use weir_stream::{Command, Reply};
+
+/// Not done: it would have to be done on the nodes that lead.
+const LEADS_NOTHING: &str = "READONLY You can't write against a read only replica.";
+
+/// Pause before a shard that is led here and does not serve is asked again.
+const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// One log entry for each shard led here.
+pub(super) async fn flush(node: &Node) -> (Reply, Written) {
+    let until = Instant::now() + node.router.hold_max();
+    let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
+    let answers = join_all(led.iter().map(|shard| flush_shard(shard, until))).await;
+    let mut written = Written::default();
+    for (shard, answer) in led.iter().zip(&answers) {
+        match answer {
+            Answer::Reply { index, .. } => written.note(shard.id(), *index),
+            Answer::Unknown => written.note_unknown(shard.id()),
+            Answer::Moved | Answer::Busy | Answer::Later(_) | Answer::OutOfSpace | Answer::TooLarge => {}
+        }
+    }
+    let refusal = match flush_end(&answers) {
+        Ok(()) if !led.is_empty() => None,
+        // Another node's shards are flushed there, but what nobody leads is flushed nowhere.
+        Ok(()) if node.shards.all().iter().any(|shard| !has_leader(node, shard)) => Some(no_leader(node)),
+        // As a replica of a Redis cluster does.
+        Ok(()) => Some(LEADS_NOTHING.to_owned()),
+        Err(Some(refusal)) => Some(refusal.to_owned()),
+        Err(None) if led.iter().all(|shard| has_leader(node, shard)) => Some(Redirect::TryAgain.to_string()),
+        Err(None) => Some(no_leader(node)),
+    };
+    (refusal.map_or(Reply::Ok, error), written)
+}
+
+/// Whether the shard is served, as far as is known here. Of its own leadership a node knows whether it can.
+fn has_leader(node: &Node, shard: &ShardHandle) -> bool {
+    let view = node.topology.view();
+    shard.serving() || view.live_leader(shard.id()).is_some_and(|leader| leader.number != view.me)
+}
+
+pub(super) fn no_leader(node: &Node) -> String {
+    node.metrics.cluster_down.inc();
+    NO_LEADER.to_string()
+}
+
+/// Whether this node leads the shard, be it able to serve now or not.
+fn is_leader(shard: &ShardHandle) -> bool {
+    shard.group().status().borrow().is_leader
+}
+
+/// Empties one shard; asks again while it is led here and cannot serve.
+async fn flush_shard(shard: &ShardHandle, until: Instant) -> Answer {
+    loop {
+        match shard.write(Command::Flush, None, None).await {
+            Answer::Moved if is_leader(shard) && Instant::now() < until => {
+                weir_env::time::sleep(FLUSH_AGAIN_PAUSE).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// What the shards' answers are together: a plain refusal means that no shard was touched. `Err(None)`: nothing was
+/// done for want of a leader here.
+pub(super) fn flush_end(answers: &[Answer]) -> Result<(), Option<&'static str>> {
+    let any = |is: fn(&Answer) -> bool| answers.iter().any(is);
+    let all_done = answers.iter().all(|answer| matches!(answer, Answer::Reply { .. }));
+    if all_done {
+        Ok(())
+    } else if any(|answer| matches!(answer, Answer::Reply { .. } | Answer::Unknown)) {
+        Err(Some(UNKNOWN))
+    } else if any(|answer| matches!(answer, Answer::OutOfSpace)) {
+        Err(Some(DISK_FULL))
+    } else if any(|answer| matches!(answer, Answer::Busy)) {
+        Err(Some(BUSY))
+    } else {
+        Err(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_that_touched_a_shard_is_never_refused_plainly() {
+        let done = || Answer::Reply { reply: Reply::Ok, index: 3 };
+        assert_eq!(flush_end(&[]), Ok(()), "a node that leads nothing has nothing to do");
+        assert_eq!(flush_end(&[done(), done()]), Ok(()));
+        for refused in [|| Answer::Moved, || Answer::Busy, || Answer::OutOfSpace] {
+            assert_eq!(flush_end(&[done(), refused()]), Err(Some(UNKNOWN)));
+            assert_eq!(flush_end(&[refused(), Answer::Unknown]), Err(Some(UNKNOWN)));
+        }
+        assert_eq!(flush_end(&[Answer::Moved, Answer::Busy]), Err(Some(BUSY)));
+        assert_eq!(flush_end(&[Answer::OutOfSpace, Answer::Busy]), Err(Some(DISK_FULL)));
+        assert_eq!(flush_end(&[Answer::Moved, Answer::Moved]), Err(None));
+    }
+}

@@ -1,0 +1,190 @@
+//! FUNCTION: the cluster's libraries of functions.
+//!
+//! Clients of clusters send what changes them to one node of each shard, but here there is one set for all: what another node
+//! has just done is answered as done.
+
+use super::scripts::kill;
+use crate::node::Node;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_cluster::functions::{Declared, FunctionLibrary, Functions, FunctionsChange, Libraries, check};
+use weir_cluster::map::MetaCommand;
+use weir_command::error;
+use weir_command::request::functions::{Change, FunctionCall, Policy};
+use weir_env::time::Instant;
+use weir_script::progress::STEPS_PER_SECOND;
+use weir_script::source::library_name;
+use weir_script::{Job, Reach, Source};
+use weir_stream::glob::fits;
+use weir_stream::{Reply, dump_functions, load_functions};
+
+/// Answers what needs no other node; hands back what does.
+pub(super) fn now(node: &Node, call: FunctionCall) -> Result<Reply, FunctionCall> {
+    let functions = node.topology.map().functions.clone();
+    Ok(match call {
+        FunctionCall::List { pattern, with_code } => list(&functions, pattern.as_ref(), with_code),
+        FunctionCall::Dump => {
+            let texts = functions.libraries().values().map(|library| &library.text[..]);
+            Reply::Bulk(dump_functions(texts).into())
+        }
+        FunctionCall::Stats => stats(node, &functions),
+        FunctionCall::Kill => kill(node),
+        change @ FunctionCall::Change(_) => return Err(change),
+    })
+}
+
+fn text(text: impl Into<Bytes>) -> Reply {
+    Reply::Bulk(text.into())
+}
+
+fn list(functions: &Functions, pattern: Option<&Bytes>, with_code: bool) -> Reply {
+    let function = |function: &Declared| {
+        Reply::Map(vec![
+            (text("name"), text(function.name.clone())),
+            (text("description"), function.description.clone().map_or(Reply::NilBulk, text)),
+            (text("flags"), Reply::Set(function.flags().map(Reply::Simple).collect())),
+        ])
+    };
+    let library = |(name, library): (&String, &FunctionLibrary)| {
+        let mut about = vec![
+            (text("library_name"), text(name.clone())),
+            (text("engine"), text("LUA")),
+            (text("functions"), Reply::Array(library.functions.iter().map(function).collect())),
+        ];
+        if with_code {
+            about.push((text("library_code"), text(library.text.clone())));
+        }
+        Reply::Map(about)
+    };
+    let wanted = |(name, _): &(&String, _)| pattern.is_none_or(|pattern| fits(pattern, name.as_bytes()));
+    Reply::Array(functions.libraries().iter().filter(wanted).map(library).collect())
+}
+
+fn stats(node: &Node, functions: &Functions) -> Reply {
+    let running = node.scripts.running().map_or(Reply::NilBulk, |(job, steps)| {
+        let name = job.source.function.clone().unwrap_or_default();
+        let count = job.keys.len().to_string();
+        let words = [Bytes::from("FCALL"), name.clone().into(), count.into()];
+        let command = words.into_iter().chain(job.keys.iter().chain(&job.args).cloned());
+        Reply::Map(vec![
+            (text("name"), text(name)),
+            (text("command"), Reply::Array(command.map(Reply::Bulk).collect())),
+            (text("duration_ms"), Reply::Int((steps / (STEPS_PER_SECOND / 1000)) as i64)),
+        ])
+    });
+    let libraries = functions.libraries();
+    let count = |count: usize| Reply::Int(count as i64);
+    let lua = Reply::Map(vec![
+        (text("libraries_count"), count(libraries.len())),
+        (text("functions_count"), count(libraries.values().map(|library| library.functions.len()).sum())),
+    ]);
+    Reply::Map(vec![
+        (text("running_script"), running),
+        (text("engines"), Reply::Map(vec![(text("LUA"), lua)])),
+    ])
+}
+
+/// Changes the libraries of the whole cluster. `whole`: the client knows no cluster, and sends it once.
+pub(super) async fn change(node: &Arc<Node>, change: Change, whole: bool) -> Reply {
+    changed(node, change, whole).await.unwrap_or_else(error)
+}
+
+async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply, String> {
+    let (given, policy) = match &change {
+        Change::Load { text, replace } => {
+            let there = node.topology.map().functions.clone();
+            let name = library_name(text)?;
+            if !replace && there.libraries().get(&name).is_some_and(|there| whole || there.text != *text) {
+                return Err(format!("ERR Library '{name}' already exists"));
+            }
+            let policy = if *replace { Policy::Replace } else { Policy::Append };
+            (vec![read(node, text.clone()).await?], policy)
+        }
+        Change::Restore { payload, policy } => {
+            let mut given = Vec::new();
+            for text in load_functions(payload).map_err(|e| e.to_string())? {
+                given.push(read(node, text).await?);
+            }
+            (given, *policy)
+        }
+        Change::Delete(_) | Change::Flush => (Vec::new(), Policy::Flush),
+    };
+    let queued_at = (Instant::now(), node.topology.map().epoch);
+    let turn = node.metadata.function_change.lock().await;
+    let until = node.metadata.deadline(queued_at);
+    loop {
+        let functions = node.topology.map().functions.clone();
+        let (libraries, deleted) = match &change {
+            Change::Delete(name) => {
+                let name = String::from_utf8_lossy(name).into_owned();
+                let mut left = functions.libraries().clone();
+                if left.remove(&name).is_none() {
+                    let done = !whole && functions.has_just_deleted(&name);
+                    return if done { Ok(Reply::Ok) } else { Err("ERR Library not found".to_owned()) };
+                }
+                (left, Some(name))
+            }
+            _ => (joined(functions.libraries(), &given, policy, whole, &change)?, None),
+        };
+        if libraries != *functions.libraries() {
+            check(&libraries)?;
+            let (id, base) = (node.env.rng.u64(), functions.version());
+            let command = MetaCommand::ChangeFunctions(FunctionsChange { id, base, libraries, deleted });
+            node.metadata.propose_until_seen(&command, until, |map| map.functions.version() != base).await?;
+            if !node.topology.map().functions.made(id) {
+                // Somebody else was faster: look again at what there is.
+                continue;
+            }
+        }
+        drop(turn);
+        node.metadata.wait_for_map(node.topology.map().epoch).await;
+        return Ok(match (&change, given.first()) {
+            (Change::Load { .. }, Some((name, _))) => text(name.clone()),
+            _ => Reply::Ok,
+        });
+    }
+}
+
+/// What there is, and what is given.
+fn joined(
+    there: &Libraries,
+    given: &[(String, FunctionLibrary)],
+    policy: Policy,
+    whole: bool,
+    change: &Change,
+) -> Result<Libraries, String> {
+    let mut libraries = if policy == Policy::Flush { Libraries::new() } else { there.clone() };
+    for (name, library) in given {
+        let before = libraries.insert(name.clone(), library.clone());
+        if policy == Policy::Append && before.is_some_and(|before| whole || before != *library) {
+            return Err(match change {
+                Change::Load { .. } => format!("ERR Library '{name}' already exists"),
+                _ => format!("ERR Library {name} already exists"),
+            });
+        }
+    }
+    Ok(libraries)
+}
+
+/// Loads a library to see what is in it.
+async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary), String> {
+    let name = library_name(&text)?;
+    let job = Arc::new(Job {
+        source: Arc::new(Source::function(text.clone(), String::new(), false)),
+        keys: Vec::new(),
+        args: Vec::new(),
+        read_only: true,
+        user: node.acl.default_user(),
+        reach: Reach::Unknown,
+        out_of_memory: false,
+    });
+    let (done, ended) = oneshot::channel();
+    let scripts = node.scripts.clone();
+    let load = move || {
+        let _ = done.send(scripts.with_vm(|vm| vm.declared(&job)).flatten());
+    };
+    node.env.spawn.blocking("script", Box::new(load));
+    let functions = ended.await.map_err(|_| "ERR the library could not be loaded")??;
+    Ok((name, FunctionLibrary { text, functions }))
+}

@@ -1,0 +1,23 @@
+//! Commands that a node executes itself, instead of in one shard's state machine.
+
+mod acl;
+mod client;
+pub mod cluster;
+mod config;
+pub mod diagnostics;
+pub(crate) mod dispatch;
+pub mod doctor;
+mod flush;
+mod functions;
+pub mod info;
+mod plain_port;
+mod scan;
+mod scripts;
+mod wait;
+
+use bytes::Bytes;
+use weir_stream::Reply;
+
+fn bulk(text: impl Into<String>) -> Reply {
+    Reply::Bulk(Bytes::from(text.into()))
+}

@@ -1,0 +1,72 @@
+//! Calls of scripts, and SCRIPT as the node answers it.
+
+use crate::control::scripts;
+use crate::node::Node;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_command::error;
+use weir_command::request::scripts::{ScriptCache, Scripting, Text};
+use weir_script::Source;
+use weir_stream::Reply;
+
+/// Answers what needs no other node; hands back what does.
+pub(super) fn now(node: &Node, call: Scripting) -> Result<Reply, Scripting> {
+    Ok(match call {
+        Scripting::Exists(names) => {
+            let map = node.topology.map();
+            let known = |name: &Bytes| Reply::Int(i64::from(node.scripts.find(name, &map.scripts).is_some()));
+            Reply::Array(names.iter().map(known).collect())
+        }
+        Scripting::Kill => kill(node),
+        call @ (Scripting::Load(_) | Scripting::Flush) => return Err(call),
+    })
+}
+
+/// Ends what runs, script or function.
+pub(super) fn kill(node: &Node) -> Reply {
+    match node.scripts.kill() {
+        true => Reply::Ok,
+        false => error("NOTBUSY No scripts in execution right now."),
+    }
+}
+
+/// Changes what the cluster knows.
+pub(super) async fn later(node: &Arc<Node>, call: Scripting) -> Reply {
+    let changed = match call {
+        Scripting::Load(text) => load(node, &text).await,
+        _ => scripts::flush(&node.metadata).await.map(|()| Reply::Ok),
+    };
+    changed.unwrap_or_else(error)
+}
+
+async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, String> {
+    let source = node.scripts.remember(text, &node.topology.map().scripts)?;
+    let (done, ended) = oneshot::channel();
+    let (scripts, compiled) = (node.scripts.clone(), source.clone());
+    let compile = move || {
+        let _ = done.send(scripts.with_vm(|vm| vm.compile(&compiled).map(drop)).flatten());
+    };
+    node.env.spawn.blocking("script", Box::new(compile));
+    ended.await.map_err(|_| "ERR the script could not be compiled")??;
+    scripts::load(&node.metadata, &source).await?;
+    Ok(Reply::Bulk(source.sha.clone().into()))
+}
+
+impl ScriptCache for Node {
+    type Source = Arc<Source>;
+
+    fn resolve(&self, text: &Text) -> Result<Arc<Source>, Reply> {
+        match text {
+            Text::Given(text) => self.scripts.remember(text, &self.topology.map().scripts).map_err(error),
+            Text::Named(sha) => self
+                .scripts
+                .find(sha, &self.topology.map().scripts)
+                .ok_or_else(|| error("NOSCRIPT No matching script. Please use EVAL.")),
+            Text::Function(name) => self
+                .scripts
+                .function(name, &self.topology.map().functions)
+                .ok_or_else(|| error("ERR Function not found")),
+        }
+    }
+}

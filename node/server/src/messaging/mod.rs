@@ -1,0 +1,87 @@
+//! Messages between clients, beside Raft: at most once, kept nowhere.
+//!
+//! A message goes to the subscribers of this node at once ([`hub`]) and to those of the others over the peer
+//! connections (`outbox`); a subscriber's messages wait in its inbox until its connection sends them. What finds
+//! a buffer full is dropped and counted. What one connection publishes to one channel arrives in its order, gaps apart.
+
+pub mod hub;
+pub mod keyspace;
+mod outbox;
+mod wire;
+
+use crate::client::{Client, Kind};
+use crate::telemetry::metrics::Metrics;
+use bytes::Bytes;
+use hub::Hub;
+use std::sync::Arc;
+use weir_cluster::topology::Topology;
+use weir_command::request::pubsub::{Message, Scope};
+use weir_config::settings::Settings;
+use weir_env::{Clock, Env};
+use weir_raft::{NodeId, Peers};
+use weir_stream::key_slot;
+
+/// Delivers messages to local subscribers and relays them to the other nodes.
+pub(crate) struct Publisher {
+    pub(crate) env: Env,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) topology: Topology,
+    pub(crate) peers: Peers,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl Publisher {
+    /// Gives a message to the subscribers of this node and sends it to the others. Answers how many got it here, as in a
+    /// Redis cluster.
+    pub fn publish(self: &Arc<Self>, message: &Message) -> usize {
+        let here = self.deliver(message, |_| true);
+        let view = self.topology.view();
+        let reached: Vec<NodeId> = match message.scope {
+            Scope::Cluster | Scope::Keyspace => view.map.nodes.iter().map(|n| n.number).collect(),
+            Scope::Shard => {
+                view.shard_of(key_slot(&message.channel)).map_or(Vec::new(), |s| s.replicas.clone())
+            }
+        };
+        for to in reached.into_iter().filter(|to| *to != view.me) {
+            outbox::send(self, to, message.clone(), view.reachable(to));
+        }
+        self.metrics.pubsub_published.inc();
+        here
+    }
+
+    /// Takes what another node's clients published.
+    ///
+    /// # Errors
+    /// The bytes are no messages.
+    pub(crate) fn receive(&self, from: NodeId, payload: Bytes) -> Result<(), String> {
+        let batch = wire::decode(payload)?;
+        self.hub.in_order(from, &batch, || {
+            for message in &batch.messages {
+                self.deliver(message, |client| {
+                    message.scope != Scope::Keyspace || client.kind == Kind::Whole
+                });
+            }
+        });
+        Ok(())
+    }
+
+    fn deliver(&self, message: &Message, may_hear: impl Fn(&Client) -> bool) -> usize {
+        let max = self.settings.pubsub_output_buffer_limit.size();
+        self.hub.deliver(message, |client, delivery| {
+            if may_hear(client) && !client.deliver(delivery, max) {
+                self.metrics.pubsub_disconnected.inc();
+            }
+        })
+    }
+}
+
+impl weir_script::Services for Publisher {
+    fn clock(&self) -> Arc<dyn Clock> {
+        self.env.clock.clone()
+    }
+
+    fn publish_message(self: Arc<Self>, message: &Message) {
+        self.publish(message);
+    }
+}

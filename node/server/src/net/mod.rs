@@ -1,0 +1,56 @@
+//! Opens the node's ports, bounds their connections and provides TLS.
+
+mod bind;
+mod bounded;
+pub mod tls;
+
+use crate::client::Kind;
+use bind::Port;
+use bounded::Bounded;
+use tls::Tls;
+use weir_cluster::Error;
+use weir_config::descriptors::Budget;
+use weir_config::{Config, PEER_PORT_OFFSET};
+use weir_env::{Env, Listener};
+
+/// Opens all ports for clients.
+///
+/// # Errors
+/// Which port could not be opened, and what to do.
+pub async fn bind_all(env: &Env, config: &Config) -> Result<Vec<(Kind, Box<dyn Listener>)>, Error> {
+    let port = |number, role, key| Port { number, role, key, hosts: &config.bind, hosts_key: "bind" };
+    let mut listeners = Vec::new();
+    if config.tls_port != config.port {
+        listeners.push((Kind::Plain, port(config.port, "client", "port").bind(env).await?));
+    }
+    if config.tls_port != 0 {
+        listeners.push((Kind::Tls, port(config.tls_port, "TLS client", "tls-port").bind(env).await?));
+    }
+    if config.plain_port != 0 {
+        listeners.push((Kind::Whole, port(config.plain_port, "plain", "plain-port").bind(env).await?));
+    }
+    Ok(listeners)
+}
+
+/// Opens the peer port, with a bound on its connections.
+pub(crate) async fn bind_peer(
+    env: &Env,
+    config: &Config,
+    tls: Option<&Tls>,
+) -> Result<Box<dyn Listener>, Error> {
+    let number = config.port + PEER_PORT_OFFSET;
+    let port = Port { number, role: "peer", key: "port", hosts: &config.bind, hosts_key: "bind" };
+    // The bound is below TLS, so that a handshake counts as activity.
+    let listener = Bounded::wrap(port.bind(env).await?, port.role, Budget::of(config).peer);
+    Ok(match tls {
+        Some(tls) => tls.peer_listener(listener),
+        None => listener,
+    })
+}
+
+/// Opens the admin port, with a bound on its connections.
+pub(crate) async fn bind_admin(env: &Env, config: &Config) -> Result<Box<dyn Listener>, Error> {
+    let (number, hosts) = (config.effective_admin_port(), config.effective_admin_bind());
+    let port = Port { number, role: "admin", key: "admin-port", hosts, hosts_key: "admin-bind" };
+    Ok(Bounded::wrap(port.bind(env).await?, port.role, Budget::of(config).admin))
+}

@@ -1,0 +1,195 @@
+//! What this node shows on secured connections, and the files that it comes from.
+//!
+//! The files are looked at every two seconds and when the operator says so (SIGHUP, CONFIG SET). What cannot be used is
+//! told once, and what was read before stays in use.
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use weir_cluster::Error;
+use weir_config::{Config, TlsAuthClients};
+use weir_env::time::sleep;
+use weir_env::{Env, Listener};
+use weir_tls::{ClientAuth, Files, Material, PeerNet, Server};
+
+/// A changed file is noticed within this time.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// See the module.
+pub struct Tls {
+    env: Env,
+    current: Mutex<Current>,
+    clients: Option<Server>,
+    peers: Option<PeerNet>,
+    /// The name that peers expect in the certificate, if they use TLS.
+    peer_host: Option<String>,
+}
+
+struct Current {
+    files: Files,
+    material: Material,
+    /// What was last wrong with the files, so that it is told once.
+    trouble: Option<weir_tls::Error>,
+}
+
+impl Tls {
+    /// Reads the files if `config` has anything secured.
+    ///
+    /// # Errors
+    /// They are missing or do not fit.
+    pub fn open(env: &Env, config: &Config) -> Result<Option<Arc<Tls>>, Error> {
+        let for_clients = config.tls_port != 0 || config.plain_port_tls;
+        if !for_clients && !config.tls_cluster {
+            return Ok(None);
+        }
+        let files = Files {
+            cert: config.tls_cert_file.clone(),
+            key: config.tls_key_file.clone(),
+            ca: config.tls_ca_cert_file.clone(),
+        };
+        let refused = |e: weir_tls::Error| Error::Refused(format!("TLS: {e}"));
+        let material = files.read(&*env.disk).map_err(refused)?;
+        let auth = match config.tls_auth_clients {
+            TlsAuthClients::No => ClientAuth::No,
+            TlsAuthClients::Optional => ClientAuth::Optional,
+            TlsAuthClients::Yes => ClientAuth::Yes,
+        };
+        let clients = match for_clients {
+            false => None,
+            true => Some(Server::new(env.clock.clone(), &material, auth, Vec::new()).map_err(refused)?),
+        };
+        let hosts = config.cluster.iter().map(|member| member.host.clone()).collect();
+        let peers = match config.tls_cluster {
+            false => None,
+            true => {
+                Some(PeerNet::new(env.net.clone(), env.clock.clone(), &material, hosts).map_err(refused)?)
+            }
+        };
+        let current = Mutex::new(Current { files, material, trouble: None });
+        let peer_host = config.me().filter(|_| config.tls_cluster).map(|me| me.host.clone());
+        let tls = Tls { env: env.clone(), current, clients, peers, peer_host };
+        tls.report_defect(&mut tls.current.lock());
+        Ok(Some(Arc::new(tls)))
+    }
+
+    /// Secures the connections of clients.
+    pub fn clients(&self) -> Option<&Server> {
+        self.clients.as_ref()
+    }
+
+    /// The world in which connections to other nodes are secured.
+    pub fn peer_env(&self) -> Env {
+        match &self.peers {
+            Some(net) => Env { net: Arc::new(net.clone()), ..self.env.clone() },
+            None => self.env.clone(),
+        }
+    }
+
+    /// Adds TLS to the peer listener if `tls-cluster` is on.
+    pub(crate) fn peer_listener(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        match &self.peers {
+            Some(net) => net.listener(listener),
+            None => listener,
+        }
+    }
+
+    /// Reads the files if they changed; whether they did.
+    ///
+    /// # Errors
+    /// They cannot be used; the old material stays in use.
+    pub fn reload(&self) -> Result<bool, weir_tls::Error> {
+        let mut current = self.current.lock();
+        if !current.files.changed(&*self.env.disk, &current.material) {
+            self.report_defect(&mut current);
+            return Ok(false);
+        }
+        let files = current.files.clone();
+        match self.take(&files, &current.material) {
+            Ok(material) => {
+                *current = Current { files, material, trouble: None };
+                tracing::info!("reloaded TLS certificates");
+                Ok(true)
+            }
+            Err(error) => {
+                if current.trouble.as_ref() != Some(&error) {
+                    tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
+                }
+                current.trouble = Some(error.clone());
+                Err(error)
+            }
+        }
+    }
+
+    /// Uses other files from now on (CONFIG SET).
+    ///
+    /// # Errors
+    /// They cannot be used; the old ones stay.
+    pub fn set_files(&self, change: impl FnOnce(&mut Files)) -> Result<(), weir_tls::Error> {
+        let mut current = self.current.lock();
+        let mut files = current.files.clone();
+        change(&mut files);
+        let material = self.take(&files, &current.material)?;
+        *current = Current { files, material, trouble: None };
+        tracing::info!("reloaded TLS certificates");
+        Ok(())
+    }
+
+    /// The files in use.
+    pub fn files(&self) -> Files {
+        self.current.lock().files.clone()
+    }
+
+    /// The results of the checks that clients and peers will make.
+    fn checks(&self, material: &Material) -> [Result<(), weir_tls::Error>; 2] {
+        let clock = &*self.env.clock;
+        let trusted = self.peer_host.as_ref().map_or(Ok(()), |host| material.check_trusted_for(host, clock));
+        [material.check_dates(clock), trusted]
+    }
+
+    /// Warns once when the certificate in use fails a check, for example because it has just expired.
+    fn report_defect(&self, current: &mut Current) {
+        let defect = self.checks(&current.material).into_iter().find_map(Result::err);
+        if let Some(error) = &defect
+            && defect != current.trouble
+        {
+            tracing::warn!(%error, file = ?current.files.cert, "TLS handshakes are likely to fail");
+        }
+        current.trouble = defect;
+    }
+
+    /// Switches to `files`, unless they fail a check that the material in use passes.
+    fn take(&self, files: &Files, in_use: &Material) -> Result<Material, weir_tls::Error> {
+        let material = files.read(&*self.env.disk)?;
+        for (old, new) in self.checks(in_use).into_iter().zip(self.checks(&material)) {
+            if old.is_ok() {
+                new?;
+            }
+        }
+        if let Some(clients) = &self.clients {
+            clients.renew(&material)?;
+        }
+        if let Some(peers) = &self.peers {
+            peers.renew(&material)?;
+        }
+        Ok(material)
+    }
+
+    /// Notices changed files until it is dropped.
+    pub async fn watch(self: Arc<Self>) {
+        loop {
+            sleep(LOOK).await;
+            let (done, looked) = oneshot::channel();
+            let tls = self.clone();
+            self.env.spawn.blocking(
+                "certificates",
+                Box::new(move || {
+                    // Told by `reload`.
+                    let _ = tls.reload();
+                    let _ = done.send(());
+                }),
+            );
+            let _ = looked.await;
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Dispatches the peer calls that are not part of Raft.
+
+use crate::control::announce;
+use crate::control::metadata::has_map;
+use crate::messaging::Publisher;
+use crate::routing::forward::Forwarder;
+use bytes::Bytes;
+use std::sync::{Arc, OnceLock};
+use weir_cluster::bootstrap;
+use weir_cluster::clock::StampClock;
+use weir_cluster::map::MetaCommand;
+use weir_cluster::rpc::Rpc;
+use weir_cluster::topology::Topology;
+use weir_env::Env;
+use weir_raft::{CallFrom, Group, Nonce, PeerHandler};
+
+/// The peer port opens before the node has started, so each service is set when it becomes available.
+pub(super) struct RpcHandler {
+    env: Env,
+    introduction: bootstrap::Introduction,
+    pub(super) topology: OnceLock<Topology>,
+    pub(super) meta: OnceLock<Group>,
+    pub(super) publisher: OnceLock<Arc<Publisher>>,
+    pub(super) forwarder: OnceLock<Arc<Forwarder>>,
+    pub(super) clock: OnceLock<Arc<StampClock>>,
+}
+
+impl RpcHandler {
+    pub(super) fn new(env: &Env, introduction: &bootstrap::Introduction) -> Self {
+        RpcHandler {
+            env: env.clone(),
+            introduction: introduction.clone(),
+            topology: OnceLock::new(),
+            meta: OnceLock::new(),
+            clock: OnceLock::new(),
+            publisher: OnceLock::new(),
+            forwarder: OnceLock::new(),
+        }
+    }
+
+    async fn change_map(&self, payload: Bytes) -> Result<Bytes, String> {
+        MetaCommand::decode(&payload)?;
+        let meta = self.meta.get().ok_or("the meta group has not started yet")?;
+        let proposed = meta.propose(Nonce(self.env.rng.u64()), payload).await;
+        proposed.map(|()| Bytes::new()).map_err(|e| e.to_string())
+    }
+}
+
+#[async_trait::async_trait]
+impl PeerHandler for RpcHandler {
+    async fn call(&self, from: CallFrom, kind: u16, payload: Bytes) -> Result<Bytes, String> {
+        let rpc = Rpc::from_number(kind)
+            .ok_or_else(|| format!("unknown call {kind}; the peer may run a newer version of weir"))?;
+        match (rpc, self.topology.get()) {
+            (Rpc::Hello, _) => Ok(self.introduction.answer()),
+            (Rpc::Announce, Some(topology)) if from.verified => {
+                let clock = self.clock.get().map(|clock| &**clock);
+                announce::answer(&self.env, topology, clock, from.node, &payload)
+            }
+            (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
+            (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,
+            (Rpc::Publish, _) if from.verified => match self.publisher.get() {
+                Some(publisher) => publisher.receive(from.node, payload).map(|()| Bytes::new()),
+                // Nobody listens yet.
+                None => Ok(Bytes::new()),
+            },
+            (Rpc::Forward, _) if from.verified => match self.forwarder.get() {
+                Some(forwarder) => forwarder.serve(&payload).await,
+                None => Err("not serving yet".to_owned()),
+            },
+            (Rpc::Announce | Rpc::ChangeMap | Rpc::HasMap | Rpc::Forward | Rpc::Publish, _) => {
+                Err("not a member of this cluster yet".to_owned())
+            }
+        }
+    }
+}

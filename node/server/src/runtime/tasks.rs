@@ -1,0 +1,44 @@
+//! Owns a node's background tasks and its shutdown signal.
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::watch::{Sender, channel};
+use weir_env::{BoxFuture, Env, TaskHandle};
+
+/// What ends a node: being told to, or a failure that it cannot go on with.
+pub(super) struct Stop {
+    pub(super) closing: Sender<bool>,
+    pub(super) ended: Sender<Option<Result<(), String>>>,
+    pub(super) tasks: Mutex<Vec<TaskHandle>>,
+}
+
+impl Stop {
+    pub(super) fn new() -> Arc<Self> {
+        let (closing, ended) = (channel(false).0, channel(None).0);
+        Arc::new(Stop { closing, ended, tasks: Mutex::default() })
+    }
+
+    pub(super) fn run(&self, env: &Env, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let boxed: BoxFuture<'static, ()> = Box::pin(task);
+        self.tasks.lock().push(env.spawn.spawn(name, boxed));
+    }
+
+    /// Ends when the node is told to stop.
+    pub(super) fn closing(&self) -> impl Future<Output = ()> + Send + 'static {
+        let mut closing = self.closing.subscribe();
+        async move {
+            // A dropped sender is a node that is gone.
+            let _ = closing.wait_for(|closing| *closing).await;
+        }
+    }
+
+    pub(super) fn fail(&self, why: String) {
+        self.ended.send_if_modified(|ended| {
+            let first = ended.is_none();
+            if first {
+                *ended = Some(Err(why));
+            }
+            first
+        });
+    }
+}

@@ -1,0 +1,127 @@
+//! Builds the node's services and gives each the others that it needs.
+
+use crate::client::Clients;
+use crate::client::pause::Pause;
+use crate::control::announce::Announcer;
+use crate::control::metadata::MetadataClient;
+use crate::messaging::Publisher;
+use crate::messaging::hub::Hub;
+use crate::net::tls::Tls;
+use crate::node::Node;
+use crate::routing::forward::Forwarder;
+use crate::routing::router::{Held, Router};
+use crate::telemetry::metrics::Metrics;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch::channel;
+use weir_cluster::acl::directory::Directory;
+use weir_cluster::acl::log::AclLog;
+use weir_cluster::clock::StampClock;
+use weir_cluster::identity::{Identity, draw_hex};
+use weir_cluster::topology::Topology;
+use weir_config::Config;
+use weir_config::settings::Settings;
+use weir_env::Env;
+use weir_raft::{Group, Peers};
+use weir_script::Host;
+use weir_shard::Shards;
+use weir_store::Wal;
+
+/// What exists once the node has joined its cluster and started its replicas.
+pub(super) struct Parts {
+    pub(super) env: Env,
+    pub(super) config: Arc<Config>,
+    pub(super) identity: Identity,
+    pub(super) topology: Topology,
+    pub(super) shards: Arc<Shards>,
+    pub(super) peers: Peers,
+    pub(super) wal: Wal,
+    pub(super) meta: Group,
+    pub(super) stamp_clock: Arc<StampClock>,
+    pub(super) scripts: Arc<Host>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) acl: Arc<Directory>,
+    pub(super) tls: Option<Arc<Tls>>,
+}
+
+pub(super) fn assemble(parts: Parts) -> Node {
+    let Parts { env, config, topology, shards, peers, meta, scripts, metrics, acl, .. } = parts;
+    let run_id = draw_hex(&*env.rng);
+    let settings = Arc::new(Settings::new(&config));
+    let clients = Clients::default();
+    let router = Arc::new(Router {
+        config: config.clone(),
+        topology: topology.clone(),
+        shards: shards.clone(),
+        peers: peers.clone(),
+        held: Arc::new(Held::new(config.held_commands_max, config.held_bytes_max)),
+        metrics: metrics.clone(),
+    });
+    let forwarder = Arc::new(Forwarder {
+        env: env.clone(),
+        router: router.clone(),
+        settings: settings.clone(),
+        memory: clients.memory.clone(),
+        scripts: scripts.clone(),
+        acl: acl.clone(),
+    });
+    let publisher = Arc::new(Publisher {
+        env: env.clone(),
+        hub: Arc::new(Hub::new(env.rng.u64())),
+        topology: topology.clone(),
+        peers: peers.clone(),
+        settings: settings.clone(),
+        metrics: metrics.clone(),
+    });
+    let write_timeout = Duration::from_millis(config.write_timeout_ms);
+    let metadata =
+        MetadataClient::new(env.clone(), topology.clone(), peers.clone(), meta.clone(), write_timeout);
+    scripts.attach(&publisher);
+    for shard in shards.all() {
+        shard.attach(weir_shard::Services {
+            settings: settings.clone(),
+            topology: topology.clone(),
+            memory: clients.memory.clone(),
+            events: Arc::<Publisher>::downgrade(&publisher),
+        });
+    }
+    Node {
+        identity: parts.identity,
+        wal: parts.wal,
+        stamp_clock: parts.stamp_clock,
+        tls: parts.tls,
+        started: env.clock.mono(),
+        ready: false.into(),
+        asked_to_stop: channel(false).0,
+        held: router.held.clone(),
+        pubsub: publisher.hub.clone(),
+        pause: Pause::default(),
+        observe: Arc::default(),
+        acl_log: AclLog::new(config.acllog_max_len),
+        metadata: Arc::new(metadata),
+        env,
+        config,
+        topology,
+        shards,
+        peers,
+        meta,
+        scripts,
+        metrics,
+        acl,
+        run_id,
+        settings,
+        clients,
+        router,
+        forwarder,
+        publisher,
+    }
+}
+
+pub(crate) fn announcer(node: &Node) -> Announcer {
+    Announcer {
+        env: node.env.clone(),
+        peers: node.peers.clone(),
+        topology: node.topology.clone(),
+        clock: node.stamp_clock.clone(),
+    }
+}

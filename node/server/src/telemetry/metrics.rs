@@ -1,0 +1,131 @@
+//! The node's counters. Values that have an owner elsewhere, such as Raft terms, are read there on demand.
+
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use weir_cluster::ShardId;
+use weir_metrics::{Counter, Gauge, Histogram};
+use weir_shard::ShardMetrics;
+
+/// One command's numbers.
+#[derive(Debug)]
+pub struct CommandMetrics {
+    /// Time from the parsed command to its reply, waits of blocking commands included.
+    pub latency: Histogram,
+    /// Calls answered with an error.
+    pub failed: Counter,
+    /// Calls refused before their arguments were looked at. Not among the others.
+    pub rejected: Counter,
+}
+
+impl CommandMetrics {
+    /// Records one call.
+    pub fn record(&self, took: Duration, failed: bool) {
+        self.latency.time(took);
+        if failed {
+            self.failed.inc();
+        }
+    }
+}
+
+/// Everything that this process counts.
+#[derive(Debug, Default)]
+pub struct Metrics {
+    /// Client connections accepted.
+    pub connections_accepted: Counter,
+    /// Client connections refused at `maxclients`.
+    pub connections_rejected: Counter,
+    /// Logins that were refused.
+    pub acl_denied_auth: Counter,
+    /// Commands refused to their user.
+    pub acl_denied_cmd: Counter,
+    /// Keys refused to a user.
+    pub acl_denied_key: Counter,
+    /// Channels refused to a user.
+    pub acl_denied_channel: Counter,
+    /// Messages that clients of this node published.
+    pub pubsub_published: Counter,
+    /// Messages that another node may not have got.
+    pub pubsub_dropped: Counter,
+    /// Subscribers closed at `pubsub-output-buffer-limit`.
+    pub pubsub_disconnected: Counter,
+    /// Client connections open now.
+    pub connections_open: Gauge,
+    /// Clients parked in a blocking read now.
+    pub clients_blocked: Gauge,
+    /// Bytes read from clients.
+    pub input_bytes: Counter,
+    /// Bytes written to clients.
+    pub output_bytes: Counter,
+    /// Commands waiting for a shard to have a leader, now.
+    pub held: Gauge,
+    /// Commands refused with `-CLUSTERDOWN`.
+    pub cluster_down: Counter,
+    /// Largest resident memory seen.
+    pub memory_peak: Gauge,
+    commands: RwLock<BTreeMap<&'static str, Arc<CommandMetrics>>>,
+    errors: RwLock<BTreeMap<String, u64>>,
+    shards: RwLock<BTreeMap<ShardId, Arc<ShardMetrics>>>,
+}
+
+/// Most error prefixes told apart; the rest is counted as `other`.
+const ERROR_KINDS_MAX: usize = 64;
+
+impl Metrics {
+    /// The numbers of a command by its lower-case name (`xgroup|create` for a subcommand). Keep the handle: this looks it up.
+    pub fn command(&self, name: &'static str) -> Arc<CommandMetrics> {
+        if let Some(found) = self.commands.read().get(name) {
+            return found.clone();
+        }
+        let fresh = || {
+            Arc::new(CommandMetrics {
+                latency: Histogram::of_time(),
+                failed: Counter::default(),
+                rejected: Counter::default(),
+            })
+        };
+        self.commands.write().entry(name).or_insert_with(fresh).clone()
+    }
+
+    /// All commands called so far.
+    pub fn commands(&self) -> Vec<(&'static str, Arc<CommandMetrics>)> {
+        self.commands.read().iter().map(|(name, metrics)| (*name, metrics.clone())).collect()
+    }
+
+    /// The numbers of a shard.
+    pub fn shard(&self, id: ShardId) -> Arc<ShardMetrics> {
+        if let Some(found) = self.shards.read().get(&id) {
+            return found.clone();
+        }
+        self.shards.write().entry(id).or_default().clone()
+    }
+
+    /// Counts an error reply by the first word of its text.
+    pub fn error(&self, text: &str) {
+        let prefix = text.split(' ').next().unwrap_or("ERR");
+        let mut errors = self.errors.write();
+        let known = errors.contains_key(prefix) || errors.len() < ERROR_KINDS_MAX;
+        *errors.entry(if known { prefix } else { "other" }.to_owned()).or_default() += 1;
+    }
+
+    /// Error replies so far by first word.
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.errors.read().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_error_kinds_is_bounded() {
+        let metrics = Metrics::default();
+        for i in 0..1000 {
+            metrics.error(&format!("E{i} text"));
+        }
+        assert_eq!(metrics.errors().len(), ERROR_KINDS_MAX + 1);
+        assert_eq!(metrics.errors()["other"], 1000 - ERROR_KINDS_MAX as u64);
+    }
+}

@@ -1,0 +1,200 @@
+//! Feeds committed batches to the machine, in order, once, and tells everybody who has to know.
+
+use crate::request::Waiting;
+use crate::snapshots;
+use crate::state::{Core, State};
+use crate::types::Answer;
+use crate::waiters::{Waiter, WaiterKind};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant};
+use weir_env::{in_place, in_place_if_large};
+use weir_raft::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
+use weir_stream::{Batch, Command, Effect, Reply};
+
+/// Apply hands its thread's other tasks over once it has run for this long.
+const APPLY_SLICE: Duration = Duration::from_millis(25);
+
+/// The replicated thing as consensus sees it.
+pub(crate) struct Applier {
+    pub(crate) core: Arc<Core>,
+}
+
+impl StateMachine for Applier {
+    fn apply(&mut self, committed: Vec<Committed>) {
+        let Some(last) = committed.last().map(|c| c.position.index) else { return };
+        let (mut keys_to_wake, started) = (BTreeSet::new(), Instant::now());
+        for one in committed {
+            if let Some(payload) = one.payload {
+                in_place_if_large(payload.len(), || {
+                    self.apply_batch(one.position.index, payload, one.nonce, started, &mut keys_to_wake)
+                });
+            }
+        }
+        self.core.applied.send_replace(last);
+        if !keys_to_wake.is_empty() {
+            self.core.wake(&keys_to_wake);
+        }
+        self.core.proposal_ended();
+    }
+
+    fn settle(&mut self, nonce: Nonce, fate: Fate) {
+        #[cfg(debug_assertions)]
+        if fate == Fate::NotDone {
+            crate::planted::answer_done(&self.core, nonce);
+        }
+        let answer: fn() -> Answer = match fate {
+            Fate::NotDone => || Answer::Moved,
+            Fate::Unknown => || Answer::Unknown,
+        };
+        let clients = self.core.in_flight.lock().end(nonce, answer);
+        if fate == Fate::Unknown {
+            self.core.metrics.unknown.add(clients as u64);
+        }
+        self.core.proposal_ended();
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.core.metrics.snapshots.inc();
+        snapshots::source(self.core.lock().machine.snapshot())
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        Some(self.core.lock().machine.stats().memory_bytes)
+    }
+
+    fn begin_restore(&mut self) -> Box<dyn SnapshotSink> {
+        snapshots::sink()
+    }
+
+    fn finish_restore(
+        &mut self,
+        sink: Box<dyn SnapshotSink>,
+        at: weir_store::LogPosition,
+    ) -> Result<(), String> {
+        let machine = snapshots::finish(sink)?;
+        self.core.metrics.installs.inc();
+        let mut state = self.core.lock();
+        self.core.note_founded(&machine);
+        self.core.clock.saw(machine.last_stamp_ms());
+        let replaced = std::mem::replace(&mut state.machine, machine);
+        // Everything may have changed: whoever waits here looks again.
+        let keys = state.waiters.keys();
+        drop(state);
+        let _ = self.core.garbage.send(replaced.discard());
+        self.core.applied.send_replace(at.index);
+        self.core.wake(&keys);
+        Ok(())
+    }
+}
+
+impl Applier {
+    fn apply_batch(
+        &mut self,
+        index: u64,
+        payload: Bytes,
+        nonce: Option<Nonce>,
+        started: Instant,
+        wake: &mut BTreeSet<Bytes>,
+    ) {
+        let began = Instant::now();
+        let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
+        // Nobody else has this proposal, so that an event is told once at most.
+        let events = proposal.as_ref().and_then(|_| self.core.event_sink());
+        let (batch, waiting) = match proposal {
+            Some(proposal) => {
+                self.core.metrics.commit_time.time(proposal.started.elapsed());
+                self.core.answered.fetch_add(proposal.waiting.len(), Ordering::Relaxed);
+                (proposal.batch, proposal.waiting)
+            }
+            None => (Arc::new(decode(index, payload)), Vec::new()),
+        };
+        #[cfg(debug_assertions)]
+        let proposed_here = !waiting.is_empty();
+        let unordered = planted(Bug::UnorderedApply) && waiting.is_empty();
+        let stamp = match planted(Bug::ClockInApply) {
+            true => weir_stream::Stamp { now_ms: self.core.clock.now_ms() },
+            false => batch.stamp,
+        };
+        self.core.clock.saw(batch.stamp.now_ms);
+        let mut waiting = waiting.into_iter();
+        let mut state = self.core.lock();
+        let count = batch.commands.len();
+        let reply_limit = self.core.reply_limit();
+        let mut overdue = false;
+        for place in 0..count {
+            let command = &batch.commands[if unordered { count - 1 - place } else { place }];
+            let client = waiting.next();
+            #[cfg(debug_assertions)]
+            let spoiled = crate::planted::spoiled(&mut state.machine, stamp, command, proposed_here);
+            #[cfg(debug_assertions)]
+            let command = &*spoiled;
+            let listens = client.as_ref().is_some_and(Waiting::listens);
+            overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
+            let long = overdue || state.machine.is_long_write(command);
+            let mut apply = || {
+                state.machine.apply_within(stamp, command, listens.then_some(reply_limit), events.is_some())
+            };
+            let outcome = if long { in_place(apply) } else { apply() };
+            for effect in outcome.effects {
+                match effect {
+                    // Whoever comes later sees what was applied.
+                    Effect::Wake(key) if !state.waiters.is_awaited(&key) => {}
+                    Effect::Wake(key) => {
+                        wake.insert(key);
+                    }
+                    Effect::WakeAll => wake.append(&mut state.waiters.keys()),
+                    Effect::Garbage(garbage) => {
+                        // The task is gone only while the process ends.
+                        let _ = self.core.garbage.send(garbage);
+                    }
+                    Effect::Event(event) => events.iter().for_each(|sink| sink.clone().notify(&event)),
+                    Effect::SlotMoved(slot) => state.waiters.end_slot(slot),
+                }
+            }
+            if matches!(command, Command::SetOwnedSlots { .. }) {
+                self.core.note_founded(&state.machine);
+            }
+            if client.as_ref().is_some_and(|client| client.woken) {
+                // More may be left than the wake-up counted, or than this one took.
+                wake.extend(command.awaited_keys().cloned());
+            }
+            if let Some(client) = client {
+                self.answer_or_park(&mut state, client, command, outcome.reply, index);
+            }
+        }
+        self.core.metrics.apply_time.time(began.elapsed());
+    }
+
+    /// What found nothing waits if it asked to; everything else is answered.
+    fn answer_or_park(
+        &self,
+        state: &mut State,
+        mut client: Waiting,
+        command: &Command,
+        reply: Reply,
+        index: u64,
+    ) {
+        let park = match (&reply, client.park) {
+            (Reply::NilArray | Reply::NilBulk, Some(park)) => park,
+            _ => return client.answer(Answer::Reply { reply, index }),
+        };
+        if !self.core.may_propose() {
+            return client.answer(Answer::Moved);
+        }
+        let Some(sender) = client.sender.take() else { return };
+        let kind = WaiterKind::Taker(command.clone());
+        self.core.park(state, Waiter { ticket: client.ticket, park, sender, kind });
+    }
+}
+
+/// A batch that this build cannot read must stop the replica: skipping it would make the replicas differ.
+fn decode(index: u64, payload: Bytes) -> Batch {
+    match Batch::decode(&payload) {
+        Ok(batch) => batch,
+        Err(error) => panic!("log entry {index} cannot be read by this version of weir: {error}"),
+    }
+}

@@ -1,0 +1,257 @@
+//! What the rest of the server holds of a shard.
+
+use crate::backlog::Backlog;
+use crate::chunked;
+use crate::chunked_read::Reading;
+use crate::limits::{Limits, Load, Unanswered};
+use crate::reader::ReadRequest;
+use crate::request::{AnswerSender, Long, Submission, Work};
+use crate::services::Services;
+use crate::speculation::ScriptRequest;
+use crate::state::Core;
+use crate::types::{Answer, Park, ReadMode, Unblock};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use tokio::sync::{mpsc, oneshot};
+use weir_cluster::ShardId;
+use weir_command::cost::command_grows;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::Instant;
+use weir_script::Call;
+use weir_stream::{Command, Machine, Query};
+
+/// An answer on its way. Dropping it means that the client went away: a parked reader is removed and gets
+/// no delivery; a write that was submitted goes on.
+#[derive(Debug)]
+pub struct Pending {
+    receiver: oneshot::Receiver<Answer>,
+    parked: Option<(Arc<Inner>, u64)>,
+    backlog: Option<Arc<Backlog>>,
+}
+
+impl Future for Pending {
+    type Output = Answer;
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
+        match Pin::new(&mut self.receiver).poll(cx) {
+            Poll::Pending => Poll::Pending,
+            Poll::Ready(answer) => {
+                self.parked = None;
+                if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (&self.backlog, &answer) {
+                    backlog.take(reply);
+                }
+                // A dropped sender means that the shard stopped with the command in hand.
+                Poll::Ready(answer.unwrap_or(Answer::Unknown))
+            }
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some((shard, ticket)) = self.parked.take()
+            && !planted(Bug::ServeTheGone)
+        {
+            self.receiver.close();
+            shard.core.lock().waiters.forget(ticket);
+        }
+    }
+}
+
+/// A shard, cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ShardHandle(pub(crate) Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub(crate) id: ShardId,
+    pub(crate) core: Arc<Core>,
+    pub(crate) group: weir_raft::Group,
+    pub(crate) writes: mpsc::UnboundedSender<Submission>,
+    pub(crate) reads: mpsc::UnboundedSender<ReadRequest>,
+    pub(crate) scripts: mpsc::UnboundedSender<ScriptRequest>,
+    pub(crate) long: mpsc::UnboundedSender<Long>,
+    pub(crate) load: Arc<Load>,
+    pub(crate) limits: Limits,
+    pub(crate) tickets: AtomicU64,
+}
+
+impl std::fmt::Debug for Inner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Shard({})", self.id.0)
+    }
+}
+
+impl ShardHandle {
+    /// Its number.
+    pub fn id(&self) -> ShardId {
+        self.0.id
+    }
+
+    /// Submits a write. Returns at once; the order of calls is the order in the log.
+    ///
+    /// `backlog` counts the answer while it waits to be sent.
+    /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
+    pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let sender = AnswerSender::new(sender, backlog.clone());
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        let bytes = weir_command::cost::weight(&command);
+        if !self.serving() {
+            sender.send(Answer::Moved);
+        } else if command_grows(&command) && self.0.core.space_low() {
+            sender.send(Answer::OutOfSpace);
+        } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
+            let part_max = self.0.limits.command_part_max;
+            if chunked::names_many(&command, part_max) {
+                // A stopped shard drops it, and with it the sender.
+                let _ = self.0.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
+                return Pending { receiver, parked, backlog };
+            }
+            let (command, sender) = match Reading::of(&command, part_max) {
+                Some(reading) => (reading.part(), sender.reading(reading, self.0.long.downgrade())),
+                None => (command, sender),
+            };
+            let submission = Submission {
+                command,
+                park,
+                ticket,
+                woken: false,
+                sender: Some(sender),
+                charge: Some(charge),
+                since: Instant::now(),
+            };
+            // A stopped shard drops the submission, and with it the sender.
+            let _ = self.0.writes.send(submission);
+        } else {
+            self.0.core.metrics.busy.inc();
+            sender.send(Answer::Busy);
+        }
+        Pending { receiver, parked, backlog }
+    }
+
+    /// Submits a read. With `park`, an XREAD that finds nothing waits as [`ShardHandle::write`] does.
+    pub fn read(
+        &self,
+        query: Query,
+        mode: ReadMode,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+    ) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let sender = AnswerSender::new(sender, backlog.clone());
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        let query = query.with_luck(ticket);
+        // A stopped shard drops the request, and with it the sender.
+        let _ = self.0.reads.send(ReadRequest { query, mode, park, ticket, sender });
+        Pending { receiver, parked, backlog }
+    }
+
+    /// Submits a script. Those of one slot run one after another, in the order of calls.
+    pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let sender = AnswerSender::new(sender, backlog.clone());
+        if !self.serving() {
+            sender.send(Answer::Moved);
+        } else if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
+            // A stopped shard drops the request, and with it the sender.
+            let _ = self.0.scripts.send(ScriptRequest::new(call, sender, charge));
+        } else {
+            self.0.core.metrics.busy.inc();
+            sender.send(Answer::Busy);
+        }
+        Pending { receiver, parked: None, backlog }
+    }
+
+    /// Ends the wait of `client`; false when none of its readers is parked here.
+    pub fn unblock(&self, client: u64, how: Unblock) -> bool {
+        self.0.core.lock().waiters.unblock(client, how)
+    }
+
+    /// Whether this node leads the shard, has applied its own first entry, and a quorum still answers it.
+    pub fn serving(&self) -> bool {
+        self.0.core.serving()
+    }
+
+    /// The Raft group below.
+    pub fn group(&self) -> &weir_raft::Group {
+        &self.0.group
+    }
+
+    /// A short look at the applied state. Holds up apply, so no long walks.
+    pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
+        look(&self.0.core.lock().machine)
+    }
+
+    /// Index up to which this replica has applied.
+    pub fn applied(&self) -> u64 {
+        self.0.core.applied()
+    }
+
+    /// Number of parked readers.
+    pub fn parked(&self) -> usize {
+        self.0.core.lock().waiters.len()
+    }
+
+    /// What was submitted here and is not answered yet.
+    pub fn unanswered(&self) -> Unanswered {
+        Unanswered {
+            commands: self.0.load.commands.load(Ordering::Relaxed),
+            bytes: self.0.load.bytes.load(Ordering::Relaxed),
+            batches: self.0.core.in_flight.lock().len(),
+        }
+    }
+
+    /// Milliseconds for replies that show ages: never behind the last stamp.
+    pub fn now_ms(&self) -> u64 {
+        self.0.core.now_ms()
+    }
+
+    /// How many *other* voters hold `index` on disk (in memory in modes other than `always`). Ends when that is
+    /// at least `wanted`, when `end` does, or when this node no longer leads; with the last proven number.
+    pub async fn wait_replicas(&self, index: u64, wanted: usize, end: impl Future<Output = ()>) -> usize {
+        let group = &self.0.group;
+        let mut progress = group.matched_changed();
+        let mut status = group.status();
+        let mut end = std::pin::pin!(end);
+        let mut proven = 0;
+        loop {
+            progress.borrow_and_update();
+            status.borrow_and_update();
+            let leads = self.leads();
+            if leads {
+                let sent = planted(Bug::WaitCountsUnsynced);
+                let others = group.matched();
+                let holding = others.iter().filter(|(_, matched)| *matched >= index || sent).count();
+                proven = proven.max(holding + usize::from(planted(Bug::WaitCountsSelf)));
+            }
+            if proven >= wanted || !leads {
+                return proven;
+            }
+            let alive = tokio::select! {
+                biased;
+                r = progress.changed() => r.is_ok(),
+                r = status.changed() => r.is_ok(),
+                () = &mut end => false,
+            };
+            if !alive {
+                return proven;
+            }
+        }
+    }
+
+    /// Connects the replica to its node. Only the first call has an effect.
+    pub fn attach(&self, services: Services) {
+        let _ = self.0.core.services.set(services);
+    }
+
+    /// Whether this node leads the shard as clients see it: a leader that no quorum answers counts as deposed.
+    pub fn leads(&self) -> bool {
+        let status = self.0.group.status();
+        let status = status.borrow();
+        status.is_leader && status.quorum_alive
+    }
+}

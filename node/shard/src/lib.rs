@@ -1,0 +1,47 @@
+//! One replica of a shard: everything between a parsed command and its reply.
+//!
+//! ```text
+//! write:  handle -> batcher -> weir_raft -> applier -> weir_stream::Machine -> in_flight (reply) | waiters (block)
+//! read:   handle -> reader (read index, applied index) -> weir_stream::Machine
+//! script: handle -> scripts (order) -> speculation (weir_script on a copy) -> batcher
+//! ```
+//!
+//! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. The tasks share `state`, and reach the rest of
+//! the node only through [`Services`].
+
+mod admission;
+mod applier;
+mod background;
+pub mod backlog;
+mod batcher;
+pub mod chunked;
+mod chunked_read;
+mod coalesce;
+mod handle;
+mod holds;
+mod in_flight;
+mod limits;
+pub mod memory;
+pub mod metrics;
+#[cfg(debug_assertions)]
+mod planted;
+mod progress;
+mod reader;
+mod registry;
+mod request;
+mod scripts;
+mod services;
+mod snapshots;
+mod speculation;
+mod start;
+mod state;
+mod types;
+mod waiters;
+
+pub use handle::{Pending, ShardHandle};
+pub use limits::{Limits, Unanswered};
+pub use metrics::ShardMetrics;
+pub use registry::Shards;
+pub use services::{EventSink, Services};
+pub use start::{ShardOptions, start};
+pub use types::{Answer, Park, ReadMode, Unblock};

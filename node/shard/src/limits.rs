@@ -1,0 +1,66 @@
+//! Bounds on the work that a shard has in flight.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use weir_env::planted::{Bug, planted};
+
+/// Bounds of one shard.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Most commands submitted and not answered (`queue-commands-max`).
+    pub commands_in_flight_max: usize,
+    /// Most bytes of them (`queue-bytes-max`).
+    pub bytes_in_flight_max: usize,
+    /// Most parked readers (`blocked-clients-max`).
+    pub waiters_max: usize,
+    /// Most commands of one batch (`batch-commands-max`).
+    pub batch_commands_max: usize,
+    /// A batch is closed when it holds this many bytes (`batch-bytes-max`).
+    pub batch_bytes_max: usize,
+    /// Batches proposed and not yet applied (`batches-in-flight-max`). More than one keeps the disk busy while
+    /// the network works.
+    pub batches_in_flight_max: usize,
+    /// Most ids that one log entry takes from one command, and most entries that it delivers (`command-part-max`).
+    pub command_part_max: usize,
+}
+
+/// How much of a shard's work is under way, see [`Limits`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unanswered {
+    /// Commands.
+    pub commands: usize,
+    /// Bytes of them.
+    pub bytes: usize,
+    /// Log entries proposed and not yet applied.
+    pub batches: usize,
+}
+
+/// What is submitted and not answered.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    pub(crate) commands: AtomicUsize,
+    pub(crate) bytes: AtomicUsize,
+}
+
+/// One command's share of the load, given back when it is dropped.
+pub(crate) struct Charge {
+    load: Arc<Load>,
+    bytes: usize,
+}
+
+impl Load {
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize, limits: &Limits) -> Option<Charge> {
+        let commands = self.commands.fetch_add(1, Ordering::Relaxed);
+        let held = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let charge = Charge { load: self.clone(), bytes };
+        let room = commands < limits.commands_in_flight_max && held < limits.bytes_in_flight_max;
+        (room || planted(Bug::QueueWithoutBound)).then_some(charge)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.load.commands.fetch_sub(1, Ordering::Relaxed);
+        self.load.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

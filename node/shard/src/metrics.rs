@@ -1,0 +1,111 @@
+//! Metrics of one replica.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+use weir_metrics::{Counter, Gauge, Histogram};
+
+/// One shard's numbers on this node.
+#[derive(Debug)]
+pub struct ShardMetrics {
+    /// Commands of each proposed log entry.
+    pub batch_commands: Histogram,
+    /// Bytes of each proposed log entry.
+    pub batch_bytes: Histogram,
+    /// How long a write waited for its log entry to leave.
+    pub queue_time: Histogram,
+    /// From there until a majority had the log entry on disk and apply came to it, as the leader saw it.
+    pub commit_time: Histogram,
+    /// Applying one log entry, its answers included.
+    pub apply_time: Histogram,
+    /// How long one apply, query or other look at the state held the shard: the stall that others saw.
+    pub stall_time: Histogram,
+    /// Writes answered `-UNKNOWN`.
+    pub unknown: Counter,
+    /// Commands refused because too much was in flight.
+    pub busy: Counter,
+    /// Keys that this node, leading, removed at their deadline.
+    pub expired: Counter,
+    /// Snapshots taken.
+    pub snapshots: Counter,
+    /// Snapshots received from a leader.
+    pub installs: Counter,
+    /// Time that batches waited for disk space, in microseconds.
+    pub disk_wait_us: Counter,
+    /// Large values that are being freed.
+    pub freeing: Gauge,
+    /// Elections seen: changes of the term.
+    pub elections: Counter,
+    /// When the log reached which index.
+    pub progress: Progress,
+}
+
+/// Remembers when the log reached which index, coarsely and for a while, to tell how old a follower's state is.
+#[derive(Debug, Default)]
+pub struct Progress(parking_lot::Mutex<VecDeque<(Duration, u64)>>);
+
+const PROGRESS_EVERY: Duration = Duration::from_millis(20);
+const PROGRESS_SAMPLES_MAX: usize = 1000;
+
+impl Progress {
+    /// The log ends at `index` at the moment `now` (monotonic).
+    pub fn note(&self, now: Duration, index: u64) {
+        let mut samples = self.0.lock();
+        match samples.back() {
+            Some((_, last)) if *last >= index => return,
+            Some((at, _)) if now < *at + PROGRESS_EVERY => return,
+            _ => {}
+        }
+        if samples.len() == PROGRESS_SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back((now, index));
+    }
+
+    /// For each follower the age of the first entry that it lacks; at most the time that is remembered.
+    pub fn behind(&self, now: Duration, matched: &[(u64, u64)]) -> Vec<(u64, Duration)> {
+        let samples = self.0.lock();
+        let age = |have: u64| {
+            let first_missing = samples.partition_point(|(_, index)| *index <= have);
+            samples.get(first_missing).map_or(Duration::ZERO, |(at, _)| now.saturating_sub(*at))
+        };
+        matched.iter().map(|(node, have)| (*node, age(*have))).collect()
+    }
+}
+
+impl Default for ShardMetrics {
+    fn default() -> Self {
+        ShardMetrics {
+            batch_commands: Histogram::of_size(),
+            batch_bytes: Histogram::of_size(),
+            queue_time: Histogram::of_time(),
+            commit_time: Histogram::of_time(),
+            apply_time: Histogram::of_time(),
+            stall_time: Histogram::of_time(),
+            unknown: Counter::default(),
+            busy: Counter::default(),
+            expired: Counter::default(),
+            snapshots: Counter::default(),
+            installs: Counter::default(),
+            disk_wait_us: Counter::default(),
+            freeing: Gauge::default(),
+            elections: Counter::default(),
+            progress: Progress::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_is_as_far_behind_as_the_first_entry_it_lacks() {
+        let progress = Progress::default();
+        for (ms, index) in [(0, 1), (5, 2), (100, 10), (200, 20)] {
+            progress.note(Duration::from_millis(ms), index);
+        }
+        let behind = progress.behind(Duration::from_millis(250), &[(1, 20), (2, 12), (3, 1)]);
+        let ms: Vec<u128> = behind.iter().map(|(_, d)| d.as_millis()).collect();
+        assert_eq!(ms, [0, 50, 150]);
+    }
+}

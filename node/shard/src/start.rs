@@ -1,0 +1,151 @@
+//! Opens one shard: its machine, its Raft group, and the tasks between them.
+
+use crate::applier::Applier;
+use crate::batcher::Batcher;
+use crate::handle::{Inner, ShardHandle};
+use crate::holds::Held;
+use crate::limits::{Limits, Load};
+use crate::metrics::ShardMetrics;
+use crate::progress::Progress;
+use crate::reader::Reader;
+use crate::scripts::Runner;
+use crate::speculation::Trials;
+use crate::state::Core;
+use crate::{admission, background, chunked};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use weir_cluster::ShardId;
+use weir_cluster::clock::StampClock;
+use weir_env::Env;
+use weir_raft::{Group, GroupOptions, NodeId, Peers, RaftTimings};
+use weir_stream::{Settings, SlotRange};
+
+/// What a shard needs to start.
+pub struct ShardOptions {
+    /// Its number.
+    pub id: ShardId,
+    /// This node's Raft number.
+    pub me: NodeId,
+    /// The world.
+    pub env: Env,
+    /// Heartbeats and elections.
+    pub timings: RaftTimings,
+    /// Its part of the node's log.
+    pub log: weir_store::GroupLog,
+    /// Where its snapshots live.
+    pub snapshots: weir_store::SnapshotStore,
+    /// Connections to the other nodes.
+    pub peers: Peers,
+    /// A snapshot is taken after this many bytes of log.
+    pub snapshot_log_bytes: u64,
+    /// Clock of stamps, one a node.
+    pub clock: Arc<StampClock>,
+    /// True while only the disk's reserve is left.
+    pub space_low: watch::Receiver<bool>,
+    /// The nodes that the shard was founded on.
+    pub replicas: BTreeSet<NodeId>,
+    /// The slots of a shard that is founded now; an existing shard's own log is the authority.
+    pub slots: Vec<SlotRange>,
+    /// Settings of a shard that is founded now.
+    pub settings: Settings,
+    /// Bounds.
+    pub limits: Limits,
+    /// Where its numbers go.
+    pub metrics: Arc<ShardMetrics>,
+    /// What the scripts of the node share.
+    pub scripts: Arc<weir_script::Host>,
+    /// A write whose end nobody can tell is answered `UNKNOWN` after this long.
+    pub write_timeout: Duration,
+    /// Oldest state a follower read may show.
+    pub follower_read_staleness_max: Duration,
+}
+
+/// Starts the replica of this node. Its tasks end when the last handle is dropped or the group shuts down.
+///
+/// # Errors
+/// What the Raft group says: a damaged snapshot or log, a failed disk.
+pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Error> {
+    let (garbage, garbage_queue) = mpsc::unbounded_channel();
+    let (full, space_low) = watch::channel(*options.space_low.borrow());
+    let core =
+        Arc::new(Core::new(options.clock, space_low, garbage, options.limits.waiters_max, options.metrics));
+    // Before the group: replaying the log produces garbage too.
+    let freeing = background::free_garbage(garbage_queue, options.env.spawn.clone(), core.metrics.clone());
+    options.env.spawn.spawn("shard-garbage", Box::pin(freeing));
+    let group = Group::start(GroupOptions {
+        id: options.id.group(),
+        me: options.me,
+        timings: options.timings,
+        log: options.log,
+        snapshots: options.snapshots,
+        peers: options.peers,
+        env: options.env.clone(),
+        machine: Box::new(Applier { core: core.clone() }),
+        founders: options.replicas,
+        snapshot_log_bytes: options.snapshot_log_bytes,
+    })
+    .await?;
+    core.attach(group.status());
+    let (writes, submissions) = mpsc::unbounded_channel();
+    let (reads, requests) = mpsc::unbounded_channel();
+    let spawn = &options.env.spawn;
+    let batcher = Batcher {
+        core: core.clone(),
+        group: group.clone(),
+        submissions,
+        held: Held::default(),
+        // Nonces of an earlier life of this process must not match: the upper half is drawn.
+        next_nonce: options.env.rng.u64() << 32,
+        limits: options.limits,
+        write_timeout: options.write_timeout,
+    };
+    spawn.spawn("shard-batcher", Box::pin(batcher.run()));
+    let reader = Reader {
+        core: core.clone(),
+        group: group.clone(),
+        requests,
+        writes: writes.downgrade(),
+        spawn: spawn.clone(),
+        staleness_max: options.follower_read_staleness_max,
+    };
+    spawn.spawn("shard-reader", Box::pin(reader.run()));
+    let progress = Progress::new(group.clone(), options.write_timeout);
+    spawn.spawn("shard-time", Box::pin(background::keep_time(core.clone(), progress, writes.downgrade())));
+    spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
+    spawn.spawn("shard-woken", Box::pin(background::serve_woken(core.clone(), writes.downgrade())));
+    let disks =
+        admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
+    spawn.spawn("shard-disks", Box::pin(disks));
+    let (scripts, script_requests) = mpsc::unbounded_channel();
+    let trials =
+        Trials::new(&options.env, core.clone(), options.scripts, writes.downgrade(), reads.downgrade());
+    spawn.spawn("shard-scripts", Box::pin(Runner::new(trials).run(script_requests)));
+    let (long, long_commands) = mpsc::unbounded_channel();
+    spawn.spawn(
+        "shard-parts",
+        Box::pin(chunked::run(long_commands, writes.downgrade(), options.limits.command_part_max)),
+    );
+    let following = background::follow_leadership(
+        core.clone(),
+        group.status(),
+        writes.downgrade(),
+        options.slots,
+        options.settings,
+    );
+    spawn.spawn("shard-leadership", Box::pin(following));
+    Ok(ShardHandle(Arc::new(Inner {
+        id: options.id,
+        core,
+        group,
+        writes,
+        reads,
+        scripts,
+        long,
+        load: Arc::new(Load::default()),
+        limits: options.limits,
+        tickets: AtomicU64::new(1),
+    })))
+}

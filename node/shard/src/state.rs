@@ -1,0 +1,206 @@
+//! The state that a replica's tasks share.
+
+use crate::holds::Holds;
+use crate::in_flight::InFlight;
+use crate::memory::reply_limit;
+use crate::metrics::ShardMetrics;
+use crate::services::{EventSink, Services};
+use crate::waiters::{Waiter, Waiters};
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Notify, watch};
+use weir_cluster::clock::StampClock;
+use weir_env::in_place;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant};
+use weir_raft::GroupStatus;
+use weir_stream::{Garbage, Machine, ReplyLimit};
+
+/// How long a task waits for a shard's lock before it hands its thread's other tasks over.
+const LOCK_WAIT: Duration = Duration::from_millis(2);
+/// What the tasks of one shard share.
+pub(crate) struct Core {
+    /// The machine and its parked readers change together: one lock.
+    state: Mutex<State>,
+    pub(crate) in_flight: Mutex<InFlight>,
+    pub(crate) holds: Holds,
+    /// Rung when a proposal ended, so that the next batch may leave.
+    proposal_ended: Notify,
+    /// Commands of proposals that ended since the batcher last asked.
+    pub(crate) answered: AtomicUsize,
+    pub(crate) applied: watch::Sender<u64>,
+    /// Consensus status, known once the group runs.
+    status: OnceLock<watch::Receiver<GroupStatus>>,
+    pub(crate) clock: Arc<StampClock>,
+    pub(crate) space_low: watch::Receiver<bool>,
+    /// Large values on their way out; freed in slices by a task of their own.
+    pub(crate) garbage: tokio::sync::mpsc::UnboundedSender<Garbage>,
+    /// Rung when a client parks that may have to be ended before anybody else.
+    pub(crate) earlier_deadline: Notify,
+    /// Rung when parked takers may now be served, for the task that proposes them again.
+    pub(crate) woken: Notify,
+    /// Set once the node has started.
+    pub(crate) services: OnceLock<Services>,
+    /// The shard has slots (its first entry is applied).
+    founded: AtomicBool,
+    pub(crate) metrics: Arc<ShardMetrics>,
+}
+
+/// Applied state and those who wait for it to change.
+pub(crate) struct State {
+    pub(crate) machine: Machine,
+    pub(crate) waiters: Waiters,
+}
+
+/// The state, held. Others wait meanwhile, so the time is counted.
+pub(crate) struct Held<'a> {
+    state: MutexGuard<'a, State>,
+    since: Instant,
+    metrics: &'a ShardMetrics,
+}
+
+impl Deref for Held<'_> {
+    type Target = State;
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for Held<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.metrics.stall_time.time(self.since.elapsed());
+    }
+}
+
+impl Core {
+    pub(crate) fn new(
+        clock: Arc<StampClock>,
+        space_low: watch::Receiver<bool>,
+        garbage: tokio::sync::mpsc::UnboundedSender<Garbage>,
+        waiters_max: usize,
+        metrics: Arc<ShardMetrics>,
+    ) -> Self {
+        Core {
+            state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
+            in_flight: Mutex::default(),
+            holds: Holds::default(),
+            proposal_ended: Notify::new(),
+            answered: AtomicUsize::new(0),
+            applied: watch::channel(0).0,
+            status: OnceLock::new(),
+            clock,
+            space_low,
+            garbage,
+            earlier_deadline: Notify::new(),
+            woken: Notify::new(),
+            services: OnceLock::new(),
+            founded: AtomicBool::new(false),
+            metrics,
+        }
+    }
+
+    pub(crate) fn lock(&self) -> Held<'_> {
+        // A long command may hold the lock. Waiting for it must not stop the other shards and the heartbeats.
+        let state = self.state.try_lock_for(LOCK_WAIT).unwrap_or_else(|| in_place(|| self.state.lock()));
+        Held { state, since: Instant::now(), metrics: &self.metrics }
+    }
+
+    pub(crate) fn attach(&self, status: watch::Receiver<GroupStatus>) {
+        let attached = self.status.set(status);
+        assert!(attached.is_ok(), "a shard has one group");
+    }
+
+    /// Leader, ready, a quorum answers, and there is a clock to stamp by: new writes may be proposed.
+    pub(crate) fn may_propose(&self) -> bool {
+        self.clock.is_known()
+            && self.status.get().is_some_and(|s| {
+                let s = s.borrow();
+                s.is_leader && (s.ready && s.quorum_alive || planted(Bug::NoReadIndex))
+            })
+    }
+
+    /// The term, if the group runs.
+    pub(crate) fn term(&self) -> u64 {
+        self.status.get().map_or(0, |status| status.borrow().term)
+    }
+
+    /// May propose, and the shard has its slots.
+    pub(crate) fn serving(&self) -> bool {
+        self.founded.load(Ordering::Acquire) && self.may_propose()
+    }
+
+    pub(crate) fn space_low(&self) -> bool {
+        *self.space_low.borrow()
+    }
+
+    pub(crate) fn applied(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock.now_ms().max(self.lock().machine.last_stamp_ms())
+    }
+
+    /// Returns when a proposal ended, or leadership was lost, since the last call.
+    pub(crate) async fn wait_proposal_ended(&self) {
+        self.proposal_ended.notified().await;
+    }
+
+    /// How many commands were answered since the last call.
+    pub(crate) fn take_answered(&self) -> usize {
+        self.answered.swap(0, Ordering::Relaxed)
+    }
+
+    pub(crate) fn proposal_ended(&self) {
+        self.proposal_ended.notify_one();
+    }
+
+    /// Parks a reader, under the lock that its state was read with.
+    pub(crate) fn park(&self, state: &mut State, waiter: Waiter) {
+        let timed = waiter.park.deadline.is_some();
+        state.waiters.park(waiter);
+        if timed {
+            self.earlier_deadline.notify_one();
+        }
+    }
+
+    /// Serves parked plain readers at once; takers are proposed again by the shard's own task.
+    pub(crate) fn wake(&self, keys: &BTreeSet<Bytes>) {
+        let mut state = self.lock();
+        let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
+        let State { machine, waiters } = &mut *state;
+        if waiters.wake(machine, now_ms, keys) {
+            self.woken.notify_one();
+        }
+    }
+
+    /// The current limit on one reply.
+    pub(crate) fn reply_limit(&self) -> ReplyLimit {
+        self.services.get().map_or(ReplyLimit::DEFAULT, |services| {
+            reply_limit(services.settings.client_output_buffer_limit.size())
+        })
+    }
+
+    /// Where keyspace events go, if they are enabled.
+    pub(crate) fn event_sink(&self) -> Option<Arc<dyn EventSink>> {
+        self.services.get().filter(|services| services.settings.notify_keyspace_events.on())?.events.upgrade()
+    }
+
+    pub(crate) fn note_founded(&self, machine: &Machine) {
+        self.founded.store(!machine.owned_ranges().is_empty(), Ordering::Release);
+    }
+}

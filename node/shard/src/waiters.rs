@@ -1,0 +1,438 @@
+//! Parked clients: blocked XREAD, XREADGROUP and pops, by key, first come first served.
+//!
+//! A waiter's ticket is its place in the queue and stays its own for the whole wait: whoever is woken and
+//! loses the race returns to the same place with the same deadline.
+
+use crate::request::{AnswerSender, Submission};
+use crate::types::{Answer, Park, Unblock};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use weir_command::cost::weight;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::Instant;
+use weir_stream::{Awaited, Command, Key, Machine, Query, Ready, Refusal, Reply, ReplyLimit, Slot, key_slot};
+
+/// One blocked command.
+pub(crate) struct Waiter {
+    pub(crate) ticket: u64,
+    pub(crate) park: Park,
+    pub(crate) sender: AnswerSender,
+    pub(crate) kind: WaiterKind,
+}
+
+/// What it waits with.
+pub(crate) enum WaiterKind {
+    /// XREAD, with `$` resolved when the call began. `follower`: parked on a replica by a READONLY connection.
+    Plain { query: Query, follower: bool },
+    /// What takes from what it waits for: XREADGROUP with `>`, a pop. It is proposed again.
+    Taker(Command),
+}
+
+impl WaiterKind {
+    fn keys(&self) -> impl Iterator<Item = &Key> {
+        let (plain, taker) = match self {
+            WaiterKind::Plain { query, .. } => (query.stream_read().unwrap_or_default(), None),
+            WaiterKind::Taker(command) => (&[][..], Some(command.awaited_keys())),
+        };
+        plain.iter().map(|(key, _)| key).chain(taker.into_iter().flatten())
+    }
+    /// Key, group and age of the pending entries that it waits for too.
+    fn claims(&self) -> Vec<(Key, Bytes, u64)> {
+        match self {
+            WaiterKind::Taker(command) => match command.awaits() {
+                Some(Awaited::Entries { group, claim_min_idle_ms: Some(age) }) => {
+                    command.awaited_keys().map(|key| (key.clone(), group.clone(), age)).collect()
+                }
+                _ => Vec::new(),
+            },
+            WaiterKind::Plain { .. } => Vec::new(),
+        }
+    }
+    fn on_follower(&self) -> bool {
+        matches!(self, WaiterKind::Plain { follower: true, .. })
+    }
+}
+
+/// So many of those who wait on a key are looked at when an entry is about to be added; others are woken when it was.
+const RIDERS_LOOKED_AT: usize = 16;
+/// A larger command does not ride along, since a log entry has a bound.
+const RIDER_BYTES_MAX: usize = 4096;
+
+/// What a key has for those who wait for the same, and that nobody woken has been counted for yet.
+type Supply = BTreeMap<Awaited, Ready>;
+
+/// Smaller replies are built for each reader.
+const SHARED_BYTES_MIN: usize = 64 << 10;
+
+/// The reply for a blocked XREAD; `None` if it keeps waiting, as it does when its key was deleted or overwritten.
+fn new_entries(machine: &Machine, now_ms: u64, query: &Query, limit: ReplyLimit) -> Option<Reply> {
+    let read = |limit| match machine.query_within(now_ms, query, limit) {
+        weir_stream::Answer::Reply(reply) if reply.is_too_large() => Some(reply),
+        weir_stream::Answer::Reply(Reply::NilArray | Reply::Error(_)) | weir_stream::Answer::Due(_) => None,
+        weir_stream::Answer::Reply(reply) => Some(reply),
+    };
+    match read(crate::memory::INLINE_REPLY)? {
+        reply if reply.is_too_large() => weir_env::in_place(|| read(limit)),
+        reply => Some(reply),
+    }
+}
+
+/// All parked clients of one shard on this node.
+pub(crate) struct Waiters {
+    by_ticket: BTreeMap<u64, Waiter>,
+    by_key: BTreeMap<Key, BTreeSet<u64>>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    by_client: BTreeMap<u64, u64>,
+    /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
+    claims: BTreeMap<(Key, Bytes, u64), usize>,
+    /// Woken takers, ready to be proposed again.
+    ready: Vec<Submission>,
+    most: usize,
+}
+
+impl Waiters {
+    pub(crate) fn new(most: usize) -> Self {
+        Waiters {
+            by_ticket: BTreeMap::new(),
+            by_key: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            by_client: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            ready: Vec::new(),
+            most,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_ticket.len()
+    }
+
+    /// Whether somebody waits on `key`.
+    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    /// Every key somebody waits on.
+    pub(crate) fn keys(&self) -> BTreeSet<Bytes> {
+        self.by_key.keys().cloned().collect()
+    }
+
+    /// Parks `waiter`, or ends it at once: its client is gone, its time is up, or the table is full.
+    pub(crate) fn park(&mut self, waiter: Waiter) {
+        if waiter.sender.is_closed() {
+            return;
+        }
+        if self.by_ticket.len() >= self.most {
+            waiter.sender.send(Answer::Busy);
+            return;
+        }
+        if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
+            return end(waiter, Reply::NilArray);
+        }
+        for key in waiter.kind.keys() {
+            self.by_key.entry(key.clone()).or_default().insert(waiter.ticket);
+        }
+        if let Some(at) = waiter.park.deadline {
+            self.deadlines.insert((at, waiter.ticket));
+        }
+        for claim in waiter.kind.claims() {
+            *self.claims.entry(claim).or_default() += 1;
+        }
+        self.by_client.insert(waiter.park.client, waiter.ticket);
+        self.by_ticket.insert(waiter.ticket, waiter);
+    }
+
+    fn remove(&mut self, ticket: u64) -> Option<Waiter> {
+        let waiter = self.by_ticket.remove(&ticket)?;
+        for key in waiter.kind.keys() {
+            if let Some(queue) = self.by_key.get_mut(key) {
+                queue.remove(&ticket);
+                if queue.is_empty() {
+                    self.by_key.remove(key);
+                }
+            }
+        }
+        if let Some(at) = waiter.park.deadline {
+            self.deadlines.remove(&(at, ticket));
+        }
+        for claim in waiter.kind.claims() {
+            match self.claims.get_mut(&claim) {
+                Some(waiting) if *waiting > 1 => *waiting -= 1,
+                _ => {
+                    self.claims.remove(&claim);
+                }
+            }
+        }
+        if self.by_client.get(&waiter.park.client) == Some(&ticket) {
+            self.by_client.remove(&waiter.park.client);
+        }
+        Some(waiter)
+    }
+
+    /// The client of `ticket` went away.
+    pub(crate) fn forget(&mut self, ticket: u64) {
+        self.remove(ticket);
+    }
+
+    /// CLIENT UNBLOCK.
+    pub(crate) fn unblock(&mut self, client: u64, how: Unblock) -> bool {
+        let Some(waiter) = self.by_client.get(&client).copied().and_then(|ticket| self.remove(ticket)) else {
+            return false;
+        };
+        let reply = match how {
+            Unblock::Timeout => Reply::NilArray,
+            Unblock::Error => {
+                Reply::Error(Refusal::Text("UNBLOCKED client unblocked via CLIENT UNBLOCK".to_owned()))
+            }
+        };
+        end(waiter, reply);
+        true
+    }
+
+    /// The earliest deadline.
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Answers nil to everybody whose time is up.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        while let Some((at, ticket)) = self.deadlines.first().copied() {
+            if at > now {
+                return;
+            }
+            match self.remove(ticket) {
+                Some(waiter) => end(waiter, Reply::NilArray),
+                None => {
+                    self.deadlines.pop_first();
+                }
+            }
+        }
+    }
+
+    /// Leadership is lost: whoever waited on this node as the leader is sent elsewhere.
+    pub(crate) fn end_led(&mut self) {
+        let led: Vec<u64> =
+            self.by_ticket.iter().filter(|(_, w)| !w.kind.on_follower()).map(|(ticket, _)| *ticket).collect();
+        for ticket in led {
+            self.send_elsewhere(ticket);
+        }
+        // Woken, but not proposed again: not done either.
+        for mut submission in self.ready.drain(..) {
+            if let Some(sender) = submission.sender.take() {
+                sender.send(Answer::Moved);
+            }
+        }
+    }
+
+    /// The shard no longer serves `slot`.
+    pub(crate) fn end_slot(&mut self, slot: Slot) {
+        let gone: Vec<u64> = self
+            .by_ticket
+            .iter()
+            .filter(|(_, w)| w.kind.keys().any(|key| key_slot(key) == slot))
+            .map(|(ticket, _)| *ticket)
+            .collect();
+        for ticket in gone {
+            self.send_elsewhere(ticket);
+        }
+    }
+
+    fn send_elsewhere(&mut self, ticket: u64) {
+        if let Some(waiter) = self.remove(ticket) {
+            waiter.sender.send(Answer::Moved);
+        }
+    }
+
+    /// Looks again on behalf of everybody who waits on `keys`. Plain readers are answered here; takers that can be
+    /// served move to the ready list (true: there are some). One wake takes as many of them as there are entries for
+    /// their group, or elements, so that a burst is delivered in one commit round.
+    pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<Bytes>) -> bool {
+        for key in keys {
+            let Some(queue) = self.by_key.get(key) else { continue };
+            let tickets: Vec<u64> = queue.iter().copied().collect();
+            let mut supply: Supply = BTreeMap::new();
+            let mut shared = Vec::new();
+            for ticket in tickets {
+                self.wake_one(machine, now_ms, key, ticket, &mut supply, &mut shared);
+            }
+        }
+        !self.ready.is_empty()
+    }
+
+    /// Keys on which pending entries have become old enough for readers that wait for that, and how long it takes
+    /// until there are more, in ms.
+    pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<Bytes>, Option<u64>) {
+        let (mut due, mut next) = (BTreeSet::new(), None::<u64>);
+        for (key, group, age) in self.claims.keys() {
+            match machine.claim_due_ms(key, group, *age) {
+                Some(at) if at <= now_ms => {
+                    due.insert(key.clone());
+                }
+                Some(at) => next = Some(next.map_or(at - now_ms, |next| next.min(at - now_ms))),
+                None => {}
+            }
+        }
+        (due, next)
+    }
+
+    /// `shared` holds the large replies built so far, so that readers with the same query share one copy.
+    fn wake_one(
+        &mut self,
+        machine: &Machine,
+        now_ms: u64,
+        key: &Key,
+        ticket: u64,
+        supply: &mut Supply,
+        shared: &mut Vec<(Query, Reply)>,
+    ) {
+        let Some(waiter) = self.by_ticket.get(&ticket) else { return };
+        match &waiter.kind {
+            WaiterKind::Plain { query, .. } => {
+                let known = shared.iter().find(|(known, _)| known == query).map(|(_, reply)| reply.clone());
+                let reply = known.or_else(|| {
+                    let mut reply = new_entries(machine, now_ms, query, waiter.sender.reply_limit())?;
+                    if reply.size().payload_bytes >= SHARED_BYTES_MIN || reply.is_too_large() {
+                        reply.share();
+                        shared.push((query.clone(), reply.clone()));
+                    }
+                    Some(reply)
+                });
+                if let Some(reply) = reply
+                    && let Some(waiter) = self.remove(ticket)
+                {
+                    end(waiter, reply);
+                }
+            }
+            WaiterKind::Taker(command) => {
+                let Some(awaited) = command.awaits() else { return };
+                let look = || machine.ready(now_ms, key, &awaited);
+                let ready = supply.entry(awaited.clone()).or_insert_with(look);
+                match ready {
+                    Ready::Nothing | Ready::For(0) => {}
+                    Ready::For(left) => {
+                        // Whoever has gone takes nothing.
+                        if self.make_ready(ticket) {
+                            *left -= 1;
+                        }
+                    }
+                    Ready::Gone(reply) => {
+                        let reply = reply.clone();
+                        if let Some(waiter) = self.remove(ticket) {
+                            end(waiter, reply);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn make_ready(&mut self, ticket: u64) -> bool {
+        let Some(waiter) = self.remove(ticket) else { return false };
+        let WaiterKind::Taker(command) = waiter.kind else { return false };
+        if waiter.sender.is_closed() && !planted(Bug::ServeTheGone) {
+            return false;
+        }
+        #[cfg(debug_assertions)]
+        let command = with_noack_forgotten(command);
+        let park = waiter.park;
+        #[cfg(debug_assertions)]
+        let park = with_its_time_again(park);
+        self.ready.push(Submission {
+            command: command.woken(),
+            park: Some(park),
+            ticket,
+            woken: true,
+            sender: Some(waiter.sender),
+            charge: None,
+            since: Instant::now(),
+        });
+        true
+    }
+
+    /// Readers that an entry which is about to be added to `key` will serve: of each group the one that waits longest. They go into
+    /// the log right behind it, with whoever is woken already.
+    pub(crate) fn take_for(&mut self, key: &[u8]) -> Vec<Submission> {
+        let Some(queue) = self.by_key.get(key) else { return Vec::new() };
+        let mut groups = BTreeSet::new();
+        let mut is_next = |ticket: &u64| match self.by_ticket.get(ticket).map(|waiter| &waiter.kind) {
+            Some(WaiterKind::Taker(command)) if weight(command) <= RIDER_BYTES_MAX => {
+                command.group_read().is_some_and(|(read, _)| groups.insert(read.group.clone()))
+            }
+            _ => false,
+        };
+        let next: Vec<u64> = queue.iter().take(RIDERS_LOOKED_AT).copied().filter(|at| is_next(at)).collect();
+        for ticket in next {
+            self.make_ready(ticket);
+        }
+        self.take_ready()
+    }
+
+    /// Takes the woken, in the order in which they came.
+    pub(crate) fn take_ready(&mut self) -> Vec<Submission> {
+        self.ready.sort_by_key(|submission| submission.ticket);
+        std::mem::take(&mut self.ready)
+    }
+}
+
+fn end(waiter: Waiter, reply: Reply) {
+    waiter.sender.send(Answer::Reply { reply, index: 0 });
+}
+
+/// What a parked reader asked for, as it is proposed again.
+#[cfg(debug_assertions)]
+fn with_noack_forgotten(mut command: Command) -> Command {
+    if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut command {
+        read.noack &= !planted(Bug::ForgetNoack);
+    }
+    command
+}
+
+/// How a parked reader waits on when it was woken for nothing: as if it had just come.
+#[cfg(debug_assertions)]
+fn with_its_time_again(mut park: Park) -> Park {
+    if planted(Bug::DeadlineStartsAgain) {
+        park.deadline = park.deadline.map(|at| at + Duration::from_millis(400));
+    }
+    park
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+    use weir_stream::{GroupReadId, Xreadgroup};
+
+    /// Parks a reader of `group` on `keys`; its ticket is `ticket`.
+    fn park(waiters: &mut Waiters, ticket: u64, group: &str, key: &str) -> oneshot::Receiver<Answer> {
+        let (sender, receiver) = oneshot::channel();
+        let command = Command::Xreadgroup(Xreadgroup {
+            group: Bytes::copy_from_slice(group.as_bytes()),
+            consumer: Bytes::from_static(b"c"),
+            count: None,
+            noack: false,
+            keys: vec![(Bytes::copy_from_slice(key.as_bytes()), GroupReadId::New)],
+            woken: false,
+        });
+        let park = Park { deadline: None, client: ticket };
+        waiters.park(Waiter { ticket, park, sender: sender.into(), kind: WaiterKind::Taker(command) });
+        receiver
+    }
+
+    #[test]
+    fn an_entry_takes_along_the_first_reader_of_each_group() {
+        let mut waiters = Waiters::new(10);
+        let gone = park(&mut waiters, 1, "b", "k");
+        let _others = [("a", "k"), ("a", "k"), ("c", "other")]
+            .iter()
+            .zip(2..)
+            .map(|((group, key), ticket)| park(&mut waiters, ticket, group, key))
+            .collect::<Vec<_>>();
+        drop(gone);
+        let mut taken = || waiters.take_for(b"k").iter().map(|rider| rider.ticket).collect::<Vec<_>>();
+        assert_eq!(taken(), [2], "one of group a; that of group b has gone");
+        assert_eq!(taken(), [3], "the next entry is for the next reader");
+        assert!(taken().is_empty());
+        assert_eq!(waiters.len(), 1, "who waits on another key goes on");
+    }
+}

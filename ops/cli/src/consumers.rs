@@ -1,0 +1,116 @@
+//! `weir consumers`: who works for a group of a running cluster, and taking one out that holds nothing.
+
+use crate::terminal::{is_terminal_control, print, printable};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use std::io::IsTerminal;
+use std::time::Duration;
+use weir_client::{Client, ConsumerInfo, Options, Tls};
+
+const EXAMPLES: &str = "Examples:
+  weir consumers orders billing                     # list the consumers of group billing on stream orders
+  weir consumers orders billing --delete worker-7   # delete a retired consumer
+  weir consumers orders billing --at 10.0.0.1:7001 --user ops --json";
+
+/// A longer name overflows its column instead of widening every row.
+const NAME_COLUMN_MAX: usize = 80;
+
+/// The subcommand and its flags.
+pub fn command() -> Command {
+    let text = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
+    Command::new("consumers")
+        .about("List the consumers of a group, or delete one that has no pending entries")
+        .arg(Arg::new("stream").value_name("STREAM").required(true).help("Stream key"))
+        .arg(Arg::new("group").value_name("GROUP").required(true).help("Consumer group name"))
+        .arg(text("delete", "CONSUMER", "Delete this consumer, unless it has pending entries"))
+        .arg(text("at", "HOST:PORT", "Address of any node in the cluster").default_value("127.0.0.1:7001"))
+        .arg(text("user", "NAME", "User to authenticate as; the password is read from WEIR_PASSWORD"))
+        .arg(text(
+            "tls-ca-cert",
+            "FILE",
+            "Connect with TLS and verify nodes against this CA certificate (PEM)",
+        ))
+        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON"))
+        .after_help(EXAMPLES)
+}
+
+/// Runs the subcommand.
+///
+/// # Errors
+/// The cluster is unreachable, or it refused the request.
+pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let text = |name| matches.get_one::<String>(name).map_or("", String::as_str);
+        let client = Client::connect_with([text("at")], options(matches)).await?;
+        let (stream, group, json) = (text("stream"), text("group"), matches.get_flag("json"));
+        let Some(consumer) = matches.get_one::<String>("delete") else {
+            let consumers = client.xinfo_consumers(stream, group).await?;
+            return print(&if json { as_json(&consumers) } else { as_table(&consumers) });
+        };
+        match client.remove_consumer(stream, group, consumer).await? {
+            Some(0) if json => print(&json_text(&serde_json::json!({ "deleted": consumer }))),
+            Some(0) => print(&format!("{} is deleted", printable(consumer.as_bytes()))),
+            Some(pending) => anyhow::bail!(
+                "{consumer} has {pending} pending entries: claim them for another consumer first \
+                 (XAUTOCLAIM {stream} {group} ...)"
+            ),
+            None => anyhow::bail!("group {group} of stream {stream} has no consumer {consumer}"),
+        }
+    })
+}
+
+fn options(matches: &ArgMatches) -> Options {
+    let mut options = Options::default().name("weir-consumers");
+    let password = std::env::var("WEIR_PASSWORD").ok();
+    match (matches.get_one::<String>("user"), password) {
+        (Some(user), password) => options = options.user(user, password.unwrap_or_default()),
+        (None, Some(password)) => options = options.password(password),
+        (None, None) => {}
+    }
+    match matches.get_one::<String>("tls-ca-cert") {
+        Some(file) => options.tls(Tls::trusting(file)),
+        None => options,
+    }
+}
+
+fn as_json(consumers: &[ConsumerInfo]) -> String {
+    let ms = |time: Duration| time.as_millis() as u64;
+    let row = |consumer: &ConsumerInfo| {
+        serde_json::json!({
+            "name": String::from_utf8_lossy(&consumer.name),
+            "pending": consumer.pending,
+            "idle_ms": ms(consumer.idle),
+            "inactive_ms": consumer.inactive.map(ms),
+        })
+    };
+    json_text(&consumers.iter().map(row).collect())
+}
+
+/// `serde_json` escapes only the control characters below U+0020.
+fn json_text(value: &serde_json::Value) -> String {
+    let escape = |c| if is_terminal_control(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() };
+    value.to_string().chars().map(escape).collect()
+}
+
+fn as_table(consumers: &[ConsumerInfo]) -> String {
+    let names: Vec<_> = consumers.iter().map(|consumer| printable(&consumer.name)).collect();
+    let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0).clamp(8, NAME_COLUMN_MAX);
+    let head = format!("{:<width$}  {:>9}  {:>12}  {:>12}", "CONSUMER", "PENDING", "LAST ASKED", "LAST GOT");
+    let mut lines =
+        vec![if std::io::stdout().is_terminal() { format!("\x1b[1m{head}\x1b[0m") } else { head }];
+    for (consumer, name) in consumers.iter().zip(names) {
+        let got = consumer.inactive.map_or_else(|| "never".to_owned(), ago);
+        lines.push(format!("{name:<width$}  {:>9}  {:>12}  {got:>12}", consumer.pending, ago(consumer.idle)));
+    }
+    lines.join("\n")
+}
+
+fn ago(time: Duration) -> String {
+    match time.as_secs() {
+        0 => "now".to_owned(),
+        seconds @ 1..120 => format!("{seconds} s ago"),
+        seconds @ 120..7200 => format!("{} min ago", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h ago", seconds / 3600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
+}
