@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_server::config::{Config, Sources};
+use weir_config::{Config, Sources};
 
 use super::{PLAIN_PORT, PORT, SEGMENT_BYTES};
 use crate::world::conditions::Conditions;

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use weir_checker::check::Violation;
-use weir_server::shard::ShardId;
+use weir_cluster::ShardId;
 
 use crate::{
     cluster::Cluster,

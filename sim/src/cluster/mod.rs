@@ -11,12 +11,11 @@ use std::{
 
 use tokio::sync::mpsc;
 use weir_checker::check::Violation;
+use weir_cluster::ShardId;
+use weir_config::Config;
 use weir_raft::NodeId;
-use weir_server::{
-    config::Config,
-    node::Node,
-    shard::{ShardHandle, ShardId},
-};
+use weir_server::node::Node;
+use weir_shard::ShardHandle;
 
 pub(crate) use self::config::ClusterConfig;
 use crate::{
@@ -105,8 +104,9 @@ impl Cluster {
             world.add_node(name, move |env| {
                 let (config, window) = (config.clone(), window.clone());
                 async move {
-                    let running =
-                        weir_server::run::start_node(env, config).await.map_err(|error| error.to_string())?;
+                    let running = weir_server::runtime::start_node(env, config)
+                        .await
+                        .map_err(|error| error.to_string())?;
                     *lock(&window.node) = Arc::downgrade(running.node());
                     let (orders, obeyed) = mpsc::unbounded_channel();
                     *lock(&window.orders) = Some(orders);

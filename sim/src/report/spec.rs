@@ -365,8 +365,8 @@ fn settings(cluster: &ClusterSpec, places: &Places<'_>) -> Result<Vec<(String, S
         ("dir".to_owned(), "/data".to_owned()),
         ("cluster".to_owned(), "n=n:7001".to_owned()),
     ]);
-    let sources = weir_server::config::Sources { flags: flags.collect(), ..Default::default() };
-    weir_server::config::Config::load(&sources)
+    let sources = weir_config::Sources { flags: flags.collect(), ..Default::default() };
+    weir_config::Config::load(&sources)
         .map_err(|error| places.at(&cluster.settings.span(), &format!("settings: {error}")))?;
     Ok(settings)
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use std::path::Path;
 use std::{env, fs, io};
 use weir_fuzz::{NOW, payloads, save};
-use weir_server::command::{Request, parse};
+use weir_command::{Request, parse};
 use weir_stream::{Batch, Command, Machine, load_dump};
 
 fn main() -> io::Result<()> {

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use weir_fuzz::{NOW, SHARD};
-use weir_server::command::late::Late;
-use weir_server::command::{Request, parse_as, table};
+use weir_command::late::Late;
+use weir_command::{Request, parse_as, table};
 
 /// `ERR what is wrong`: a word in capitals, and a text.
 fn names_a_reason(refusal: &str) -> bool {

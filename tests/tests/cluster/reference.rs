@@ -63,7 +63,7 @@ fn the_settings_page_matches_weir_config() {
         }
         page.push('\n');
         for comment in comments {
-            page += &link_pages(comment.strip_prefix("# ").unwrap_or(&comment[1..]));
+            page += &link_pages(comment.strip_prefix("# ").unwrap_or_else(|| &comment[1..]));
             page.push('\n');
         }
     }

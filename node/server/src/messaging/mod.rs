@@ -34,7 +34,7 @@ pub(crate) struct Publisher {
 impl Publisher {
     /// Gives a message to the subscribers of this node and sends it to the others. Answers how many got it here, as in a
     /// Redis cluster.
-    pub fn publish(self: &Arc<Self>, message: &Message) -> usize {
+    pub(crate) fn publish(self: &Arc<Self>, message: &Message) -> usize {
         let here = self.deliver(message, |_| true);
         let view = self.topology.view();
         let reached: Vec<NodeId> = match message.scope {

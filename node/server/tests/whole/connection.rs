@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use weir_config::{Config, Sources};
 use weir_env::time::{sleep, timeout};
 use weir_env::{BoxStream, Env};
 use weir_resp::{Value, decode_value, encode_command};
-use weir_server::config::{Config, Sources};
 use weir_server::node::Node;
-use weir_server::run::{RunningNode, start_node};
-use weir_server::shard::ShardHandle;
+use weir_server::runtime::{RunningNode, start_node};
+use weir_shard::ShardHandle;
 use weir_stream::Slot;
 
 /// A cluster of one node.

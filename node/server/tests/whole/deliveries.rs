@@ -2,7 +2,7 @@
 
 use crate::connection::Server;
 use bytes::Bytes;
-use weir_server::shard::{Answer, Park};
+use weir_shard::{Answer, Park};
 use weir_stream::{AddId, Command, GroupReadId, Reply, Xadd, Xreadgroup, key_slot};
 
 #[tokio::test]

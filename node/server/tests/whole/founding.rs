@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
+use weir_config::{Config, Sources};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
 use weir_harness::ports::free_ports;
-use weir_server::config::{Config, Sources};
-use weir_server::run::{RunningNode, start_node};
+use weir_server::runtime::{RunningNode, start_node};
 
 struct Place {
     dir: tempfile::TempDir,

@@ -5,14 +5,14 @@ use bytes::BytesMut;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use weir_config::{Config, Sources};
 use weir_env::time::{Instant, sleep, timeout};
 use weir_env::{BoxStream, Env};
 use weir_harness::ports::{PLAIN_OFFSET, free_ports};
 use weir_harness::testing::STEADY_TIMEOUTS;
 use weir_resp::{Value, decode_value, encode_command};
-use weir_server::config::{Config, Sources};
-use weir_server::run::{RunningNode, start_node};
-use weir_server::shard::ShardHandle;
+use weir_server::runtime::{RunningNode, start_node};
+use weir_shard::ShardHandle;
 use weir_stream::key_slot;
 
 /// Three nodes and six shards, so that a node leads more than one.
