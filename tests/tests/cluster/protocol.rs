@@ -143,6 +143,22 @@ async fn a_command_in_pieces_is_one_command_and_half_a_command_is_none() {
     assert_eq!(ask(&mut slow, "XLEN half").await, "1");
 }
 
+/// While the client does not read, the server queues its input. It must return to the socket when the queue is empty.
+#[tokio::test]
+async fn reading_resumes_when_queued_input_ends_inside_a_large_command() {
+    const BYTES: usize = 32 << 20;
+    let cluster = start(1, "").await;
+    let mut c = connect(&cluster, 0).await;
+    let echo = format!("*2\r\n$4\r\nECHO\r\n${BYTES}\r\n{}\r\n", "x".repeat(BYTES));
+    let pipeline = echo.repeat(2);
+    let (first, rest) = pipeline.as_bytes().split_at(echo.len() + BYTES / 2);
+    for part in [first, rest] {
+        timeout(PATIENCE, c.send_raw(part)).await.expect("the server keeps reading").expect("sent");
+        let reply = timeout(PATIENCE, c.receive()).await.expect("a reply").expect("still open");
+        assert_eq!(reply.bytes().expect("a string").len(), BYTES);
+    }
+}
+
 #[tokio::test]
 async fn a_pipeline_is_answered_in_order_behind_a_blocking_command_too() {
     let cluster = start(1, "").await;
