@@ -23,7 +23,7 @@ async fn a_call_reaches_the_handler_and_its_answer_comes_back() {
     let answer = cluster.nodes[&1].peers.call(2, 7, Bytes::from_static(b"hello"), SHORT).await.unwrap();
     assert_eq!(answer, "true 1 7 hello");
     let error = cluster.nodes[&1].peers.call(2, 0, Bytes::new(), SHORT).await.unwrap_err();
-    assert_eq!(error.to_string(), "peer 2 answered: kind 0 means nothing");
+    assert_eq!(error.to_string(), "peer 2 returned an error: kind 0 means nothing");
     let answer = cluster.nodes[&1].peers.call_addr(&cluster.addr(3), 9, Bytes::new(), SHORT).await.unwrap();
     assert_eq!(answer, "false 1 9 ", "a caller that names no receiver is not verified");
 }
