@@ -182,8 +182,7 @@ async fn the_admin_port_tells_health_and_metrics() {
 
 #[tokio::test]
 async fn sigterm_hands_leadership_over_and_releases_blocked_readers() {
-    // No election can start during this test, so a new leader proves the handover.
-    let mut cluster = start(3, "--election-timeout-ms-min 30000 --election-timeout-ms-max 40000").await;
+    let mut cluster = start(3, "").await;
     let key = key_led_by(&cluster, 0).await;
     let mut parked = connect(&cluster, 0).await;
     ask(&mut parked, &format!("XADD {key} * a 1")).await;
@@ -205,6 +204,11 @@ async fn sigterm_hands_leadership_over_and_releases_blocked_readers() {
     let others = [cluster.address(1), cluster.address(2)];
     let mut client = ClusterClient::new(&others, Duration::from_secs(6));
     client.insist(&key, &["XADD", &key, "*", "a", "2"], Duration::from_secs(10)).await.expect("added");
+    // Without a handover, a follower would have started an election because its leader fell silent.
+    for node in 1..3 {
+        let log = cluster.process(node).expect("it runs").output();
+        assert!(!log.contains("leader_silent_ms"), "{log}");
+    }
 }
 
 #[tokio::test]
@@ -291,6 +295,8 @@ async fn each_node_tells_what_it_holds_and_a_failover_is_in_the_log_and_the_metr
     loop {
         let after = (told(port).await.2, taken_over());
         if after.0 > before.0 && after.1 > before.1 {
+            let has_cause = |log| std::fs::read_to_string(log).expect("a log").contains("leader_silent_ms");
+            assert!(logs.iter().any(has_cause), "the election is logged with its cause");
             break;
         }
         assert!(Instant::now() < deadline, "{before:?}, then {after:?}");
