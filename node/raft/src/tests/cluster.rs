@@ -80,9 +80,14 @@ impl Node {
 
     /// Waits until the beginning of the log is gone.
     pub(super) async fn wait_purged(&self) {
+        self.wait_purged_through(0).await;
+    }
+
+    /// Waits until entry `index` is gone. A stopped follower's pin can hold the first purge just short of what it needs.
+    pub(super) async fn wait_purged_through(&self, index: u64) {
         let log = self.wal.group(GROUP);
         let purged = async {
-            while log.state().purged.is_none() {
+            while log.state().purged.is_none_or(|purged| purged.index < index) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

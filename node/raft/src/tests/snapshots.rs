@@ -79,8 +79,9 @@ async fn a_follower_that_lags_too_far_gets_a_snapshot() {
     let lagging = cluster.follower().await.id;
     let list = cluster.stop(lagging).await;
     let leader = cluster.leader_among(&cluster.nodes.keys().copied().collect::<Vec<_>>()).await.id;
+    let missed = cluster.nodes[&leader].status().last_index + 1;
     fill(&cluster, leader, 300, 1000).await;
-    cluster.nodes[&leader].wait_purged().await;
+    cluster.nodes[&leader].wait_purged_through(missed).await;
     cluster.restart(lagging, list).await;
     cluster.wait_items(300).await;
     assert_eq!(cluster.nodes[&lagging].list.read(|state| state.restores), 1);
@@ -97,8 +98,9 @@ async fn a_broken_transfer_goes_on_where_it_stopped() {
     let lagging = cluster.follower().await.id;
     let list = cluster.stop(lagging).await;
     let leader = cluster.leader_among(&cluster.nodes.keys().copied().collect::<Vec<_>>()).await.id;
+    let missed = cluster.nodes[&leader].status().last_index + 1;
     fill(&cluster, leader, 600, 10_000).await;
-    cluster.nodes[&leader].wait_purged().await;
+    cluster.nodes[&leader].wait_purged_through(missed).await;
     let whole = cluster.nodes[&leader].list.items().iter().map(|item| item.len() as u64 + 4).sum::<u64>();
     cluster.net.break_after(leader, 4 << 20);
     cluster.restart(lagging, list).await;
