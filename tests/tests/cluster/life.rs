@@ -191,6 +191,7 @@ async fn sigterm_hands_leadership_over_and_releases_blocked_readers() {
     let mut looking = connect(&cluster, 0).await;
     ask_until(&mut looking, "INFO clients", |info| info.contains("blocked_clients:1")).await;
 
+    let before = [1, 2].map(|node| (node, cluster.process(node).expect("it runs").output().len()));
     cluster.terminate(0).await.expect("exit 0");
     // The parked reader is sent away, not left hanging: with a redirect, or by the end of the connection.
     match tokio::time::timeout(Duration::from_secs(1), parked.receive()).await.expect("an end") {
@@ -205,9 +206,9 @@ async fn sigterm_hands_leadership_over_and_releases_blocked_readers() {
     let mut client = ClusterClient::new(&others, Duration::from_secs(6));
     client.insist(&key, &["XADD", &key, "*", "a", "2"], Duration::from_secs(10)).await.expect("added");
     // Without a handover, a follower would have started an election because its leader fell silent.
-    for node in 1..3 {
+    for (node, offset) in before {
         let log = cluster.process(node).expect("it runs").output();
-        assert!(!log.contains("leader_silent_ms"), "{log}");
+        assert!(!log[offset..].contains("leader_silent_ms"), "{log}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use weir_harness::connection::show;
 use weir_harness::testing::{
     TestCluster, ask, ask_until, ask_value, connect, http_get, key_led_by, metric_in, start,
+    start_with_defaults,
 };
 
 /// XINFO STREAM FULL without what passes with time: idle and seen times.
@@ -19,7 +20,7 @@ async fn state_of(cluster: &TestCluster, key: &str) -> String {
 
 #[tokio::test]
 async fn streams_groups_and_pending_lists_survive_kill_9_of_all() {
-    let mut cluster = start(3, "--snapshot-log-bytes 100000 --wal-segment-bytes 262144").await;
+    let mut cluster = start_with_defaults(3, "--snapshot-log-bytes 100000 --wal-segment-bytes 262144").await;
     let mut client = weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let within = Duration::from_secs(20);
     let mut run = async |key: &str, line: &str| {
@@ -100,7 +101,7 @@ fn disk_usage(dir: &Path) -> u64 {
 #[tokio::test]
 async fn each_durability_serves_survives_kill_9_and_says_what_it_may_lose() {
     for mode in ["always", "everysec", "os"] {
-        let mut cluster = start(3, &format!("--durability {mode}")).await;
+        let mut cluster = start_with_defaults(3, &format!("--durability {mode}")).await;
         let mut client =
             weir_harness::client::ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
         let within = Duration::from_secs(20);

@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::slots::slot_of;
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, key_led_by, metric, script, start};
+use weir_harness::testing::{
+    TestCluster, ask, ask_until, connect, key_led_by, metric, script, start, start_with_defaults,
+};
 use weir_resp::Value;
 
 const WITHIN: Duration = Duration::from_secs(20);
@@ -57,7 +59,7 @@ const HISTORY: &str = "
 
 #[tokio::test]
 async fn followers_and_the_next_leader_tell_the_same_as_the_one_that_died() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let key = key_led_by(&cluster, 0).await;
     let mut client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     insist(&mut client, &key, HISTORY).await;
@@ -99,7 +101,7 @@ async fn followers_and_the_next_leader_tell_the_same_as_the_one_that_died() {
 
 #[tokio::test]
 async fn a_consumer_goes_on_at_the_new_leader_with_its_own_entries_first() {
-    let mut cluster = start(3, "").await;
+    let mut cluster = start_with_defaults(3, "").await;
     let key = key_led_by(&cluster, 0).await;
     let mut client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     let lines = "
