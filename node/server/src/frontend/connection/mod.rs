@@ -287,7 +287,8 @@ impl Connection {
                 Ok(None) if self.refill() => return true,
                 Ok(None) => {
                     self.starved = true;
-                    break;
+                    // Counts as progress: with a full read-ahead, this round has not polled the socket.
+                    return true;
                 }
                 Err(broken) => {
                     self.answer("unknown", error(format!("ERR {broken}")));
