@@ -42,5 +42,5 @@ pub const UNKNOWN: &str = "UNKNOWN the command may or may not have been applied"
 /// Not done: only the reserve of the disk is left.
 pub const DISK_FULL: &str = "OOM disk full";
 
-/// Refusal of commands that add data while [`out_of_memory`].
+/// The reply to a write that adds data while the node is over `maxmemory`.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";

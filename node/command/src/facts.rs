@@ -76,11 +76,6 @@ pub fn all() -> &'static BTreeMap<&'static str, Fact> {
     &FACTS
 }
 
-/// Whether Redis or Weir has a command of this name, in lower case.
-pub fn is_command(name: &str) -> bool {
-    FACTS.contains_key(name) || crate::table::find_full(name.as_bytes()).is_some()
-}
-
 /// Whether the command is one that holds subcommands.
 pub fn has_subcommands(name: &str) -> bool {
     let prefix = format!("{name}|");

@@ -30,7 +30,8 @@ pub mod acl {
         pub use weir_cluster::acl::directory::{Directory, UserChange, Users};
     }
     pub mod facts {
-        pub use weir_command::facts::{CATEGORIES, Fact, all, has_subcommands, is_command, of, of_category};
+        pub use weir_command::facts::{CATEGORIES, Fact, all, has_subcommands, of, of_category};
+        pub use weir_command::table::is_command;
     }
     pub mod log {
         pub use weir_cluster::acl::log::{AclLog, Event, Reason};
@@ -226,7 +227,8 @@ pub mod observe {
         use std::sync::Arc;
 
         pub async fn run(node: Arc<Node>) {
-            crate::telemetry::rates::run(node.env.clone(), node.metrics.clone(), node.observe.clone()).await;
+            crate::telemetry::rates::run(node.env.clone(), node.metrics.clone(), node.observe.rates.clone())
+                .await;
         }
     }
     pub mod saves {

@@ -39,7 +39,7 @@ pub struct Node {
     /// What it believes about the cluster.
     pub topology: Topology,
     /// The replicas that it holds.
-    pub shards: Arc<Shards>,
+    pub shards: Shards,
     /// Its client connections.
     pub clients: Clients,
     /// Who listens to what on it.
@@ -55,13 +55,13 @@ pub struct Node {
     /// Who may do what.
     pub acl: Arc<Directory>,
     /// Settings that CONFIG SET changes.
-    pub settings: Arc<Settings>,
+    pub settings: Settings,
     /// What its scripts share.
     pub scripts: Arc<weir_script::Host>,
     /// CLIENT PAUSE.
     pub pause: crate::client::pause::Pause,
     /// What operators look at.
-    pub observe: Arc<Observe>,
+    pub observe: Observe,
     /// SHUTDOWN was called: whoever runs the node stops it.
     pub(crate) asked_to_stop: tokio::sync::watch::Sender<bool>,
     /// What was refused lately.
@@ -71,7 +71,7 @@ pub struct Node {
     /// The clock of stamps.
     pub stamp_clock: Arc<StampClock>,
     /// Commands that wait for a leader.
-    pub held: Arc<Held>,
+    pub held: Held,
     /// 40 hex digits, new with each start (INFO run_id).
     pub run_id: String,
     pub(crate) router: Arc<Router>,

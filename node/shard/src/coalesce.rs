@@ -1,4 +1,4 @@
-//! Clients answer an answer: who gives those that were just answered the time to send more, serves them together.
+//! Clients usually send their next command right after a reply. Yielding briefly lets those commands share one batch.
 //!
 //! Without this they fall into cohorts that take turns, and each cohort pays for a log entry or a quorum round of its own.
 

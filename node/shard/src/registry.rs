@@ -8,8 +8,9 @@ use weir_cluster::ShardId;
 use weir_config::settings::Settings;
 
 /// The replicas of this node. Cheap to read: a new map is made with each change.
-#[derive(Default)]
-pub struct Shards(RwLock<Arc<BTreeMap<ShardId, ShardHandle>>>);
+/// Clones share their contents.
+#[derive(Clone, Default)]
+pub struct Shards(Arc<RwLock<Arc<BTreeMap<ShardId, ShardHandle>>>>);
 
 impl Shards {
     /// The replica of this shard, if this node holds one.

@@ -10,7 +10,7 @@ use weir_stream::Event;
 #[derive(Clone)]
 pub struct Services {
     /// Reply limits and the notification setting.
-    pub settings: Arc<Settings>,
+    pub settings: Settings,
     /// Shows which other replicas are reachable and have disk space.
     pub topology: Topology,
     /// The budget for large replies.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// An answer. `command/reply.rs` of the server turns it into RESP2 or RESP3.
+/// An answer. `weir_command::reply` turns it into RESP2 or RESP3.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// No reply was asked for (followers, replay).

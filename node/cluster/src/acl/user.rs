@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use weir_command::facts;
 use weir_command::request::acl::has_spaces;
+use weir_command::table::is_command;
 
 /// One user. Its name is the key it is kept under.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -287,7 +288,7 @@ impl Selector {
                 return Err(UNKNOWN);
             }
         } else if allow && let Some((command, sub)) = name.rsplit_once('|') {
-            if !facts::is_command(command) {
+            if !is_command(command) {
                 return Err(UNKNOWN);
             }
             if command.contains('|') {
@@ -296,10 +297,10 @@ impl Selector {
             if sub.is_empty() {
                 return Err(SYNTAX);
             }
-            if facts::has_subcommands(command) && !facts::is_command(&name) {
+            if facts::has_subcommands(command) && !is_command(&name) {
                 return Err(UNKNOWN);
             }
-        } else if !facts::is_command(&name) {
+        } else if !is_command(&name) {
             return Err(UNKNOWN);
         }
         // A later rule about the same, or about the whole command, makes an earlier one void.

@@ -495,6 +495,11 @@ fn preview_of(arg: &[u8], max: usize) -> &[u8] {
     &arg[..arg.iter().position(|byte| *byte == 0).unwrap_or(arg.len())]
 }
 
+/// Whether Redis or Weir has a command of this name, in lower case.
+pub fn is_command(name: &str) -> bool {
+    crate::facts::of(name).is_some() || find_full(name.as_bytes()).is_some()
+}
+
 /// Looks up, checks and parses `args`, whose first element is the name.
 ///
 /// # Errors

@@ -11,20 +11,21 @@ use crate::schema::Config;
 use crate::units::Unit;
 use crate::value::parse_bool;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
 /// One value, read by whoever needs it at that moment.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Setting {
-    value: AtomicI64,
+    value: Arc<AtomicI64>,
     /// By CONFIG SET.
-    changed: AtomicBool,
+    changed: Arc<AtomicBool>,
 }
 
 impl Setting {
     fn new(value: i64) -> Setting {
-        Setting { value: AtomicI64::new(value), changed: AtomicBool::new(false) }
+        Setting { value: Arc::new(value.into()), changed: Arc::default() }
     }
     /// The value.
     pub fn get(&self) -> i64 {
@@ -67,8 +68,8 @@ impl Form {
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $field:ident = $key:literal, $form:ident, $range:expr;)*) => {
-        /// See the module.
-        #[derive(Debug)]
+        /// The settings that can change at run time. Clones share their values.
+        #[derive(Debug, Clone)]
         pub struct Settings {
             $($(#[$doc])* pub $field: Setting,)*
             /// The highest `maxclients` that the open file limit allows.

@@ -3,7 +3,6 @@
 //! never right after an election, so that it cannot flap.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::topology::Topology;
 use weir_env::time::{Instant, sleep};
@@ -21,7 +20,7 @@ const LAG_MAX: u64 = 256;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 /// Looks until the node stops.
-pub(crate) async fn run(shards: Arc<Shards>, topology: Topology) {
+pub(crate) async fn run(shards: Shards, topology: Topology) {
     let mut watched = BTreeMap::new();
     loop {
         sleep(LOOK_EVERY).await;

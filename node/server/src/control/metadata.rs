@@ -17,6 +17,13 @@ use weir_raft::{Group, Nonce, Peers};
 /// How long a peer waits for a map epoch before it reports failure.
 const HAS_MAP_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A change that was not seen in the map within this time is proposed again: it is made once at most.
+const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// Pause while the meta group has no leader.
+const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
+
+/// Script loads in flight from one node.
+pub(super) const LOADS_MAX: usize = 32;
 
 /// Whether a change was handed to the meta group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,24 +35,6 @@ pub(crate) enum Handed {
     /// Nobody can tell.
     Unknown,
 }
-
-pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, String> {
-    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "the epoch must be eight bytes long")?);
-    let mut changed = topology.changed();
-    let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
-    let in_time = timeout(HAS_MAP_MAX, reached).await;
-    in_time
-        .map(|()| Bytes::new())
-        .map_err(|_| "the cluster map has not reached the requested epoch".to_owned())
-}
-
-/// A change that was not seen in the map within this time is proposed again: it is made once at most.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// Pause while the meta group has no leader.
-const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
-
-/// Script loads in flight from one node.
-pub(super) const LOADS_MAX: usize = 32;
 
 /// This node's client of the meta group.
 pub(crate) struct MetadataClient {
@@ -151,4 +140,15 @@ impl MetadataClient {
         let start = if self.topology.map().epoch == epoch { queued } else { Instant::now() };
         start + self.timeout()
     }
+}
+
+/// Serves [`Rpc::HasMap`].
+pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, String> {
+    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "the epoch must be eight bytes long")?);
+    let mut changed = topology.changed();
+    let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
+    let in_time = timeout(HAS_MAP_MAX, reached).await;
+    in_time
+        .map(|()| Bytes::new())
+        .map_err(|_| "the cluster map has not reached the requested epoch".to_owned())
 }

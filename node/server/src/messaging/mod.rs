@@ -27,7 +27,7 @@ pub(crate) struct Publisher {
     pub(crate) hub: Arc<Hub>,
     pub(crate) topology: Topology,
     pub(crate) peers: Peers,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) settings: Settings,
     pub(crate) metrics: Arc<Metrics>,
 }
 

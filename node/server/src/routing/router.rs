@@ -34,9 +34,9 @@ const RECHECK: Duration = Duration::from_millis(250);
 pub(crate) struct Router {
     pub(crate) config: Arc<Config>,
     pub(crate) topology: Topology,
-    pub(crate) shards: Arc<Shards>,
+    pub(crate) shards: Shards,
     pub(crate) peers: Peers,
-    pub(crate) held: Arc<Held>,
+    pub(crate) held: Held,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -124,10 +124,10 @@ impl Router {
     }
 }
 
-/// Counts what is held, against its bounds.
-#[derive(Debug)]
+/// Counts what is held, against its bounds. Clones share the count.
+#[derive(Debug, Clone)]
 pub struct Held {
-    now: parking_lot::Mutex<(usize, usize)>,
+    now: Arc<parking_lot::Mutex<(usize, usize)>>,
     commands_max: usize,
     bytes_max: usize,
 }
@@ -142,7 +142,7 @@ pub struct HeldPlace<'a> {
 impl Held {
     /// Bounds: `held-commands-max` and `held-bytes-max`.
     pub fn new(commands_max: usize, bytes_max: usize) -> Self {
-        Held { now: parking_lot::Mutex::new((0, 0)), commands_max, bytes_max }
+        Held { now: Arc::default(), commands_max, bytes_max }
     }
 
     /// A place, unless a bound is reached.

@@ -160,7 +160,7 @@ async fn start(env: Env, config: Config, stop: &Arc<Stop>) -> Result<RunningNode
     let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
     stamp_clock.set_step_ms_max(config.clock_step_ms_max);
     let _ = rpc.clock.set(stamp_clock.clone());
-    let shards = Arc::new(Shards::default());
+    let shards = Shards::default();
     let metrics = Arc::new(Metrics::default());
     let mine: Vec<_> = first_map.shards.iter().filter(|s| s.replicas.contains(&me)).cloned().collect();
     let started = starter.shards(stop, &mine, &first_map.settings, &stamp_clock, &metrics).await?;
@@ -194,7 +194,7 @@ async fn start(env: Env, config: Config, stop: &Arc<Stop>) -> Result<RunningNode
     }
     stop.run(&env, "announce", wiring::announcer(&node).run());
     stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
-    stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.clone()));
+    stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
     stop.run(&env, "ready", watch::ready(node.clone()));
     stop.run(&env, "users", watch::users(node.clone()));
     stop.run(&env, "space", watch::space(node.clone()));

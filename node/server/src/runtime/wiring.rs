@@ -10,6 +10,7 @@ use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::routing::forward::Forwarder;
 use crate::routing::router::{Held, Router};
+use crate::telemetry::Observe;
 use crate::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(super) struct Parts {
     pub(super) config: Arc<Config>,
     pub(super) identity: Identity,
     pub(super) topology: Topology,
-    pub(super) shards: Arc<Shards>,
+    pub(super) shards: Shards,
     pub(super) peers: Peers,
     pub(super) wal: Wal,
     pub(super) meta: Group,
@@ -47,14 +48,14 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts) -> Node {
     let Parts { env, config, topology, shards, peers, meta, scripts, metrics, acl, .. } = parts;
     let run_id = draw_hex(&*env.rng);
-    let settings = Arc::new(Settings::new(&config));
+    let settings = Settings::new(&config);
     let clients = Clients::default();
     let router = Arc::new(Router {
         config: config.clone(),
         topology: topology.clone(),
         shards: shards.clone(),
         peers: peers.clone(),
-        held: Arc::new(Held::new(config.held_commands_max, config.held_bytes_max)),
+        held: Held::new(config.held_commands_max, config.held_bytes_max),
         metrics: metrics.clone(),
     });
     let forwarder = Arc::new(Forwarder {
@@ -96,7 +97,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         held: router.held.clone(),
         pubsub: publisher.hub.clone(),
         pause: Pause::default(),
-        observe: Arc::default(),
+        observe: Observe::default(),
         acl_log: AclLog::new(config.acllog_max_len),
         metadata: Arc::new(metadata),
         env,

@@ -10,8 +10,8 @@ use weir_env::time::sleep;
 const EVERY: Duration = Duration::from_secs(1);
 
 /// See the module.
-#[derive(Debug, Default)]
-pub struct Rates(Mutex<Looks>);
+#[derive(Debug, Clone, Default)]
+pub struct Rates(Arc<Mutex<Looks>>);
 
 #[derive(Debug, Default)]
 struct Looks {
@@ -38,11 +38,11 @@ impl Rates {
 }
 
 /// Looks each second until the node stops.
-pub async fn run(env: Env, metrics: Arc<Metrics>, observe: Arc<super::Observe>) {
+pub async fn run(env: Env, metrics: Arc<Metrics>, rates: Rates) {
     loop {
         let commands = metrics.commands().iter().map(|(_, c)| c.latency.count()).sum();
         let counts = [commands, metrics.input_bytes.get(), metrics.output_bytes.get()];
-        observe.rates.look(env.clock.mono(), counts);
+        rates.look(env.clock.mono(), counts);
         sleep(EVERY).await;
     }
 }

@@ -11,5 +11,6 @@ mod pops;
 mod pubsub;
 mod recipes;
 mod refusals;
+mod released_paths;
 mod scripts;
 mod waits;

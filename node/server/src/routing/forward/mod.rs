@@ -117,7 +117,7 @@ pub(crate) enum Tried {
 pub(crate) struct Forwarder {
     pub(crate) env: Env,
     pub(crate) router: Arc<Router>,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) settings: Settings,
     pub(crate) memory: Arc<ClientMemory>,
     /// Resolves the scripts that other nodes forward.
     pub(crate) scripts: Arc<Host>,
