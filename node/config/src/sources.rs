@@ -1,6 +1,6 @@
 //! Merges the file, the environment and flags over the defaults, and names the source of a bad value.
 
-use crate::environment::env_name;
+use crate::environment::{env_name, is_service_link, key_of, needs_value};
 use crate::manual::{default_table, nearest_key};
 use crate::schema::{Config, ConfigError};
 use crate::value;
@@ -20,6 +20,27 @@ pub struct Sources {
 }
 
 impl Sources {
+    /// Splits the `WEIR_...` variables into settings, by key, and names that match no setting. Those may belong to
+    /// another program, so they are not an error.
+    pub fn environment_of(
+        vars: impl Iterator<Item = (String, String)>,
+    ) -> (BTreeMap<String, String>, Vec<String>) {
+        let defaults = default_table();
+        let (mut settings, mut others) = (BTreeMap::new(), Vec::new());
+        for (name, value) in vars {
+            let Some(key) = key_of(&name) else { continue };
+            match defaults.get(&key) {
+                Some(_) if is_service_link(&name, &value) => others.push(name),
+                // Templates expand an unset variable to nothing.
+                Some(default) if value.trim().is_empty() && needs_value(default) => {}
+                Some(_) => drop(settings.insert(key, value)),
+                None if key == "config" || name.starts_with(weir_env::hooks::PREFIX) => {}
+                None => others.push(name),
+            }
+        }
+        (settings, others)
+    }
+
     /// The value of every key, converted to the type of its default. Overridden values are not parsed.
     pub(crate) fn merge(&self, warnings: &mut Vec<String>) -> Result<Table, ConfigError> {
         let mut merged = default_table();
