@@ -1,4 +1,4 @@
-//! P12: what can grow stays within its named bound.
+//! What can grow stays within its named bound.
 
 pub(crate) const NAME: &str = "bounds_are_kept";
 

@@ -1,4 +1,4 @@
-//! P11: a node stops by itself only for a reason that it was given, and then says what is wrong.
+//! A node stops by itself only for a reason that it was given, and then says what is wrong.
 
 pub(crate) const NAME: &str = "damaged_nodes_stop";
 

@@ -1,4 +1,4 @@
-//! P10: replicas that applied the same index have the same state.
+//! Replicas that applied the same index have the same state.
 
 use std::collections::BTreeMap;
 

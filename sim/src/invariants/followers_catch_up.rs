@@ -1,4 +1,4 @@
-//! P13: a restarted replica catches up under steady writes, with at most one snapshot from each leader.
+//! A restarted replica catches up under steady writes, with at most one snapshot from each leader.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,4 +1,4 @@
-//! P9: once all faults are over, every key can be written again within ten of the longest election timeouts, and soon
+//! Once all faults are over, every key can be written again within ten of the longest election timeouts, and soon
 //! after that everything was read back and acknowledged.
 
 use std::time::Duration;

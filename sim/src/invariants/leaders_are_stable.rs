@@ -1,4 +1,4 @@
-//! P13: without a fault, the only election is the transfer of a shard to its preferred leader.
+//! Without a fault, the only election is the transfer of a shard to its preferred leader.
 
 pub(crate) const NAME: &str = "leaders_are_stable";
 

@@ -1,4 +1,4 @@
-//! P6 in full: for every key some order of the calls, each placed within its own time, explains every answer. The search
+//! For every key some order of the calls, each placed within its own time, explains every answer. The search
 //! is that of `search.rs`.
 
 use weir_checker::check::Violation;

@@ -1,4 +1,4 @@
-//! P8: at most one shard owns a slot, in the state of the replica that leads it.
+//! At most one shard owns a slot, in the state of the replica that leads it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! P13: under lasting conditions, a write or read that a client keeps retrying succeeds within a bound.
+//! Under lasting conditions, a write or read that a client keeps retrying succeeds within a bound.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! P15: no write is refused for lack of disk space while live data is under a fifth of the volume.
+//! No write is refused for lack of disk space while live data is under a fifth of the volume.
 
 pub(crate) const NAME: &str = "space_is_reclaimed";
 

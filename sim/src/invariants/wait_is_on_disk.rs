@@ -1,4 +1,4 @@
-//! P7: for each answer k of WAIT, the write is on the simulated platters of k or more other nodes at that moment: power
+//! For each answer k of WAIT, the write is on the simulated platters of k or more other nodes at that moment: power
 //! could fail everywhere and it would still be there.
 
 pub(crate) const NAME: &str = "wait_is_on_disk";

@@ -27,7 +27,7 @@ pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
     });
 }
 
-/// A group that stopped by itself has lost its storage or its senses; the node says so and stops (P11).
+/// Stops the node when a group fails, because its state can no longer be trusted.
 pub(super) fn group(env: &Env, stop: &Arc<Stop>, group: Group, what: &'static str) {
     let told = stop.clone();
     stop.run(env, "group failures", async move {

@@ -1,6 +1,6 @@
 //! Calls that were started and not answered yet.
 
-use super::crossed::Crossed;
+use super::cross_slot::Crossed;
 use super::subscriptions::take_messages;
 use crate::client::{Client, Kind};
 use crate::node::Node;

@@ -11,14 +11,14 @@
 //! and [`READ_AHEAD_BYTES`] of input that cannot be taken yet. `connection/input.rs` widens these for a client that sends
 //! without reading. An idle connection holds no buffer.
 
-mod crossed;
+mod cross_slot;
 mod dispatch;
 mod imports;
 mod in_flight;
 mod input;
 mod observed;
 mod output;
-mod rights;
+mod permissions;
 mod scripts;
 mod subscriptions;
 
