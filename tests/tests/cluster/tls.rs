@@ -222,19 +222,16 @@ mod system {
             wait_for_log(&cluster.log(2), "peer stopped responding").await;
             ask_until(&mut c, "CLUSTER NODES", alone).await;
             // Longer than an election, and than some announcements.
-            let stays_out = async {
-                loop {
-                    let nodes = ask(&mut c, "CLUSTER NODES").await;
-                    assert!(alone(&nodes), "round {round}: {nodes}");
-                    sleep(Duration::from_millis(50)).await;
-                }
-            };
-            let _ = timeout(Duration::from_millis(1500), stays_out).await;
+            // No timeout around this loop: a cancelled request would leave its reply for the next round.
+            for _ in 0..30 {
+                let nodes = ask(&mut c, "CLUSTER NODES").await;
+                assert!(alone(&nodes), "round {round}: {nodes}");
+                sleep(Duration::from_millis(50)).await;
+            }
 
             ours.sign(dir, &last, &[HERE], Good::Now);
             cluster.process(2).expect("runs").signal(Signal::HangUp).expect("told");
             cluster.wait_ready(2).await.expect("a member again without a restart");
-            let mut c = connect(&cluster, 0).await;
             ask_until(&mut c, "CLUSTER NODES", |nodes| !alone(nodes)).await;
         }
     }
