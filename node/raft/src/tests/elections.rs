@@ -157,14 +157,25 @@ async fn a_large_entry_does_not_hold_up_heartbeats() {
 async fn a_full_disk_holds_a_replica_up_until_there_is_room() {
     let cluster = Cluster::start().await;
     let full = cluster.leader().await.id;
+    let (node, pause) = (&cluster.nodes[&full], || tokio::time::sleep(Duration::from_millis(10)));
+    let prepared = async {
+        while node.wal.stats().spares < 2 {
+            pause().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, prepared).await.expect("spare segments");
     cluster.disks[&full].fill(true);
     // It has up to three segments of 1 MiB left.
     let mut count = 0;
     let held_up = async {
-        let node = &cluster.nodes[&full];
+        let start = node.status().last_index;
         while node.status().quorum_alive && node.propose(vec![7; 100_000]).await.is_ok() {
             count += 1;
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            pause().await;
+            // The writer must notice the full disk before more is queued than its segments hold.
+            while node.status().quorum_alive && node.group.durable_index() < start + count {
+                pause().await;
+            }
         }
     };
     tokio::time::timeout(PATIENCE, held_up).await.expect("the disk fills up");
