@@ -5,9 +5,14 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 13] = [
     "node/server",
     "node/shard",
+    "node/membership",
+    "node/join",
+    "node/recover",
+    "node/integrity",
+    "node/auth",
     "node/script",
     "node/cluster",
     "node/command",

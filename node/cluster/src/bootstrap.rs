@@ -241,12 +241,13 @@ fn founding_of<'a>(me: &'a Hello, others: impl Iterator<Item = &'a Hello>) -> Fo
         .filter_map(|hello| {
             let member = me.list.iter().find(|m| m.name == hello.identity.name)?;
             let (id, advertise) = (hello.identity.id.clone(), hello.advertise.clone());
-            Some(Founder { id, advertise, member: member.clone() })
+            Some(Founder { id, advertise, member: member.clone(), key: None, location: None })
         })
         .collect();
     let first = all.first().copied().unwrap_or(me);
     Founding {
         cluster_id: first.identity.cluster_id_drawn.clone(),
+        level: first.identity.level(),
         nodes,
         shards: me.shards,
         replicas: me.replicas,
@@ -264,6 +265,7 @@ mod tests {
 
     fn hello(name: &str) -> Hello {
         let identity = Identity {
+            assigned: None,
             format: 1,
             name: name.to_owned(),
             id: format!("id-of-{name}"),

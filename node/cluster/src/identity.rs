@@ -3,7 +3,12 @@
 //! The file is written before anybody is told what stands in it, so a node never appears under two identities.
 //! Its first line is a checksum of the rest. Its `phase` says how far the founding of the cluster has come (`bootstrap.rs`).
 
+use crate::admission::Location;
 use crate::error::{Error, data_dir_error};
+use crate::key::Key;
+use crate::level::Level;
+use crate::local::Local;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -11,7 +16,7 @@ use weir_config::{Config, Durability, Member};
 use weir_env::{Env, Rng};
 use weir_raft::NodeId;
 
-/// Version of the data directory's layout as a whole.
+/// The `format` of `node.json` at level 1. Each level adds one, so that an older binary refuses the directory.
 pub const DIR_FORMAT: u32 = 2;
 
 const FILE: &str = "node.json";
@@ -33,7 +38,10 @@ pub enum Phase {
 pub struct Founding {
     /// 40 hex digits.
     pub cluster_id: String,
-    /// All nodes in the order of their numbers, which start at 1.
+    /// The level at which the cluster was created.
+    #[serde(default)]
+    pub level: Level,
+    /// The founders in the order of their numbers, which start at 1. Empty on a node that joined or was recovered.
     pub nodes: Vec<Founder>,
     /// Number of shards.
     pub shards: u32,
@@ -57,6 +65,12 @@ pub struct Founder {
     /// Name and address.
     #[serde(flatten)]
     pub member: Member,
+    /// Its public key, from level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Key>,
+    /// Its addresses and zone, from level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<Location>,
 }
 
 impl Founding {
@@ -69,7 +83,7 @@ impl Founding {
 /// What `node.json` holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// [`DIR_FORMAT`] of the build that wrote it.
+    /// Encodes [`Identity::level`].
     pub format: u32,
     /// Name in the configuration.
     pub name: String,
@@ -81,12 +95,25 @@ pub struct Identity {
     pub phase: Phase,
     /// Set from [`Phase::Prepared`] on.
     pub founding: Option<Founding>,
+    /// The number of a node that is not a founder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assigned: Option<NodeId>,
 }
 
 impl Identity {
     /// This node's number in Raft; 0 before it is a member.
     pub fn number(&self) -> NodeId {
-        self.founding.as_ref().and_then(|f| f.number_of(&self.name)).unwrap_or(0)
+        self.assigned.or_else(|| self.founding.as_ref()?.number_of(&self.name)).unwrap_or(0)
+    }
+
+    /// The level that a binary must support to open this directory.
+    pub fn level(&self) -> Level {
+        Level((self.format + 1).saturating_sub(DIR_FORMAT))
+    }
+
+    /// Sets [`Identity::level`].
+    pub fn set_level(&mut self, level: Level) {
+        self.format = level.0 + DIR_FORMAT - 1;
     }
 
     /// The cluster's id; empty before this node is a member.
@@ -95,11 +122,25 @@ impl Identity {
     }
 }
 
+/// The contents of `node.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    /// Who the node is.
+    #[serde(flatten)]
+    pub identity: Identity,
+    /// Its private state.
+    #[serde(default)]
+    pub local: Local,
+}
+
 /// A data directory that this process alone uses.
 pub struct DataDir {
     env: Env,
     path: PathBuf,
-    _lock: Box<dyn Any + Send>,
+    stored: Mutex<Option<Stored>>,
+    /// Held during a write, so that readers of `stored` do not wait for the disk.
+    writing: Mutex<()>,
+    _lock: Mutex<Box<dyn Any + Send>>,
 }
 
 impl DataDir {
@@ -112,7 +153,13 @@ impl DataDir {
         // Before the claim leaves a file in what may be somebody else's.
         check_ours(env, path)?;
         let lock = env.disk.lock_dir(path).map_err(|e| data_dir_error(path, "cannot be locked", &e))?;
-        Ok(DataDir { env: env.clone(), path: path.to_owned(), _lock: lock })
+        Ok(DataDir {
+            env: env.clone(),
+            path: path.to_owned(),
+            stored: Mutex::default(),
+            writing: Mutex::default(),
+            _lock: Mutex::new(lock),
+        })
     }
 
     /// Restricts the directory and its contents to their owner. Only warns on failure: volumes often belong to
@@ -147,6 +194,7 @@ impl DataDir {
                 cluster_id_drawn: draw_hex(&*self.env.rng),
                 phase: Phase::Joining,
                 founding: None,
+                assigned: None,
             };
             self.save(&identity)?;
             return Ok(identity);
@@ -154,7 +202,9 @@ impl DataDir {
         let bytes = self.env.disk.read(&file).map_err(|e| data_dir_error(&file, "cannot be read", &e))?;
         // A process that died in the middle of [`DataDir::save`] may have left a name that is not on disk yet.
         self.env.disk.sync_dir(&self.path).map_err(|e| data_dir_error(&self.path, "cannot be synced", &e))?;
-        let identity = read_identity(&file, &bytes)?;
+        let stored = read_identity(&file, &bytes)?;
+        let identity = stored.identity.clone();
+        *self.stored.lock() = Some(stored);
         if identity.name != config.name {
             return Err(Error::Refused(format!(
                 "{} holds the data of node {}, not of {}: check --name and --dir",
@@ -174,13 +224,45 @@ impl DataDir {
     /// # Errors
     /// The disk's.
     pub fn save(&self, identity: &Identity) -> Result<(), Error> {
+        let _writing = self.writing.lock();
+        let local = self.stored.lock().as_ref().map(|stored| stored.local.clone()).unwrap_or_default();
+        self.write(Stored { identity: identity.clone(), local })
+    }
+
+    /// Reads the current contents of `node.json`.
+    ///
+    /// # Panics
+    /// The identity has been neither loaded nor saved.
+    pub fn read<T>(&self, look: impl FnOnce(&Stored) -> T) -> T {
+        look(self.stored.lock().as_ref().expect("the identity is loaded first"))
+    }
+
+    /// Changes `node.json`; durable on return. Writes nothing if `change` changes nothing.
+    ///
+    /// # Errors
+    /// The disk's. The old contents stay in effect.
+    pub fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), Error> {
+        weir_env::in_place(|| {
+            let _writing = self.writing.lock();
+            let mut next = self.read(Stored::clone);
+            change(&mut next);
+            if self.read(|stored| *stored == next) { Ok(()) } else { self.write(next) }
+        })
+    }
+
+    fn write(&self, stored: Stored) -> Result<(), Error> {
         let file = self.path.join(FILE);
-        let text = match serde_json::to_string_pretty(identity) {
+        let text = match serde_json::to_string_pretty(&stored) {
             Ok(text) => with_checksum(&text),
             Err(e) => unreachable!("plain data always encodes: {e}"),
         };
         let text = text.into_bytes();
-        self.env.disk.write_atomic(&file, &text).map_err(|e| data_dir_error(&file, "cannot be written", &e))
+        self.env
+            .disk
+            .write_atomic(&file, &text)
+            .map_err(|e| data_dir_error(&file, "cannot be written", &e))?;
+        *self.stored.lock() = Some(stored);
+        Ok(())
     }
 }
 
@@ -218,7 +300,7 @@ fn checksum_is_right(text: &[u8]) -> bool {
     format!("{:08x}", crc32c::crc32c(rest)).as_bytes() == stored
 }
 
-fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
+fn read_identity(file: &Path, bytes: &[u8]) -> Result<Stored, Error> {
     #[derive(Deserialize)]
     struct Format {
         format: u32,
@@ -240,7 +322,8 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
     if !checksum_is_right(bytes) {
         return Err(damaged(&"checksum mismatch"));
     }
-    let identity: Identity = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
+    let stored: Stored = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
+    let identity = &stored.identity;
     let founder =
         identity.founding.as_ref().and_then(|f| f.nodes.iter().find(|n| n.member.name == identity.name));
     if let Some(founder) = founder
@@ -251,7 +334,7 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Identity, Error> {
             identity.id, identity.name, founder.id
         )));
     }
-    Ok(identity)
+    Ok(stored)
 }
 
 /// What is stored is final; flags that say otherwise are a mistake somewhere.
@@ -325,11 +408,14 @@ mod tests {
         let mut identity = dir.identity(config).unwrap();
         identity.phase = Phase::Member;
         identity.founding = Some(Founding {
+            level: Level::FIRST,
             cluster_id: "c".repeat(40),
             nodes: config
                 .cluster
                 .iter()
                 .map(|m| Founder {
+                    key: None,
+                    location: None,
                     id: if m.name == config.name { identity.id.clone() } else { "1".repeat(40) },
                     advertise: m.host.clone(),
                     member: m.clone(),

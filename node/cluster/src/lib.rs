@@ -6,12 +6,16 @@
 //! This crate starts no tasks: the server drives it.
 
 pub mod acl;
+pub mod admission;
 pub mod bootstrap;
 pub mod clock;
 pub mod error;
 pub mod functions;
 pub mod identity;
 pub mod ids;
+pub mod key;
+pub mod level;
+pub mod local;
 pub mod map;
 pub mod recent;
 pub mod rpc;

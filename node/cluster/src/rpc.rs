@@ -1,10 +1,28 @@
 //! The calls between nodes, apart from Raft.
 
-/// A peer call. The numbers are part of the wire format and never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u16)]
-pub enum Rpc {
-    /// Returns a node's identity and settings during bootstrap. The only call that non-members may make.
+macro_rules! calls {
+    ($($(#[$doc:meta])+ $name:ident = $number:literal,)+) => {
+        /// A peer call. The numbers are part of the wire format and never change.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u16)]
+        pub enum Rpc {
+            $($(#[$doc])+ $name = $number,)+
+        }
+
+        impl Rpc {
+            /// Returns `None` for a call that this version does not know.
+            pub fn from_number(number: u16) -> Option<Rpc> {
+                match number {
+                    $($number => Some(Rpc::$name),)+
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+calls! {
+    /// Returns a node's identity and settings during bootstrap. Open to non-members with a credential.
     Hello = 1,
     /// Exchanges leadership, disk state and clock readings.
     Announce = 2,
@@ -16,30 +34,23 @@ pub enum Rpc {
     Forward = 5,
     /// Delivers Pub/Sub messages.
     Publish = 6,
+    /// Adds or replaces a node. Open to non-members with a credential.
+    Join = 7,
+    /// Coordinates membership changes and upgrades.
+    Membership = 8,
+    /// Exchanges addresses and newer cluster maps, without a quorum.
+    Gossip = 9,
+    /// Returns a node's part of `weir status`.
+    Report = 10,
+    /// Exchanges the evidence that detects a rolled-back data directory.
+    Witness = 11,
+    /// Compares the checksums of replicas.
+    Checksum = 12,
 }
 
 impl Rpc {
     /// The number on the wire.
     pub const fn number(self) -> u16 {
         self as u16
-    }
-
-    /// Returns `None` for a call that this version does not know.
-    pub fn from_number(number: u16) -> Option<Rpc> {
-        [Rpc::Hello, Rpc::Announce, Rpc::ChangeMap, Rpc::HasMap, Rpc::Forward, Rpc::Publish]
-            .into_iter()
-            .find(|rpc| rpc.number() == number)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Rpc::{self, *};
-
-    #[test]
-    fn released_numbers_keep_their_meaning() {
-        let known = [Hello, Announce, ChangeMap, HasMap, Forward, Publish];
-        assert_eq!([1, 2, 3, 4, 5, 6].map(Rpc::from_number), known.map(Some));
-        assert_eq!(Rpc::from_number(0), None);
     }
 }

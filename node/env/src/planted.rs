@@ -68,6 +68,11 @@ bugs! {
     IgnoreFreeSpace, "ignore-free-space", "Snapshot thresholds and WAL segment sizes ignore the volume size";
     FixedTimeouts, "fixed-timeouts", "Election and RPC timeouts ignore latency and never back off";
     NoLogPin, "no-log-pin", "The log is purged while a follower still needs it";
+    ReusedRaftId, "reused-raft-id", "A replacement node keeps the Raft ID of the node whose data it lacks";
+    RivalGroup, "rival-group", "A new, empty replica initializes its Raft group again";
+    EarlyPromotion, "early-promotion", "A learner becomes a voter before it has caught up";
+    AbandonedJoint, "abandoned-joint", "A new leader does not finish a joint configuration";
+    NoFence, "no-fence", "A node keeps voting after it learns that its directory was rolled back";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

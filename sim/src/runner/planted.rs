@@ -39,7 +39,12 @@ impl Bug {
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
-            ServerBug::NoLogPin => Scenario::BusyCatchUp,
+            ServerBug::NoLogPin
+            | ServerBug::ReusedRaftId
+            | ServerBug::RivalGroup
+            | ServerBug::EarlyPromotion
+            | ServerBug::AbandonedJoint
+            | ServerBug::NoFence => Scenario::BusyCatchUp,
         }
     }
 
@@ -112,7 +117,12 @@ impl Bug {
             ServerBug::KeepTheEnded => &["one_lease_holder"],
             ServerBug::IgnoreFreeSpace => &["space_is_reclaimed"],
             ServerBug::FixedTimeouts => &["requests_make_progress", "leaders_are_stable"],
-            ServerBug::NoLogPin => &["followers_catch_up"],
+            ServerBug::NoLogPin
+            | ServerBug::ReusedRaftId
+            | ServerBug::RivalGroup
+            | ServerBug::EarlyPromotion
+            | ServerBug::AbandonedJoint
+            | ServerBug::NoFence => &["followers_catch_up"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

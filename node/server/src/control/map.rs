@@ -56,6 +56,7 @@ pub(super) fn first_map(env: &Env, founding: &Founding) -> ClusterMap {
         host: founder.advertise.clone(),
         peer_host: founder.member.host.clone(),
         port: founder.member.port,
+        ..NodeEntry::default()
     };
     ClusterMap {
         epoch: 1,

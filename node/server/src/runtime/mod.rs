@@ -4,6 +4,7 @@
 //! group, learn the map, start the replicas, let clients in. Down: hand leadership over, let clients go, stop the
 //! groups, flush and close the log.
 
+mod member;
 mod peer_rpc;
 mod starter;
 mod tasks;
@@ -11,31 +12,22 @@ mod watch;
 pub(crate) mod wiring;
 
 use crate::admin;
-use crate::control::{address, balance, map};
 use crate::frontend::listener;
 use crate::net::tls::Tls;
 use crate::net::{bind_admin, bind_all, bind_peer};
 use crate::node::Node;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::rates;
 use futures_util::future::LocalBoxFuture;
-use starter::Starter;
+use member::peer_identity;
 use std::sync::Arc;
 use std::time::Duration;
 use tasks::Stop;
-use tokio::sync::watch::channel;
-use weir_cluster::acl::directory::Directory;
-use weir_cluster::clock::StampClock;
 use weir_cluster::error::data_dir_error;
-use weir_cluster::identity::{DataDir, Founding, Identity, Phase};
-use weir_cluster::map::{ClusterMap, MetaMachine};
-use weir_cluster::topology::Topology;
+use weir_cluster::identity::{DataDir, Identity, Phase};
 use weir_cluster::{Error, bootstrap};
 use weir_config::{Config, Durability};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
-use weir_raft::{NodeId, PeerIdentity, Peers, Registry, serve_peers};
-use weir_shard::Shards;
+use weir_raft::{Peers, Registry, serve_peers};
 use weir_store::{Owner, Wal, WalOptions};
 
 /// A stop takes a snapshot of shards of which the next start would have to apply more log than this.
@@ -51,7 +43,7 @@ pub struct RunningNode {
     node: Arc<Node>,
     peers_served: Registry,
     stop: Arc<Stop>,
-    _dir: DataDir,
+    _dir: Arc<DataDir>,
 }
 
 /// Starts a node and returns once its replicas run and clients are let in. That is before the cluster serves: see
@@ -105,100 +97,19 @@ async fn start(env: Env, config: Config, stop: &Arc<Stop>) -> Result<RunningNode
         serve_peers(env.clone(), peer_listener, peers.clone(), registry.clone(), rpc.clone(), stop.closing());
     stop.run(&env, "peer listener", serve);
 
-    let identity = bootstrap::found(&dir, &introduction, &peers).await?;
-    let Some(founding) = identity.founding.clone() else { unreachable!("a member knows its founding") };
-    // A cluster keeps what it was founded with, whatever a node is told or the defaults have become.
-    let config = Arc::new(Config {
-        shards: founding.shards,
-        stream_node_max_entries: founding.stream_node_max_entries,
-        stream_node_max_bytes: founding.stream_node_max_bytes,
-        ..Config::clone(&config)
-    });
-    weir_config::descriptors::warn_if_short(&config);
-    let me = identity.number();
-    introduce(&peers, &identity, &founding);
-    let topology = Topology::new(me);
-    let _ = rpc.topology.set(topology.clone());
-
-    let scripts = Arc::new(weir_script::Host::default());
-    let starter = Arc::new(Starter {
-        env: env.clone(),
-        config: config.clone(),
-        dir: dir.path().to_owned(),
-        wal: wal.clone(),
-        peers: peers.clone(),
-        me,
-        scripts: scripts.clone(),
-    });
-    let (map_sender, mut map) = channel(starter.cached_map(&identity));
-    let voters: Vec<NodeId> = (1..=founding.nodes.len() as NodeId).take(map::META_VOTERS_MAX).collect();
-    let founders = voters.iter().copied().collect();
-    let meta = starter.meta_group(MetaMachine::new(map_sender), founders).await?;
-    registry.insert(meta.clone());
-    let _ = rpc.meta.set(meta.clone());
-    starter.initialize(stop, &meta, &voters, &founding);
-    stop.run(&env, "meta", map::meta_duties(env.clone(), meta.clone(), map.clone(), founding.clone()));
-    watch::group(&env, stop, meta.clone(), "the meta group");
-
-    let first_map = match map.wait_for(|map| map.epoch > 0).await {
-        Ok(map) => map.clone(),
-        Err(_) => {
-            return Err(Error::Refused(
-                "the meta group stopped before the cluster map was available: see the log above".into(),
-            ));
-        }
-    };
-    check_map(&first_map, &identity)?;
-    let users = Arc::new(Directory::new(config.requirepass.get()));
-    users.set(&first_map.users);
-    topology.set_map(first_map.clone());
-    let keep =
-        map::keep_map(env.clone(), map, topology.clone(), users.clone(), peers.clone(), config.dir.clone());
-    stop.run(&env, "map", keep);
-
-    let others = first_map.nodes.len().saturating_sub(1);
-    let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
-    stamp_clock.set_step_ms_max(config.clock_step_ms_max);
-    let _ = rpc.clock.set(stamp_clock.clone());
-    let shards = Shards::default();
-    let metrics = Arc::new(Metrics::default());
-    let mine: Vec<_> = first_map.shards.iter().filter(|s| s.replicas.contains(&me)).cloned().collect();
-    let started = starter.shards(stop, &mine, &first_map.settings, &stamp_clock, &metrics).await?;
-    for (entry, handle) in mine.iter().zip(started) {
-        registry.insert(handle.group().clone());
-        starter.initialize(stop, handle.group(), &entry.replicas, &founding);
-        shards.insert(handle);
-    }
-
-    let parts = wiring::Parts {
+    bootstrap::found(&dir, &introduction, &peers).await?;
+    let dir = Arc::new(dir);
+    let member = member::Member {
         env: env.clone(),
         config,
-        identity,
-        topology,
-        shards,
-        peers,
+        dir: dir.clone(),
         wal,
-        meta,
-        stamp_clock,
-        scripts,
-        metrics,
-        acl: users,
+        peers,
+        registry: registry.clone(),
+        rpc,
         tls: tls.clone(),
     };
-    let node = Arc::new(wiring::assemble(parts));
-    let _ = rpc.publisher.set(node.publisher.clone());
-    let _ = rpc.forwarder.set(node.forwarder.clone());
-    for handle in node.shards.all() {
-        watch::group(&env, stop, handle.group().clone(), "a shard");
-        stop.run(&env, "leadership", watch::leadership(node.clone(), handle));
-    }
-    stop.run(&env, "announce", wiring::announcer(&node).run());
-    stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
-    stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
-    stop.run(&env, "ready", watch::ready(node.clone()));
-    stop.run(&env, "users", watch::users(node.clone()));
-    stop.run(&env, "space", watch::space(node.clone()));
-    stop.run(&env, "address", address::update(node.metadata.clone(), node.config.clone()));
+    let node = member::start(member, stop).await?;
     site.open(&node);
     if let Some(tls) = tls {
         stop.run(&env, "certificates", tls.watch());
@@ -341,35 +252,4 @@ async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity
         tracing::info!(entries = found.entries, torn, "recovered WAL after unclean shutdown");
     }
     Ok(wal)
-}
-
-fn peer_identity(identity: &Identity) -> PeerIdentity {
-    let member = identity.phase == Phase::Member;
-    PeerIdentity {
-        cluster_id: if member { identity.cluster_id().to_owned() } else { String::new() },
-        node_hex: identity.id.clone(),
-    }
-}
-
-/// From here on peers know each other by number, and refuse whoever does not fit.
-fn introduce(peers: &Peers, identity: &Identity, founding: &Founding) {
-    peers.set_me(identity.number(), peer_identity(identity));
-    for (founder, number) in founding.nodes.iter().zip(1..) {
-        if number != identity.number() {
-            peers.set_addr(number, founder.member.peer_addr());
-            peers.set_node_hex(number, founder.id.clone());
-        }
-    }
-}
-
-fn check_map(map: &ClusterMap, identity: &Identity) -> Result<(), Error> {
-    let known = map.node(identity.number()).is_some_and(|n| n.id == identity.id);
-    if known && map.cluster_id == identity.cluster_id() {
-        return Ok(());
-    }
-    Err(Error::Refused(format!(
-        "the cluster map has no node {} with ID {}: this data directory belongs to another cluster; \
-         check --dir",
-        identity.name, identity.id
-    )))
 }

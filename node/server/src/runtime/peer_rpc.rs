@@ -68,9 +68,7 @@ impl PeerHandler for RpcHandler {
                 Some(forwarder) => forwarder.serve(&payload).await,
                 None => Err("not serving yet".to_owned()),
             },
-            (Rpc::Announce | Rpc::ChangeMap | Rpc::HasMap | Rpc::Forward | Rpc::Publish, _) => {
-                Err("not a member of this cluster yet".to_owned())
-            }
+            _ => Err("not a member of this cluster yet".to_owned()),
         }
     }
 }

@@ -240,6 +240,7 @@ pub(crate) mod tests {
             cluster_id: "c".repeat(40),
             nodes: (1..=3)
                 .map(|number| NodeEntry {
+                    details: Default::default(),
                     number,
                     name: format!("n{number}"),
                     id: hex(number, 'a'),

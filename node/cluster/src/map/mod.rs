@@ -2,10 +2,14 @@
 //! every node. It holds what must be agreed: who the nodes are, which shards exist, where their replicas stand,
 //! and the settings of the whole cluster. Who leads a shard is not here: that is soft state (`topology.rs`).
 
+pub mod membership;
+
 use crate::acl::directory::{UserChange, Users};
 use crate::functions::{Functions, FunctionsChange};
 use crate::ids::ShardId;
+use crate::level::Feature;
 use crate::scripts::{Library, LibraryChange};
+use membership::{Change, Membership, NodeDetails};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -23,6 +27,8 @@ const VERSION: u8 = 1;
 const VERSION_MORE: u8 = 2;
 const VERSION_SCRIPTS: u8 = 3;
 const VERSION_FUNCTIONS: u8 = 4;
+/// Format level 2. Adds [`Membership`] and [`NodeDetails`], and ends a map with a CRC-32C.
+const VERSION_MEMBERSHIP: u8 = 5;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +55,9 @@ pub struct ClusterMap {
     /// What FUNCTION LOAD left.
     #[serde(skip)]
     pub functions: Arc<Functions>,
+    /// The format level, and changes of placement.
+    #[serde(skip)]
+    pub membership: Membership,
 }
 
 /// What version 2 added to the map. Fields are written in this order.
@@ -59,7 +68,7 @@ struct More {
 }
 
 /// One node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// Number in Raft, never reused.
     pub number: NodeId,
@@ -73,16 +82,26 @@ pub struct NodeEntry {
     pub peer_host: String,
     /// Client port.
     pub port: u16,
+    /// State, zone, peer port and key.
+    #[serde(skip)]
+    pub details: NodeDetails,
 }
 
 impl NodeEntry {
     /// `host:port` of its peer listener.
     pub fn peer_addr(&self) -> String {
-        format!("{}:{}", self.peer_host, self.port + PEER_PORT_OFFSET)
+        format!("{}:{}", self.peer_host, self.peer_port())
+    }
+    /// The port of its peer listener.
+    pub fn peer_port(&self) -> u16 {
+        match self.details.peer_port {
+            0 => self.port.saturating_add(PEER_PORT_OFFSET),
+            port => port,
+        }
     }
     /// Its default admin port; `admin-port` is not in the map.
     pub fn admin_port(&self) -> u16 {
-        self.port + ADMIN_PORT_OFFSET
+        self.port.saturating_add(ADMIN_PORT_OFFSET)
     }
 }
 
@@ -136,7 +155,7 @@ impl ClusterMap {
     }
     /// The shard with this number.
     pub fn shard(&self, id: ShardId) -> Option<&ShardEntry> {
-        self.shards.iter().find(|s| s.id == id)
+        self.shards.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.shards[at])
     }
     /// The shard that owns `slot`. Linear in the shards: `Topology` keeps a table.
     pub fn shard_of(&self, slot: Slot) -> Option<&ShardEntry> {
@@ -198,6 +217,10 @@ pub enum MetaCommand {
     ChangeScripts(LibraryChange),
     /// Other functions.
     ChangeFunctions(FunctionsChange),
+    /// [`MetaCommand::Bootstrap`] from level 2 on: holds the result of [`encode_map`].
+    Create(Vec<u8>),
+    /// Changes nodes, placement or the format level.
+    ChangeMembership(Change),
 }
 
 impl MetaCommand {
@@ -208,6 +231,7 @@ impl MetaCommand {
             MetaCommand::SetTlsPort { .. } | MetaCommand::ChangeUsers(_) => VERSION_MORE,
             MetaCommand::ChangeScripts(_) => VERSION_SCRIPTS,
             MetaCommand::ChangeFunctions(_) => VERSION_FUNCTIONS,
+            MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
         };
         encode(version, self)
     }
@@ -225,6 +249,13 @@ impl MetaCommand {
 /// A map as bytes, for the cache beside the identity.
 pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
     let more = More { tls_ports: map.tls_ports.clone(), users: Users::clone(&map.users) };
+    if map.level().has(Feature::Membership) {
+        let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
+        let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
+        let mut bytes = encode(VERSION_MEMBERSHIP, &parts);
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        return bytes;
+    }
     if *map.functions != Functions::default() {
         return encode(VERSION_FUNCTIONS, &(map, more, &*map.scripts, &*map.functions));
     }
@@ -242,18 +273,36 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
 /// # Errors
 /// Another version, or bytes that are no map.
 pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
-    let (version, body) = versioned(bytes)?;
-    let (mut map, rest) = postcard::take_from_bytes::<ClusterMap>(body).map_err(unreadable)?;
+    fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, String> {
+        let value;
+        (value, *rest) = postcard::take_from_bytes(rest).map_err(unreadable)?;
+        Ok(value)
+    }
+    let (version, mut rest) = versioned(bytes)?;
+    let intact =
+        || bytes.split_last_chunk().is_some_and(|(map, crc)| crc32c::crc32c(map).to_le_bytes() == *crc);
+    if version >= VERSION_MEMBERSHIP && !intact() {
+        return Err("cluster map is unreadable: checksum mismatch".to_owned());
+    }
+    let mut map: ClusterMap = take(&mut rest)?;
     if version >= VERSION_MORE {
-        let (more, rest) = postcard::take_from_bytes::<More>(rest).map_err(unreadable)?;
+        let more: More = take(&mut rest)?;
         (map.tls_ports, map.users) = (more.tls_ports, Arc::new(more.users));
-        if version >= VERSION_SCRIPTS {
-            let (scripts, rest) = postcard::take_from_bytes(rest).map_err(unreadable)?;
-            map.scripts = Arc::new(scripts);
-            if version >= VERSION_FUNCTIONS {
-                map.functions = Arc::new(postcard::from_bytes(rest).map_err(unreadable)?);
-            }
+    }
+    if version >= VERSION_SCRIPTS {
+        map.scripts = Arc::new(take(&mut rest)?);
+    }
+    if version >= VERSION_FUNCTIONS {
+        map.functions = Arc::new(take(&mut rest)?);
+    }
+    if version >= VERSION_MEMBERSHIP {
+        map.membership = take(&mut rest)?;
+        for (node, details) in map.nodes.iter_mut().zip(take::<Vec<NodeDetails>>(&mut rest)?) {
+            node.details = details;
         }
+    }
+    if !rest.is_empty() && version < VERSION_MEMBERSHIP {
+        return Err("cluster map is unreadable: trailing bytes".to_owned());
     }
     Ok(map)
 }
@@ -269,9 +318,9 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
     match bytes.split_first() {
-        Some((&version @ VERSION..=VERSION_FUNCTIONS, body)) => Ok((version, body)),
+        Some((&version @ VERSION..=VERSION_MEMBERSHIP, body)) => Ok((version, body)),
         Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_FUNCTIONS}: upgrade this node"
+            "cluster map has format version {other}, this build reads {VERSION_MEMBERSHIP}: upgrade this node"
         )),
         None => Err("cluster map is empty".to_owned()),
     }
@@ -301,6 +350,16 @@ impl MetaMachine {
                 map.epoch = 1;
             }
             MetaCommand::Bootstrap(_) => return,
+            MetaCommand::Create(bytes) => match decode_map(&bytes) {
+                Ok(first) => return self.change(MetaCommand::Bootstrap(first)),
+                Err(error) => panic!("meta log: {error}"),
+            },
+            MetaCommand::ChangeMembership(change) => {
+                if !map.change_membership(change) {
+                    return;
+                }
+                map.epoch += 1;
+            }
             MetaCommand::MoveNode { number, host, peer_host, port } => {
                 let Some(node) = map.nodes.iter_mut().find(|n| n.number == number) else { return };
                 (node.host, node.peer_host, node.port) = (host, peer_host, port);
@@ -410,6 +469,7 @@ mod tests {
 
     fn map() -> ClusterMap {
         let node = |number: NodeId| NodeEntry {
+            details: NodeDetails::default(),
             number,
             name: format!("n{number}"),
             id: format!("{number:040x}"),

@@ -1,0 +1,79 @@
+//! The format level, which decides what a cluster may write to disk and send between nodes.
+//!
+//! A change to a format, or to the outcome of apply, adds a level and a [`Feature`]. A released level never changes.
+//! Every member stores a new level before the cluster map does, so whatever the map allows, all members can read.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A set of formats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Level(pub u32);
+
+impl Level {
+    /// The formats of release 0.1.0.
+    pub const FIRST: Level = Level(1);
+    /// The highest level that this binary supports. New clusters start here.
+    pub const NEWEST: Level = Level(2);
+
+    /// Whether a cluster at this level may use `feature`.
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.level()
+    }
+
+    /// Checks that a cluster at this level may use `feature`.
+    ///
+    /// # Errors
+    /// A message that names the level and the command that raises it.
+    pub fn require(self, feature: Feature) -> Result<(), String> {
+        if self.has(feature) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} needs format level {}, but the cluster is at level {self}: upgrade every node, then run \
+             `weir upgrade finalize`",
+            feature.description(),
+            feature.level()
+        ))
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Level::FIRST
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Something that older binaries cannot read or take part in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// Adding, moving, removing and replacing nodes; zones.
+    Membership,
+    /// Peers prove their identity with the keys in the cluster map.
+    PeerAuthentication,
+    /// Replicas compare checksums of their state.
+    Checksums,
+}
+
+impl Feature {
+    /// The level that introduced it.
+    pub const fn level(self) -> Level {
+        match self {
+            Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
+        }
+    }
+
+    fn description(self) -> &'static str {
+        match self {
+            Feature::Membership => "changing nodes, their addresses or their replicas",
+            Feature::PeerAuthentication => "peer authentication",
+            Feature::Checksums => "comparing replica checksums",
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! Rollback detection and replica checksums of Weir.

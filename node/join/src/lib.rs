@@ -1,0 +1,1 @@
+//! Joining, replacing and initializing Weir nodes.

@@ -1,0 +1,1 @@
+//! Replica placement and membership changes of Weir.

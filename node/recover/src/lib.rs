@@ -1,0 +1,1 @@
+//! Offline recovery of a Weir cluster that lost its majority.
