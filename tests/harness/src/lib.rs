@@ -1,12 +1,15 @@
 //! Runs `weir` nodes as real processes, for tests and benchmarks.
 //!
 //! [`process`] starts, pauses and kills nodes on [`ports`] reserved for them. [`connection`] and [`client`] talk to
-//! them. [`testing`] wraps these in short calls that panic on failure; start there to write a test.
+//! them, [`operator`] runs commands such as `weir status`, and [`disk`] wipes and restores their data.
+//! [`testing`] wraps these in short calls that panic on failure; start there to write a test.
 
 mod binaries;
 pub mod certificates;
 pub mod client;
 pub mod connection;
+pub mod disk;
+pub mod operator;
 pub mod ports;
 pub mod process;
 pub mod resources;

@@ -1,6 +1,7 @@
 //! Nodes as operating system processes.
 
 pub use crate::binaries::{example_binary, sim_binary, weir_binary};
+use crate::connection::words;
 use crate::ports::{PLAIN_OFFSET, Reservation, TLS_OFFSET};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal as OsSignal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -64,12 +65,7 @@ impl Process {
         log: &Path,
     ) -> Result<Process> {
         let mut copy = std::fs::OpenOptions::new().create(true).append(true).open(log)?;
-        let mut command = Command::new(program);
-        // Settings of whoever runs the tests are not the nodes' settings.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("WEIR_")) {
-            command.env_remove(name);
-        }
-        let mut child = command
+        let mut child = clean_command(program)
             .args(arguments)
             .envs(variables.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
@@ -165,6 +161,15 @@ impl Process {
     }
 }
 
+/// A command that does not inherit the `WEIR_` settings of whoever runs the tests.
+pub(crate) fn clean_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("WEIR_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
 /// Where a node runs.
 #[derive(Debug, Clone)]
 pub struct Host {
@@ -195,12 +200,25 @@ pub struct ClusterOptions {
     pub hosts: Vec<Host>,
 }
 
+/// The parts of a command line that differ between nodes.
+#[derive(Debug, Default)]
+struct Launch {
+    name: Option<String>,
+    binary: Option<PathBuf>,
+    /// The value of `--join`. Without it, the node gets `--cluster`.
+    join: Option<String>,
+    arguments: Vec<String>,
+}
+
 /// Nodes n1, n2, ... on this machine, each a process that can be killed, paused and started again.
 #[derive(Debug)]
 pub struct Cluster {
     options: ClusterOptions,
     nodes: Vec<Option<Process>>,
-    _ports: Option<Reservation>,
+    launches: Vec<Launch>,
+    /// The value of `--cluster`.
+    founders: String,
+    ports: Vec<Reservation>,
 }
 
 impl Cluster {
@@ -233,7 +251,89 @@ impl Cluster {
         }
         anyhow::ensure!(options.hosts.len() == usize::from(options.nodes), "one host a node");
         let nodes = (0..options.nodes).map(|_| None).collect();
-        Ok(Cluster { options, nodes, _ports: ports })
+        let launches = (0..options.nodes).map(|_| Launch::default()).collect();
+        let founder = |(node, host): (usize, &Host)| format!("{}={}:{}", name(node), host.name, host.port);
+        let founders = options.hosts.iter().enumerate().map(founder).collect::<Vec<_>>().join(",");
+        Ok(Cluster { options, nodes, launches, founders, ports: ports.into_iter().collect() })
+    }
+
+    /// Adds a loopback node that will start with `--join` at `seed`, and returns its index. Starts nothing.
+    ///
+    /// The node inherits the environment variables of `seed`.
+    pub fn add(&mut self, seed: usize) -> usize {
+        let host = Host {
+            name: "127.0.0.1".into(),
+            port: self.reserve_port(),
+            data: self.options.dir.join(name(self.len())),
+            through: Vec::new(),
+            variables: self.options.hosts[seed].variables.clone(),
+        };
+        self.add_host(host, seed)
+    }
+
+    /// As [`Cluster::add`], on the given host.
+    pub fn add_host(&mut self, host: Host, seed: usize) -> usize {
+        self.options.hosts.push(host);
+        self.launches.push(Launch { join: Some(self.address(seed)), ..Launch::default() });
+        self.nodes.push(None);
+        self.len() - 1
+    }
+
+    /// As [`Cluster::add`], and starts the node with these extra arguments.
+    ///
+    /// # Errors
+    /// It does not get ready.
+    pub async fn join(&mut self, seed: usize, arguments: &str) -> Result<usize> {
+        let node = self.add(seed);
+        self.set_arguments(node, arguments);
+        self.start_node(node).await?;
+        Ok(node)
+    }
+
+    /// Starts a node and waits until it is ready.
+    ///
+    /// # Errors
+    /// It does not get ready.
+    pub async fn start_node(&mut self, node: usize) -> Result<()> {
+        self.spawn(node)?;
+        self.wait_ready(node).await
+    }
+
+    /// From its next start, the node gets `--join` at `seed` instead of `--cluster`.
+    pub fn set_join(&mut self, node: usize, seed: usize) {
+        self.launches[node].join = Some(self.address(seed));
+    }
+
+    /// Replaces the node's own arguments, which follow [`ClusterOptions::arguments`], from its next start.
+    pub fn set_arguments(&mut self, node: usize, arguments: &str) {
+        self.launches[node].arguments = words(arguments);
+    }
+
+    /// Sets the node's `--name` from its next start. Its directory and log stay.
+    pub fn set_name(&mut self, node: usize, name: &str) {
+        self.launches[node].name = Some(name.to_owned());
+    }
+
+    /// Sets the node's program from its next start.
+    pub fn set_binary(&mut self, node: usize, binary: &Path) {
+        self.launches[node].binary = Some(binary.to_owned());
+    }
+
+    /// Moves a stopped node to other free ports. `--cluster` keeps the old address.
+    pub fn change_port(&mut self, node: usize) {
+        self.options.hosts[node].port = self.reserve_port();
+    }
+
+    fn reserve_port(&mut self) -> u16 {
+        let reservation = Reservation::new(1);
+        let port = reservation.first;
+        self.ports.push(reservation);
+        port
+    }
+
+    /// The program of operator commands, and of nodes without [`Cluster::set_binary`].
+    pub fn binary(&self) -> &Path {
+        &self.options.weir
     }
 
     /// Starts every node that does not run and waits until all are ready.
@@ -306,24 +406,26 @@ impl Cluster {
 
     /// The arguments a node is started with.
     pub fn arguments(&self, node: usize) -> Vec<String> {
-        let members: Vec<_> = (0..self.len()).map(|n| format!("{}={}", name(n), self.address(n))).collect();
+        let launch = &self.launches[node];
+        let (flag, members) =
+            launch.join.as_ref().map_or(("--cluster", &self.founders), |seed| ("--join", seed));
         let mut arguments: Vec<String> = vec![
             "start".into(),
             "--name".into(),
-            name(node),
+            launch.name.clone().unwrap_or_else(|| name(node)),
             "--dir".into(),
             self.data(node).display().to_string(),
             "--port".into(),
             self.port(node).to_string(),
-            "--cluster".into(),
-            members.join(","),
+            flag.into(),
+            members.clone(),
         ];
         let ports = [
             ("{port}", self.port(node)),
             ("{tls-port}", self.tls_port(node)),
             ("{plain-port}", self.plain_port(node)),
         ];
-        let further = self.options.arguments.iter();
+        let further = self.options.arguments.iter().chain(&launch.arguments);
         arguments.extend(further.map(|argument| {
             ports.iter().fold(argument.clone(), |text, (name, port)| text.replace(name, &port.to_string()))
         }));
@@ -337,7 +439,7 @@ impl Cluster {
     pub fn spawn(&mut self, node: usize) -> Result<()> {
         let host = &self.options.hosts[node];
         let mut words = host.through.clone();
-        words.push(self.options.weir.display().to_string());
+        words.push(self.launches[node].binary.as_deref().unwrap_or(&self.options.weir).display().to_string());
         words.extend(self.arguments(node));
         let program = PathBuf::from(words.remove(0));
         let process = Process::spawn_with(&program, &words, &host.variables, &self.log(node))?;
@@ -381,6 +483,18 @@ impl Cluster {
         process.wait_exit(Duration::from_secs(10)).await?;
         self.nodes[node] = None;
         Ok(())
+    }
+
+    /// Waits until a node exits by itself. Returns its status and the output of all its runs.
+    ///
+    /// # Errors
+    /// It is still running after 60 s.
+    pub async fn wait_exit(&mut self, node: usize) -> Result<(ExitStatus, String)> {
+        let process = self.process(node)?;
+        let status = process.wait_exit(Duration::from_secs(60)).await.with_context(|| name(node))?;
+        let output = process.output();
+        self.nodes[node] = None;
+        Ok((status, output))
     }
 
     /// SIGSTOP.
