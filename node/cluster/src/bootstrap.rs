@@ -266,6 +266,7 @@ mod tests {
     fn hello(name: &str) -> Hello {
         let identity = Identity {
             assigned: None,
+            origin: None,
             format: 1,
             name: name.to_owned(),
             id: format!("id-of-{name}"),

@@ -98,6 +98,18 @@ pub struct Identity {
     /// The number of a node that is not a founder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assigned: Option<NodeId>,
+    /// Filled in when the directory is opened, if it is missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// The address settings with which a node became a member. They tell a move from an outdated command line.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its host in `cluster`.
+    pub listed: Option<String>,
+    /// Its `bind`.
+    pub bind: String,
 }
 
 impl Identity {
@@ -195,6 +207,7 @@ impl DataDir {
                 phase: Phase::Joining,
                 founding: None,
                 assigned: None,
+                origin: None,
             };
             self.save(&identity)?;
             return Ok(identity);

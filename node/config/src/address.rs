@@ -38,7 +38,35 @@ pub fn local_host(bind: &str) -> String {
 
 /// `host:port` as in a URL, with brackets around an IPv6 address.
 pub fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    format!("{}:{port}", bracketed(host))
+}
+
+/// `host` with brackets if it is an IPv6 address.
+pub fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{}]", unbracketed(host)) } else { host.to_owned() }
+}
+
+/// `host` without the brackets of an IPv6 address.
+pub fn unbracketed(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
+}
+
+/// The host in `bind` that other machines are most likely to reach. `None` if `bind` has a wildcard.
+pub fn bound_host(bind: &str) -> Option<String> {
+    let entries = parse_bind(bind).ok().filter(|all| !all.iter().any(|entry| is_wildcard(&entry.host)))?;
+    entries.into_iter().min_by_key(|entry| (is_loopback(&entry.host), entry.optional)).map(|entry| entry.host)
+}
+
+/// Whether a listener on `bind` is known not to accept connections to `host`. Names are not resolved.
+pub fn excludes(bind: &str, host: &str) -> bool {
+    let entries = parse_bind(bind).unwrap_or_default();
+    entries.iter().all(|entry| entry.host.parse::<IpAddr>().is_ok())
+        && unbracketed(host).parse().is_ok_and(|ip: IpAddr| !ip.is_unspecified() && !covers(&entries, ip))
+}
+
+/// Whether `host` only reaches the local machine.
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || unbracketed(host).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 impl Config {
@@ -46,7 +74,9 @@ impl Config {
     pub(crate) fn resolve_addresses(&mut self, bind_is_set: bool) -> Result<(), ConfigError> {
         let own_host = self.me().and_then(|me| parse_host(&me.host)).map(|(host, _)| host);
         let own_host = own_host.filter(|host| !is_wildcard(host));
-        let own_ip = own_host.as_ref().and_then(|host| host.parse::<IpAddr>().ok());
+        let explicit = self.explicit_advertise();
+        self.advertise_is_set = explicit.is_some();
+        let own_ip = own_host.as_ref().or(explicit.as_ref()).and_then(|host| host.parse::<IpAddr>().ok());
         if let Some(ip) = own_ip.filter(|ip| !bind_is_set && ip.is_loopback() && *ip != Ipv4Addr::LOCALHOST) {
             self.bind = format!("{} -{ip}", self.bind);
         }
@@ -59,7 +89,7 @@ impl Config {
                 self.warnings.push(format!("cluster: peers cannot dial `{member}`; write NAME=HOST:PORT"));
             }
         }
-        if let Some(host) = self.explicit_advertise().or(own_host) {
+        if let Some(host) = explicit.or(own_host) {
             self.advertise = host;
         } else if let Some(me) = self.me().cloned() {
             self.advertise = local_host(&self.bind);
@@ -67,6 +97,8 @@ impl Config {
                 "cluster: clients cannot dial `{}` and are sent to {} instead; set advertise to change that",
                 me.host, self.advertise
             ));
+        } else {
+            self.advertise.clear();
         }
         self.warn_if_unreachable(&bound);
         Ok(())
@@ -83,10 +115,10 @@ impl Config {
                 .push(format!("advertise: ignoring `{given}`, which is not a host that clients can dial"));
             return None;
         };
-        if port.is_some_and(|port| port != self.port && port != self.tls_port) {
+        if port.is_some_and(|port| port != self.effective_advertise_port() && port != self.tls_port) {
             self.warnings.push(format!(
-                "advertise: ignoring the port in `{given}`; clients are sent to port {}, so forward that number unchanged",
-                self.port
+                "advertise: ignoring the port in `{given}`; clients are sent to port {}, which advertise-port changes",
+                self.effective_advertise_port()
             ));
         }
         Some(host)

@@ -1,6 +1,7 @@
 //! Validation of value ranges and of settings that depend on each other.
 
-use crate::ports::{PEER_PORT_OFFSET, PORT_MAX};
+use crate::members::is_name;
+use crate::ports::PORT_MAX;
 use crate::schema::{Config, ConfigError};
 
 /// A segment of the log holds at least some records, and its offsets have 32 bits.
@@ -27,7 +28,16 @@ impl Config {
                 return fail(format!("cluster: the address {}:{} is listed twice", member.host, member.port));
             }
         }
-        let taken = [self.port + PEER_PORT_OFFSET, self.effective_admin_port()];
+        let taken = [self.effective_peer_port(), self.effective_admin_port()];
+        if [self.port, taken[1]].contains(&self.peer_port) {
+            return fail(format!(
+                "peer-port {} is this node's client or admin port, choose another",
+                self.peer_port
+            ));
+        }
+        if !self.zone.is_empty() && !is_name(&self.zone) {
+            return fail(format!("zone {:?} is not valid: use letters, digits, `-`, `_` and `.`", self.zone));
+        }
         if [self.port, taken[0]].contains(&self.admin_port) {
             return fail(format!(
                 "admin-port {} is this node's client or peer port, choose another",
@@ -153,9 +163,10 @@ impl Config {
     /// `--port` is another one.
     pub fn check_port(&self) -> Result<(), ConfigError> {
         match self.me() {
-            Some(me) if me.port != self.port => {
-                Err(ConfigError(format!("--port {} does not match --cluster, which lists {me}", self.port)))
-            }
+            Some(me) if me.port != self.port && me.port != self.advertise_port => Err(ConfigError(format!(
+                "--port {} does not match --cluster, which lists {me}; behind a port mapping, add --advertise-port {}",
+                self.port, me.port
+            ))),
             _ => Ok(()),
         }
     }
@@ -176,6 +187,10 @@ impl Config {
             (
                 password != password.trim(),
                 "requirepass begins or ends with a space or line break, which is part of the password",
+            ),
+            (
+                self.cluster_secret.get() != self.cluster_secret.get().trim(),
+                "cluster-secret begins or ends with a space or line break, which is part of the secret",
             ),
             (self.dir.starts_with("~"), "dir begins with `~`, which is not expanded; write the full path"),
             (

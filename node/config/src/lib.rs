@@ -23,7 +23,7 @@ mod value;
 
 pub use environment::env_name;
 pub use manual::{DEFAULT_TOML, Setting, manual};
-pub use members::{Member, parse_members};
+pub use members::{Member, Seed, parse_members};
 pub use ports::{ADMIN_PORT_OFFSET, PEER_PORT_OFFSET, PORT_MAX};
 pub use schema::{Config, ConfigError, DebugCommand, Durability, Secret, TlsAuthClients};
 pub use sources::Sources;

@@ -22,7 +22,8 @@ impl Setting {
     /// The placeholder for its value in `--help`.
     pub fn value_name(&self) -> &'static str {
         match self.key {
-            "name" => "NAME",
+            "name" | "zone" | "join-user" => "NAME",
+            "join" => "HOST:PORT,...",
             "dir" => "DIR",
             "cluster" => "NAME=HOST:PORT,...",
             "bind" | "admin-bind" => "ADDR",

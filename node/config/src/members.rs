@@ -1,4 +1,4 @@
-//! The `cluster` list. Hosts keep their spelling, because nodes store the list and compare it.
+//! The `cluster` and `join` lists. Hosts keep their spelling, because nodes store the list and compare it.
 
 use crate::ports::{PEER_PORT_OFFSET, PORT_MAX};
 use serde::Deserialize;
@@ -15,9 +15,9 @@ pub struct Member {
 }
 
 impl Member {
-    /// `host:port` for peers.
+    /// `host:port` of its default peer port.
     pub fn peer_addr(&self) -> String {
-        format!("{}:{}", self.host, self.port + PEER_PORT_OFFSET)
+        format!("{}:{}", self.host, self.port.saturating_add(PEER_PORT_OFFSET))
     }
 }
 
@@ -40,8 +40,7 @@ fn parse_member(part: &str) -> Result<Member, String> {
     let wrong = || format!("`{part}` is not NAME=HOST:PORT");
     let (name, addr) = part.split_once('=').ok_or_else(wrong)?;
     let (host, port) = addr.rsplit_once(':').ok_or_else(wrong)?;
-    let named = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    if !named || host.is_empty() {
+    if !is_name(name) || host.is_empty() {
         return Err(wrong());
     }
     let port = match port.parse() {
@@ -52,6 +51,44 @@ fn parse_member(part: &str) -> Result<Member, String> {
         Err(_) => return Err(wrong()),
     };
     Ok(Member { name: name.to_owned(), host: host.to_owned(), port })
+}
+
+/// Whether `text` can be the name of a node or a zone.
+pub(crate) fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
+/// The client address of a node to join through.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Seed {
+    /// A host name or an IP address.
+    pub host: String,
+    /// Its client port.
+    pub port: u16,
+}
+
+impl std::fmt::Display for Seed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+fn parse_seed(part: &str) -> Result<Seed, String> {
+    if part.contains('@') {
+        return Err("write HOST:PORT, and set credentials in cluster-secret or requirepass".to_owned());
+    }
+    let address = part.split_once("://").map_or(part, |(_, rest)| rest).trim_end_matches('/');
+    let seed = address.rsplit_once(':').and_then(|(host, port)| {
+        let ipv6 = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let valid = ipv6.map_or_else(|| is_name(host), |ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
+        Some(Seed { host: host.to_owned(), port: port.parse().ok().filter(|port| valid && *port != 0)? })
+    });
+    seed.ok_or_else(|| format!("`{part}` is not HOST:PORT"))
+}
+
+pub(crate) fn seed_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Seed>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    crate::value::split_list(&text).map(|part| parse_seed(part).map_err(serde::de::Error::custom)).collect()
 }
 
 pub(crate) fn member_list<'de, D: serde::Deserializer<'de>>(

@@ -1,8 +1,8 @@
 //! The typed settings, one field per key of `default.toml`.
 
 use crate::events::Chosen;
-use crate::members::Member;
-use crate::ports::ADMIN_PORT_OFFSET;
+use crate::members::{Member, Seed};
+use crate::ports::{ADMIN_PORT_OFFSET, PEER_PORT_OFFSET};
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -115,11 +115,17 @@ pub struct Config {
     pub name: String,
     pub dir: PathBuf,
     pub port: u16,
+    pub peer_port: u16,
     pub plain_port: u16,
     #[serde(deserialize_with = "crate::members::member_list")]
     pub cluster: Vec<Member>,
+    #[serde(deserialize_with = "crate::members::seed_list")]
+    pub join: Vec<Seed>,
+    pub replace: bool,
+    pub zone: String,
     pub bind: String,
     pub advertise: String,
+    pub advertise_port: u16,
     pub admin_port: u16,
     pub admin_bind: String,
     pub log: String,
@@ -154,6 +160,8 @@ pub struct Config {
     pub tls_auth_clients: TlsAuthClients,
     pub tls_cluster: bool,
     pub requirepass: Secret,
+    pub cluster_secret: Secret,
+    pub join_user: String,
     pub protected_mode: bool,
     pub acllog_max_len: usize,
     pub enable_debug_command: DebugCommand,
@@ -171,6 +179,7 @@ pub struct Config {
     pub follower_read_staleness_ms_max: u64,
     pub clock_skew_ms_max: u64,
     pub clock_step_ms_max: u64,
+    pub checksum_interval_ms: u64,
     pub heartbeat_ms: u64,
     pub election_timeout_ms_min: u64,
     pub election_timeout_ms_max: u64,
@@ -188,6 +197,12 @@ pub struct Config {
     /// The number of file descriptors that this node may open. `None` = no limit.
     #[serde(skip)]
     pub descriptors_max: Option<usize>,
+    /// Whether `advertise` was given, rather than taken from `cluster`.
+    #[serde(skip)]
+    pub advertise_is_set: bool,
+    /// The format level of a new data directory, for tests of upgrades. `None` = the newest.
+    #[serde(skip)]
+    pub bootstrap_level: Option<u32>,
 }
 
 /// Why settings were refused: one line that says what, where and what to do.
@@ -199,6 +214,21 @@ impl Config {
     /// This node in the list.
     pub fn me(&self) -> Option<&Member> {
         self.cluster.iter().find(|m| m.name == self.name)
+    }
+
+    /// `peer-port`, or its default.
+    pub fn effective_peer_port(&self) -> u16 {
+        if self.peer_port == 0 { self.port + PEER_PORT_OFFSET } else { self.peer_port }
+    }
+
+    /// `advertise-port`, or its default.
+    pub fn effective_advertise_port(&self) -> u16 {
+        if self.advertise_port == 0 { self.port } else { self.advertise_port }
+    }
+
+    /// The port that TLS clients are redirected to; 0 if there is none.
+    pub fn advertised_tls_port(&self) -> u16 {
+        if self.tls_port == self.port { self.effective_advertise_port() } else { self.tls_port }
     }
 
     /// `admin-port`, or its default.
@@ -234,13 +264,15 @@ impl Config {
     /// Every key with the value in force, for CONFIG GET. In the order of the manual.
     pub fn pairs(&self) -> Vec<(&'static str, String)> {
         let list = self.cluster.iter().map(Member::to_string).collect::<Vec<_>>().join(",");
+        let seeds = self.join.iter().map(Seed::to_string).collect::<Vec<_>>().join(",");
         macro_rules! pairs {
             ($($key:literal => $value:expr),* $(,)?) => { vec![$(($key, $value.to_string())),*] };
         }
         pairs! {
             "name" => self.name, "dir" => self.dir.display(), "port" => self.port,
-            "plain-port" => self.plain_port, "cluster" => list,
-            "bind" => self.bind, "advertise" => self.advertise,
+            "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port, "cluster" => list,
+            "join" => seeds, "replace" => self.replace, "zone" => self.zone,
+            "bind" => self.bind, "advertise" => self.advertise, "advertise-port" => self.effective_advertise_port(),
             "admin-port" => self.effective_admin_port(), "admin-bind" => self.effective_admin_bind(),
             "log" => self.log, "log-json" => self.log_json,
             "shards" => self.shard_count(), "replicas" => self.replica_count(),
@@ -264,7 +296,8 @@ impl Config {
             "tls-cert-file" => self.tls_cert_file.display(), "tls-key-file" => self.tls_key_file.display(),
             "tls-ca-cert-file" => self.tls_ca_cert_file.display(),
             "tls-auth-clients" => self.tls_auth_clients.name(), "tls-cluster" => self.tls_cluster,
-            "requirepass" => "", "protected-mode" => self.protected_mode, "acllog-max-len" => self.acllog_max_len,
+            "requirepass" => "", "cluster-secret" => "", "join-user" => self.join_user,
+            "protected-mode" => self.protected_mode, "acllog-max-len" => self.acllog_max_len,
             "enable-debug-command" => self.enable_debug_command.name(),
             "slowlog-log-slower-than" => self.slowlog_log_slower_than,
             "slowlog-max-len" => self.slowlog_max_len,
@@ -276,7 +309,7 @@ impl Config {
             "write-timeout-ms" => self.write_timeout_ms,
             "follower-read-staleness-ms-max" => self.follower_read_staleness_ms_max,
             "clock-skew-ms-max" => self.clock_skew_ms_max, "clock-step-ms-max" => self.clock_step_ms_max,
-            "heartbeat-ms" => self.heartbeat_ms,
+            "checksum-interval-ms" => self.checksum_interval_ms, "heartbeat-ms" => self.heartbeat_ms,
             "election-timeout-ms-min" => self.election_timeout_ms_min,
             "election-timeout-ms-max" => self.election_timeout_ms_max,
             "wal-segment-bytes" => self.wal_segment_bytes, "wal-cache-bytes" => self.wal_cache_bytes,

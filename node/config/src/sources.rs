@@ -50,7 +50,9 @@ impl Sources {
         };
         for (key, text) in self.environment.iter().chain(&self.flags) {
             let replaced = given.insert(key.clone(), Value::String(text.clone()));
-            if key == "requirepass" && text.is_empty() && replaced.is_some_and(|old| old.as_str() != Some(""))
+            if matches!(&**key, "requirepass" | "cluster-secret")
+                && text.is_empty()
+                && replaced.is_some_and(|old| old.as_str() != Some(""))
             {
                 warnings
                     .push(format!("{}: the empty value removes the configured password", self.place(key)));

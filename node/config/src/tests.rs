@@ -137,7 +137,7 @@ fn start_says_what_is_missing() {
     assert_eq!(config.check_start(), Ok(()));
     assert_eq!(
         config.check_port().unwrap_err().0,
-        "--port 7001 does not match --cluster, which lists n2=h:7002"
+        "--port 7001 does not match --cluster, which lists n2=h:7002; behind a port mapping, add --advertise-port 7002"
     );
 }
 

@@ -12,7 +12,7 @@ pub(crate) fn convert(
     warnings: &mut Vec<String>,
 ) -> Result<Value, String> {
     let is_choice = matches!(key, "tls-auth-clients" | "enable-debug-command");
-    let is_list = matches!(key, "cluster" | "bind" | "admin-bind");
+    let is_list = matches!(key, "cluster" | "join" | "bind" | "admin-bind");
     let text = match given {
         Value::String(text) => text.clone(),
         Value::Integer(number) if !default.is_str() => number.to_string(),
@@ -23,6 +23,8 @@ pub(crate) fn convert(
         _ => return Err(format!("expected {}, found {}", default.type_str(), given.type_str())),
     };
     Ok(match key {
+        // An unset variable in a template must not turn it on.
+        "replace" if text.trim().is_empty() => false.into(),
         _ if default.is_bool() => boolean(&text, warnings)?.into(),
         _ if default.is_integer() => number(key, &text, warnings)?.into(),
         _ if is_choice => match parse_bool(&text) {
@@ -32,7 +34,9 @@ pub(crate) fn convert(
         },
         "durability" => text.trim().to_ascii_lowercase().into(),
         "log" => log_filter::normalize(&text, warnings)?.into(),
-        "name" | "advertise" | "bind" | "admin-bind" | "notify-keyspace-events" => text.trim().into(),
+        "name" | "zone" | "advertise" | "bind" | "admin-bind" | "notify-keyspace-events" => {
+            text.trim().into()
+        }
         // Passwords and paths are taken as they are.
         _ => text.into(),
     })

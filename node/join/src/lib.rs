@@ -1,1 +1,5 @@
 //! Joining, replacing and initializing Weir nodes.
+
+mod location;
+
+pub use location::locate;
