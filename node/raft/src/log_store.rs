@@ -14,7 +14,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
-use weir_store::GroupLog;
+use weir_store::{GroupId, GroupLog};
 
 use crate::lease::Lease;
 use crate::propose::Waiting;
@@ -26,6 +26,9 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Bytes handed to the log in one call, unless a single entry is larger.
 const APPEND_BYTES: usize = 64 << 20;
+
+/// Nodes delete replicas because of the meta group's entries, so those are synced in every durability mode.
+const META_LOG: GroupId = GroupId(0);
 
 #[derive(Clone)]
 pub(crate) struct LogStore {
@@ -189,7 +192,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut encoded = Vec::new();
         let mut bytes = 0;
+        let mut sync = self.log.id() == META_LOG;
         for entry in entries {
+            // A replica that forgot a membership could count an outdated quorum.
+            sync |= matches!(entry.payload, EntryPayload::Membership(_));
             if let EntryPayload::Normal(proposal) = &entry.payload
                 && let Some(nonce) = proposal.nonce
             {
@@ -210,7 +216,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(done.map_err(failed));
             local.wal_written(began);
         });
-        self.log.append_when_room(encoded, done).await;
+        if sync {
+            self.log.append_synced(encoded, done).await;
+        } else {
+            self.log.append_when_room(encoded, done).await;
+        }
         Ok(())
     }
 
@@ -231,7 +241,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 mod tests {
     use futures_util::StreamExt;
     use weir_env::Env;
-    use weir_store::{GroupId, LogPosition, Wal, WalOptions};
+    use weir_store::{LogPosition, Wal, WalOptions};
 
     use super::*;
 

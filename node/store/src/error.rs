@@ -2,6 +2,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+const REMEDY: &str = "To rebuild this node from the others, start it with --replace. If a majority is lost for \
+    good, run `weir recover` on a surviving node. Do not restore an older copy; see docs/failures.md";
+
 /// Why bytes could not be kept or read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
@@ -28,10 +31,7 @@ pub enum Error {
     },
 
     /// Bytes that were once known to be on disk are not what they were. The node must not serve or vote.
-    #[error(
-        "{file} is damaged at byte {offset}: {what}. Keep this node stopped and check its disk. Do \
-         not delete the data directory or replace it with an older copy; see docs/failures.md"
-    )]
+    #[error("{file} is damaged at byte {offset}: {what}. Check the disk. {REMEDY}")]
     Corrupt {
         /// The damaged file, or the directory when a file is missing.
         file: PathBuf,
@@ -56,11 +56,7 @@ pub enum Error {
     },
 
     /// The directory should hold a log and does not.
-    #[error(
-        "{dir} holds no WAL, but this node has run before: check that its volume is mounted. If \
-         the WAL is lost, keep this node stopped and do not restore an older copy; see \
-         docs/failures.md"
-    )]
+    #[error("{dir} holds no WAL, but this node has run before: check that its volume is mounted. {REMEDY}")]
     Missing {
         /// The log's directory.
         dir: PathBuf,
@@ -69,8 +65,7 @@ pub enum Error {
     /// The log begins behind an entry up to which there must be a snapshot, and there is none.
     #[error(
         "{dir} holds no snapshot up to entry {index}, and the log up to that entry was compacted: check \
-         that its volume is mounted. If the snapshot is lost, keep this node stopped and do not \
-         restore an older copy; see docs/failures.md"
+         that its volume is mounted. {REMEDY}"
     )]
     SnapshotMissing {
         /// The directory of the group's snapshots.
@@ -82,7 +77,8 @@ pub enum Error {
     /// The log of another node, or of this node in another cluster. It was left as it is.
     #[error(
         "{dir} holds the log of {found}, not that of {expected}: check --dir and the mounted \
-         volumes. Do not substitute an older copy of this node's WAL; see docs/failures.md"
+         volumes. If this node's WAL is lost, start it with an empty --dir and --replace; see \
+         docs/failures.md"
     )]
     Foreign {
         /// The log's directory.
@@ -113,7 +109,7 @@ pub enum Error {
         file: PathBuf,
     },
 
-    /// The log was closed, or its writer is gone.
+    /// The log was closed, its writer is gone, or the group was removed.
     #[error("the WAL is closed")]
     Closed,
 }
@@ -125,6 +121,12 @@ impl Error {
 
     pub(crate) fn corrupt(file: &Path, offset: u64, what: impl Into<String>) -> Self {
         Self::Corrupt { file: file.to_owned(), offset, what: what.into() }
+    }
+
+    /// Whether stored data is corrupt or gone, so that the node must be rebuilt from its peers. I/O errors, an unknown
+    /// version and another node's log do not count: this node's data may be intact.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::Missing { .. } | Self::SnapshotMissing { .. })
     }
 
     /// Whether the system said that no space is left.

@@ -44,6 +44,8 @@ pub(crate) struct GroupState {
     pub(crate) synced: Option<LogPosition>,
     /// Bytes of the records in `written`.
     pub(crate) live_bytes: u64,
+    /// Set by [`crate::Wal::remove_group`]. No further record of the group may be queued.
+    pub(crate) removed: bool,
 }
 
 impl GroupState {
@@ -60,7 +62,16 @@ impl GroupState {
             recent_bytes: 0,
         };
         let live_bytes = written.locations.iter().map(Location::record_bytes).sum();
-        Self { synced: written.last, logical, written, written_ticket: 0, live_bytes }
+        Self { synced: written.last, logical, written, written_ticket: 0, live_bytes, removed: false }
+    }
+
+    pub(crate) fn log_state(&self) -> LogState {
+        LogState {
+            purged: self.logical.purged,
+            last: self.logical.last,
+            vote: self.logical.vote.clone(),
+            committed: self.logical.committed.clone(),
+        }
     }
 
     fn term_at(&self, index: u64) -> u64 {

@@ -15,6 +15,7 @@
 mod budget;
 mod error;
 mod group;
+mod inspect;
 mod log;
 mod options;
 mod owner;
@@ -41,6 +42,7 @@ mod writer;
 pub use budget::Pressure;
 pub use error::Error;
 pub use group::LogState;
+pub use inspect::WalReader;
 pub use log::{GroupLog, Wal};
 pub use options::{Durability, Owner, WalOptions};
 pub use position::{GroupId, LogEntry, LogPosition};

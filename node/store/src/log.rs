@@ -14,6 +14,7 @@ use crate::owner::OwnerFile;
 use crate::position::{GroupId, LogEntry, LogPosition};
 use crate::queue::{Done, Gate, Op, Shared, append_bytes};
 use crate::read;
+use crate::record::FilePosition;
 use crate::recover::{self, Recovery};
 use crate::space::{DiskUsage, GroupSpace};
 use crate::stats::WalStats;
@@ -36,6 +37,7 @@ pub struct Wal {
 struct Handle {
     shared: Arc<Shared>,
     recovery: Recovery,
+    recovered: FilePosition,
     owner: OwnerFile,
 }
 
@@ -77,16 +79,63 @@ impl Wal {
         };
         let opened = read::off_thread(env, "wal-open", job).await??;
         let (shared, recovery, owner) = (opened.shared.clone(), opened.recovery, opened.owner);
+        let recovered = *shared.synced.lock();
         let writer = Writer::new(opened.shared, opened.tail, opened.segments, opened.lock);
         env.spawn.writer("wal", Box::new(writer), shared.wake.clone());
         // The first step prepares the spare files.
         shared.wake.wake();
-        Ok(Self { handle: Arc::new(Handle { shared, recovery, owner }) })
+        Ok(Self { handle: Arc::new(Handle { shared, recovery, recovered, owner }) })
     }
 
     /// The part of group `id`. A group needs no creating.
     pub fn group(&self, id: GroupId) -> GroupLog {
         GroupLog { group: self.handle.shared.group(id), handle: self.handle.clone() }
+    }
+
+    /// The groups that were found at opening or used since, and not removed, in ascending order.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.handle.shared.groups().iter().map(|group| group.id).collect()
+    }
+
+    /// Durably drops the entries of a stopped replica, its account in the disk budget and its lost-tail mark. Later
+    /// writes through any handle of the group fail with [`Error::Closed`].
+    ///
+    /// The ID must never be used again. While old segments mention the group, it reappears in [`Self::groups`] after a
+    /// restart, without entries. Repeat the call then, and after a dropped future.
+    pub async fn remove_group(&self, id: GroupId) -> Result<(), Error> {
+        let (log, shared) = (self.group(id), &self.handle.shared);
+        {
+            let mut state = log.group.state.lock();
+            let mut queue = shared.queue.lock();
+            queue.check_open()?;
+            state.removed = true;
+            if let Some(upto) = state.logical.last
+                && state.logical.purge(upto)
+            {
+                queue.push(Op::Purge { group: log.group.clone(), upto, done: Box::new(drop) });
+            }
+        }
+        {
+            let mut budget = shared.budget.lock();
+            budget.accounts.remove(&id);
+            budget.stale = true;
+        }
+        // Also syncs the purge.
+        log.tail_restored().await?;
+        shared.drop_group(id);
+        Ok(())
+    }
+
+    /// The segment and offset up to which the log is on disk. It never decreases, not even over a power loss.
+    pub fn synced_position(&self) -> (u64, u64) {
+        let FilePosition { segment, offset } = *self.handle.shared.synced.lock();
+        (segment, offset)
+    }
+
+    /// Where the log ended at opening. If that is below an earlier [`Self::synced_position`], the directory is an older
+    /// copy, or the disk has lost synced writes.
+    pub fn recovered_position(&self) -> (u64, u64) {
+        (self.handle.recovered.segment, self.handle.recovered.offset)
     }
 
     /// What opening found.
@@ -187,13 +236,7 @@ impl GroupLog {
 
     /// Where the log stands, counting all calls made so far.
     pub fn state(&self) -> LogState {
-        let state = self.group.state.lock();
-        LogState {
-            purged: state.logical.purged,
-            last: state.logical.last,
-            vote: state.logical.vote.clone(),
-            committed: state.logical.committed.clone(),
-        }
+        self.group.state.lock().log_state()
     }
 
     /// The last entry known to be on disk, which in mode `always` is the last one whose `done` was called. A cut of
@@ -236,7 +279,7 @@ impl GroupLog {
         if entries.is_empty() {
             return done(Ok(()));
         }
-        if let Err(refused) = self.queue_append(entries, done) {
+        if let Err(refused) = self.queue_append(entries, false, done) {
             return (refused.done)(Err(refused.error));
         }
         self.handle.shared.wake.wake();
@@ -244,13 +287,22 @@ impl GroupLog {
 
     /// As [`Self::append`], but where that says [`Error::Full`] this waits until there is room again. Nothing is
     /// queued before. A dropped future may or may not have queued the entries.
-    pub async fn append_when_room(&self, mut entries: Vec<LogEntry>, mut done: Done) {
+    pub async fn append_when_room(&self, entries: Vec<LogEntry>, done: Done) {
+        self.queue_when_room(entries, false, done).await;
+    }
+
+    /// As [`Self::append_when_room`], but the log is synced before `done` is called, in every mode.
+    pub async fn append_synced(&self, entries: Vec<LogEntry>, done: Done) {
+        self.queue_when_room(entries, true, done).await;
+    }
+
+    async fn queue_when_room(&self, mut entries: Vec<LogEntry>, sync: bool, mut done: Done) {
         if entries.is_empty() {
             return done(Ok(()));
         }
         let mut told = false;
         loop {
-            let Err(refused) = self.queue_append(entries, done) else {
+            let Err(refused) = self.queue_append(entries, sync, done) else {
                 self.handle.shared.wake.wake();
                 if told {
                     tracing::info!(group = self.group.id.0, "disk space is available for the WAL again");
@@ -274,7 +326,7 @@ impl GroupLog {
         }
     }
 
-    fn queue_append(&self, entries: Vec<LogEntry>, done: Done) -> Result<(), Refused> {
+    fn queue_append(&self, entries: Vec<LogEntry>, sync: bool, done: Done) -> Result<(), Refused> {
         let shared = &self.handle.shared;
         let bytes = append_bytes(&entries);
         let refused = |entries, done, error| Err(Refused { entries, done, error });
@@ -282,6 +334,9 @@ impl GroupLog {
             return refused(entries, done, Error::TooLarge { bytes, max: APPEND_BYTES_MAX });
         }
         let mut state = self.group.state.lock();
+        if state.removed {
+            return refused(entries, done, Error::Closed);
+        }
         if let Err(error) = state.logical.check_append(&entries) {
             return refused(entries, done, error);
         }
@@ -294,7 +349,7 @@ impl GroupLog {
         }
         let ticket = queue.ticket();
         state.logical.append(&entries, ticket);
-        queue.push(Op::Append { group: self.group.clone(), entries, ticket, done });
+        queue.push(Op::Append { group: self.group.clone(), entries, ticket, sync, done });
         drop(queue);
         state.shrink_recent(shared.cache_share());
         Ok(())
@@ -312,6 +367,9 @@ impl GroupLog {
     /// Saves a hint of what is committed. It goes to disk with the next batch and is never worth one of its own.
     pub fn save_committed(&self, hint: Bytes) {
         let mut state = self.group.state.lock();
+        if state.removed {
+            return;
+        }
         state.logical.committed = Some(hint.clone());
         self.handle.shared.queue.lock().hint(&self.group, hint);
     }
@@ -371,6 +429,9 @@ impl GroupLog {
         let mut state = self.group.state.lock();
         let mut queue = self.handle.shared.queue.lock();
         queue.check_open()?;
+        if state.removed {
+            return Err(Error::Closed);
+        }
         match change(&mut state, done, self.group.clone())? {
             Some(op) => {
                 queue.push(op);

@@ -1,6 +1,6 @@
 //! What callers hand to the writer, and the state that both share.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use crate::group::{Group, GroupState};
 use crate::options::WalOptions;
 use crate::position::{GroupId, LogEntry, LogPosition};
 use crate::read::Readers;
-use crate::record::{BATCH_HEADER_BYTES, record_bytes};
+use crate::record::{BATCH_HEADER_BYTES, FilePosition, record_bytes};
 use crate::spares::Spares;
 use crate::stats::WalStats;
 
@@ -25,7 +25,7 @@ use crate::stats::WalStats;
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 pub(crate) enum Op {
-    Append { group: Arc<Group>, entries: Vec<LogEntry>, ticket: u64, done: Done },
+    Append { group: Arc<Group>, entries: Vec<LogEntry>, ticket: u64, sync: bool, done: Done },
     Vote { group: Arc<Group>, vote: Bytes, done: Done },
     Truncate { group: Arc<Group>, last_kept: Option<u64>, done: Done },
     Purge { group: Arc<Group>, upto: LogPosition, done: Done },
@@ -148,6 +148,11 @@ pub(crate) struct Shared {
     pub(crate) queue: Mutex<Queue>,
     pub(crate) wake: Arc<Wake>,
     groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
+    /// Groups dropped from `groups`, which is locked first. Old segments may still describe them, and a new group
+    /// with the same ID would contradict those in the next replay.
+    removed: Mutex<BTreeSet<GroupId>>,
+    /// The end of the last batch that is known to be on disk.
+    pub(crate) synced: Mutex<FilePosition>,
     /// Bytes of written entries that one group may keep in memory.
     cache_share: AtomicUsize,
     pub(crate) readers: Readers,
@@ -169,6 +174,7 @@ impl Shared {
         options: WalOptions,
         groups: BTreeMap<GroupId, Arc<Group>>,
         spares: Spares,
+        end: FilePosition,
     ) -> Self {
         let shared = Self {
             env: env.clone(),
@@ -186,6 +192,8 @@ impl Shared {
             wake: Wake::new(),
             cache_share: AtomicUsize::new(options.cache_bytes),
             groups: Mutex::new(groups),
+            removed: Mutex::default(),
+            synced: Mutex::new(end),
             spares,
             budget: Mutex::default(),
             budget_changed: Notify::new(),
@@ -201,14 +209,26 @@ impl Shared {
 
     /// The group `id`, made on first use.
     pub(crate) fn group(&self, id: GroupId) -> Arc<Group> {
-        let group = self
-            .groups
-            .lock()
-            .entry(id)
-            .or_insert_with(|| Arc::new(Group { id, state: Mutex::new(GroupState::default()) }))
-            .clone();
+        let empty = |removed| {
+            Arc::new(Group { id, state: Mutex::new(GroupState { removed, ..GroupState::default() }) })
+        };
+        let mut groups = self.groups.lock();
+        if self.removed.lock().contains(&id) {
+            return empty(true);
+        }
+        let group = groups.entry(id).or_insert_with(|| empty(false)).clone();
+        drop(groups);
         self.divide_cache();
         group
+    }
+
+    /// Leaves the group out of future segment heads. Its purge must be on disk.
+    pub(crate) fn drop_group(&self, id: GroupId) {
+        let mut groups = self.groups.lock();
+        groups.remove(&id);
+        self.removed.lock().insert(id);
+        drop(groups);
+        self.divide_cache();
     }
 
     pub(crate) fn groups(&self) -> Vec<Arc<Group>> {

@@ -18,8 +18,8 @@ use weir_env::{Disk, Env, OpenMode};
 
 use crate::budget::{self, FREE_BYTES_MAX};
 use crate::error::Error;
-use crate::group::{Group, GroupState};
-use crate::options::WalOptions;
+use crate::group::{Group, GroupState, Written};
+use crate::options::{Owner, WalOptions};
 use crate::owner::{self, Found, OwnerFile};
 use crate::position::{GroupId, LogPosition};
 use crate::queue::Shared;
@@ -166,8 +166,32 @@ pub(crate) fn open(env: &Env, dir: &Path, options: WalOptions) -> Result<Opened,
             (id, Arc::new(Group { id, state }))
         })
         .collect::<BTreeMap<GroupId, Arc<Group>>>();
-    let shared = Arc::new(Shared::new(env, dir.to_owned(), options, groups, spares));
+    let shared = Arc::new(Shared::new(env, dir.to_owned(), options, groups, spares, end));
     Ok(Opened { shared, tail, segments, lock, recovery, owner })
+}
+
+/// Replays the log of `owner` without writing anything.
+pub(crate) fn inspect(
+    disk: &dyn Disk,
+    dir: &Path,
+    owner: &Owner,
+) -> Result<BTreeMap<GroupId, Written>, Error> {
+    let absent = || Error::Missing { dir: dir.to_owned() };
+    if !disk.exists(dir) {
+        return Err(absent());
+    }
+    let names = disk.read_dir(dir).map_err(|e| Error::io("list", dir, e))?;
+    // The segments have their own checksums, so a damaged owner file does not make them useless.
+    if let Err(error) = OwnerFile::read(disk, dir, owner)
+        && !error.is_damage()
+    {
+        return Err(error);
+    }
+    let chain = find_chain(disk, dir, &names)?;
+    if chain.links.is_empty() {
+        return Err(absent());
+    }
+    read_chain(disk, dir, &chain.links)?.replay.finish().map_err(|what| Error::corrupt(dir, 0, what))
 }
 
 /// Free space plus the log's own files.

@@ -53,6 +53,13 @@ struct Inner {
 impl SnapshotStore {
     /// Opens the directory, creating it if there is none, and removes what an interrupted taking left.
     pub async fn open(env: &Env, dir: &Path) -> Result<Self, Error> {
+        let store = Self::inspect(env, dir);
+        store.run(|inner| inner.prepare()).await?;
+        Ok(store)
+    }
+
+    /// A store for reading an existing directory, which is left as it is.
+    pub fn inspect(env: &Env, dir: &Path) -> Self {
         let inner = Arc::new(Inner {
             env: env.clone(),
             dir: dir.to_owned(),
@@ -60,9 +67,7 @@ impl SnapshotStore {
             receiving: AtomicBool::new(false),
             publishing: Mutex::new(()),
         });
-        let store = Self { inner };
-        store.run(|inner| inner.prepare()).await?;
-        Ok(store)
+        Self { inner }
     }
 
     /// The directory.

@@ -45,7 +45,11 @@ pub struct GroupSpace {
 
 impl GroupSpace {
     pub(crate) fn register(shared: Arc<Shared>, id: GroupId) -> Self {
-        let wake = shared.budget.lock().register(id);
+        let mut budget = shared.budget.lock();
+        // Compaction would wait forever for a removed group.
+        let removed = shared.group(id).state.lock().removed;
+        let wake = if removed { Arc::default() } else { budget.register(id) };
+        drop(budget);
         shared.wake.wake();
         Self { shared, id, wake }
     }

@@ -319,7 +319,7 @@ async fn damage_to_what_was_on_disk_is_refused(env: &Env, dir: &Path) {
     let Error::Corrupt { file, offset, .. } = &refused else { panic!("{refused}") };
     assert_eq!(file, first);
     assert!(*offset > 0 && *offset <= 300, "{refused}");
-    assert!(refused.to_string().contains("Keep this node stopped"), "{refused}");
+    assert!(refused.to_string().contains("--replace"), "{refused}");
     overwrite(env, first, 300, |bytes| bytes[0] ^= 1, 1);
     let wal = open(env, dir).await;
     assert_eq!(read_all(&wal.group(GroupId(1))).await.len(), 10);

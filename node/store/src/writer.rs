@@ -191,9 +191,12 @@ impl Writer {
         self.shared.stats.lock().entries += entries;
         let must_sync = match self.shared.options.durability {
             Durability::Always => true,
-            Durability::EverySec | Durability::Os => {
-                ops.iter().any(|op| matches!(op, Op::Vote { .. } | Op::Sync { .. } | Op::Close { .. }))
-            }
+            Durability::EverySec | Durability::Os => ops.iter().any(|op| {
+                matches!(
+                    op,
+                    Op::Append { sync: true, .. } | Op::Vote { .. } | Op::Sync { .. } | Op::Close { .. }
+                )
+            }),
         };
         if must_sync { self.sync() } else { Ok(()) }
     }
@@ -396,6 +399,10 @@ impl Writer {
             state.synced = state.written.last;
         }
         self.synced = self.tail.end();
+        // Recovery discards a segment without batches, so a position in one would not survive a restart.
+        if !self.tail.fresh {
+            *self.shared.synced.lock() = self.synced;
+        }
         self.dirty = false;
         self.last_sync = now;
         self.marker_due = Some(now + MARKER_DELAY);

@@ -1,6 +1,7 @@
 mod crash;
 mod damage;
 mod fault_disk;
+mod groups;
 mod owner;
 mod space;
 
