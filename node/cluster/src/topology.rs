@@ -10,6 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
+use weir_env::time::{Duration, Instant};
 use weir_raft::NodeId;
 use weir_stream::{SLOT_COUNT, Slot};
 
@@ -24,8 +25,31 @@ pub struct Leadership {
     pub serving: Option<bool>,
 }
 
+/// What a node reports about one of its replicas. Part of the announcement's wire format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReplicaReport {
+    /// The last applied log index.
+    pub applied: u64,
+    /// Whether it keeps up with its leader.
+    pub caught_up: bool,
+}
+
+/// The running replicas of one node.
+pub type ReplicaReports = BTreeMap<ShardId, ReplicaReport>;
+
+/// The state of a replica as clients see it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// The leader, or a voter that has caught up.
+    Online,
+    /// Starting, catching up, or still being added.
+    Loading,
+    /// Its node is unreachable.
+    Failed,
+}
+
 /// One consistent picture. Cheap to take, never changes.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct View {
     /// This node.
     pub me: NodeId,
@@ -35,6 +59,7 @@ pub struct View {
     leaders: BTreeMap<ShardId, Leadership>,
     unreachable: Vec<NodeId>,
     space_low: Vec<NodeId>,
+    reports: BTreeMap<NodeId, Arc<ReplicaReports>>,
 }
 
 const NO_SHARD: u16 = u16::MAX;
@@ -62,9 +87,39 @@ impl View {
         self.leader(shard).filter(|node| leadership.serving != Some(false) && self.reachable(node.number))
     }
 
-    /// Whether `node` is not known to be out of reach.
+    /// False if `node` has stopped responding or was removed.
     pub fn reachable(&self, node: NodeId) -> bool {
-        !self.unreachable.contains(&node)
+        !self.unreachable.contains(&node) && !self.map.is_removed(node)
+    }
+
+    /// The latest report of `node`. `None` before the first, and for release 0.1.0, which sends none.
+    pub fn reports(&self, node: NodeId) -> Option<&ReplicaReports> {
+        self.reports.get(&node).map(|reports| &**reports)
+    }
+
+    /// The nodes that have a replica of `shard` or are getting one: the leader, the other voters, then the rest.
+    pub fn holders(&self, shard: &ShardEntry) -> Vec<NodeId> {
+        let mut nodes = Vec::from_iter(self.leader(shard.id).map(|leader| leader.number));
+        let arriving = self.map.moving(shard.id.group()).into_iter().flat_map(|moving| &moving.holders);
+        for node in shard.replicas.iter().chain(arriving) {
+            if !nodes.contains(node) {
+                nodes.push(*node);
+            }
+        }
+        nodes
+    }
+
+    /// The health of the replica of `shard` on `node`.
+    pub fn health(&self, shard: &ShardEntry, node: NodeId) -> Health {
+        let caught_up = |reports: &ReplicaReports| reports.get(&shard.id).is_some_and(|r| r.caught_up);
+        let follows = shard.replicas.contains(&node) && self.reports(node).is_none_or(caught_up);
+        if !self.reachable(node) {
+            Health::Failed
+        } else if follows || self.leadership(shard.id).leader == Some(node) {
+            Health::Online
+        } else {
+            Health::Loading
+        }
     }
 
     /// Whether only the reserve of that node's disk is left: it should lead nothing.
@@ -93,13 +148,15 @@ pub struct Topology(Arc<Inner>);
 
 struct Inner {
     view: RwLock<Arc<View>>,
+    /// Locked before `view` by changes that depend on its contents.
     soft: Mutex<Soft>,
     version: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Soft {
-    misses: BTreeMap<NodeId, u32>,
+    /// The number of consecutive failed calls to a peer, and the time of the first.
+    misses: BTreeMap<NodeId, (u32, Instant)>,
 }
 
 /// Calls in a row that must fail before a peer counts as out of reach; one may be bad luck.
@@ -127,7 +184,7 @@ impl Topology {
         self.0.version.subscribe()
     }
 
-    /// Takes a newer map.
+    /// Takes a newer map, and forgets the nodes that it has removed.
     pub fn set_map(&self, map: Arc<ClusterMap>) {
         let mut slots = vec![NO_SHARD; usize::from(SLOT_COUNT)];
         for (at, shard) in map.shards.iter().enumerate() {
@@ -135,7 +192,12 @@ impl Topology {
                 slots[usize::from(range.first.0)..=usize::from(range.last.0)].fill(at as u16);
             }
         }
+        let mut soft = self.0.soft.lock();
+        soft.misses.retain(|node, _| !map.is_removed(*node));
         self.update(|view| {
+            view.unreachable.retain(|node| !map.is_removed(*node));
+            view.space_low.retain(|node| !map.is_removed(*node));
+            view.reports.retain(|node, _| !map.is_removed(*node));
             view.map = map;
             view.slots = Arc::new(slots);
         });
@@ -144,6 +206,7 @@ impl Topology {
     /// Hears who leads `shard`, from `teller`. Older terms are ignored, and whether a leader serves is believed
     /// of that leader alone.
     pub fn observe(&self, shard: ShardId, heard: Leadership, teller: NodeId) {
+        let _soft = self.0.soft.lock();
         let known = self.0.view.read().leadership(shard);
         let mut next = heard;
         if heard.leader != Some(teller) {
@@ -161,8 +224,8 @@ impl Topology {
 
     /// A peer answered (or called).
     pub fn heard_from(&self, node: NodeId) {
-        self.0.soft.lock().misses.remove(&node);
-        if !self.0.view.read().reachable(node) {
+        let mut soft = self.0.soft.lock();
+        if soft.misses.remove(&node).is_some_and(|(count, _)| count >= MISSES_MAX) {
             tracing::info!(peer = self.name_of(node), "peer is reachable again");
             self.update(|view| {
                 view.unreachable.retain(|n| *n != node);
@@ -180,6 +243,24 @@ impl Topology {
         }
     }
 
+    /// Stores a node's report. Does not signal a change: indexes move with every write, and routing ignores them.
+    pub fn set_reports(&self, node: NodeId, reports: Option<ReplicaReports>) {
+        let mut view = self.0.view.write();
+        if view.reports(node) != reports.as_ref() {
+            let all = &mut Arc::make_mut(&mut view).reports;
+            match reports {
+                Some(reports) => all.insert(node, Arc::new(reports)),
+                None => all.remove(&node),
+            };
+        }
+    }
+
+    /// The time since calls to a member began to fail, with no call from it either. `None` while it is reachable.
+    pub fn unreachable_for(&self, node: NodeId) -> Option<Duration> {
+        let (count, since) = *self.0.soft.lock().misses.get(&node)?;
+        (count >= MISSES_MAX).then(|| since.elapsed())
+    }
+
     fn name_of(&self, node: NodeId) -> String {
         let map = self.map();
         map.node(node).map_or_else(|| node.to_string(), |entry| entry.name.clone())
@@ -188,13 +269,12 @@ impl Topology {
     /// A call to a peer failed.
     pub fn missed(&self, node: NodeId) {
         let mut soft = self.0.soft.lock();
-        let misses = soft.misses.entry(node).or_default();
-        *misses += 1;
-        if *misses < MISSES_MAX {
+        if self.map().is_removed(node) {
             return;
         }
-        drop(soft);
-        if self.0.view.read().reachable(node) {
+        let (count, _) = soft.misses.entry(node).or_insert_with(|| (0, Instant::now()));
+        *count = count.saturating_add(1);
+        if *count == MISSES_MAX {
             tracing::warn!(peer = self.name_of(node), "peer stopped responding");
             self.update(|view| {
                 view.unreachable.push(node);
@@ -208,18 +288,7 @@ impl Topology {
     }
 
     fn update(&self, change: impl FnOnce(&mut View)) {
-        let mut slot = self.0.view.write();
-        let mut next = View {
-            me: slot.me,
-            map: slot.map.clone(),
-            slots: slot.slots.clone(),
-            leaders: slot.leaders.clone(),
-            unreachable: slot.unreachable.clone(),
-            space_low: slot.space_low.clone(),
-        };
-        change(&mut next);
-        *slot = Arc::new(next);
-        drop(slot);
+        change(Arc::make_mut(&mut self.0.view.write()));
         self.touch();
     }
 }
@@ -227,6 +296,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::map::membership::Edit;
 
     fn at(term: u64, leader: Option<NodeId>) -> Leadership {
         Leadership { term, leader, serving: None }
@@ -274,5 +344,26 @@ mod tests {
         assert!(!topology.view().reachable(2));
         topology.heard_from(2);
         assert!(topology.view().reachable(2));
+    }
+
+    #[test]
+    fn an_outage_is_timed_until_the_peer_responds_or_is_removed() {
+        let topology = Topology::new(1);
+        for node in [2, 7] {
+            topology.missed(node);
+            assert_eq!(topology.unreachable_for(node), None);
+            topology.missed(node);
+            assert!(topology.unreachable_for(node).is_some());
+        }
+        topology.heard_from(2);
+        assert_eq!(topology.unreachable_for(2), None);
+
+        topology.set_space_low(7, true);
+        let mut map = ClusterMap::default();
+        map.edit(Edit::put(NodeEntry { number: 7, ..NodeEntry::default() }));
+        map.edit(Edit::RemoveNode(7));
+        topology.set_map(Arc::new(map));
+        assert_eq!(topology.unreachable_for(7), None);
+        assert!(!topology.view().reachable(7) && !topology.view().space_low(7));
     }
 }
