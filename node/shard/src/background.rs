@@ -109,8 +109,8 @@ async fn expire_round(
 pub(crate) async fn serve_woken(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
     loop {
         core.woken.notified().await;
-        let ready = core.lock().waiters.take_ready();
         let Some(writes) = writes.upgrade() else { return };
+        let ready = core.lock().waiters.take_ready();
         for submission in ready {
             if planted(Bug::PopTwice) {
                 let (nobody, _) = oneshot::channel();

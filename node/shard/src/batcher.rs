@@ -37,16 +37,20 @@ pub(crate) struct Batcher {
 }
 
 impl Batcher {
-    /// Runs until every handle is gone.
+    /// Runs until the queue is closed.
     pub(crate) async fn run(mut self) {
         let mut gathered = Vec::new();
         while let Some(bytes) = self.gather(&mut gathered).await {
             crate::admission::admit(&self.core, &self.group, &mut gathered).await;
             self.propose(&mut gathered, bytes).await;
         }
+        gathered.extend(std::iter::from_fn(|| self.held.next(&self.core.holds)));
+        for sender in gathered.into_iter().chain(self.held.waiting).filter_map(|held| held.sender) {
+            sender.send(Answer::Moved);
+        }
     }
 
-    /// Takes commands until they may leave as one batch, and returns their size. `None` when every handle is gone and
+    /// Takes commands until they may leave as one batch, and returns their size. `None` when the queue is closed and
     /// nothing is left.
     async fn gather(&mut self, gathered: &mut Vec<Submission>) -> Option<usize> {
         let mut bytes = 0;

@@ -10,6 +10,7 @@ use crate::services::Services;
 use crate::speculation::ScriptRequest;
 use crate::state::Core;
 use crate::types::{Answer, Park, ReadMode, Unblock};
+use parking_lot::RwLock;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,9 +20,12 @@ use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_command::cost::command_grows;
 use weir_env::planted::{Bug, planted};
-use weir_env::time::Instant;
+use weir_env::time::{Duration, Instant, timeout};
 use weir_script::Call;
 use weir_stream::{Command, Machine, Query};
+
+/// How long a stopping replica waits for the outcome of its proposals.
+const SETTLE_MAX: Duration = Duration::from_millis(500);
 
 /// An answer on its way. Dropping it means that the client went away: a parked reader is removed and gets
 /// no delivery; a write that was submitted goes on.
@@ -68,13 +72,19 @@ pub(crate) struct Inner {
     pub(crate) id: ShardId,
     pub(crate) core: Arc<Core>,
     pub(crate) group: weir_raft::Group,
+    /// `None` once the replica has stopped.
+    pub(crate) queues: RwLock<Option<Queues>>,
+    pub(crate) load: Arc<Load>,
+    pub(crate) limits: Limits,
+    pub(crate) tickets: AtomicU64,
+}
+
+/// The only strong senders to the replica's tasks. Once they are dropped, each task empties its queue and exits.
+pub(crate) struct Queues {
     pub(crate) writes: mpsc::UnboundedSender<Submission>,
     pub(crate) reads: mpsc::UnboundedSender<ReadRequest>,
     pub(crate) scripts: mpsc::UnboundedSender<ScriptRequest>,
     pub(crate) long: mpsc::UnboundedSender<Long>,
-    pub(crate) load: Arc<Load>,
-    pub(crate) limits: Limits,
-    pub(crate) tickets: AtomicU64,
 }
 
 impl std::fmt::Debug for Inner {
@@ -99,19 +109,21 @@ impl ShardHandle {
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
         let bytes = weir_command::cost::weight(&command);
-        if !self.serving() {
+        let queues = self.0.queues.read();
+        let Some(queues) = queues.as_ref().filter(|_| self.serving()) else {
             sender.send(Answer::Moved);
-        } else if command_grows(&command) && self.0.core.space_low() {
+            return Pending { receiver, parked, backlog };
+        };
+        if command_grows(&command) && self.0.core.space_low() {
             sender.send(Answer::OutOfSpace);
         } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let part_max = self.0.limits.command_part_max;
             if chunked::names_many(&command, part_max) {
-                // A stopped shard drops it, and with it the sender.
-                let _ = self.0.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
+                let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
                 return Pending { receiver, parked, backlog };
             }
             let (command, sender) = match Reading::of(&command, part_max) {
-                Some(reading) => (reading.part(), sender.reading(reading, self.0.long.downgrade())),
+                Some(reading) => (reading.part(), sender.reading(reading, queues.long.downgrade())),
                 None => (command, sender),
             };
             let submission = Submission {
@@ -123,8 +135,7 @@ impl ShardHandle {
                 charge: Some(charge),
                 since: Instant::now(),
             };
-            // A stopped shard drops the submission, and with it the sender.
-            let _ = self.0.writes.send(submission);
+            let _ = queues.writes.send(submission);
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);
@@ -145,8 +156,10 @@ impl ShardHandle {
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
         let query = query.with_luck(ticket);
-        // A stopped shard drops the request, and with it the sender.
-        let _ = self.0.reads.send(ReadRequest { query, mode, park, ticket, sender });
+        match &*self.0.queues.read() {
+            Some(queues) => drop(queues.reads.send(ReadRequest { query, mode, park, ticket, sender })),
+            None => sender.send(Answer::Moved),
+        }
         Pending { receiver, parked, backlog }
     }
 
@@ -154,16 +167,33 @@ impl ShardHandle {
     pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let sender = AnswerSender::new(sender, backlog.clone());
-        if !self.serving() {
+        let queues = self.0.queues.read();
+        let Some(queues) = queues.as_ref().filter(|_| self.serving()) else {
             sender.send(Answer::Moved);
-        } else if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
-            // A stopped shard drops the request, and with it the sender.
-            let _ = self.0.scripts.send(ScriptRequest::new(call, sender, charge));
+            return Pending { receiver, parked: None, backlog };
+        };
+        if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
+            let _ = queues.scripts.send(ScriptRequest::new(call, sender, charge));
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);
         }
         Pending { receiver, parked: None, backlog }
+    }
+
+    /// Stops the replica for good and frees its data, even while other handles exist.
+    ///
+    /// Blocked, queued and later commands get [`Answer::Moved`]. Those that were started and have no outcome get
+    /// [`Answer::Unknown`]. Record the replica's deletion first: a snapshot that races with this call may be empty.
+    pub async fn stop(&self) {
+        let core = &self.0.core;
+        let mut applied = core.watch_applied();
+        let settled = async { while core.in_flight.lock().len() > 0 && applied.changed().await.is_ok() {} };
+        let _ = timeout(SETTLE_MAX, settled).await;
+        core.mark_stopped();
+        self.0.group.shutdown().await;
+        *self.0.queues.write() = None;
+        core.release();
     }
 
     /// Ends the wait of `client`; false when none of its readers is parked here.

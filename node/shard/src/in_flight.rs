@@ -55,6 +55,12 @@ impl InFlight {
         clients
     }
 
+    /// Replies *unknown* to all clients, and returns their number.
+    pub(crate) fn abandon(&mut self) -> usize {
+        let last = self.proposals.values().map(|proposal| proposal.deadline).max();
+        last.map_or(0, |last| self.expire(last))
+    }
+
     /// When the oldest proposal was made.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         self.proposals.values().next().map(|proposal| proposal.started)

@@ -44,7 +44,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Runs until every handle is gone.
+    /// Runs until the queue is closed.
     pub(crate) async fn run(mut self) {
         let mut round = Vec::new();
         let mut answered = 0;
@@ -97,6 +97,9 @@ impl Reader {
 
     /// Answers at once, or lets a task do what takes its time, so that it holds up no other read.
     fn answer(&self, mut state: Held<'_>, now_ms: u64, request: ReadRequest) {
+        if self.core.is_stopped() {
+            return request.sender.send(Answer::Moved);
+        }
         if state.machine.is_long(&request.query) {
             request.sender.put_off_others();
         } else if let Looked::Reply(reply) = request.look(&state.machine, now_ms, INLINE_REPLY) {

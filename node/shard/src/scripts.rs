@@ -55,15 +55,16 @@ impl Runner {
         Runner { trials: Arc::new(trials), ready, busy: BTreeMap::new(), whole, ended, endings }
     }
 
-    /// Runs until every handle is gone.
+    /// Runs until the queue is closed and every script has its reply.
     pub(crate) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<ScriptRequest>) {
-        loop {
+        let mut open = true;
+        while open || !self.busy.is_empty() || !self.ready.is_empty() {
             tokio::select! {
                 biased;
                 Some(ended) = self.endings.recv() => self.end(ended),
-                next = requests.recv(), if self.ready.is_empty() => match next {
+                next = requests.recv(), if open && self.ready.is_empty() => match next {
                     Some(next) => self.admit(next),
-                    None => return,
+                    None => open = false,
                 },
                 () = std::future::ready(()), if !self.ready.is_empty() => {}
             }

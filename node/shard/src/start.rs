@@ -2,7 +2,7 @@
 
 use crate::applier::Applier;
 use crate::batcher::Batcher;
-use crate::handle::{Inner, ShardHandle};
+use crate::handle::{Inner, Queues, ShardHandle};
 use crate::holds::Held;
 use crate::limits::{Limits, Load};
 use crate::metrics::ShardMetrics;
@@ -140,10 +140,7 @@ pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Erro
         id: options.id,
         core,
         group,
-        writes,
-        reads,
-        scripts,
-        long,
+        queues: Some(Queues { writes, reads, scripts, long }).into(),
         load: Arc::new(Load::default()),
         limits: options.limits,
         tickets: AtomicU64::new(1),

@@ -5,6 +5,7 @@ use crate::in_flight::InFlight;
 use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
 use crate::services::{EventSink, Services};
+use crate::types::Answer;
 use crate::waiters::{Waiter, Waiters};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
 use weir_env::in_place;
 use weir_env::planted::{Bug, planted};
@@ -38,7 +39,7 @@ pub(crate) struct Core {
     pub(crate) clock: Arc<StampClock>,
     pub(crate) space_low: watch::Receiver<bool>,
     /// Large values on their way out; freed in slices by a task of their own.
-    pub(crate) garbage: tokio::sync::mpsc::UnboundedSender<Garbage>,
+    pub(crate) garbage: GarbageQueue,
     /// Rung when a client parks that may have to be ended before anybody else.
     pub(crate) earlier_deadline: Notify,
     /// Rung when parked takers may now be served, for the task that proposes them again.
@@ -47,7 +48,18 @@ pub(crate) struct Core {
     pub(crate) services: OnceLock<Services>,
     /// The shard has slots (its first entry is applied).
     founded: AtomicBool,
+    stopped: AtomicBool,
     pub(crate) metrics: Arc<ShardMetrics>,
+}
+
+/// Feeds the task that frees large values, until the replica stops.
+pub(crate) struct GarbageQueue(Mutex<Option<mpsc::UnboundedSender<Garbage>>>);
+
+impl GarbageQueue {
+    /// Returns `false` if the task has exited, in which case the caller has freed the value.
+    pub(crate) fn send(&self, garbage: Garbage) -> bool {
+        self.0.lock().as_ref().is_some_and(|queue| queue.send(garbage).is_ok())
+    }
 }
 
 /// Applied state and those who wait for it to change.
@@ -86,7 +98,7 @@ impl Core {
     pub(crate) fn new(
         clock: Arc<StampClock>,
         space_low: watch::Receiver<bool>,
-        garbage: tokio::sync::mpsc::UnboundedSender<Garbage>,
+        garbage: mpsc::UnboundedSender<Garbage>,
         waiters_max: usize,
         metrics: Arc<ShardMetrics>,
     ) -> Self {
@@ -100,7 +112,8 @@ impl Core {
             status: OnceLock::new(),
             clock,
             space_low,
-            garbage,
+            garbage: GarbageQueue(Mutex::new(Some(garbage))),
+            stopped: AtomicBool::new(false),
             earlier_deadline: Notify::new(),
             woken: Notify::new(),
             services: OnceLock::new(),
@@ -120,9 +133,32 @@ impl Core {
         assert!(attached.is_ok(), "a shard has one group");
     }
 
+    /// From now on nothing is proposed, read or parked.
+    pub(crate) fn mark_stopped(&self) {
+        self.stopped.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
+    /// Replies to all waiting clients and frees the data. The group has shut down and the queues are closed.
+    pub(crate) fn release(&self) {
+        self.metrics.unknown.add(self.in_flight.lock().abandon() as u64);
+        let mut state = self.lock();
+        state.waiters.end_all();
+        let machine = std::mem::take(&mut state.machine);
+        drop(state);
+        self.garbage.send(machine.discard());
+        *self.garbage.0.lock() = None;
+        self.proposal_ended();
+        self.woken.notify_one();
+    }
+
     /// Leader, ready, a quorum answers, and there is a clock to stamp by: new writes may be proposed.
     pub(crate) fn may_propose(&self) -> bool {
         self.clock.is_known()
+            && !self.is_stopped()
             && self.status.get().is_some_and(|s| {
                 let s = s.borrow();
                 s.is_leader && (s.ready && s.quorum_alive || planted(Bug::NoReadIndex))
@@ -171,6 +207,9 @@ impl Core {
 
     /// Parks a reader, under the lock that its state was read with.
     pub(crate) fn park(&self, state: &mut State, waiter: Waiter) {
+        if self.is_stopped() {
+            return waiter.sender.send(Answer::Moved);
+        }
         let timed = waiter.park.deadline.is_some();
         state.waiters.park(waiter);
         if timed {

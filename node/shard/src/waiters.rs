@@ -225,6 +225,14 @@ impl Waiters {
         }
     }
 
+    /// The replica has stopped: redirects all clients, including readers on a follower.
+    pub(crate) fn end_all(&mut self) {
+        self.end_led();
+        while let Some(ticket) = self.by_ticket.keys().next().copied() {
+            self.send_elsewhere(ticket);
+        }
+    }
+
     /// The shard no longer serves `slot`.
     pub(crate) fn end_slot(&mut self, slot: Slot) {
         let gone: Vec<u64> = self
