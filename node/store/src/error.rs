@@ -129,6 +129,11 @@ impl Error {
         matches!(self, Self::Corrupt { .. } | Self::Missing { .. } | Self::SnapshotMissing { .. })
     }
 
+    /// [`Self::is_damage`] for an error that another layer has turned into text.
+    pub fn describes_damage(text: &str) -> bool {
+        text.contains(REMEDY)
+    }
+
     /// Whether the system said that no space is left.
     pub fn is_full(&self) -> bool {
         match self {
