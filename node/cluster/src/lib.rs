@@ -9,6 +9,7 @@ pub mod acl;
 pub mod admission;
 pub mod bootstrap;
 pub mod clock;
+pub mod credentials;
 pub mod error;
 pub mod functions;
 pub mod identity;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 pub use clock::Clock;
 pub use disk::{Disk, File, OpenMode};
-pub use net::{BoxStream, Listener, Net, Stream};
+pub use net::{BoxStream, Certificate, Listener, Net, Stream};
 pub use rng::Rng;
 pub use spawn::{
     BoxFuture, Job, LARGE_BYTES, Next, Spawn, TaskHandle, Wake, WriterLoop, in_place, in_place_if_large,

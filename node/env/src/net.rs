@@ -45,6 +45,17 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn set_keepalive(&self, _idle: Duration) -> io::Result<()> {
         Ok(())
     }
+
+    /// The other end's TLS certificate. An accepted connection has it after its first read.
+    fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
+        None
+    }
+}
+
+/// A certificate that a TLS handshake has accepted.
+pub trait Certificate: Send + Sync {
+    /// Whether it is valid for `host`, a DNS name or an IP address.
+    fn names(&self, host: &str) -> bool;
 }
 
 /// Any connection.

@@ -9,10 +9,12 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
+use weir_auth::BoxIo;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_env::{BoxStream, Env};
 
 use crate::Error;
+use crate::access::{Access, Callee, HANDSHAKE_MAX};
 use crate::latency::{Path, transfer_time, window_time, within};
 use crate::peers::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::watchdog::{Role, Silence, Watched};
@@ -48,6 +50,7 @@ pub(crate) enum Line {
 #[derive(Clone)]
 pub(crate) struct Dialer {
     env: Env,
+    access: Arc<Access>,
     pub(crate) path: Arc<Path>,
     /// Bound the measurements that run in the background.
     late_dials: Arc<Semaphore>,
@@ -55,29 +58,35 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    pub(crate) fn new(env: Env, path: Arc<Path>) -> Self {
-        Self { env, path, late_dials: Arc::new(Semaphore::new(1)), late_replies: Arc::new(Semaphore::new(2)) }
+    pub(crate) fn new(env: Env, access: Arc<Access>, path: Arc<Path>) -> Self {
+        Self {
+            env,
+            access,
+            path,
+            late_dials: Arc::new(Semaphore::new(1)),
+            late_replies: Arc::new(Semaphore::new(2)),
+        }
     }
 
     /// A connection that is opened on first use, and again by the next use after it broke.
-    pub(crate) fn lazy(&self, addr: String, line: Line) -> Connection {
+    pub(crate) fn lazy(&self, addr: String, line: Line, callee: Callee) -> Connection {
         let last_read = Arc::new(Mutex::new(Instant::now()));
         let shared = (self.clone(), addr, last_read.clone());
         let connector = tower::service_fn(move |_: Uri| {
             let (dialer, addr, last_read) = shared.clone();
             async move {
-                let error = match dialer.connect(addr).await {
-                    Ok(stream) => {
-                        let path = dialer.path.clone();
-                        let role = if line == Line::Urgent { Role::Control(path) } else { Role::Data(path) };
-                        let is_dead = move |silence: &Silence| is_dead(&dialer.path, line, silence);
-                        return Ok(TokioIo::new(Watched::new(stream, last_read, role, is_dead)));
-                    }
-                    Err(error) => error,
-                };
-                dialer.path.lost();
-                sleep(CONNECT_PENALTY).await;
-                Err(io::Error::new(error.kind(), NotConnected(error.to_string())))
+                let mut opened = dialer.open(&addr, line, callee, &last_read).await;
+                if callee == Callee::Stranger
+                    && matches!(opened, Err(DialError::Handshake(weir_auth::Error::OldRelease)))
+                    && dialer.access.may_call(Callee::Plaintext(None))
+                {
+                    opened = dialer.open(&addr, line, Callee::Plaintext(None), &last_read).await;
+                }
+                if opened.is_err() {
+                    dialer.path.lost();
+                    sleep(CONNECT_PENALTY).await;
+                }
+                opened.map(TokioIo::new).map_err(io::Error::other)
             }
         });
         let channel = Endpoint::from_static("http://weir")
@@ -89,7 +98,32 @@ impl Dialer {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .connect_with_connector_lazy(connector);
-        Connection { channel, line, dialer: self.clone(), last_read, trips: Arc::default() }
+        Connection { channel, callee, line, dialer: self.clone(), last_read, trips: Arc::default() }
+    }
+
+    /// The handshake runs under the watchdog and is not measured as part of the dial: it waits for the peer's process,
+    /// whose pauses say nothing about the network.
+    async fn open(
+        &self,
+        addr: &str,
+        line: Line,
+        callee: Callee,
+        last_read: &Arc<Mutex<Instant>>,
+    ) -> Result<BoxIo, DialError> {
+        if !self.access.may_call(callee) {
+            return Err(DialError::NoKey);
+        }
+        let stream = self.connect(addr.to_owned()).await.map_err(DialError::Connect)?;
+        let certified = stream.peer_certificate().is_some();
+        let (path, access, began) = (self.path.clone(), self.access.clone(), Instant::now());
+        let role = if line == Line::Urgent { Role::Control(path.clone()) } else { Role::Data(path.clone()) };
+        let is_dead = move |silence: &Silence| is_dead(&path, line, silence);
+        let stream = Watched::new(stream, last_read.clone(), role, is_dead, move || access.may_call(callee));
+        let opened = timeout(HANDSHAKE_MAX, self.access.connect(Box::new(stream), callee, certified)).await;
+        // A dial is suspended while no call waits for it. If the peer has given up since, the next call must fail as
+        // not sent, instead of with an unknown outcome.
+        let fresh = began.elapsed() < DEAD_AFTER * 2 + self.path.connect_slack() + self.path.reply_slack();
+        opened.ok().filter(|_| fresh).ok_or(DialError::HandshakeTimeout)?.map_err(DialError::Handshake)
     }
 
     async fn connect(&self, addr: String) -> io::Result<BoxStream> {
@@ -143,13 +177,42 @@ fn is_dead(path: &Path, line: Line, silence: &Silence) -> bool {
 /// Why a dial failed. A request that fails with this cause was never sent: the transport reports a failed dial only
 /// to the request that caused it.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct NotConnected(String);
+pub(crate) enum DialError {
+    #[error("{0}")]
+    Connect(io::Error),
+    #[error("{0}")]
+    Handshake(weir_auth::Error),
+    #[error("the peer handshake timed out")]
+    HandshakeTimeout,
+    #[error("the cluster map has no key for the node")]
+    NoKey,
+}
+
+impl DialError {
+    /// Looks for one in the chain of causes.
+    pub(crate) fn find<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e DialError> {
+        std::iter::successors(Some(error), |error| error.source())
+            .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
+    }
+
+    pub(crate) fn to_error(&self, peer: String) -> Error {
+        use weir_auth::Error::{NoSharedCredential, NotMember, OldRelease, Removed, Unprotected};
+        let reason = self.to_string();
+        match self {
+            Self::Handshake(Removed) => Error::Removed,
+            Self::Handshake(NoSharedCredential | NotMember | OldRelease | Unprotected) => {
+                Error::Refused { peer, reason }
+            }
+            _ => Error::NotConnected { peer, reason },
+        }
+    }
+}
 
 /// Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
+    pub(crate) callee: Callee,
     line: Line,
     dialer: Dialer,
     last_read: Arc<Mutex<Instant>>,
@@ -187,7 +250,13 @@ impl Connection {
         let established = self.trips.lock().began(began);
         let mut call = Box::pin(async move {
             let result = call.await;
-            let replied = !matches!(result, Err(Error::NotConnected { .. } | Error::Unreachable { .. }));
+            let replied = !matches!(
+                result,
+                Err(Error::NotConnected { .. }
+                    | Error::Unreachable { .. }
+                    | Error::Refused { .. }
+                    | Error::Removed)
+            );
             this.trips.lock().ended(replied);
             if replied && this.line == Line::Urgent {
                 let dial = if established { Duration::ZERO } else { this.path().connect_slack() / 2 };

@@ -29,7 +29,7 @@ pub enum Error {
         /// How long was waited, in milliseconds.
         millis: u64,
     },
-    /// The peer refused the call because it is meant for another cluster or node.
+    /// The peer refused the call because it is meant for another cluster or node, or authentication failed.
     #[error("peer {peer} rejected the request: {reason}")]
     Refused {
         /// Who was called.
@@ -71,4 +71,7 @@ pub enum Error {
     /// The request cannot be carried out in this state; the text says why.
     #[error("{0}")]
     Invalid(String),
+    /// A peer that proved its pinned key says that this node is no longer a member. Nothing was sent.
+    #[error("this node was removed from the cluster")]
+    Removed,
 }

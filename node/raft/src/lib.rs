@@ -8,6 +8,7 @@
 //! The library behind it (openraft) is not visible from outside. What an entry means, when to batch, and
 //! who may read what is left to the server.
 
+mod access;
 mod catch_up;
 mod compaction;
 mod connection;

@@ -1,12 +1,14 @@
 //! The inbound side of the peer protocol.
 //!
-//! Accepts connections, checks on every call that it comes from this cluster and is meant for this node,
+//! Authenticates connections, checks on every call that it comes from this cluster and is meant for this node,
 //! and hands it to the group or to the server's handler.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::future::Future;
-use std::sync::Arc;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,13 +18,16 @@ use http::{HeaderMap, Request, Response};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::{Mutex, RwLock};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Status, Streaming};
-use weir_env::time::Instant;
+use weir_auth::BoxIo;
+use weir_env::time::{Instant, timeout};
 use weir_env::{BoxFuture, BoxStream as Connection, Env, LARGE_BYTES, Listener, TaskHandle};
 use weir_store::GroupId;
 
+use crate::access::{Caller, HANDSHAKE_MAX, Origin};
 use crate::contact::Claim;
 use crate::heartbeat::cover_stalls;
 use crate::peers::{
@@ -42,6 +47,18 @@ const DEAD_AFTER: Duration = Duration::from_secs(6);
 /// Calls that a peer may cancel before this node has read them. Each forwarded client that disconnects cancels one,
 /// and exceeding the limit fails all calls on the connection.
 const CANCELLED_CALLS_MAX: usize = 1 << 20;
+/// The largest request of a caller that is not a member.
+const ADMISSION_BYTES_MAX: usize = 1 << 20;
+/// The calls that such a caller may have open on one connection.
+const ADMISSION_CALLS_MAX: u32 = 8;
+/// The kind of the call that bootstrap makes, which protected mode does not refuse.
+const BOOTSTRAP_KIND: u16 = 1;
+/// Rejected connections are logged at most this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+const NOT_A_MEMBER: &str = "the caller has not authenticated as a member";
+const PROTECTED: &str = "protected mode refuses nodes from other machines because the cluster has no credential: set \
+                         cluster-secret or a password on every node, or turn protected-mode off";
 
 /// The groups of this node; they may register and leave at any time.
 #[derive(Clone, Default)]
@@ -80,6 +97,8 @@ pub struct CallFrom {
     /// Whether cluster id, sender and receiver all match; only then the other fields can be trusted to
     /// name a member of this cluster.
     pub verified: bool,
+    /// Whether the caller may bootstrap and join: it is a member, has proved a credential, or needs none.
+    pub admitted: bool,
     /// The number the caller gives itself; 0 before it has one.
     pub node: NodeId,
     /// The identity the caller gives itself, 40 hex digits.
@@ -112,7 +131,7 @@ pub async fn serve_peers(
         "heartbeats",
         Box::pin(cover_stalls(env.clone(), peers.clone(), groups.clone(), ended)),
     );
-    let service = Arc::new(PeerService { peers, groups, handler });
+    let service = Arc::new(PeerService { peers, groups, handler, rejection_logged: Mutex::default() });
     let mut connections: Vec<TaskHandle> = Vec::new();
     tokio::pin!(shutdown);
     loop {
@@ -122,9 +141,9 @@ pub async fn serve_peers(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _)) => {
+            Ok((stream, from)) => {
                 connections.retain(|connection| !connection.is_finished());
-                let serve = connection_task(service.clone(), stream);
+                let serve = connection_task(service.clone(), stream, from.ip());
                 connections.push(env.spawn.spawn("peer connection", serve));
             }
             Err(error) => {
@@ -141,24 +160,45 @@ pub async fn serve_peers(
 
 /// Boxed, so that the HTTP/2 server is compiled here and not in every crate that calls [`serve_peers`].
 #[inline(never)]
-fn connection_task(service: Arc<PeerService>, stream: Connection) -> BoxFuture<'static, ()> {
-    Box::pin(serve_connection(service, stream))
+fn connection_task(service: Arc<PeerService>, stream: Connection, from: IpAddr) -> BoxFuture<'static, ()> {
+    Box::pin(serve_connection(service, stream, from))
 }
 
-async fn serve_connection(service: Arc<PeerService>, stream: Connection) {
-    let peers = service.peers.clone();
-    let stream = Watched::new(
-        stream,
-        Arc::new(Mutex::new(Instant::now())),
-        Role::Inbound,
-        move |silence: &Silence| {
-            silence.length
-                >= DEAD_AFTER + silence.draining + peers.extra_latency() * 4 + peers.local().queue_delay()
-        },
-    );
+/// Runs before HTTP/2, so a caller that fails it reaches no method and no large buffer.
+async fn authenticate(
+    peers: &Peers,
+    stream: Connection,
+    ip: IpAddr,
+) -> Result<(BoxIo, Caller), weir_auth::Error> {
+    let identified = Arc::new(OnceLock::new());
+    let (measured, access, caller) = (peers.clone(), peers.access().clone(), identified.clone());
+    let is_dead = move |silence: &Silence| {
+        silence.length
+            >= DEAD_AFTER + silence.draining + measured.extra_latency() * 4 + measured.local().queue_delay()
+    };
+    let is_allowed = move || caller.get().is_none_or(|caller| access.may_serve(caller));
+    let stream =
+        Watched::new(stream, Arc::new(Mutex::new(Instant::now())), Role::Inbound, is_dead, is_allowed);
+    // Peeks at one byte. Later reads bypass a buffer this small.
+    let mut stream = BufReader::with_capacity(1, stream);
+    let first =
+        *stream.fill_buf().await?.first().ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+    let origin =
+        Origin { ip, certificate: stream.get_ref().get_ref().peer_certificate(), plaintext: first == b'P' };
+    let (stream, caller) = peers.access().accept(Box::new(stream), origin).await?;
+    Ok((stream, identified.get_or_init(|| caller).clone()))
+}
+
+async fn serve_connection(service: Arc<PeerService>, stream: Connection, from: IpAddr) {
+    let (stream, caller) = match timeout(HANDSHAKE_MAX, authenticate(&service.peers, stream, from)).await {
+        Ok(Ok(accepted)) => accepted,
+        Ok(Err(error)) => return service.log_rejection(from, &error),
+        Err(_) => return,
+    };
+    let calls_max = matches!(caller, Caller::Admitted(_)).then_some(ADMISSION_CALLS_MAX);
     let serve = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let service = service.clone();
-        async move { Ok::<_, Infallible>(service.handle(request).await) }
+        let (service, caller) = (service.clone(), caller.clone());
+        async move { Ok::<_, Infallible>(service.handle(&caller, request).await) }
     });
     let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
         // Nobody reads it, and it is wall time on the wire: runs of one seed would differ.
@@ -170,7 +210,7 @@ async fn serve_connection(service: Arc<PeerService>, stream: Connection) {
         .max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(None)
+        .max_concurrent_streams(calls_max)
         .serve_connection(TokioIo::new(stream), serve)
         .await;
     if let Err(error) = served {
@@ -182,14 +222,32 @@ struct PeerService {
     peers: Peers,
     groups: Registry,
     handler: Arc<dyn PeerHandler>,
+    rejection_logged: Mutex<Option<Instant>>,
 }
 
 impl PeerService {
-    async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
+    fn log_rejection(&self, from: IpAddr, error: &weir_auth::Error) {
+        use weir_auth::Error::{Io, NoSharedCredential, Starting};
+        let mut logged = self.rejection_logged.lock();
+        if matches!(error, Io(_) | Starting) || logged.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        if matches!(error, NoSharedCredential) {
+            tracing::warn!(%from, %error, "rejected a new node");
+        } else if self.peers.made().elapsed() >= LOG_INTERVAL {
+            tracing::info!(%from, %error, "rejected a peer connection");
+        } else {
+            // Members call a starting node before it has loaded their keys.
+            return;
+        }
+        *logged = Some(Instant::now());
+    }
+
+    async fn handle(&self, caller: &Caller, request: Request<Incoming>) -> Response<Body> {
         let request = request.map(|body| metered(Body::new(body), self.peers.local().clone()));
         match request.uri().path() {
-            method::CALL => self.call(request).await,
-            path @ (method::APPEND | method::BEAT) => match self.group(request.headers()) {
+            method::CALL => self.call(caller, request).await,
+            path @ (method::APPEND | method::BEAT) => match self.group(caller, request.headers()) {
                 Ok(group) if path == method::BEAT => beats(group, request).await,
                 Ok(group) => append(group, request).await,
                 Err(status) => status.into_http(),
@@ -198,7 +256,7 @@ impl PeerService {
                 let Some(method) = UnaryMethod::of(path) else {
                     return Status::unimplemented("no such method").into_http();
                 };
-                match self.group(request.headers()) {
+                match self.group(caller, request.headers()) {
                     Ok(group) => unary(group, method, request).await,
                     Err(status) => status.into_http(),
                 }
@@ -207,13 +265,22 @@ impl PeerService {
     }
 
     /// The group a verified call is meant for.
-    fn group(&self, headers: &HeaderMap) -> Result<Group, Status> {
-        self.verify(headers).map_err(Status::permission_denied)?;
+    fn group(&self, caller: &Caller, headers: &HeaderMap) -> Result<Group, Status> {
+        self.verify(caller, headers).map_err(Status::permission_denied)?;
         let id = number(headers, HEADER_GROUP).ok_or_else(|| Status::not_found(NO_GROUP))?;
         self.groups.get(GroupId(id as u32)).ok_or_else(|| Status::not_found(NO_GROUP))
     }
 
-    fn verify(&self, headers: &HeaderMap) -> Result<(), String> {
+    fn verify(&self, caller: &Caller, headers: &HeaderMap) -> Result<(), String> {
+        let from = number(headers, HEADER_FROM).unwrap_or_default();
+        let authentic = match caller {
+            Caller::Keyed(node, _) => *node == from,
+            Caller::Admitted(_) => false,
+            Caller::Plaintext => !self.peers.access().is_removed(from),
+        };
+        if !authentic || !self.peers.access().may_serve(caller) {
+            return Err(NOT_A_MEMBER.to_owned());
+        }
         let identity = self.peers.identity();
         let cluster = text(headers, HEADER_CLUSTER);
         if cluster != identity.cluster_id || cluster.is_empty() {
@@ -223,7 +290,6 @@ impl PeerService {
         if number(headers, HEADER_TO) != Some(me) {
             return Err(format!("this is node {me}, not {}", text(headers, HEADER_TO)));
         }
-        let from = number(headers, HEADER_FROM).unwrap_or_default();
         if from == me {
             return Err(format!("the caller claims to be this node, {me}"));
         }
@@ -235,21 +301,30 @@ impl PeerService {
         }
     }
 
-    async fn call(&self, request: Request<Body>) -> Response<Body> {
+    async fn call(&self, caller: &Caller, request: Request<Body>) -> Response<Body> {
         let headers = request.headers();
+        let verified = self.verify(caller, headers);
         let from = CallFrom {
-            verified: self.verify(headers).is_ok(),
+            verified: verified.is_ok(),
+            admitted: self.peers.access().may_serve(caller),
             node: number(headers, HEADER_FROM).unwrap_or_default(),
             node_hex: text(headers, HEADER_FROM_HEX).to_owned(),
             cluster_id: text(headers, HEADER_CLUSTER).to_owned(),
         };
         // A caller that names the receiver is past bootstrap and must be right about it.
         if headers.contains_key(HEADER_TO)
-            && let Err(reason) = self.verify(headers)
+            && let Err(reason) = verified
         {
             return Status::permission_denied(reason).into_http();
         }
         let kind = number(headers, HEADER_KIND).unwrap_or_default() as u16;
+        let mut server = server();
+        if let (Caller::Admitted(grant), Some(auth)) = (caller, self.peers.authenticator()) {
+            if kind != BOOTSTRAP_KIND && grant.is_bootstrap_only(&auth) {
+                return Status::permission_denied(PROTECTED).into_http();
+            }
+            server = server.max_decoding_message_size(ADMISSION_BYTES_MAX);
+        }
         let handler = self.handler.clone();
         let large = Arc::new(Mutex::new(None));
         let answer = tower::service_fn(|request: tonic::Request<Bytes>| {
@@ -263,7 +338,7 @@ impl PeerService {
                 Ok::<_, Status>(tonic::Response::new(answer))
             }
         });
-        let response = server().unary(answer, request).await;
+        let response = server.unary(answer, request).await;
         response.map(|body| large.lock().take().map_or(body, uncopied))
     }
 }

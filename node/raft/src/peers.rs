@@ -17,11 +17,13 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 use tower::ServiceExt;
+use weir_auth::Authenticator;
 use weir_env::time::Instant;
 use weir_env::{Env, in_place_if_large};
 use weir_store::GroupId;
 
-use crate::connection::{Connection, Dialer, Line, NotConnected};
+use crate::access::Access;
+use crate::connection::{Connection, DialError, Dialer, Line};
 use crate::latency::{Local, Path, excess};
 use crate::watchdog::metered;
 use crate::{Error, NodeId};
@@ -81,6 +83,7 @@ pub struct Peers(Arc<Inner>);
 
 struct Inner {
     env: Env,
+    access: Arc<Access>,
     me: RwLock<Me>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// Connections by address, for calls made before node numbers are known.
@@ -106,8 +109,15 @@ struct Peer {
 impl Peers {
     /// Nothing is dialed until the first call.
     pub fn new(env: Env, me: NodeId, identity: PeerIdentity) -> Self {
+        let access = Arc::new(Access::default());
+        access.set_me(me, &identity.cluster_id);
+        Self::with_access(env, me, identity, access)
+    }
+
+    fn with_access(env: Env, me: NodeId, identity: PeerIdentity, access: Arc<Access>) -> Self {
         Self(Arc::new(Inner {
             env,
+            access,
             me: RwLock::new(Me { id: me, identity }),
             peers: RwLock::default(),
             by_addr: RwLock::default(),
@@ -116,9 +126,13 @@ impl Peers {
         }))
     }
 
-    /// Clients of the same node that share no connection with these. Addresses are not copied.
+    /// Clients of the same node that share no connection with these. Keys are shared; addresses are not copied.
     pub(crate) fn detached(&self) -> Self {
-        Self::new(self.0.env.clone(), self.me(), self.identity())
+        Self::with_access(self.0.env.clone(), self.me(), self.identity(), self.0.access.clone())
+    }
+
+    pub(crate) fn access(&self) -> &Arc<Access> {
+        &self.0.access
     }
 
     pub(crate) fn local(&self) -> &Arc<Local> {
@@ -150,6 +164,7 @@ impl Peers {
 
     /// Replaces this node's number and identity, for when bootstrap has settled them.
     pub fn set_me(&self, me: NodeId, identity: PeerIdentity) {
+        self.0.access.set_me(me, &identity.cluster_id);
         *self.0.me.write() = Me { id: me, identity };
     }
 
@@ -177,6 +192,33 @@ impl Peers {
         *self.peer(node).hex.write() = Some(hex);
     }
 
+    /// Gives this node its key and credentials. Without them it speaks only the plaintext protocol.
+    pub fn set_authenticator(&self, auth: Authenticator) {
+        self.0.access.set_authenticator(auth);
+    }
+
+    /// What [`Peers::set_authenticator`] has set.
+    pub fn authenticator(&self) -> Option<Arc<Authenticator>> {
+        self.0.access.authenticator()
+    }
+
+    /// Pins a member's public key. New calls to it are authenticated; open plaintext calls may finish.
+    pub fn set_node_key(&self, node: NodeId, key: [u8; 32]) {
+        self.0.access.pin(node, key);
+    }
+
+    /// Stops accepting and dialing unauthenticated connections, and cuts the open ones. Cannot be undone.
+    pub fn require_authentication(&self) {
+        self.0.access.enforce();
+    }
+
+    /// Forgets every node up to `last_number` that is not in `members`, and cuts its connections. Its calls fail with
+    /// [`Error::Removed`] from now on. Numbers are never reused, so an outdated list changes nothing.
+    pub fn retain_members(&self, members: &[NodeId], last_number: NodeId) {
+        self.0.access.remove((1..=last_number).filter(|node| !members.contains(node)));
+        self.0.peers.write().retain(|node, _| !self.0.access.is_removed(*node));
+    }
+
     /// Where a node is reached, if known.
     pub fn addr(&self, node: NodeId) -> Option<String> {
         let peer = self.0.peers.read().get(&node).cloned()?;
@@ -199,7 +241,8 @@ impl Peers {
     ///
     /// # Errors
     /// [`Error::Unreachable`] and [`Error::Timeout`] leave open whether the peer acted. After [`Error::NotConnected`],
-    /// [`Error::NoAddress`] and [`Error::Refused`] it did not; after [`Error::Remote`] its handler says so in words.
+    /// [`Error::NoAddress`], [`Error::Refused`] and [`Error::Removed`] it did not;
+    /// after [`Error::Remote`] its handler says so in words.
     pub async fn call(
         &self,
         to: NodeId,
@@ -246,8 +289,8 @@ impl Peers {
         }
     }
 
-    /// Asks whoever listens at `addr` (`host:port`); for before node numbers are known. The receiver
-    /// decides what an unverified caller may ask.
+    /// Asks whoever listens at `addr` (`host:port`); for before node numbers are known. Both sides prove a
+    /// credential, and the receiver decides what a caller that is not a member may ask.
     ///
     /// # Errors
     /// As [`Peers::call`].
@@ -258,7 +301,8 @@ impl Peers {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Error> {
-        let dial = || self.dialer(addr.to_owned()).lazy(addr.to_owned(), Line::Urgent);
+        let dial =
+            || self.dialer(addr.to_owned()).lazy(addr.to_owned(), Line::Urgent, self.0.access.callee(None));
         let connection = self.0.by_addr.write().entry(addr.to_owned()).or_insert_with(dial).clone();
         let mut request = Request::new(payload);
         self.sign(&mut request, None);
@@ -341,13 +385,17 @@ impl Peers {
     }
 
     fn dialer(&self, name: String) -> Dialer {
-        Dialer::new(self.0.env.clone(), Path::new(name, self.0.local.clone()))
+        Dialer::new(self.0.env.clone(), self.0.access.clone(), Path::new(name, self.0.local.clone()))
     }
 
     fn connection(&self, to: NodeId, line: Line) -> Result<Connection, Error> {
-        let peer = self.peer(to);
+        if self.0.access.is_removed(to) {
+            return Err(Error::NoAddress(to));
+        }
+        let (peer, callee) = (self.peer(to), self.0.access.callee(Some(to)));
+        let is_usable = |connection: &Connection| connection.callee == callee && !connection.is_suspect();
         if let Some(connection) = &peer.connections.read()[line as usize]
-            && !connection.is_suspect()
+            && is_usable(connection)
         {
             return Ok(connection.clone());
         }
@@ -357,8 +405,8 @@ impl Peers {
         }
         let slot = &mut peer.connections.write()[line as usize];
         // Calls that are open on a suspect connection continue there: it may only be slow.
-        slot.take_if(|connection| connection.is_suspect());
-        Ok(slot.get_or_insert_with(|| peer.dialer.lazy(addr, line)).clone())
+        slot.take_if(|connection| !is_usable(connection));
+        Ok(slot.get_or_insert_with(|| peer.dialer.lazy(addr, line, callee)).clone())
     }
 
     fn sign<T>(&self, request: &mut Request<T>, to: Option<NodeId>) {
@@ -404,18 +452,6 @@ async fn unary(
     Ok(response.map_err(|status| refusal(path.name(), &status))?.into_inner())
 }
 
-fn is_not_connected(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let io = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        if error.is::<NotConnected>() || io.is_some_and(|inner| inner.is::<NotConnected>()) {
-            return true;
-        }
-        next = error.source();
-    }
-    false
-}
-
 fn unreachable(peer: &str, error: &dyn std::error::Error) -> Error {
     Error::Unreachable { peer: peer.to_owned(), reason: innermost(error) }
 }
@@ -437,8 +473,10 @@ pub(crate) fn refusal(peer: &str, status: &Status) -> Error {
         Code::NotFound if reason == NO_GROUP => Error::Invalid(reason),
         Code::Aborted => Error::Remote { peer, reason },
         Code::DeadlineExceeded => Error::Timeout { peer, millis: 0 },
-        _ if is_not_connected(status) => Error::NotConnected { peer, reason: innermost(status) },
-        _ => Error::Unreachable { peer, reason: innermost(status) },
+        _ => match DialError::find(status) {
+            Some(error) => error.to_error(peer),
+            None => Error::Unreachable { peer, reason: innermost(status) },
+        },
     }
 }
 

@@ -45,10 +45,12 @@ pub(crate) enum Role {
     Inbound,
 }
 
-/// A connection that fails with `TimedOut` once `is_dead` says so.
+/// A connection that fails with `TimedOut` once `is_dead` says so, and passes no more bytes once `is_allowed`
+/// returns false. Pings make an idle connection notice that too.
 pub(crate) struct Watched<F> {
     stream: BoxStream,
     is_dead: F,
+    is_allowed: Box<dyn Fn() -> bool + Send>,
     last_read: Arc<Mutex<Instant>>,
     role: Role,
     /// Checks made since the last read.
@@ -58,10 +60,36 @@ pub(crate) struct Watched<F> {
 }
 
 impl<F: Fn(&Silence) -> bool + Unpin> Watched<F> {
-    pub(crate) fn new(stream: BoxStream, last_read: Arc<Mutex<Instant>>, role: Role, is_dead: F) -> Self {
+    pub(crate) fn new(
+        stream: BoxStream,
+        last_read: Arc<Mutex<Instant>>,
+        role: Role,
+        is_dead: F,
+        is_allowed: impl Fn() -> bool + Send + 'static,
+    ) -> Self {
         let now = Instant::now();
         *last_read.lock() = now;
-        Self { stream, is_dead, last_read, role, checks: 0, drained_at: now, timer: Box::pin(sleep(QUIET)) }
+        Self {
+            stream,
+            is_dead,
+            is_allowed: Box::new(is_allowed),
+            last_read,
+            role,
+            checks: 0,
+            drained_at: now,
+            timer: Box::pin(sleep(QUIET)),
+        }
+    }
+
+    pub(crate) fn get_ref(&self) -> &BoxStream {
+        &self.stream
+    }
+
+    fn check_allowed(&self) -> io::Result<()> {
+        if (self.is_allowed)() {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection is no longer authorized"))
     }
 
     fn poll_dead(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
@@ -113,6 +141,7 @@ impl<F: Fn(&Silence) -> bool + Unpin> AsyncRead for Watched<F> {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_allowed()?;
         let read = Pin::new(&mut self.stream).poll_read(cx, out);
         match read {
             Poll::Pending => return self.poll_dead(cx).map(Err),
@@ -127,6 +156,7 @@ impl<F: Fn(&Silence) -> bool + Unpin> AsyncRead for Watched<F> {
 
 impl<F: Fn(&Silence) -> bool + Unpin> AsyncWrite for Watched<F> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_allowed()?;
         let result = Pin::new(&mut self.stream).poll_write(cx, data);
         self.wrote(cx, result)
     }
@@ -136,6 +166,7 @@ impl<F: Fn(&Silence) -> bool + Unpin> AsyncWrite for Watched<F> {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_allowed()?;
         let result = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
         self.wrote(cx, result)
     }

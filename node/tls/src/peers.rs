@@ -1,7 +1,7 @@
 //! Nodes among themselves: both sides show a certificate and check the other's.
 //!
-//! An authority often signs clients' certificates too. So that none of those can pass for a node, the one who dials
-//! has to show a certificate for the host of some node, as the one who is dialed has to for its own.
+//! An authority often signs clients' certificates too, so the caller's name must be checked as well: against a fixed
+//! list in the TLS handshake, or afterwards by the protocol above.
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,6 +38,20 @@ impl PeerNet {
         hosts: Vec<String>,
     ) -> Result<PeerNet, Error> {
         let server = Server::new(clock.clone(), material, ClientAuth::Named, hosts)?;
+        Ok(PeerNet { below, server, dialer: Dialer::new(clock, material, Trust::Checked)? })
+    }
+
+    /// Accepts every certificate of a trusted authority. The user of an accepted connection must check
+    /// [`weir_env::Stream::peer_certificate`], or require another credential.
+    ///
+    /// # Errors
+    /// As [`PeerNet::new`].
+    pub fn for_any_host(
+        below: Arc<dyn Net>,
+        clock: Arc<dyn Clock>,
+        material: &Material,
+    ) -> Result<PeerNet, Error> {
+        let server = Server::new(clock.clone(), material, ClientAuth::Yes, Vec::new())?;
         Ok(PeerNet { below, server, dialer: Dialer::new(clock, material, Trust::Checked)? })
     }
 

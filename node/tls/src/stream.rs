@@ -6,10 +6,13 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use rustls::client::verify_server_name;
+use rustls::pki_types::CertificateDer;
+use rustls::server::ParsedCertificate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsStream};
 use weir_env::time::{Instant, Sleep, sleep_until};
-use weir_env::{BoxStream, Stream};
+use weir_env::{BoxStream, Certificate, Stream};
 
 use crate::{Error, HANDSHAKE_MAX, Reason};
 
@@ -78,6 +81,20 @@ impl Stream for Secured {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         copied(&self.local)
+    }
+
+    fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
+        let Stage::Open(stream) = &self.stage else { return None };
+        Some(Box::new(EndEntity(stream.get_ref().1.peer_certificates()?.first()?.clone())))
+    }
+}
+
+struct EndEntity(CertificateDer<'static>);
+
+impl Certificate for EndEntity {
+    fn names(&self, host: &str) -> bool {
+        let Ok(name) = crate::dialer::name(host) else { return false };
+        ParsedCertificate::try_from(&self.0).and_then(|parsed| verify_server_name(&parsed, &name)).is_ok()
     }
 }
 

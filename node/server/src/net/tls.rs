@@ -11,7 +11,7 @@ use weir_cluster::Error;
 use weir_config::{Config, TlsAuthClients};
 use weir_env::time::sleep;
 use weir_env::{Env, Listener};
-use weir_tls::{ClientAuth, Files, Material, PeerNet, Server};
+use weir_tls::{ClientAuth, Dialer, Files, Material, PeerNet, Server, Trust};
 
 /// A changed file is noticed within this time.
 const LOOK: Duration = Duration::from_secs(2);
@@ -59,15 +59,19 @@ impl Tls {
             false => None,
             true => Some(Server::new(env.clock.clone(), &material, auth, Vec::new()).map_err(refused)?),
         };
-        let hosts = config.cluster.iter().map(|member| member.host.clone()).collect();
+        // The peer handshake checks the caller's name, because members change.
         let peers = match config.tls_cluster {
             false => None,
             true => {
-                Some(PeerNet::new(env.net.clone(), env.clock.clone(), &material, hosts).map_err(refused)?)
+                Some(PeerNet::for_any_host(env.net.clone(), env.clock.clone(), &material).map_err(refused)?)
             }
         };
+        // `cluster` is absent on a node that joined, and may be outdated on one that moved.
+        let hosts = config.me().map(|me| me.host.clone()).into_iter().chain([config.advertise.clone()]);
+        let peer_host = hosts
+            .filter(|host| config.tls_cluster && !host.is_empty())
+            .min_by_key(|host| material.check_trusted_for(host, &*env.clock).is_err());
         let current = Mutex::new(Current { files, material, trouble: None });
-        let peer_host = config.me().filter(|_| config.tls_cluster).map(|me| me.host.clone());
         let tls = Tls { env: env.clone(), current, clients, peers, peer_host };
         tls.report_defect(&mut tls.current.lock());
         Ok(Some(Arc::new(tls)))
@@ -76,6 +80,11 @@ impl Tls {
     /// Secures the connections of clients.
     pub fn clients(&self) -> Option<&Server> {
         self.clients.as_ref()
+    }
+
+    /// Dials the TLS client port of another node. `None` if no authority is configured.
+    pub fn dialer(&self) -> Option<Dialer> {
+        Dialer::new(self.env.clock.clone(), &self.current.lock().material, Trust::Checked).ok()
     }
 
     /// The world in which connections to other nodes are secured.

@@ -1,0 +1,1 @@
+//! Both handshakes over in-memory streams.
