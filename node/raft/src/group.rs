@@ -4,11 +4,12 @@
 //! why, reads and proposals are refused, and every proposal that still waited is settled.
 
 mod probes;
+pub(crate) mod roster;
 mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use tonic::Status;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, Env, TaskHandle};
-use weir_store::{GroupId, GroupLog, SnapshotStore};
+use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
 
 use crate::catch_up::CatchUp;
 use crate::compaction::{Compaction, Compactor};
@@ -31,7 +32,7 @@ use crate::latency::{Path, within};
 use crate::lease::Lease;
 use crate::log_pins::{LogPins, Pinning};
 use crate::log_store::LogStore;
-use crate::lost_tail::{LostTail, Question, Standing};
+use crate::lost_tail::{LostTail, Question, Standing, term_of};
 use crate::machine::{Applier, SharedMachine};
 use crate::network::Network;
 use crate::propose::{PROPOSAL_BYTES_MAX, Waiting};
@@ -40,7 +41,7 @@ use crate::reversion::Reversions;
 use crate::snapshot_file::SnapshotFile;
 use crate::snapshot_receiver::Receiver;
 use crate::status::Publisher;
-use crate::types::{LogId, Raft, TypeConfig, inspect, why};
+use crate::types::{LogId, Raft, TypeConfig, Vote, inspect, log_id, why};
 use crate::{
     Error, Fate, GroupStatus, NodeId, Nonce, Peers, ProposeError, ReadError, StateMachine, Watermark,
     runtime, wire,
@@ -147,6 +148,8 @@ struct Inner {
     contact: Arc<Contact>,
     elector: Arc<Elector>,
     last_tick: LastTick,
+    /// The last term in which this replica began to transfer its leadership.
+    resigned_term: AtomicU64,
     tasks: Mutex<Vec<TaskHandle>>,
 }
 
@@ -157,15 +160,25 @@ impl Group {
     /// # Errors
     /// [`Error::Storage`]: the log or a snapshot cannot be read; this replica must not serve.
     pub async fn start(options: GroupOptions) -> Result<Group, Error> {
-        // An async body is compiled in each crate that awaits it. The box keeps all of openraft in this one.
-        #[inline(never)]
-        fn boxed(options: GroupOptions) -> BoxFuture<'static, Result<Group, Error>> {
-            Box::pin(Group::open(options))
-        }
-        boxed(options).await
+        Group::start_above(options, None).await
     }
 
-    async fn open(options: GroupOptions) -> Result<Group, Error> {
+    /// [`Group::start`] for a replica whose node may have held, and deleted, an earlier one. `floor` is a committed
+    /// entry at or after that replica's removal. Older leaders and candidates may still count on what the deleted replica
+    /// promised, so this one rejects them.
+    ///
+    /// # Errors
+    /// As [`Group::start`].
+    // An async body is compiled in each crate that awaits it. The box keeps all of openraft in this one.
+    #[inline(never)]
+    pub fn start_above(
+        options: GroupOptions,
+        floor: Option<LogPosition>,
+    ) -> BoxFuture<'static, Result<Group, Error>> {
+        Box::pin(Group::open(options, floor))
+    }
+
+    async fn open(options: GroupOptions, floor: Option<LogPosition>) -> Result<Group, Error> {
         let GroupOptions {
             id,
             me,
@@ -180,6 +193,11 @@ impl Group {
         } = options;
         runtime::seed_process(env.rng.u64());
         let config = config(id, timings, log.may_lose_tail())?;
+        if let Some(floor) = floor.filter(|floor| floor.term > term_of(&log)) {
+            // No node has the number 0, so this grants nothing.
+            let vote = wire::encode_vote(&Vote::new(floor.term, 0));
+            log.save_vote(vote).await.map_err(|error| Error::Storage(error.to_string()))?;
+        }
         let (waiting, never_appended) = Waiting::new();
         let lease = Arc::new(Lease::new(timings, peers.clone()));
         let log_store = LogStore::new(log.clone(), waiting.clone(), lease.clone());
@@ -201,7 +219,7 @@ impl Group {
         )
         .await
         .map_err(|error| Error::Storage(error.to_string()))?;
-        let lost_tail = LostTail::new(me, log.clone());
+        let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
         let network = Network {
             peers: peers.clone(),
@@ -313,6 +331,7 @@ impl Group {
             contact,
             elector,
             last_tick,
+            resigned_term: AtomicU64::new(0),
             tasks: Mutex::new(tasks),
         })))
     }
@@ -456,6 +475,12 @@ impl Group {
         &self.0.applied
     }
 
+    /// Whether this leader has begun a leadership transfer, and so accepts no proposals.
+    pub fn is_transferring(&self) -> bool {
+        let term = self.0.resigned_term.load(Ordering::Acquire);
+        term > 0 && term == self.0.status.borrow().term
+    }
+
     /// Hands leadership to `to` and returns once it leads.
     ///
     /// # Errors
@@ -478,6 +503,7 @@ impl Group {
         self.0.elector.check_successor(to).await?;
         if let Some(vote) = self.lease().vote().filter(|vote| vote.leader_id.voted_for == self.0.elector.me) {
             self.lease().resign(vote, to);
+            self.0.resigned_term.store(vote.leader_id.term, Ordering::Release);
         }
         self.0.raft.trigger().transfer_leader(to).await.map_err(|error| Error::Stopped(error.to_string()))?;
         let taken = status.wait_for(|status| status.leader == Some(to) || status.stopped.is_some());

@@ -45,6 +45,7 @@ mod tests;
 pub use compaction::SnapshotStats;
 pub use contact::LeaderContact;
 pub use error::Error;
+pub use group::roster::Roster;
 pub use group::{Group, GroupMetrics, GroupOptions, RaftTimings};
 pub use machine::{Committed, SnapshotSink, SnapshotSource, StateMachine};
 pub use peer_server::{CallFrom, PeerHandler, Registry, serve_peers};

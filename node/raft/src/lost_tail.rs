@@ -56,16 +56,19 @@ impl Standing {
 /// Whether this replica's log may lack entries that it had confirmed, and what it may do meanwhile.
 pub(crate) struct LostTail {
     me: NodeId,
+    group: GroupId,
     log: GroupLog,
+    /// An entry that every leader must have: see [`crate::Group::start_above`].
+    required: Option<LogId>,
     lost: watch::Sender<bool>,
     /// The longest log of all voters, once each has told.
     floor: Mutex<Option<Option<LogId>>>,
 }
 
 impl LostTail {
-    pub(crate) fn new(me: NodeId, log: GroupLog) -> Arc<Self> {
+    pub(crate) fn new(me: NodeId, group: GroupId, log: GroupLog, required: Option<LogId>) -> Arc<Self> {
         let lost = watch::Sender::new(log.tail_may_be_lost());
-        Arc::new(Self { me, log, lost, floor: Mutex::default() })
+        Arc::new(Self { me, group, log, required, lost, floor: Mutex::default() })
     }
 
     pub(crate) fn watch(&self) -> watch::Receiver<bool> {
@@ -74,6 +77,9 @@ impl LostTail {
 
     /// Whether this replica may help to elect a leader whose log ends with `last`, itself included.
     pub(crate) fn may_elect(&self, last: Option<&LogId>) -> Result<(), String> {
+        if last < self.required.as_ref() {
+            return Err("the candidate lacks a committed membership change".to_owned());
+        }
         if !*self.lost.borrow() {
             return Ok(());
         }
@@ -101,7 +107,7 @@ impl LostTail {
         if !*self.lost.borrow() {
             return;
         }
-        let group = self.log.id();
+        let group = self.group;
         tracing::warn!(
             group = group.0,
             "unsynced log entries may have been lost in a power loss; voting is restricted until this \
@@ -155,7 +161,7 @@ impl LostTail {
         timeout: Duration,
     ) -> usize {
         let mut count = 0;
-        for theirs in self.ask(peers, self.log.id(), voters, timeout).await.into_iter().flatten() {
+        for theirs in self.ask(peers, self.group, voters, timeout).await.into_iter().flatten() {
             // An entry of both logs stands for all before it.
             let synced = theirs.synced.filter(|synced| synced.index >= index);
             count += usize::from(synced.is_some() && self.holds(synced).await);
@@ -211,7 +217,7 @@ impl LostTail {
 }
 
 /// The term of the group's last vote.
-fn term_of(log: &GroupLog) -> u64 {
+pub(crate) fn term_of(log: &GroupLog) -> u64 {
     let vote = log.state().vote.and_then(|vote| wire::decode_vote(vote).ok());
     vote.map_or(0, |vote| vote.leader_id.term)
 }

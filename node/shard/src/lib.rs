@@ -43,5 +43,5 @@ pub use limits::{Limits, Unanswered};
 pub use metrics::ShardMetrics;
 pub use registry::Shards;
 pub use services::{EventSink, Services};
-pub use start::{ShardOptions, start};
+pub use start::{ShardOptions, start, start_above};
 pub use types::{Answer, Park, ReadMode, Unblock};

@@ -39,6 +39,11 @@ impl Shards {
         max > 0 && self.data_bytes() > max
     }
 
+    /// Removes one, without stopping it.
+    pub fn remove(&self, id: ShardId) -> Option<ShardHandle> {
+        Arc::make_mut(&mut self.0.write()).remove(&id)
+    }
+
     /// Adds one.
     pub fn insert(&self, shard: ShardHandle) {
         let mut slot = self.0.write();

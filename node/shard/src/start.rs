@@ -68,6 +68,17 @@ pub struct ShardOptions {
 /// # Errors
 /// What the Raft group says: a damaged snapshot or log, a failed disk.
 pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Error> {
+    start_above(options, None).await
+}
+
+/// [`start()`] with the floor of [`Group::start_above`].
+///
+/// # Errors
+/// As [`start()`].
+pub async fn start_above(
+    options: ShardOptions,
+    floor: Option<weir_store::LogPosition>,
+) -> Result<ShardHandle, weir_raft::Error> {
     let (garbage, garbage_queue) = mpsc::unbounded_channel();
     let (full, space_low) = watch::channel(*options.space_low.borrow());
     let core =
@@ -75,7 +86,7 @@ pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Erro
     // Before the group: replaying the log produces garbage too.
     let freeing = background::free_garbage(garbage_queue, options.env.spawn.clone(), core.metrics.clone());
     options.env.spawn.spawn("shard-garbage", Box::pin(freeing));
-    let group = Group::start(GroupOptions {
+    let group = GroupOptions {
         id: options.id.group(),
         me: options.me,
         timings: options.timings,
@@ -86,8 +97,8 @@ pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Erro
         machine: Box::new(Applier { core: core.clone() }),
         founders: options.replicas,
         snapshot_log_bytes: options.snapshot_log_bytes,
-    })
-    .await?;
+    };
+    let group = Group::start_above(group, floor).await?;
     core.attach(group.status());
     let (writes, submissions) = mpsc::unbounded_channel();
     let (reads, requests) = mpsc::unbounded_channel();

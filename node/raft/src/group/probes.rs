@@ -1,5 +1,6 @@
 //! Questions that an operator asks before sending traffic to a node or stopping it.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -22,22 +23,29 @@ impl Group {
         self.0.caught_up.load(Ordering::Relaxed)
     }
 
-    /// Whether the voters other than this node, `me`, include a majority that is reachable and has every entry that
-    /// was committed before the call. Asks them, and takes up to two seconds.
-    pub async fn has_quorum_without(&self, me: NodeId) -> bool {
-        let status = self.0.status.borrow().clone();
-        if !status.voters.contains(&me) {
-            return !status.voters.is_empty();
+    /// Whether the voters other than `node` include a majority that is reachable and has every entry that was
+    /// committed before the call. A joint configuration needs both majorities. Asks them, and takes up to two seconds.
+    pub async fn has_quorum_without(&self, node: NodeId) -> bool {
+        let Ok(roster) = self.roster().await else { return false };
+        let voters: BTreeSet<NodeId> = roster.configs.iter().flatten().copied().collect();
+        if !voters.contains(&node) {
+            return !voters.is_empty();
         }
+        let (status, me) = (self.0.status.borrow().clone(), self.0.elector.me);
         let commit = status.committed.max(self.leader_contact().map_or(0, |contact| contact.commit));
         let question = Question { from: me, lost: *self.tail_lost().borrow() };
-        let others = status.voters.iter().filter(|node| **node != me);
+        let check = |voter| async move {
+            if voter == me {
+                return (status.last_index >= commit).then_some(me);
+            }
+            timeout(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
+        };
         let mut checks: FuturesUnordered<_> =
-            others.map(|node| timeout(PATIENCE, self.reaches(*node, question, commit))).collect();
-        let mut missing = status.voters.len() / 2 + 1;
-        while missing > 0 {
-            let Some(check) = checks.next().await else { return false };
-            missing -= usize::from(matches!(check, Ok(Some(()))));
+            voters.into_iter().filter(|voter| *voter != node).map(check).collect();
+        let mut confirmed = BTreeSet::new();
+        while roster.configs.iter().any(|set| set.intersection(&confirmed).count() * 2 <= set.len()) {
+            let Some(voter) = checks.next().await else { return false };
+            confirmed.extend(voter);
         }
         true
     }
