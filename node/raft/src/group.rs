@@ -204,7 +204,8 @@ impl Group {
         let machine: SharedMachine = Arc::new(Mutex::new(machine));
         let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
         let applied = Watermark::new(0);
-        let receiver = Arc::new(Receiver::new(snapshots.clone(), compaction.clone()));
+        let receiver =
+            Arc::new(Receiver::new(env.clone(), machine.clone(), snapshots.clone(), compaction.clone()));
         SnapshotFile::check(&snapshots, log.state().purged)
             .await
             .map_err(|error| Error::Storage(error.to_string()))?;

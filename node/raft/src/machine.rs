@@ -4,7 +4,6 @@
 //! batch, so the machine is entered once for many entries. Snapshots are taken as a frozen view in no time
 //! and encoded beside apply.
 
-use std::any::Any;
 use std::io;
 use std::sync::Arc;
 
@@ -13,13 +12,13 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 use weir_env::Env;
 use weir_env::time::Instant;
 use weir_store::{LogPosition, SnapshotStore};
 
 use crate::compaction::Compaction;
 use crate::propose::{Fate, Nonce, Waiting};
+use crate::snapshot_codec::{Decoder, SnapshotSink, SnapshotSource, off_thread};
 use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::{Peers, Watermark, wire};
@@ -63,7 +62,8 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Begins to receive a state that will replace this one.
+    /// Begins to receive a state that may replace this one. Entries can still be applied meanwhile, and the sink
+    /// can be dropped unfinished.
     fn begin_restore(&mut self) -> Box<dyn SnapshotSink>;
 
     /// Replaces the state by what `sink` received. `at` is the last entry it holds.
@@ -73,36 +73,8 @@ pub trait StateMachine: Send + 'static {
     fn finish_restore(&mut self, sink: Box<dyn SnapshotSink>, at: LogPosition) -> Result<(), String>;
 }
 
-/// A frozen state on its way out.
-pub trait SnapshotSource: Send {
-    /// Appends the next piece to `out`; `false` when that was the last. A piece is small enough not to
-    /// hold up other tasks.
-    fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool;
-}
-
-/// A state on its way in.
-pub trait SnapshotSink: Send + Any {
-    /// Takes the next piece. Pieces may be cut elsewhere than they were written.
-    ///
-    /// # Errors
-    /// The bytes are not a state of this program.
-    fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
-}
-
 /// Settles fates and applies entries under one lock: the machine is never entered twice at once.
 pub(crate) type SharedMachine = Arc<Mutex<Box<dyn StateMachine>>>;
-
-/// Runs CPU-heavy work without holding up the runtime's thread.
-async fn off_thread<R: Send + 'static>(
-    env: &Env,
-    work: impl FnOnce() -> R + Send + 'static,
-) -> Result<R, weir_store::Error> {
-    let (done, result) = oneshot::channel();
-    env.spawn.blocking("snapshot codec", Box::new(move || drop(done.send(work()))));
-    // Without threads the work is already done, and other tasks need their turn.
-    tokio::task::yield_now().await;
-    result.await.map_err(|_| weir_store::Error::Closed)
-}
 
 /// Feeds the machine from the log.
 pub(crate) struct Applier {
@@ -142,6 +114,16 @@ impl Applier {
             membership: StoredMembership::default(),
             current: Arc::new(Mutex::new(current)),
         })
+    }
+
+    async fn decode(&self, file: &SnapshotFile) -> io::Result<Decoder> {
+        let mut decoder = Decoder::new(self.machine.lock().begin_restore());
+        let mut reader = file.open().await.map_err(io::Error::other)?;
+        while let Some(chunk) = reader.next_chunk().await.map_err(io::Error::other)? {
+            self.compaction.restored(chunk.len());
+            decoder = decoder.push(&self.env, chunk).await?;
+        }
+        Ok(decoder)
     }
 
     fn enter(&mut self, batch: Batch) {
@@ -251,23 +233,20 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let Some(last) = meta.last_log_id else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot has no log position"));
         };
-        let file = match data {
-            SnapshotData::Stored(file) => file,
-            SnapshotData::Received(writing) => writing.finish().await.map_err(io::Error::other)?,
+        let (file, decoded) = match data {
+            SnapshotData::Stored(file) => (file, None),
+            SnapshotData::Received(writing, decoded) => {
+                (writing.finish().await.map_err(io::Error::other)?, decoded)
+            }
             SnapshotData::NotTaken => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot was not built"));
             }
         };
         self.compaction.space.snapshot_installed(file.bytes());
-        let mut sink = self.machine.lock().begin_restore();
-        let mut reader = file.open().await.map_err(io::Error::other)?;
-        while let Some(chunk) = reader.next_chunk().await.map_err(io::Error::other)? {
-            self.compaction.restored(chunk.len());
-            let decoded = off_thread(&self.env, move || sink.chunk(&chunk).map(|()| sink)).await;
-            sink = decoded
-                .map_err(io::Error::other)?
-                .map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))?;
-        }
+        let sink = match decoded {
+            Some(decoder) => decoder.into_sink(),
+            None => self.decode(&file).await?.into_sink(),
+        };
         let at = position(&last);
         {
             let mut machine = self.machine.lock();

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use weir_store::{Error, LogPosition, SnapshotInfo, SnapshotReader, SnapshotStore, SnapshotWriter};
 
 use crate::log_pins::LogPin;
+use crate::snapshot_codec::Decoder;
 use crate::types::{SnapshotMeta, position};
 use crate::wire;
 
@@ -32,7 +33,8 @@ pub(crate) enum SnapshotData {
     Stored(SnapshotFile),
     /// All bytes of one that was received. It counts only once the library installs it, after it cut what
     /// conflicts in the log: a snapshot that counted before could meet that log again after a crash.
-    Received(Writing),
+    /// The decoder, if any, has seen all of these bytes.
+    Received(Writing, Option<Decoder>),
     /// No bytes: an attempt to take one that failed, and none stands. Only ever handed to the library as the end of
     /// that attempt.
     NotTaken,

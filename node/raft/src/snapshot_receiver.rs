@@ -1,17 +1,23 @@
 //! The follower's side of a snapshot transfer; `snapshot_transfer.rs` describes the protocol.
+//!
+//! Each piece is decoded while it is written to disk, so that the installation only has to swap the state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
+use weir_env::Env;
 use weir_env::time::{Instant, timeout};
 use weir_store::{Error, SnapshotStore};
 
 use crate::compaction::Compaction;
+use crate::machine::SharedMachine;
+use crate::snapshot_codec::Decoder;
 use crate::snapshot_file::{SnapshotData, SnapshotFile, Writing};
 use crate::snapshot_transfer::{Answer, Header, NO_TRANSFER, PROBE_OFFSET, STALL_TIMEOUT, Step, decode};
 use crate::types::Raft;
@@ -20,11 +26,31 @@ use crate::wire;
 /// A replica that has caught up removes a partial snapshot after this long without a message about it.
 const ABANDONED: Duration = Duration::from_secs(10);
 
+/// An unfinished snapshot.
+struct Incoming {
+    writing: Writing,
+    /// `None` if the transfer resumed from a file or a piece did not decode. The installation then decodes the file,
+    /// and reports any error.
+    decoder: Option<Decoder>,
+}
+
+impl Incoming {
+    async fn push(&mut self, env: &Env, data: &Bytes) -> Result<(), Error> {
+        let decoder = self.decoder.take();
+        let decode = async { decoder?.push(env, data.clone()).await.ok() };
+        let (written, decoder) = join(self.writing.push(data), decode).await;
+        self.decoder = decoder;
+        written
+    }
+}
+
 /// The receiving side of one group. Holds at most one unfinished snapshot.
 pub(crate) struct Receiver {
+    env: Env,
+    machine: SharedMachine,
     snapshots: SnapshotStore,
     compaction: Arc<Compaction>,
-    incoming: Mutex<Option<Writing>>,
+    incoming: Mutex<Option<Incoming>>,
     /// The offset of the next piece; `u64::MAX` without a transfer.
     next: watch::Sender<u64>,
     offered_index: AtomicU64,
@@ -33,8 +59,15 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    pub(crate) fn new(snapshots: SnapshotStore, compaction: Arc<Compaction>) -> Self {
+    pub(crate) fn new(
+        env: Env,
+        machine: SharedMachine,
+        snapshots: SnapshotStore,
+        compaction: Arc<Compaction>,
+    ) -> Self {
         Self {
+            env,
+            machine,
             snapshots,
             compaction,
             incoming: Mutex::new(None),
@@ -85,41 +118,48 @@ impl Receiver {
         // Taken out: a call that fails or is dropped leaves nothing half done in the slot. What is on disk
         // is found again by the next beginning.
         let mut slot = self.incoming.lock().await;
-        let incoming = slot.take_if(|writing| writing.label.origin == header.origin);
-        let writing = match (header.step, incoming) {
-            (Step::Begin(_), Some(writing)) => writing,
+        let incoming = slot.take_if(|incoming| incoming.writing.label.origin == header.origin);
+        let incoming = match (header.step, incoming) {
+            (Step::Begin(_), Some(incoming)) => incoming,
             (Step::Begin(label), None) => {
                 *slot = None;
                 self.offered_index.store(label.meta.last_log_id.map_or(0, |id| id.index), Ordering::Relaxed);
-                SnapshotFile::receive(&self.snapshots, label).await.map_err(|error| self.failed(&error))?
+                let writing = SnapshotFile::receive(&self.snapshots, label)
+                    .await
+                    .map_err(|error| self.failed(&error))?;
+                let decoder =
+                    (writing.bytes() == 0).then(|| Decoder::new(self.machine.lock().begin_restore()));
+                Incoming { writing, decoder }
             }
             (_, None) => return Err(Status::aborted(NO_TRANSFER)),
-            (Step::Piece { offset, crc32c }, Some(mut writing)) => {
+            (Step::Piece { offset, crc32c }, Some(mut incoming)) => {
                 if crc32c::crc32c(&data) != crc32c {
                     return Err(Status::aborted("received a corrupt snapshot chunk"));
                 }
-                if offset == writing.bytes() {
+                if offset == incoming.writing.bytes() {
                     self.compaction.space.make_room(data.len() as u64).await;
-                    writing.push(&data).await.map_err(|error| self.failed(&error))?;
+                    incoming.push(&self.env, &data).await.map_err(|error| self.failed(&error))?;
                 }
-                writing
+                incoming
             }
-            (Step::Install { bytes }, Some(mut writing)) => {
+            (Step::Install { bytes }, Some(Incoming { mut writing, decoder })) => {
                 if writing.bytes() != bytes {
                     return Err(Status::aborted("snapshot transfer is incomplete"));
                 }
                 // An installation that finds no space would stop the replica.
                 writing.seal().await.map_err(|error| self.failed(&error))?;
                 drop(slot);
-                let snapshot =
-                    Snapshot { meta: writing.label.meta.clone(), snapshot: SnapshotData::Received(writing) };
+                let snapshot = Snapshot {
+                    meta: writing.label.meta.clone(),
+                    snapshot: SnapshotData::Received(writing, decoder),
+                };
                 let installed = raft.install_full_snapshot(header.vote, snapshot).await;
                 return installed
                     .map(Answer::Installed)
                     .map_err(|error| Status::unavailable(error.to_string()));
             }
         };
-        let next = slot.insert(writing).bytes();
+        let next = slot.insert(incoming).writing.bytes();
         self.compaction.space.snapshot_receiving(next);
         self.next.send_replace(next);
         Ok(Answer::Next(next))

@@ -1,0 +1,64 @@
+//! Encodes and decodes snapshots in chunks, off the runtime's threads.
+
+use std::any::Any;
+use std::io;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use weir_env::Env;
+
+/// A frozen state on its way out.
+pub trait SnapshotSource: Send {
+    /// Appends the next piece to `out`; `false` when that was the last. A piece is small enough not to
+    /// hold up other tasks.
+    fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool;
+}
+
+/// A state on its way in.
+pub trait SnapshotSink: Send + Any {
+    /// Takes the next piece. Pieces may be cut elsewhere than they were written.
+    ///
+    /// # Errors
+    /// The bytes are not a state of this program.
+    fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
+}
+
+/// Runs CPU-heavy work without holding up the runtime's thread.
+pub(crate) async fn off_thread<R: Send + 'static>(
+    env: &Env,
+    work: impl FnOnce() -> R + Send + 'static,
+) -> Result<R, weir_store::Error> {
+    let (done, result) = oneshot::channel();
+    env.spawn.blocking("snapshot codec", Box::new(move || drop(done.send(work()))));
+    // Without threads the work is already done, and other tasks need their turn.
+    tokio::task::yield_now().await;
+    result.await.map_err(|_| weir_store::Error::Closed)
+}
+
+/// Feeds a [`SnapshotSink`]. Dropping it frees the decoded state without stalling other tasks.
+pub(crate) struct Decoder(Option<Box<dyn SnapshotSink>>);
+
+impl Decoder {
+    pub(crate) fn new(sink: Box<dyn SnapshotSink>) -> Self {
+        Self(Some(sink))
+    }
+
+    /// Decodes the next chunk.
+    pub(crate) async fn push(self, env: &Env, chunk: Bytes) -> io::Result<Self> {
+        let mut sink = self.into_sink();
+        let decoded = off_thread(env, move || sink.chunk(&chunk).map(|()| Self::new(sink))).await;
+        decoded.map_err(io::Error::other)?.map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))
+    }
+
+    pub(crate) fn into_sink(mut self) -> Box<dyn SnapshotSink> {
+        self.0.take().expect("only this method and drop take the sink")
+    }
+}
+
+impl Drop for Decoder {
+    fn drop(&mut self) {
+        if let Some(sink) = self.0.take() {
+            weir_env::in_place(|| drop(sink));
+        }
+    }
+}
