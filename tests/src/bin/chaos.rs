@@ -35,12 +35,16 @@ struct Arguments {
     /// Seed for faults and client operations. It repeats the faults, but not their exact timing
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of nodes, 3 to 5
+    /// Number of nodes, 3 to 5; with --membership the default is 5
+    #[arg(default_value_if("membership", "true", "5"))]
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=5))]
     nodes: u16,
     /// Inject only these faults (comma-separated)
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Change the membership in every round, interrupted by kills and partitions
+    #[arg(long, conflicts_with_all = ["faults", "planted"])]
+    membership: bool,
     /// Maximum XADDs per second, over all producers
     #[arg(long, default_value_t = 1500)]
     rate: u32,
@@ -160,9 +164,10 @@ async fn run(arguments: &Arguments) -> Result<()> {
     };
     let seed = log.seed;
     println!(
-        "chaos --rounds {} --seed {seed} --from {first} --nodes {}",
+        "chaos --rounds {} --seed {seed} --from {first} --nodes {}{}",
         end.saturating_sub(first),
-        log.nodes
+        log.nodes,
+        only(arguments)
     );
 
     let temporary = tempfile::Builder::new().prefix("weir-chaos-").tempdir()?;
@@ -262,8 +267,13 @@ fn kinds(arguments: &Arguments, hooks: bool, planted: Option<&Planted>) -> Resul
         Some(planted) if arguments.faults.is_empty() => planted.faults,
         _ => &arguments.faults,
     };
+    let fits = |fault: &Fault| arguments.nodes > 3 || !fault.needs_spare_node();
     if wanted.is_empty() {
-        return Ok(Fault::value_variants().iter().copied().filter(possible).collect());
+        let all = Fault::value_variants().iter().copied().filter(possible).filter(fits);
+        return Ok(all.filter(|fault| fault.changes_membership() == arguments.membership).collect());
+    }
+    if let Some(fault) = wanted.iter().find(|fault| !fits(fault)) {
+        bail!("{fault} needs --nodes 4 or 5");
     }
     match wanted.iter().find(|fault| !possible(fault)) {
         Some(fault) => bail!("{fault} is not possible here, see above"),
@@ -272,6 +282,9 @@ fn kinds(arguments: &Arguments, hooks: bool, planted: Option<&Planted>) -> Resul
 }
 
 fn only(arguments: &Arguments) -> String {
+    if arguments.membership {
+        return " --membership".into();
+    }
     let faults: Vec<String> = arguments.faults.iter().map(Fault::to_string).collect();
     if faults.is_empty() { String::new() } else { format!(" --faults {}", faults.join(",")) }
 }

@@ -1,5 +1,6 @@
 //! What goes wrong in a round, and how it is done.
 
+use super::membership::Change;
 use super::network::Link;
 use super::proxy::Weather;
 use super::world::World;
@@ -76,6 +77,18 @@ pub enum Fault {
     ClockBack,
     /// Step all wall clocks by different amounts and kill a leader.
     ClocksApart,
+    /// Add a node and rebalance, with interruptions.
+    Join,
+    /// Remove a running node, with an interruption.
+    Remove,
+    /// Kill a node and remove it, with an interruption.
+    RemoveDead,
+    /// Wipe a node's disk and replace the node, with an interruption.
+    Replace,
+    /// Drain a node and return its replicas, with interruptions.
+    Drain,
+    /// Change the number of replicas and change it back, with interruptions.
+    Rebalance,
 }
 
 /// What a fault needs that not every machine or program has.
@@ -90,6 +103,16 @@ pub enum Need {
 }
 
 impl Fault {
+    /// Whether it changes the cluster's membership.
+    pub fn changes_membership(self) -> bool {
+        self.needs_spare_node() || matches!(self, Fault::Replace | Fault::Rebalance)
+    }
+
+    /// Whether it needs more nodes than a shard has replicas.
+    pub fn needs_spare_node(self) -> bool {
+        matches!(self, Fault::Join | Fault::Remove | Fault::RemoveDead | Fault::Drain)
+    }
+
     /// What it needs.
     pub fn needs(self) -> Need {
         match self {
@@ -107,6 +130,7 @@ impl Fault {
             | Fault::ClockAhead
             | Fault::ClockBack
             | Fault::ClocksApart => Need::Hooks,
+            _ if self.changes_membership() => Need::Nothing,
             _ => Need::Sandbox,
         }
     }
@@ -367,6 +391,12 @@ pub async fn strike(
             sleep(long / 2).await;
             format!("killed {}", one(leader))
         }
+        Fault::Join => Change::new(world, recorder, rng).join().await?,
+        Fault::Remove => Change::new(world, recorder, rng).remove().await?,
+        Fault::RemoveDead => Change::new(world, recorder, rng).remove_dead().await?,
+        Fault::Replace => Change::new(world, recorder, rng).replace().await?,
+        Fault::Drain => Change::new(world, recorder, rng).drain().await?,
+        Fault::Rebalance => Change::new(world, recorder, rng).rebalance().await?,
     })
 }
 
