@@ -133,7 +133,7 @@ differential-night: build
 process-test seconds="60" *args: build
     {{target}}/process-test --seconds {{seconds}} {{args}}
 
-# Inject rounds of faults, as root for network partitions (--rounds N, --seed S, --planted BUG)
+# Inject rounds of faults, as root for network partitions (--rounds N, --seed S, --membership, --planted BUG)
 chaos *args:
     cargo build --profile {{ if profile == "release" { "ci" } else { profile } }} --workspace {{programs}}
     {{justfile_directory()}}/target/{{ if profile == "dev" { "debug" } else if profile == "release" { "ci" } else { profile } }}/chaos {{args}}
@@ -151,6 +151,14 @@ soak *args: build
 # Check a million exactly-once appends through twenty failovers (--appends N, --failovers N)
 exactly-once *args: build
     {{target}}/exactly-once {{args}}
+
+# Replace all disks, then grow and shrink a cluster, under three client libraries (--preload-mb N, --json)
+membership-load *args: build
+    ops/membership-load --weir {{target}}/weir --writers {{target}}/writers {{args}}
+
+# Time the replacement of a node against the full sync of a Redis replica (--mb N, --json)
+replace-bench *args: build
+    ops/replace-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
 
 # Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
 bench *args:

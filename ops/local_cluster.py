@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 NODES = 3
 PLAIN = 9000  # a node's plain port lies this far above its client port
@@ -26,7 +27,7 @@ def free(port):
     return True
 
 
-def free_ports(nodes=NODES):
+def free_ports(nodes: int = NODES) -> int:
     """A first port P such that P.. and their TLS, plain, peer (+10000) and admin (+20000) ports are free."""
     for _ in range(200):
         port = random.randrange(8000, 12000)
@@ -38,25 +39,25 @@ def free_ports(nodes=NODES):
 class Node:
     """A process with a log. `start` begins it, and begins it again."""
 
-    def __init__(self, name, port, command, directory):
+    def __init__(self, name: str, port: int, command: list[str], directory: Path) -> None:
         self.name, self.port, self.command, self.directory = name, port, command, directory
         self.log_path = directory / f"{name}.log"
         self.out_path = directory / f"{name}.out"
         self.start()
 
-    def start(self):
+    def start(self) -> None:
         with open(self.log_path, "ab") as log, open(self.out_path, "wb") as out:
             self.process = subprocess.Popen(self.command, stdout=out, stderr=log, cwd=self.directory, start_new_session=True,
                                             env={k: v for k, v in os.environ.items() if not k.startswith("WEIR_")})
 
-    def ready(self):
+    def ready(self) -> bool:
         return any(line.startswith("ready ") for line in self.out_path.read_text(errors="replace").splitlines())
 
     def was_ended(self):
         """By SIGKILL or SIGTERM, not by itself."""
         return self.process.poll() in (-signal.SIGKILL, 0)
 
-    def tail(self):
+    def tail(self) -> str:
         lines = (self.out_path.read_text(errors="replace") + self.log_path.read_text(errors="replace")).splitlines()
         return "\n".join(f"  {self.name}: {line}" for line in lines[-15:])
 
