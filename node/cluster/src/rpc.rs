@@ -49,6 +49,11 @@ calls! {
 }
 
 impl Rpc {
+    /// Whether a peer's error says that it does not know the call. All versions use the same prefix.
+    pub fn is_unknown_call(reason: &str) -> bool {
+        reason.starts_with("unknown call ")
+    }
+
     /// The number on the wire.
     pub const fn number(self) -> u16 {
         self as u16

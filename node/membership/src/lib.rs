@@ -1,1 +1,29 @@
-//! Replica placement and membership changes of Weir.
+//! Replica placement and membership changes (`docs/adr/0027-membership-by-reconciliation.md`).
+//!
+//! ```text
+//! operator or joining node -> service -> coordinator (meta leader): survey, operations, placement -> cluster map
+//! cluster map -> manifest (every node creates and deletes replicas)
+//!             -> reconcile (every leader changes its group) -> coordinator (ends the move)
+//! ```
+//!
+//! Every step can be repeated, and all state is in the map or in a Raft log, so work resumes after any failure.
+
+pub mod contacts;
+mod context;
+mod coordinator;
+mod draft;
+#[cfg(test)]
+mod fixtures;
+pub mod founding;
+mod gossip;
+pub mod manifest;
+mod messages;
+mod operations;
+pub mod placement;
+mod reconcile;
+mod service;
+mod survey;
+mod upgrade;
+
+pub use context::Context;
+pub use service::Service;

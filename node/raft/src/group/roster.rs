@@ -44,6 +44,13 @@ impl Group {
         roster.await.map_err(|error| Error::Stopped(error.to_string()))
     }
 
+    /// The position and the voters of [`Group::roster`] as last published, without waiting.
+    pub fn configuration(&self) -> (LogPosition, Vec<BTreeSet<NodeId>>) {
+        let stored = self.0.raft.metrics().borrow_watched().membership_config.clone();
+        let at = stored.log_id().as_ref().map_or(LogPosition { term: 0, index: 0 }, position);
+        (at, stored.membership().get_joint_config().clone())
+    }
+
     /// On a leader: the last index that each member, voter or learner, has acknowledged.
     pub fn progress(&self) -> BTreeMap<NodeId, u64> {
         let metrics = self.0.raft.metrics();

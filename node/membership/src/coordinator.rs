@@ -1,0 +1,120 @@
+//! The meta leader's part: reads the current map, has a change planned, and commits it.
+
+use crate::context::{Cluster, no_meta_leader};
+use crate::draft::Draft;
+use crate::placement::group_name;
+use crate::survey::Survey;
+use crate::{operations, upgrade};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use weir_admin::{Operation, Plan};
+use weir_cluster::admission::{Admission, JoinReply, JoinRequest, Location, Refusal};
+use weir_cluster::level::Feature;
+use weir_cluster::map::membership::{Change, Edit, Floor, NodeState};
+use weir_cluster::map::{ClusterMap, MetaCommand, encode_map};
+use weir_env::time::timeout;
+use weir_raft::{NodeId, Nonce};
+use weir_store::GroupId;
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct Coordinator {
+    pub(crate) cluster: Arc<Cluster>,
+    /// Concurrent changes would only invalidate each other.
+    pub(crate) turn: Mutex<()>,
+}
+
+impl Coordinator {
+    /// Reads the map linearizably. Fails unless this node leads the meta group.
+    pub(crate) async fn current(&self) -> Result<Arc<ClusterMap>, Refusal> {
+        let meta = &self.cluster.meta;
+        let read = async {
+            meta.applied().reached(meta.read_index().await.ok()?).await;
+            Some(self.cluster.map()).filter(|map| map.epoch > 0)
+        };
+        timeout(self.cluster.patience(COMMIT_TIMEOUT), read).await.ok().flatten().ok_or_else(no_meta_leader)
+    }
+
+    async fn changeable(&self) -> Result<Arc<ClusterMap>, Refusal> {
+        let map = self.current().await?;
+        map.level().require(Feature::Membership).map_err(Refusal::Invalid)?;
+        Ok(map)
+    }
+
+    pub(crate) async fn operate(&self, operation: Operation, dry_run: bool) -> Result<Plan, Refusal> {
+        let _turn = self.turn.lock().await;
+        let finalizes = matches!(operation, Operation::Finalize { .. });
+        let map = if finalizes { self.current().await? } else { self.changeable().await? };
+        let survey = Survey::take(&self.cluster, &map, None).await;
+        let mut draft = weir_env::in_place(|| match &operation {
+            Operation::Drain(name) => operations::evacuate(&map, &survey, name, NodeState::Draining),
+            Operation::Remove(name) => operations::evacuate(&map, &survey, name, NodeState::Removing),
+            Operation::Undrain(name) => operations::undrain(&map, &survey, name),
+            Operation::Rebalance { replicas } => operations::rebalance(&map, &survey, *replicas),
+            Operation::Finalize { without } => upgrade::plan(&map, &survey, without),
+        })?;
+        let plan = draft.plan();
+        if dry_run || !plan.changes {
+            return Ok(plan);
+        }
+        if finalizes {
+            upgrade::prepare_all(&self.cluster, &survey, &mut draft).await?;
+        }
+        Ok(Plan { epoch: self.commit(draft).await?.epoch, ..plan })
+    }
+
+    pub(crate) async fn join(&self, request: JoinRequest) -> JoinReply {
+        let _turn = self.turn.lock().await;
+        let map = self.changeable().await?;
+        let number = |map: &ClusterMap| map.node_by_name(&request.name).map(|node| node.number);
+        let survey = Survey::take(&self.cluster, &map, number(&map)).await;
+        let draft = operations::admit(&map, &survey, &request)?;
+        let number = number(&draft.map).expect("an admitted node is in the map");
+        Ok(Admission { number, map: encode_map(&*self.commit(draft).await?) })
+    }
+
+    pub(crate) async fn relocate(&self, number: NodeId, location: Location) -> Result<(), Refusal> {
+        let _turn = self.turn.lock().await;
+        let map = self.changeable().await?;
+        let Some(node) = map.node(number).filter(|node| Location::of(node) != location) else {
+            return Ok(());
+        };
+        let mut draft = Draft::new(&map, format!("{} has a new address or zone", node.name));
+        draft.edit(Edit::put(location.assign(node.clone())));
+        self.commit(draft).await.map(drop)
+    }
+
+    pub(crate) async fn settle(&self, group: GroupId, version: u64, floor: Floor) -> Result<(), Refusal> {
+        let _turn = self.turn.lock().await;
+        let map = self.changeable().await?;
+        let Some(moving) = map.moving(group).filter(|moving| moving.version == version) else {
+            return Ok(());
+        };
+        let names: Vec<_> = moving.goal.iter().map(|node| map.name_of(*node)).collect();
+        let mut draft = Draft::new(&map, format!("{} is now on {}", group_name(group), names.join(", ")));
+        draft.edit(Edit::Settle(group.0, floor));
+        self.commit(draft).await.map(drop)
+    }
+
+    pub(crate) async fn conclude(&self) -> Result<(), Refusal> {
+        let _turn = self.turn.lock().await;
+        self.commit(operations::conclude(&*self.changeable().await?)).await.map(drop)
+    }
+
+    /// Returns a map that includes the change.
+    async fn commit(&self, Draft { map, edits, summary, .. }: Draft) -> Result<Arc<ClusterMap>, Refusal> {
+        if edits.is_empty() {
+            return Ok(Arc::new(map));
+        }
+        let (id, base) = (self.cluster.env.rng.u64(), map.membership.version);
+        let command = MetaCommand::ChangeMembership(Change { id, base, edits });
+        self.cluster.meta.propose(Nonce(id), command.encode().into()).await.map_err(|_| no_meta_leader())?;
+        let map =
+            self.cluster.map_at(base + 1, COMMIT_TIMEOUT).await.filter(|map| map.membership.recent.has(id));
+        let unknown = "the metadata group did not confirm the change: it is safe to run the command again";
+        let map = map.ok_or_else(|| Refusal::Unknown(unknown.to_owned()))?;
+        tracing::info!(change = ?summary, epoch = map.epoch, "membership changed");
+        Ok(map)
+    }
+}

@@ -1,0 +1,106 @@
+//! Spreads addresses and committed maps without a quorum.
+//!
+//! A node that was down may not know the current meta leader's key, and nodes that have moved cannot elect a leader
+//! until they find each other.
+
+use crate::context::{Context, QUICK, SLOW};
+use crate::messages::{decode, encode};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use weir_cluster::level::Feature;
+use weir_cluster::local::Contact;
+use weir_cluster::map::{decode_map, encode_map};
+use weir_cluster::rpc::Rpc;
+use weir_env::time::sleep;
+use weir_raft::{Error, NodeId};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A newer map usually arrives through the meta group within this time.
+const REPLICATION_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, Deserialize)]
+enum Message {
+    /// The caller's peer address. Returns the membership version.
+    Here(Option<String>),
+    /// Returns the encoded map.
+    Map,
+}
+
+pub(crate) fn answer(context: &Context, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
+    match decode(payload).map_err(|error| error.to_string())? {
+        Message::Here(address) => {
+            address.into_iter().for_each(|address| context.peers.set_addr(from, address));
+            Ok(encode(&context.map().membership.version))
+        }
+        Message::Map => Ok(encode_map(&context.map()).into()),
+    }
+}
+
+/// Returns when this node learns that it was removed. `address` returns its peer address, once that is known.
+pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>) {
+    let mut found = BTreeSet::new();
+    while !context.map().is_removed(context.me()) {
+        let (level, mut contacts) =
+            context.dir.read(|stored| (stored.identity.level(), stored.local.contacts.clone()));
+        contacts.retain(|contact| contact.number != context.me() && level.has(Feature::Membership));
+        found.retain(|node| contacts.iter().any(|contact| contact.number == *node));
+        let here = encode(&Message::Here(address()));
+        let calls = contacts
+            .iter()
+            .map(|to| context.peers.call(to.number, Rpc::Gossip.number(), here.clone(), QUICK));
+        let mut newest = (0, context.me());
+        for (contact, reply) in contacts.iter().zip(join_all(calls).await) {
+            match reply {
+                Ok(version) => {
+                    found.insert(contact.number);
+                    newest = newest.max((decode(&version).unwrap_or(0), contact.number));
+                }
+                Err(Error::Removed) => return,
+                Err(_) if !found.contains(&contact.number) => try_other_address(context, contact),
+                Err(_) => {}
+            }
+        }
+        if context.map_at(newest.0, REPLICATION_DELAY).await.is_none() {
+            fetch(context, newest.1).await;
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Alternates between the stored address and the one in `--cluster`, for when all nodes have moved at once.
+fn try_other_address(context: &Context, contact: &Contact) {
+    let Some(member) = context.config.cluster.iter().find(|member| member.name == contact.name) else {
+        return;
+    };
+    let mut candidates = vec![contact.address.clone(), member.peer_addr()];
+    if context.config.peer_port != 0 {
+        candidates
+            .extend(contact.address.rsplit_once(':').map(|(_, port)| format!("{}:{port}", member.host)));
+    }
+    candidates.sort();
+    candidates.dedup();
+    // Any other address came from the peer itself.
+    if let Some(at) =
+        candidates.iter().position(|address| Some(address) == context.peers.addr(contact.number).as_ref())
+    {
+        context.peers.set_addr(contact.number, candidates[(at + 1) % candidates.len()].clone());
+    }
+}
+
+async fn fetch(context: &Context, from: NodeId) -> Option<()> {
+    let bytes =
+        context.peers.call_work(from, Rpc::Gossip.number(), encode(&Message::Map), SLOW).await.ok()?;
+    let map = Arc::new(decode_map(&bytes).ok()?);
+    context.maps.send_if_modified(|known| {
+        let newer = map.epoch > known.epoch;
+        if newer {
+            *known = map;
+        }
+        newer
+    });
+    Some(())
+}

@@ -1,0 +1,165 @@
+//! Validates and plans what operators and joining nodes ask for. Pure: a map and a survey in, a draft out.
+
+mod join;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use join::admit;
+
+use crate::draft::Draft;
+use crate::placement::{Effort, group_list, group_name};
+use crate::survey::Survey;
+use weir_cluster::admission::Refusal;
+use weir_cluster::map::membership::{Edit, NodeState};
+use weir_cluster::map::{ClusterMap, NodeEntry};
+use weir_raft::NodeId;
+
+/// Moves all replicas off a node, and leaves it in `state`.
+pub(crate) fn evacuate(
+    map: &ClusterMap,
+    survey: &Survey,
+    name: &str,
+    state: NodeState,
+) -> Result<Draft, Refusal> {
+    let (node, live) = (member(map, name)?, survey.live());
+    let verb = if state == NodeState::Removing { "remove" } else { "drain" };
+    let mut draft = Draft::new(map, format!("{verb} {name}"));
+    draft.set_state(node, state);
+    let remaining = draft.map.nodes.iter().filter(|node| node.details.state.takes_replicas()).count();
+    if remaining == 0 {
+        return Err(Refusal::Invalid(format!(
+            "cannot {verb} {name}: no other node can take its replicas. Add one with `weir start --join` first"
+        )));
+    }
+    let holds_replicas = map.shards.iter().any(|shard| map.goal(shard.id.group()).contains(&node.number));
+    let loses_replicas = holds_replicas && live.contains(&node.number);
+    if loses_replicas && (3..map.replication()).contains(&remaining) {
+        draft.edit(Edit::SetReplication(3));
+        draft.warnings.push(format!(
+            "{remaining} nodes remain, so each shard will have 3 replicas instead of {0}. To go back, add nodes and \
+             run `weir rebalance --replicas {0}`",
+            map.replication()
+        ));
+    }
+    draft.place(&live, Effort::Repair);
+    check_majorities(&draft, survey)?;
+    let short = draft.short();
+    if !short.is_empty() {
+        let problem =
+            format!("{} would have fewer than {} replicas", group_list(&short), draft.map.replication());
+        if loses_replicas {
+            return Err(Refusal::Invalid(format!(
+                "cannot {verb} {name}: {problem}, so one more failure could cost the majority. Add a node with \
+                 `weir start --join`, or lower the number with `weir rebalance --replicas N`"
+            )));
+        }
+        draft.warnings.push(format!("{problem} until you add a node with `weir start --join`"));
+    }
+    Ok(draft)
+}
+
+pub(crate) fn undrain(map: &ClusterMap, survey: &Survey, name: &str) -> Result<Draft, Refusal> {
+    let node = member(map, name)?;
+    let mut draft = Draft::new(map, format!("let {name} hold replicas again"));
+    if !node.details.state.takes_replicas() {
+        draft.set_state(node, NodeState::Active);
+        draft.warnings.push(format!("run `weir rebalance` to move replicas back to {name}"));
+    }
+    if !draft.short().is_empty() {
+        draft.place(&survey.live(), Effort::Repair);
+    }
+    check_majorities(&draft, survey)?;
+    Ok(draft)
+}
+
+pub(crate) fn rebalance(map: &ClusterMap, survey: &Survey, replicas: Option<u32>) -> Result<Draft, Refusal> {
+    let (live, wanted) = (survey.live(), replicas.map_or_else(|| map.replication(), |count| count as usize));
+    if ![1, 3, 5].contains(&wanted) {
+        return Err(Refusal::Invalid(format!("{wanted} replicas are not supported: choose 1, 3 or 5")));
+    }
+    let (up, down): (Vec<_>, Vec<_>) = map
+        .nodes
+        .iter()
+        .filter(|node| node.details.state.takes_replicas())
+        .partition(|node| live.contains(&node.number));
+    let mut draft = Draft::new(map, format!("rebalance with a replication factor of {wanted}"));
+    if wanted != map.replication() {
+        draft.edit(Edit::SetReplication(wanted as u32));
+    }
+    draft.place(&live, Effort::Balance);
+    if !draft.short().is_empty() {
+        return Err(Refusal::Invalid(format!(
+            "{wanted} replicas need {wanted} active nodes that are up, but the cluster has {}: add nodes with \
+             `weir start --join`, or choose a lower --replicas",
+            up.len()
+        )));
+    }
+    check_majorities(&draft, survey)?;
+    if wanted == 1 {
+        draft.warnings.push(
+            "with one replica, a lost disk loses data: use `weir rebalance --replicas 3` on three or more nodes".to_owned(),
+        );
+    }
+    draft.warnings.extend(down.iter().map(|NodeEntry { name, .. }| {
+        format!("{name} is down and gets no new replicas: start it, or run `weir node remove {name}`")
+    }));
+    Ok(draft)
+}
+
+/// Ends the replacements and removals whose moves are done.
+pub(crate) fn conclude(map: &ClusterMap) -> Draft {
+    let (mut draft, mut done) = (Draft::new(map, String::new()), Vec::new());
+    for node in &map.nodes {
+        let mut held = map.groups().filter(|group| map.holds(node.number, *group));
+        match node.details.state {
+            NodeState::Replacing if held.all(|group| map.voters(group).contains(&node.number)) => {
+                draft.set_state(node, NodeState::Active);
+                done.push(format!("{} has all its replicas", node.name));
+            }
+            NodeState::Removing if held.next().is_none() => {
+                draft.edit(Edit::RemoveNode(node.number));
+                done.push(format!("{} is removed", node.name));
+            }
+            _ => {}
+        }
+    }
+    Draft { summary: done.join(", "), ..draft }
+}
+
+pub(crate) fn member<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a NodeEntry, Refusal> {
+    map.node_by_name(name).ok_or_else(|| {
+        let names: Vec<_> = map.nodes.iter().map(|node| node.name.as_str()).collect();
+        Refusal::Invalid(format!(
+            "the cluster has no node named {name:?}: its nodes are {}",
+            names.join(", ")
+        ))
+    })
+}
+
+/// Every group that moves needs a live majority before and after.
+fn check_majorities(draft: &Draft, survey: &Survey) -> Result<(), Refusal> {
+    let (map, live) = (&draft.map, survey.live());
+    let has_majority =
+        |nodes: &[NodeId]| nodes.iter().filter(|node| live.contains(node)).count() * 2 > nodes.len();
+    let down = map.nodes.iter().filter(|node| !live.contains(&node.number));
+    let down = down.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+    for group in draft.moved() {
+        let name = group_name(group);
+        if !survey.has_leader(group) {
+            return Err(match has_majority(&map.voters(group)) {
+                true => Refusal::Unavailable(format!("{name} has no leader at the moment: try again")),
+                false => Refusal::Invalid(format!(
+                    "{name} has no majority (down: {down}): start those nodes, or use `weir recover` if they are lost \
+                     for good"
+                )),
+            });
+        }
+        if !has_majority(&map.goal(group)) {
+            return Err(Refusal::Invalid(format!(
+                "{name} would lose its majority (down: {down}): first start those nodes, or replace them with \
+                 `weir start --replace`"
+            )));
+        }
+    }
+    Ok(())
+}

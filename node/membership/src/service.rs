@@ -1,0 +1,169 @@
+//! The entry points of this crate: operator requests, peer calls and the background work.
+
+use crate::context::{Cluster, Context, Handler};
+use crate::coordinator::Coordinator;
+use crate::messages::{Request, decode, encode};
+use crate::{gossip, operations, reconcile, survey, upgrade};
+use bytes::Bytes;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use weir_admin::{Operation, Plan};
+use weir_cluster::admission::{JoinReply, Location, Refusal};
+use weir_cluster::map::ClusterMap;
+use weir_cluster::map::membership::Edit;
+use weir_cluster::rpc::Rpc;
+use weir_env::BoxFuture;
+use weir_env::time::{Instant, sleep, timeout};
+use weir_raft::NodeId;
+use weir_store::GroupId;
+
+const RETRY: Duration = Duration::from_millis(200);
+/// A drained node stays this long before it is removed, so that busy clients get `MOVED` and not a closed connection.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// A node's part in membership changes.
+pub struct Service {
+    cluster: Arc<Cluster>,
+    coordinator: Coordinator,
+    location: OnceLock<Location>,
+}
+
+impl Service {
+    /// Starts nothing: see [`Service::run`].
+    pub fn new(context: Context) -> Arc<Service> {
+        Arc::new_cyclic(|service: &Weak<Service>| {
+            let cluster = Arc::new(Cluster { context, local: service.clone() });
+            let coordinator = Coordinator { cluster: cluster.clone(), turn: Default::default() };
+            Service { cluster, coordinator, location: OnceLock::new() }
+        })
+    }
+
+    /// Plans an operation and, unless `dry_run`, records it in the cluster map. The work continues in the background.
+    ///
+    /// # Errors
+    /// Why it is unsafe or impossible at the moment.
+    pub fn operate(&self, operation: Operation, dry_run: bool) -> BoxFuture<'_, Result<Plan, Refusal>> {
+        Box::pin(async move {
+            let until = Instant::now() + self.cluster.config.hold_max();
+            let plan: Plan = loop {
+                match self
+                    .cluster
+                    .call_leader(Request::Operate { operation: operation.clone(), dry_run })
+                    .await
+                {
+                    // Finalize closes the unauthenticated connection that its own request came on.
+                    Err(Refusal::Unavailable(_) | Refusal::Unknown(_)) if Instant::now() < until => {
+                        sleep(RETRY).await
+                    }
+                    result => break result?,
+                }
+            };
+            // The caller's next command should see the change.
+            let mut changed = self.cluster.topology.changed();
+            let _ = timeout(RETRY * 5, changed.wait_for(|_| self.cluster.topology.map().epoch >= plan.epoch))
+                .await;
+            Ok(plan)
+        })
+    }
+
+    /// Serves [`Rpc::Join`], [`Rpc::Membership`] and [`Rpc::Gossip`]. The caller has been authenticated.
+    ///
+    /// # Errors
+    /// The payload is malformed.
+    pub fn serve(&self, rpc: Rpc, from: NodeId, payload: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let malformed = |error: Refusal| error.to_string();
+            match rpc {
+                Rpc::Gossip => gossip::answer(&self.cluster, from, &payload),
+                Rpc::Join => {
+                    let request = Request::Join(decode(&payload).map_err(malformed)?);
+                    let reply: JoinReply = self.cluster.call_leader(request).await;
+                    Ok(encode(&reply))
+                }
+                _ => Ok(self.handle(decode(&payload).map_err(malformed)?).await),
+            }
+        })
+    }
+
+    /// Does the background work. Returns when this node has been removed from the cluster.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let cluster = &*self.cluster;
+            let address = || self.location.get().map(|at| format!("{}:{}", at.peer_host, at.peer_port));
+            let work = async {
+                tokio::join!(reconcile::run_meta(cluster), reconcile::run_shards(cluster), self.conclude());
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = gossip::run(cluster, address) => {}
+                () = work => {}
+            }
+        })
+    }
+
+    /// Tells the peers where this node is, and keeps its entry in the map up to date. Needs format level 2.
+    pub fn advertise(self: Arc<Self>, location: Location) -> BoxFuture<'static, ()> {
+        let _ = self.location.set(location.clone());
+        Box::pin(async move {
+            let (me, mut maps) = (self.cluster.me(), self.cluster.maps.subscribe());
+            let outdated =
+                |map: &Arc<ClusterMap>| map.node(me).is_some_and(|node| Location::of(node) != location);
+            while maps.wait_for(outdated).await.is_ok() {
+                let _ = self.cluster.call_leader::<()>(Request::Relocate(me, location.clone())).await;
+                sleep(RETRY).await;
+            }
+        })
+    }
+
+    async fn conclude(&self) {
+        let mut maps = self.cluster.maps.subscribe();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            let edits = operations::conclude(&map).edits;
+            if edits.is_empty() {
+                let _ = maps.wait_for(|next| next.membership.version != map.membership.version).await;
+                continue;
+            }
+            if edits.iter().any(|edit| matches!(edit, Edit::RemoveNode(_))) {
+                sleep(LINGER).await;
+            }
+            // Fails on every node but the meta leader.
+            if self.coordinator.conclude().await.is_err() {
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+impl Handler for Service {
+    fn handle(&self, request: Request) -> BoxFuture<'_, Bytes> {
+        let (context, leader) = (&self.cluster.context, &self.coordinator);
+        Box::pin(async move {
+            match request {
+                Request::Operate { operation, dry_run } => encode(&leader.operate(operation, dry_run).await),
+                Request::Join(request) => encode(&leader.join(request).await),
+                Request::Relocate(node, location) => encode(&leader.relocate(node, location).await),
+                Request::Settle { group, version, floor } => {
+                    encode(&leader.settle(GroupId(group), version, floor).await)
+                }
+                Request::Version => encode(&leader.current().await.map(|map| map.membership.version)),
+                Request::Survey { without } => {
+                    encode(&Ok::<_, Refusal>(survey::answer(context, without).await))
+                }
+                Request::Reach { group, version, index, wait_ms } => encode(
+                    &reconcile::reach(
+                        context,
+                        GroupId(group),
+                        version,
+                        index,
+                        Duration::from_millis(wait_ms),
+                    )
+                    .await,
+                ),
+                Request::Key => encode(&upgrade::key(context)),
+                Request::Prepare { level, contacts } => encode(&upgrade::prepare(context, level, &contacts)),
+            }
+        })
+    }
+}
