@@ -48,6 +48,10 @@ pub struct Node {
     pub metrics: Arc<Metrics>,
     /// Connections to the other nodes.
     pub peers: Peers,
+    /// Its data directory.
+    pub dir: Arc<weir_cluster::identity::DataDir>,
+    /// Plans and carries out membership changes.
+    pub membership: Arc<weir_membership::Service>,
     /// Its log.
     pub wal: Wal,
     /// The group that holds the cluster map.

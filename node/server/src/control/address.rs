@@ -3,27 +3,28 @@
 use super::metadata::MetadataClient;
 use std::sync::Arc;
 use std::time::Duration;
+use weir_cluster::level::Feature;
 use weir_cluster::map::MetaCommand;
-use weir_config::Config;
 use weir_env::time::timeout;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Updates the cluster map if `--advertise` or `--tls-port` differs from the stored value. Retries until that is applied.
-pub(crate) async fn update(metadata: Arc<MetadataClient>, config: Arc<Config>) {
+/// Updates the cluster map if the TLS port differs from the stored value, or at format level 1 the client `host`.
+/// Retries until that is applied. From level 2 on, the membership service updates the other addresses.
+pub(crate) async fn update(metadata: Arc<MetadataClient>, host: String, tls_port: u16) {
     loop {
         let map = metadata.topology.map();
         let Some(me) = map.node(metadata.topology.view().me) else { return };
-        let tls_port = map.tls_ports.get(&me.number).copied().unwrap_or(0);
-        let command = if me.host != config.advertise {
+        let stored_tls_port = map.tls_ports.get(&me.number).copied().unwrap_or(0);
+        let command = if me.host != host && !map.level().has(Feature::Membership) {
             MetaCommand::MoveNode {
                 number: me.number,
-                host: config.advertise.clone(),
+                host: host.clone(),
                 peer_host: me.peer_host.clone(),
                 port: me.port,
             }
-        } else if tls_port != config.tls_port {
-            MetaCommand::SetTlsPort { number: me.number, tls_port: config.tls_port }
+        } else if stored_tls_port != tls_port {
+            MetaCommand::SetTlsPort { number: me.number, tls_port }
         } else {
             return;
         };

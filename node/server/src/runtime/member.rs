@@ -1,5 +1,6 @@
 //! Starts the Raft groups and services of a node that belongs to a cluster.
 
+use super::replicas::Replicas;
 use super::starter::Starter;
 use super::tasks::Stop;
 use super::{peer_rpc::RpcHandler, watch, wiring};
@@ -9,16 +10,21 @@ use crate::node::Node;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rates;
 use std::sync::Arc;
-use tokio::sync::watch::channel;
-use weir_cluster::Error;
+use tokio::sync::watch::{Receiver, Sender, channel};
 use weir_cluster::acl::directory::Directory;
+use weir_cluster::admission::Location;
 use weir_cluster::clock::StampClock;
-use weir_cluster::identity::{DataDir, Founding, Identity, Phase};
-use weir_cluster::map::{ClusterMap, MetaMachine};
+use weir_cluster::identity::{DataDir, Identity, Phase};
+use weir_cluster::ids::META;
+use weir_cluster::level::Feature;
+use weir_cluster::local::{Contact, Fence};
+use weir_cluster::map::{ClusterMap, MetaMachine, NodeEntry};
 use weir_cluster::topology::Topology;
+use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_env::Env;
-use weir_raft::{NodeId, PeerIdentity, Peers, Registry};
+use weir_membership::{Context, Service, contacts};
+use weir_raft::{PeerIdentity, Peers, Registry};
 use weir_shard::Shards;
 use weir_store::Wal;
 
@@ -47,7 +53,15 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     });
     weir_config::descriptors::warn_if_short(&config);
     let me = identity.number();
-    introduce(&peers, &identity, &founding);
+    let founded = weir_membership::founding::first_map(&founding);
+    let founders = founded.as_ref().map(Contact::all).unwrap_or_default();
+    let (mut known, stored_version) =
+        dir.read(|stored| (stored.local.contacts.clone(), stored.local.version));
+    if known.is_empty() {
+        known.clone_from(&founders);
+    }
+    contacts::introduce(&peers, known.iter().filter(|contact| contact.number != me));
+    peers.set_me(me, peer_identity(&identity));
     let topology = Topology::new(me);
     let _ = rpc.topology.set(topology.clone());
 
@@ -59,33 +73,71 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
         wal: wal.clone(),
         peers: peers.clone(),
         me,
+        founders: founders.into_iter().map(|founder| (founder.number, founder.address)).collect(),
         scripts: scripts.clone(),
     });
-    let (map_sender, mut map) = channel(starter.cached_map(&identity));
-    let voters: Vec<NodeId> = (1..=founding.nodes.len() as NodeId).take(map::META_VOTERS_MAX).collect();
-    let founders = voters.iter().copied().collect();
-    let meta = starter.meta_group(MetaMachine::new(map_sender), founders).await?;
+    let (map_sender, mut maps) = channel(starter.cached_map(&identity));
+    let first_voters = founded.as_ref().map(|map| map.voters(META)).unwrap_or_default();
+    let meta = starter
+        .meta_group(MetaMachine::new(map_sender.clone()), first_voters.iter().copied().collect())
+        .await?;
     registry.insert(meta.clone());
     let _ = rpc.meta.set(meta.clone());
-    starter.initialize(stop, &meta, &voters, &founding);
-    stop.run(&env, "meta", map::meta_duties(env.clone(), meta.clone(), map.clone(), founding.clone()));
-    watch::group(&env, stop, meta.clone(), "the meta group");
+    if let Some(founded) = founded {
+        starter.initialize(stop, &meta, &first_voters);
+        stop.run(&env, "first map", map::create(env.clone(), meta.clone(), maps.clone(), founded));
+    }
+    stop.run(&env, "group failures", watch::group(stop.clone(), meta.clone(), "the meta group"));
+    let membership = Service::new(Context {
+        env: env.clone(),
+        config: config.clone(),
+        dir: dir.clone(),
+        topology: topology.clone(),
+        peers: peers.clone(),
+        groups: registry.clone(),
+        meta: meta.clone(),
+        maps: map_sender,
+    });
+    let _ = rpc.membership.set(membership.clone());
+    let users = Arc::new(Directory::new(config.requirepass.get()));
+    if stored_version.is_none() && maps.borrow().epoch == 0 {
+        // The other founders may need this node's reply before there can be a first map.
+        credentials::update(&peers, &ClusterMap::default(), &users);
+    }
+    let (removed_sender, mut removed) = channel(false);
+    stop.run(&env, "membership", serve_until_removed(membership.clone(), dir.clone(), removed_sender));
 
-    let first_map = match map.wait_for(|map| map.epoch > 0).await {
-        Ok(map) => map.clone(),
-        Err(_) => {
-            return Err(Error::Refused(
-                "the meta group stopped before the cluster map was available: see the log above".into(),
-            ));
+    // The cached map and the meta log can both be older than what this node has acted on.
+    let is_current = |map: &Arc<ClusterMap>| {
+        map.epoch > 0
+            && Some(map.membership.version) >= stored_version
+            && identity.assigned.is_none_or(|_| map.membership.last_number >= me)
+            && !map.is_removed(me)
+    };
+    let first_map = tokio::select! {
+        biased;
+        Ok(map) = maps.wait_for(is_current) => map.clone(),
+        _ = removed.wait_for(|removed| *removed) => return Err(Error::Refused(Fence::Removed.message(&identity.name))),
+    };
+    let stored_location = Location::of(own_entry(&first_map, &identity)?);
+    let location = weir_join::locate(&config, &identity, &stored_location);
+    let mut apply_map = {
+        let (users, peers, topology) = (users.clone(), peers.clone(), topology.clone());
+        move |map: &Arc<ClusterMap>| {
+            // First, so that whoever waits for the topology finds its users and peers.
+            users.set(&map.users);
+            credentials::update(&peers, map, &users);
+            contacts::follow(&peers, &mut known, map);
+            topology.set_map(map.clone());
         }
     };
-    check_map(&first_map, &identity)?;
-    let users = Arc::new(Directory::new(config.requirepass.get()));
-    users.set(&first_map.users);
-    topology.set_map(first_map.clone());
-    let keep =
-        map::keep_map(env.clone(), map, topology.clone(), users.clone(), peers.clone(), config.dir.clone());
-    stop.run(&env, "map", keep);
+    apply_map(&first_map);
+    stop.run(&env, "map", map::follow(env.clone(), maps.clone(), config.dir.clone(), apply_map));
+    stop.run(
+        &env,
+        "location",
+        advertise(membership.clone(), config.clone(), dir.clone(), maps.clone(), stored_location),
+    );
 
     let others = first_map.nodes.len().saturating_sub(1);
     let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
@@ -93,13 +145,6 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let _ = rpc.clock.set(stamp_clock.clone());
     let shards = Shards::default();
     let metrics = Arc::new(Metrics::default());
-    let mine: Vec<_> = first_map.shards.iter().filter(|s| s.replicas.contains(&me)).cloned().collect();
-    let started = starter.shards(stop, &mine, &first_map.settings, &stamp_clock, &metrics).await?;
-    for (entry, handle) in mine.iter().zip(started) {
-        registry.insert(handle.group().clone());
-        starter.initialize(stop, handle.group(), &entry.replicas, &founding);
-        shards.insert(handle);
-    }
 
     let parts = wiring::Parts {
         env: env.clone(),
@@ -109,6 +154,8 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
         shards,
         peers,
         wal,
+        dir,
+        membership,
         meta,
         stamp_clock,
         scripts,
@@ -117,19 +164,30 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
         tls: tls.clone(),
     };
     let node = Arc::new(wiring::assemble(parts));
+    let settings = node.settings.clone();
+    credentials::follow_protected_mode(&node.peers, move || settings.protected_mode.on());
+    let mut replicas = Replicas::new(node.clone(), starter, registry, stop.clone());
+    replicas.follow(&first_map).await?;
+    stop.run(&env, "replicas", replicas.run(maps));
+    let asked_to_stop = node.asked_to_stop.clone();
+    stop.run(&env, "removal", async move {
+        if removed.wait_for(|removed| *removed).await.is_ok() {
+            asked_to_stop.send_replace(true);
+        }
+    });
     let _ = rpc.publisher.set(node.publisher.clone());
     let _ = rpc.forwarder.set(node.forwarder.clone());
-    for handle in node.shards.all() {
-        watch::group(&env, stop, handle.group().clone(), "a shard");
-        stop.run(&env, "leadership", watch::leadership(node.clone(), handle));
-    }
     stop.run(&env, "announce", wiring::announcer(&node).run());
     stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
     stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
     stop.run(&env, "ready", watch::ready(node.clone()));
     stop.run(&env, "users", watch::users(node.clone()));
     stop.run(&env, "space", watch::space(node.clone()));
-    stop.run(&env, "address", address::update(node.metadata.clone(), node.config.clone()));
+    stop.run(
+        &env,
+        "address",
+        address::update(node.metadata.clone(), location.host, node.config.advertised_tls_port()),
+    );
     Ok(node)
 }
 
@@ -141,21 +199,33 @@ pub(super) fn peer_identity(identity: &Identity) -> PeerIdentity {
     }
 }
 
-/// From here on peers know each other by number, and refuse whoever does not fit.
-fn introduce(peers: &Peers, identity: &Identity, founding: &Founding) {
-    peers.set_me(identity.number(), peer_identity(identity));
-    for (founder, number) in founding.nodes.iter().zip(1..) {
-        if number != identity.number() {
-            peers.set_addr(number, founder.member.peer_addr());
-            peers.set_node_hex(number, founder.id.clone());
-        }
+async fn serve_until_removed(membership: Arc<Service>, dir: Arc<DataDir>, removed: Sender<bool>) {
+    membership.run().await;
+    tracing::info!("this node was removed from the cluster or replaced");
+    if let Err(error) = dir.update(|stored| stored.local.fenced = Some(Fence::Removed)) {
+        tracing::warn!(%error, "cannot record the removal; the other nodes reject this one regardless");
+    }
+    removed.send_replace(true);
+}
+
+/// Publishes this node's addresses and zone as soon as the format level allows it.
+async fn advertise(
+    membership: Arc<Service>,
+    config: Arc<Config>,
+    dir: Arc<DataDir>,
+    mut maps: Receiver<Arc<ClusterMap>>,
+    stored: Location,
+) {
+    if maps.wait_for(|map| map.level().has(Feature::Membership)).await.is_ok() {
+        let location = dir.read(|now| weir_join::locate(&config, &now.identity, &stored));
+        membership.advertise(location).await;
     }
 }
 
-fn check_map(map: &ClusterMap, identity: &Identity) -> Result<(), Error> {
-    let known = map.node(identity.number()).is_some_and(|n| n.id == identity.id);
-    if known && map.cluster_id == identity.cluster_id() {
-        return Ok(());
+fn own_entry<'a>(map: &'a ClusterMap, identity: &Identity) -> Result<&'a NodeEntry, Error> {
+    let entry = map.node(identity.number()).filter(|node| node.id == identity.id);
+    if let Some(entry) = entry.filter(|_| map.cluster_id == identity.cluster_id()) {
+        return Ok(entry);
     }
     Err(Error::Refused(format!(
         "the cluster map has no node {} with ID {}: this data directory belongs to another cluster; \

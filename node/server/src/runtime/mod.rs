@@ -6,6 +6,7 @@
 
 mod member;
 mod peer_rpc;
+mod replicas;
 mod starter;
 mod tasks;
 mod watch;

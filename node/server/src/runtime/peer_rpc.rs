@@ -20,6 +20,7 @@ pub(super) struct RpcHandler {
     introduction: bootstrap::Introduction,
     pub(super) topology: OnceLock<Topology>,
     pub(super) meta: OnceLock<Group>,
+    pub(super) membership: OnceLock<Arc<weir_membership::Service>>,
     pub(super) publisher: OnceLock<Arc<Publisher>>,
     pub(super) forwarder: OnceLock<Arc<Forwarder>>,
     pub(super) clock: OnceLock<Arc<StampClock>>,
@@ -32,6 +33,7 @@ impl RpcHandler {
             introduction: introduction.clone(),
             topology: OnceLock::new(),
             meta: OnceLock::new(),
+            membership: OnceLock::new(),
             clock: OnceLock::new(),
             publisher: OnceLock::new(),
             forwarder: OnceLock::new(),
@@ -39,7 +41,10 @@ impl RpcHandler {
     }
 
     async fn change_map(&self, payload: Bytes) -> Result<Bytes, String> {
-        MetaCommand::decode(&payload)?;
+        if matches!(MetaCommand::decode(&payload)?, MetaCommand::Create(_) | MetaCommand::ChangeMembership(_))
+        {
+            return Err("only the meta leader proposes membership changes".to_owned());
+        }
         let meta = self.meta.get().ok_or("the meta group has not started yet")?;
         let proposed = meta.propose(Nonce(self.env.rng.u64()), payload).await;
         proposed.map(|()| Bytes::new()).map_err(|e| e.to_string())
@@ -56,6 +61,15 @@ impl PeerHandler for RpcHandler {
             (Rpc::Announce, Some(topology)) if from.verified => {
                 let clock = self.clock.get().map(|clock| &**clock);
                 announce::answer(&self.env, topology, clock, from.node, &payload)
+            }
+            (Rpc::Join | Rpc::Membership | Rpc::Gossip, _)
+                if from.verified || rpc == Rpc::Join && from.admitted =>
+            {
+                self.membership
+                    .get()
+                    .ok_or("this node is still starting")?
+                    .serve(rpc, from.node, payload)
+                    .await
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,

@@ -10,17 +10,18 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use weir_cluster::Error;
 use weir_cluster::clock::StampClock;
-use weir_cluster::identity::{Founding, Identity};
+use weir_cluster::identity::Identity;
+use weir_cluster::ids::META;
+use weir_cluster::local::Replica;
 use weir_cluster::map::{ClusterMap, ClusterSettings, MetaMachine, ShardEntry, decode_map};
 use weir_config::Config;
 use weir_env::Env;
+use weir_env::planted::{Bug, planted};
 use weir_env::time::timeout;
 use weir_raft::{Group, GroupOptions, GroupStatus, NodeId, Peers, RaftTimings};
 use weir_shard::{ShardHandle, ShardMetrics, ShardOptions};
 use weir_store::{GroupId, SnapshotStore, Wal};
 
-/// Raft group of the cluster map.
-const META: GroupId = GroupId(0);
 /// The meta log is tiny; this bounds it all the same.
 const META_SNAPSHOT_LOG_BYTES: u64 = 1 << 20;
 
@@ -33,6 +34,8 @@ pub(super) struct Starter {
     pub(super) wal: Wal,
     pub(super) peers: Peers,
     pub(super) me: NodeId,
+    /// The peer addresses of the founders, if this node is one.
+    pub(super) founders: BTreeMap<NodeId, String>,
     pub(super) scripts: Arc<weir_script::Host>,
 }
 
@@ -91,22 +94,22 @@ impl Starter {
     pub(super) async fn shards(
         self: &Arc<Self>,
         stop: &Stop,
-        entries: &[ShardEntry],
+        entries: &[(ShardEntry, Replica)],
         settings: &ClusterSettings,
         clock: &Arc<StampClock>,
         metrics: &Metrics,
-    ) -> Result<Vec<ShardHandle>, Error> {
+    ) -> Vec<Result<ShardHandle, Error>> {
         let mut starting = Vec::new();
-        for entry in entries {
+        for (entry, replica) in entries.iter().cloned() {
             let (started, result) = oneshot::channel();
-            let (starter, entry, settings) = (self.clone(), entry.clone(), *settings);
+            let (starter, settings) = (self.clone(), *settings);
             let (clock, metrics) = (clock.clone(), metrics.shard(entry.id));
             let closing = stop.closing();
             let start = async move {
                 tokio::select! {
                     () = closing => {}
-                    shard = starter.shard(&entry, &settings, clock, metrics) => {
-                        // Nobody waits any more when another one failed.
+                    shard = starter.shard(&entry, replica, &settings, clock, metrics) => {
+
                         let _ = started.send(shard);
                     }
                 }
@@ -117,25 +120,26 @@ impl Starter {
         let mut shards = Vec::new();
         for result in starting {
             let stopped = |_| Error::Refused("the node was stopped during start-up".into());
-            shards.push(result.await.map_err(stopped)??);
+            shards.push(result.await.map_err(stopped).flatten());
         }
-        Ok(shards)
+        shards
     }
 
     async fn shard(
         &self,
         entry: &ShardEntry,
+        replica: Replica,
         settings: &ClusterSettings,
         clock: Arc<StampClock>,
         metrics: Arc<ShardMetrics>,
     ) -> Result<ShardHandle, Error> {
         let config = &self.config;
-        Ok(weir_shard::start(ShardOptions {
+        let options = ShardOptions {
             id: entry.id,
             me: self.me,
             env: self.env.clone(),
             timings: self.timings(),
-            log: self.wal.group(entry.id.group()),
+            log: self.wal.group(GroupId(replica.log)),
             snapshots: self.snapshots(entry.id.group()).await?,
             peers: self.peers.clone(),
             snapshot_log_bytes: config.snapshot_log_bytes,
@@ -160,16 +164,18 @@ impl Starter {
             scripts: self.scripts.clone(),
             write_timeout: Duration::from_millis(config.write_timeout_ms),
             follower_read_staleness_max: Duration::from_millis(config.follower_read_staleness_ms_max),
-        })
-        .await?)
+        };
+        let floor = replica.floor.filter(|_| !planted(Bug::RivalGroup));
+        Ok(weir_shard::start_above(options, floor.map(Into::into)).await?)
     }
 
     /// Gives a new group its members. The first replica does so at once and so leads first; the others only if
     /// nothing has been heard for a while. Where it was done before it does nothing.
-    pub(super) fn initialize(&self, stop: &Stop, group: &Group, replicas: &[NodeId], founding: &Founding) {
-        let addr = |number: &NodeId| founding.nodes.get(*number as usize - 1).map(|n| n.member.peer_addr());
+    pub(super) fn initialize(&self, stop: &Stop, group: &Group, replicas: &[NodeId]) {
+        // The first log entry must be the same on every founder, so it has their original addresses.
+        let addr = |number: &NodeId| self.founders.get(number).cloned().unwrap_or_default();
         let members: BTreeMap<NodeId, String> =
-            replicas.iter().filter_map(|number| Some((*number, addr(number)?))).collect();
+            replicas.iter().map(|number| (*number, addr(number))).collect();
         if !members.contains_key(&self.me) {
             return;
         }

@@ -28,17 +28,14 @@ pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
 }
 
 /// Stops the node when a group fails, because its state can no longer be trusted.
-pub(super) fn group(env: &Env, stop: &Arc<Stop>, group: Group, what: &'static str) {
-    let told = stop.clone();
-    stop.run(env, "group failures", async move {
-        let mut status = group.status();
-        let stopped = status.wait_for(|s| s.stopped.is_some()).await.ok().and_then(|s| s.stopped.clone());
-        if let Some(why) = stopped
-            && !*told.closing.borrow()
-        {
-            told.fail(format!("{what} (Raft group {}) failed, stopping the node: {why}", group.id().0));
-        }
-    });
+pub(super) async fn group(stop: Arc<Stop>, group: Group, what: &'static str) {
+    let mut status = group.status();
+    let stopped = status.wait_for(|s| s.stopped.is_some()).await.ok().and_then(|s| s.stopped.clone());
+    if let Some(why) = stopped
+        && !*stop.closing.borrow()
+    {
+        stop.fail(format!("{what} (Raft group {}) failed, stopping the node: {why}", group.id().0));
+    }
 }
 
 /// Tells the topology who leads a shard and whether this node, if it does, serves.

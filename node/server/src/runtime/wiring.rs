@@ -18,7 +18,7 @@ use tokio::sync::watch::channel;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::acl::log::AclLog;
 use weir_cluster::clock::StampClock;
-use weir_cluster::identity::{Identity, draw_hex};
+use weir_cluster::identity::{DataDir, Identity, draw_hex};
 use weir_cluster::topology::Topology;
 use weir_config::Config;
 use weir_config::settings::Settings;
@@ -28,7 +28,7 @@ use weir_script::Host;
 use weir_shard::Shards;
 use weir_store::Wal;
 
-/// What exists once the node has joined its cluster and started its replicas.
+/// What exists once the node has joined its cluster and has the cluster map.
 pub(super) struct Parts {
     pub(super) env: Env,
     pub(super) config: Arc<Config>,
@@ -37,6 +37,8 @@ pub(super) struct Parts {
     pub(super) shards: Shards,
     pub(super) peers: Peers,
     pub(super) wal: Wal,
+    pub(super) dir: Arc<DataDir>,
+    pub(super) membership: Arc<weir_membership::Service>,
     pub(super) meta: Group,
     pub(super) stamp_clock: Arc<StampClock>,
     pub(super) scripts: Arc<Host>,
@@ -78,17 +80,11 @@ pub(super) fn assemble(parts: Parts) -> Node {
     let metadata =
         MetadataClient::new(env.clone(), topology.clone(), peers.clone(), meta.clone(), write_timeout);
     scripts.attach(&publisher);
-    for shard in shards.all() {
-        shard.attach(weir_shard::Services {
-            settings: settings.clone(),
-            topology: topology.clone(),
-            memory: clients.memory.clone(),
-            events: Arc::<Publisher>::downgrade(&publisher),
-        });
-    }
     Node {
         identity: parts.identity,
         wal: parts.wal,
+        dir: parts.dir,
+        membership: parts.membership,
         stamp_clock: parts.stamp_clock,
         tls: parts.tls,
         started: env.clock.mono(),
@@ -115,6 +111,16 @@ pub(super) fn assemble(parts: Parts) -> Node {
         router,
         forwarder,
         publisher,
+    }
+}
+
+/// What each replica needs from the node.
+pub(super) fn shard_services(node: &Node) -> weir_shard::Services {
+    weir_shard::Services {
+        settings: node.settings.clone(),
+        topology: node.topology.clone(),
+        memory: node.clients.memory.clone(),
+        events: Arc::<Publisher>::downgrade(&node.publisher),
     }
 }
 
