@@ -1,5 +1,6 @@
 //! Whole groups in one process: real log on disk, real connections over loopback, a list as the machine.
 
+mod authentication;
 mod cluster;
 mod disk;
 mod elections;
