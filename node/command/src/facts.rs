@@ -9,6 +9,18 @@ use std::sync::LazyLock;
 
 const RECORDED: &str = include_str!("redis-8.10.tsv");
 
+/// Weir's own commands in `@admin`, `@slow` and `@dangerous`.
+pub const OPERATOR_COMMANDS: [&str; 8] = [
+    "weir|drain",
+    "weir|finalize",
+    "weir|init",
+    "weir|rebalance",
+    "weir|remove",
+    "weir|status",
+    "weir|undrain",
+    "weir|verify",
+];
+
 /// All categories as COMMAND shows them, in the order of Redis.
 pub const CATEGORIES: [&str; 22] = [
     "@keyspace",
@@ -79,12 +91,18 @@ pub fn all() -> &'static BTreeMap<&'static str, Fact> {
 /// Whether the command is one that holds subcommands.
 pub fn has_subcommands(name: &str) -> bool {
     let prefix = format!("{name}|");
-    FACTS.range(prefix.as_str()..).next().is_some_and(|(next, _)| next.starts_with(&prefix))
+    name == "weir" || FACTS.range(prefix.as_str()..).next().is_some_and(|(next, _)| next.starts_with(&prefix))
 }
 
 /// Names of all commands of a category, in order.
 pub fn of_category(category: &str) -> Vec<&'static str> {
-    FACTS.iter().filter(|(_, fact)| fact.categories.contains(&category)).map(|(name, _)| *name).collect()
+    let recorded = FACTS.iter().filter(|(_, fact)| fact.categories.contains(&category));
+    let mut names: Vec<_> = recorded.map(|(name, _)| *name).collect();
+    if matches!(category, "@admin" | "@slow" | "@dangerous") {
+        names.extend(OPERATOR_COMMANDS);
+        names.sort_unstable();
+    }
+    names
 }
 
 /// The newest Redis whose stream commands all pass here.

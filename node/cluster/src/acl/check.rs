@@ -90,6 +90,18 @@ impl Checked {
     }
 }
 
+/// Rules such as `+@all -acl -shutdown` may be older than `WEIR`, and must not let a user remove nodes. A category
+/// therefore grants the operator commands only to a user who could grant them anyway, with ACL SETUSER.
+fn restrict_operator_commands(selector: &Selector, commands: &mut [bool]) {
+    if ALL.iter().zip(&*commands).any(|(row, allowed)| *allowed && row.name == "acl|setuser") {
+        return;
+    }
+    let named = |name: &str| selector.rules.iter().any(|rule| rule.strip_prefix('+') == Some(name));
+    for (row, allowed) in ALL.iter().zip(commands) {
+        *allowed &= !facts::OPERATOR_COMMANDS.contains(&row.name) || named("weir") || named(row.name);
+    }
+}
+
 impl Worked {
     fn new(selector: &Selector) -> Worked {
         let mut commands = vec![selector.all_commands; ALL.len()];
@@ -118,6 +130,7 @@ impl Worked {
                 first_arguments.entry(at).or_default().push(first.to_owned());
             }
         }
+        restrict_operator_commands(selector, &mut commands);
         Worked {
             all_keys: selector.all_keys,
             keys: selector.keys.clone(),

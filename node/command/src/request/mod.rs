@@ -7,6 +7,7 @@ pub mod functions;
 pub mod import;
 pub mod pubsub;
 pub mod scripts;
+pub mod weir;
 
 use acl::AclCall;
 use bytes::Bytes;
@@ -144,6 +145,8 @@ pub enum Control {
         /// `None` waits for ever.
         timeout: Option<Duration>,
     },
+    /// The operator commands.
+    Weir(weir::WeirCall),
 }
 
 impl Control {
@@ -164,6 +167,7 @@ impl Control {
         !matches!(
             self,
             Control::Cluster(_)
+                | Control::Weir(_)
                 | Control::ConfigSet(_)
                 | Control::ConfigRewrite
                 | Control::DbSize
@@ -195,6 +199,7 @@ impl Control {
                 | Control::Observe(_)
                 | Control::PubSub(_)
                 | Control::Cluster(_)
+                | Control::Weir(_)
                 | Control::DbSize
                 | Control::Scan(_)
                 | Control::Keys(_)

@@ -16,6 +16,7 @@ mod server;
 mod sets;
 mod sorted_sets;
 mod streams;
+mod weir;
 
 use crate::errors::{Refused, wrong_arity};
 use crate::facts;
@@ -397,6 +398,7 @@ static SORTED: LazyLock<Vec<&'static Row>> = LazyLock::new(|| {
         scripts::ROWS,
         server::ROWS,
         acl::ROWS,
+        weir::ROWS,
     ];
     let mut rows: Vec<&'static Row> = families.into_iter().flatten().collect();
     rows.sort_by_key(|row| row.name);

@@ -3,3 +3,4 @@
 mod bad_input;
 mod page;
 mod parsing;
+mod weir;

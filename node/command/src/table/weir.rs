@@ -1,0 +1,95 @@
+//! Rows of the operator commands, which Redis does not have.
+
+use super::{ADMIN, Flags, LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, Parse, Row, STALE, container, plain};
+use crate::facts::REDIS_VERSION;
+use crate::parse::weir::{call, finalize, help, init, node, rebalance};
+use crate::request::weir::WeirCall;
+use weir_admin::Operation;
+
+const SERVER: &str = "server";
+const STANDALONE: Flags = NOSCRIPT | NO_MULTI | STALE;
+
+pub(super) const ROWS: &[Row] = &[container("weir", WEIR).doc(
+    SERVER,
+    REDIS_VERSION,
+    "depends on the subcommand",
+    "Inspects and changes the cluster.",
+    "",
+)];
+
+const WEIR: &[Row] = &[
+    admin(
+        "weir|drain",
+        -3,
+        |args| node(args, Operation::Drain),
+        "Moves all replicas off a node.",
+        "name [DRYRUN]",
+    ),
+    admin(
+        "weir|finalize",
+        -2,
+        finalize,
+        "Raises the format level after an upgrade.",
+        "[WITHOUT name [WITHOUT name ...]] [DRYRUN]",
+    ),
+    plain("weir|help", 2, NOSCRIPT | STALE, help).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(1)",
+        "Lists the subcommands.",
+        "",
+    ),
+    admin("weir|init", -2, init, "Creates a cluster from nodes started with --replace.", "[DRYRUN]"),
+    plain("weir|peerport", 2, STANDALONE | LOADING | NO_AUTH, |_| call(WeirCall::PeerPort)).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(1)",
+        "Returns the node's peer port.",
+        "",
+    ),
+    admin(
+        "weir|rebalance",
+        -2,
+        rebalance,
+        "Spreads replicas and leaders evenly.",
+        "[REPLICAS count] [DRYRUN]",
+    ),
+    admin(
+        "weir|remove",
+        -3,
+        |args| node(args, Operation::Remove),
+        "Drains and removes a node.",
+        "name [DRYRUN]",
+    ),
+    admin("weir|status", 2, |_| call(WeirCall::Status), "Returns the state of the cluster.", ""),
+    admin(
+        "weir|undrain",
+        -3,
+        |args| node(args, Operation::Undrain),
+        "Lets a drained node hold replicas again.",
+        "name [DRYRUN]",
+    ),
+    plain("weir|verify", 2, STANDALONE | ADMIN, |_| call(WeirCall::Verify)).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(N) in the size of the data",
+        "Compares the checksums of all replicas.",
+        "",
+    ),
+];
+
+const fn admin(
+    name: &'static str,
+    arity: i32,
+    parse: Parse,
+    summary: &'static str,
+    syntax: &'static str,
+) -> Row {
+    plain(name, arity, STANDALONE | ADMIN, parse).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(nodes * shards)",
+        summary,
+        syntax,
+    )
+}

@@ -1,0 +1,48 @@
+//! The `WEIR` container.
+
+use crate::request::weir::WeirCall;
+use crate::{Control, Request, facts, table};
+use bytes::Bytes;
+use weir_admin::Operation;
+
+fn parse(line: &'static str) -> Option<WeirCall> {
+    match table::parse(&line.split(' ').map(Bytes::from).collect::<Vec<_>>()) {
+        Ok((_, Request::Control(Control::Weir(call)))) => Some(call),
+        _ => None,
+    }
+}
+
+#[test]
+fn options_come_in_any_order_and_names_are_not_keywords() {
+    let without = vec!["a".to_owned(), "dryrun".to_owned()];
+    for (line, operation, dry_run) in [
+        ("weir remove dryrun", Operation::Remove("dryrun".into()), false),
+        ("WEIR DRAIN n1 dryrun", Operation::Drain("n1".into()), true),
+        ("WEIR REBALANCE DRYRUN REPLICAS 5", Operation::Rebalance { replicas: Some(5) }, true),
+        ("WEIR FINALIZE WITHOUT a WITHOUT dryrun", Operation::Finalize { without }, false),
+    ] {
+        assert_eq!(parse(line), Some(WeirCall::Operate { operation, dry_run }));
+    }
+}
+
+#[test]
+fn a_mistyped_command_changes_nothing() {
+    for line in [
+        "WEIR REMOVE n1 DRY-RUN",
+        "WEIR REMOVE n1 n2",
+        "WEIR REMOVE a\r\nb",
+        "WEIR REBALANCE REPLICAS",
+        "WEIR REBALANCE REPLICAS 4294967297",
+        "WEIR REBALANCE REPLICAS 3 REPLICAS 1",
+        "WEIR INIT NOW",
+    ] {
+        assert_eq!(parse(line), None, "{line}");
+    }
+}
+
+#[test]
+fn the_list_of_operator_commands_matches_the_table() {
+    let rows = table::find(b"weir").unwrap().subs.iter();
+    let admin = rows.filter(|row| row.categories() == ["@admin", "@slow", "@dangerous"]);
+    assert_eq!(admin.map(|row| row.name).collect::<Vec<_>>(), facts::OPERATOR_COMMANDS);
+}
