@@ -109,7 +109,7 @@ pub struct Resources {
     pub data_bytes: u64,
     /// The resident memory of the process.
     pub resident_bytes: Option<u64>,
-    /// `maxmemory`, or else the memory of its container or machine.
+    /// The least of `maxmemory`, its container's limit and its machine's memory.
     pub memory_limit_bytes: Option<u64>,
     /// Free space on the data volume.
     pub disk_free_bytes: u64,

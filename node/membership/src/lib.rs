@@ -22,6 +22,7 @@ mod operations;
 pub mod placement;
 mod reconcile;
 mod service;
+pub mod status;
 mod survey;
 mod upgrade;
 

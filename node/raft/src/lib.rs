@@ -46,6 +46,7 @@ mod tests;
 pub use compaction::SnapshotStats;
 pub use contact::LeaderContact;
 pub use error::Error;
+pub use group::inspect::RemoteLog;
 pub use group::roster::Roster;
 pub use group::{Group, GroupMetrics, GroupOptions, RaftTimings};
 pub use machine::{Committed, StateMachine};

@@ -35,7 +35,7 @@ pub(crate) struct Question {
 pub(crate) struct Standing {
     pub(crate) vote: Vote,
     pub(crate) last: Option<LogId>,
-    leads: bool,
+    pub(crate) leads: bool,
     /// The last entry on its disk.
     synced: Option<LogId>,
 }

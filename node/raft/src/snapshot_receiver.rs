@@ -83,6 +83,11 @@ impl Receiver {
         self.offered_index.load(Ordering::Relaxed)
     }
 
+    /// The bytes received of the last snapshot.
+    pub(crate) fn received_bytes(&self) -> u64 {
+        Some(*self.next.borrow()).filter(|next| *next != u64::MAX).unwrap_or(0)
+    }
+
     /// Frees the space of a transfer that was never finished.
     pub(crate) async fn discard_abandoned(&self) {
         let Ok(mut slot) = self.incoming.try_lock() else { return };

@@ -1,0 +1,93 @@
+//! Asks all nodes for their reports.
+
+use super::report::{Replica, Report, Reporter};
+use super::summary::summarize;
+use super::survey::Survey;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::time::Duration;
+use weir_admin::Status;
+use weir_cluster::ShardId;
+use weir_cluster::rpc::Rpc;
+use weir_env::BoxFuture;
+use weir_env::time::{Instant, sleep, timeout};
+use weir_raft::{Error, NodeId, RemoteLog};
+use weir_store::GroupId;
+
+/// How long a node may take to reply, and a replica to reach its target. Slow disks and links extend it.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A request can take three times this, and must finish before the CLI gives up on it.
+const PATIENCE_MAX: Duration = Duration::from_secs(6);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Returns the status of the cluster. Takes a few seconds if a node is silent or a replica lags.
+pub fn collect(local: Reporter<'_>) -> BoxFuture<'_, Status> {
+    Box::pin(async move {
+        let patience = (PATIENCE + local.peers.extra_latency() * 8).min(PATIENCE_MAX);
+        let mut survey = Survey { me: local.peers.me(), ..Survey::default() };
+        poll(&local, &mut survey, patience).await;
+        let deadline = Instant::now() + patience;
+        while !survey.is_conclusive() && Instant::now() < deadline {
+            sleep(POLL).await;
+            poll(&local, &mut survey, patience).await;
+        }
+        summarize(&survey)
+    })
+}
+
+/// Asks every member that has not failed yet.
+async fn poll(local: &Reporter<'_>, survey: &mut Survey, patience: Duration) {
+    survey.map = local.topology.map();
+    survey.reports.retain(|node, report| report.is_err() && survey.map.node(*node).is_some());
+    let nodes = survey.map.nodes.iter().map(|node| node.number);
+    let nodes: Vec<_> = nodes.filter(|node| !survey.reports.contains_key(node)).collect();
+    let replies = join_all(nodes.iter().map(|node| timeout(patience, ask(local, *node)))).await;
+    for (node, reply) in nodes.into_iter().zip(replies) {
+        let silent = |_| Err(format!("no reply within {} s", patience.as_secs()));
+        survey.reports.insert(node, reply.unwrap_or_else(silent));
+    }
+    survey.set_targets();
+}
+
+async fn ask(local: &Reporter<'_>, node: NodeId) -> Result<Report, String> {
+    if node == local.peers.me() {
+        return Ok(local.report().await);
+    }
+    let call = || local.peers.call_work(node, Rpc::Report.number(), Bytes::new(), PATIENCE_MAX);
+    let reply = match call().await {
+        // The connection may date from before the peer's restart.
+        Err(Error::Unreachable { .. }) => call().await,
+        reply => reply,
+    };
+    match reply {
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| format!("unreadable report: {error}")),
+        Err(Error::Remote { reason, .. }) if reason.starts_with("unknown call") => {
+            Ok(ask_first_release(local, node).await)
+        }
+        Err(
+            Error::Unreachable { reason, .. }
+            | Error::NotConnected { reason, .. }
+            | Error::Refused { reason, .. }
+            | Error::Remote { reason, .. },
+        ) => Err(reason),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Binaries of format level 1 have no report, but their Raft groups reply with their log positions.
+async fn ask_first_release(local: &Reporter<'_>, node: NodeId) -> Report {
+    let map = local.topology.map();
+    let groups: Vec<_> = map.groups().filter(|group| map.holds(node, *group)).collect();
+    let replicas = join_all(groups.into_iter().map(|group| remote_replica(local, node, group))).await;
+    Report { replicas: replicas.into_iter().flatten().collect(), ..Report::default() }
+}
+
+async fn remote_replica(local: &Reporter<'_>, node: NodeId, group: GroupId) -> Option<(u32, Replica)> {
+    let own = match ShardId::of(group) {
+        Some(shard) => local.shards.get(shard).map(|shard| shard.group().clone()),
+        None => Some(local.meta.clone()),
+    };
+    let RemoteLog { term, leads, matched } =
+        RemoteLog::fetch(local.peers, node, group, own, PATIENCE_MAX).await?;
+    Some((group.0, Replica { term, leads, index: matched?, keeps_up: true, ..Replica::default() }))
+}

@@ -1,0 +1,16 @@
+//! Collects the reply to `WEIR STATUS`.
+//!
+//! Every request asks every node, so the result is never older than the request and needs no quorum. `report` is one
+//! node's reply, and `collect` gathers the replies into a `survey`. The other modules are pure functions of that.
+
+mod collect;
+mod operations;
+mod report;
+mod summary;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod warnings;
+
+pub use collect::collect;
+pub use report::{Reporter, Vitals};

@@ -1,0 +1,120 @@
+//! One node's reply to `Rpc::Report`. It is JSON with defaults, so fields can be added without a format level.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use weir_admin::Resources;
+use weir_cluster::level::Level;
+use weir_cluster::topology::Topology;
+use weir_env::BoxFuture;
+use weir_raft::{Group, Peers};
+use weir_shard::Shards;
+
+/// A follower is cut off when its leader has been silent for this long, plus allowances for slow settings and links.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// What the server knows about its own process.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    /// The version of the binary.
+    pub version: Option<String>,
+    /// Memory and disk.
+    pub resources: Option<Resources>,
+    /// The warning, if the node has no peer credential.
+    pub credential_warning: Option<String>,
+    /// The messages of its checksum alarms, by shard.
+    pub alarms: BTreeMap<u32, String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub(super) vitals: Vitals,
+    pub(super) level_max: Level,
+    pub(super) epoch: Option<u64>,
+    pub(super) membership_version: u64,
+    /// By group number.
+    pub(super) replicas: BTreeMap<u32, Replica>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Replica {
+    pub(super) term: u64,
+    pub(super) leads: bool,
+    /// Its log matches the leader's up to here.
+    pub(super) index: u64,
+    /// It leads, or it hears a leader and applies entries promptly.
+    pub(super) keeps_up: bool,
+    pub(super) keys: Option<u64>,
+    pub(super) data_bytes: Option<u64>,
+    /// Reported by the leader of a moving shard.
+    pub(super) snapshot_bytes: Option<u64>,
+    pub(super) incoming_snapshot_bytes: Option<u64>,
+}
+
+/// The local node, for the duration of one request.
+pub struct Reporter<'a> {
+    /// Its cluster map.
+    pub topology: &'a Topology,
+    /// Its connections.
+    pub peers: &'a Peers,
+    /// Its replica of the metadata group.
+    pub meta: &'a Group,
+    /// Its other replicas.
+    pub shards: &'a Shards,
+    /// The interval of Raft heartbeats.
+    pub heartbeat: Duration,
+    /// Its process.
+    pub vitals: Vitals,
+}
+
+impl<'a> Reporter<'a> {
+    /// Serves `Rpc::Report`.
+    pub fn serve(self) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move {
+            serde_json::to_vec(&self.report().await).map(Bytes::from).map_err(|e| e.to_string())
+        })
+    }
+
+    pub(super) async fn report(&self) -> Report {
+        let map = self.topology.map();
+        let mut replicas = BTreeMap::from([(self.meta.id().0, self.replica(self.meta))]);
+        for shard in self.shards.all() {
+            let (group, stats) = (shard.group(), shard.machine(|machine| machine.stats()));
+            let mut replica = Replica {
+                keys: Some(stats.keys),
+                data_bytes: Some(stats.memory_bytes),
+                ..self.replica(group)
+            };
+            if replica.leads && map.moving(group.id()).is_some() {
+                replica.snapshot_bytes = group.snapshot_bytes().await;
+            }
+            replicas.insert(group.id().0, replica);
+        }
+        Report {
+            vitals: self.vitals.clone(),
+            level_max: Level::NEWEST,
+            epoch: Some(map.epoch),
+            membership_version: map.membership.version,
+            replicas,
+        }
+    }
+
+    fn replica(&self, group: &Group) -> Replica {
+        let status = group.status().borrow().clone();
+        let leads = status.ready && status.quorum_alive;
+        let silence_max = SILENCE_MAX + (self.heartbeat + self.peers.extra_latency()) * 4;
+        let follows = group.leader_contact().is_some_and(|contact| contact.at.elapsed() < silence_max);
+        Replica {
+            term: status.term,
+            leads,
+            index: status.committed.max(group.applied().get()),
+            keeps_up: leads || follows && group.is_caught_up() && !*group.tail_lost().borrow(),
+            incoming_snapshot_bytes: group.incoming_snapshot_bytes(),
+            ..Replica::default()
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Turns a survey into the status document.
+
+use super::survey::Survey;
+use super::{operations, warnings};
+use weir_admin::{GroupStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status};
+use weir_cluster::ShardId;
+use weir_cluster::ids::META;
+use weir_cluster::map::{NodeEntry, membership};
+use weir_config::address::authority;
+use weir_raft::NodeId;
+use weir_store::GroupId;
+
+pub(super) fn summarize(survey: &Survey) -> Status {
+    let map = &survey.map;
+    let shards: Vec<_> = map.shards.iter().map(|shard| group(survey, shard.id.group())).collect();
+    let mut nodes: Vec<_> = map.nodes.iter().map(|entry| node(survey, entry, &shards)).collect();
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut status = Status {
+        healthy: false,
+        cluster_id: map.cluster_id.clone(),
+        reported_by: map.name_of(survey.me),
+        level: map.level().0,
+        epoch: map.epoch,
+        replication: map.replication(),
+        nodes,
+        metadata: group(survey, META),
+        shards,
+        operations: operations::running(survey),
+        warnings: Vec::new(),
+    };
+    let replicated = status.groups().all(|group| group.healthy);
+    let alarmed = survey.reports.values().flatten().any(|report| !report.vitals.alarms.is_empty());
+    status.healthy = replicated && status.operations.is_empty() && !alarmed && !survey.is_map_stale();
+    status.warnings = warnings::all(survey, &status);
+    status
+}
+
+fn group(survey: &Survey, group: GroupId) -> GroupStatus {
+    let map = &survey.map;
+    let shard = ShardId::of(group).and_then(|id| map.shard(id));
+    let (voters, leader) = (map.voters(group), survey.leader(group));
+    let replica = |node: NodeId| ReplicaStatus {
+        node: map.name_of(node),
+        voter: voters.contains(&node),
+        caught_up: survey.is_caught_up(node, group),
+        lag: survey.lag(node, group),
+    };
+    let replicas: Vec<_> = voters.iter().copied().chain(survey.joining(group)).map(replica).collect();
+    let complete = map.moving(group).is_none() && (group == META || voters.len() >= map.replication());
+    let reported = || survey.replicas(group).map(|(_, replica)| replica);
+    let newest = reported()
+        .filter(|replica| replica.keys.is_some())
+        .max_by_key(|replica| (replica.leads, replica.index));
+    GroupStatus {
+        shard: shard.map(|shard| shard.id.0),
+        slots: shard
+            .iter()
+            .flat_map(|shard| &shard.slots)
+            .map(|range| (range.first.0, range.last.0))
+            .collect(),
+        healthy: leader.is_some() && complete && replicas.iter().all(|replica| replica.caught_up),
+        leader: leader.map(|(node, _)| map.name_of(node)),
+        term: reported().map(|replica| replica.term).max().unwrap_or(0),
+        keys: newest.and_then(|replica| replica.keys),
+        data_bytes: newest.and_then(|replica| replica.data_bytes),
+        replicas,
+    }
+}
+
+fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatus {
+    let (map, number) = (&survey.map, entry.number);
+    let report = survey.report(number);
+    let resources = report.and_then(|report| report.vitals.resources);
+    let groups: Vec<_> = map.groups().filter(|group| map.holds(number, *group)).collect();
+    let takeover_bytes = takeover_bytes(survey, entry, shards);
+    let address = |port: u16| authority(entry.host.trim_matches(['[', ']']), port);
+    NodeStatus {
+        name: entry.name.clone(),
+        id: entry.id.clone(),
+        address: address(entry.port),
+        tls_address: map.tls_ports.get(&number).copied().map(address),
+        zone: Some(entry.details.zone.clone()).filter(|zone| !zone.is_empty()),
+        state: match entry.details.state {
+            membership::NodeState::Active => NodeState::Active,
+            membership::NodeState::Replacing => NodeState::Replacing,
+            membership::NodeState::Draining if groups.is_empty() => NodeState::Drained,
+            membership::NodeState::Draining => NodeState::Draining,
+            membership::NodeState::Removing => NodeState::Removing,
+        },
+        up: report.is_some(),
+        error: survey.reports.get(&number).and_then(|reply| reply.as_ref().err().cloned()),
+        version: report.and_then(|report| report.vitals.version.clone()),
+        level_max: report.map(|report| report.level_max.0),
+        epoch: report.and_then(|report| report.epoch),
+        replicas: map.shards.iter().filter(|shard| shard.replicas.contains(&number)).count(),
+        leaders: shards.iter().filter(|shard| shard.leader.as_ref() == Some(&entry.name)).count(),
+        resources,
+        takeover_bytes,
+        headroom_bytes: resources
+            .map(|resources| free_bytes(&resources).saturating_sub_unsigned(takeover_bytes)),
+        safe_to_stop: report.is_some()
+            && !survey.is_map_stale()
+            && groups.iter().all(|group| can_spare(survey, *group, number)),
+    }
+}
+
+/// A moving group can spare nobody: its voters may change at any moment.
+fn can_spare(survey: &Survey, group: GroupId, node: NodeId) -> bool {
+    let voters = survey.map.voters(group);
+    let able =
+        |other: NodeId| other != node && survey.is_caught_up(other, group) && !survey.is_disk_full(other);
+    survey.map.moving(group).is_none()
+        && voters.iter().filter(|other| able(**other)).count() * 2 > voters.len()
+}
+
+/// In the worst case, `node` receives every shard that it lacks from the node that leaves.
+fn takeover_bytes(survey: &Survey, node: &NodeEntry, shards: &[GroupStatus]) -> u64 {
+    let lacking =
+        survey.map.shards.iter().zip(shards).filter(|(shard, _)| !shard.replicas.contains(&node.number));
+    let from = |other: &NodeEntry| {
+        let inherited = lacking.clone().filter(|(shard, _)| shard.replicas.contains(&other.number));
+        inherited.filter_map(|(_, status)| status.data_bytes).sum::<u64>()
+    };
+    survey.map.nodes.iter().map(from).max().filter(|_| node.details.state.takes_replicas()).unwrap_or(0)
+}
+
+fn free_bytes(resources: &Resources) -> i64 {
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let memory =
+        resources.memory_limit_bytes.map_or(i64::MAX, |limit| signed(limit) - signed(resources.data_bytes));
+    memory.min(signed(resources.disk_free_bytes))
+}

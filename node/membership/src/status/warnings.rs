@@ -1,0 +1,197 @@
+//! Warnings, most urgent first. Each names the next step. The codes are listed in `docs/operations.md`.
+
+use super::survey::Survey;
+use crate::placement::zone_warnings;
+use std::collections::BTreeMap;
+use weir_admin::{GroupStatus, NodeState, NodeStatus, Status, Warning};
+use weir_cluster::ShardId;
+use weir_cluster::ids::META;
+use weir_cluster::level::{Feature, Level};
+use weir_store::GroupId;
+
+const ADD_NODES: &str = "add nodes with `weir start --join HOST:PORT`";
+
+pub(super) fn all(survey: &Survey, status: &Status) -> Vec<Warning> {
+    let mut list = List { survey, status, warnings: Vec::new() };
+    list.availability();
+    list.checksums();
+    status.nodes.iter().for_each(|node| list.liveness(node));
+    list.redundancy();
+    status.nodes.iter().for_each(|node| list.usage(node));
+    list.upgrade();
+    list.credentials();
+    list.warnings
+}
+
+struct List<'a> {
+    survey: &'a Survey,
+    status: &'a Status,
+    warnings: Vec<Warning>,
+}
+
+impl List<'_> {
+    fn add(&mut self, code: &str, message: String) {
+        self.warnings.push(Warning { code: code.to_owned(), message });
+    }
+
+    /// Names the matching groups, as in "shards 0, 2 and the metadata group".
+    fn groups(&self, matches: impl Fn(GroupId, &GroupStatus) -> bool) -> Option<String> {
+        let shards = self
+            .status
+            .shards
+            .iter()
+            .filter_map(|group| group.shard.filter(|n| matches(ShardId(*n).group(), group)));
+        let numbers: Vec<_> = shards.map(|shard| shard.to_string()).collect();
+        let noun = if numbers.len() == 1 { "shard" } else { "shards" };
+        let mut parts =
+            Vec::from_iter((!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", "))));
+        parts.extend(matches(META, &self.status.metadata).then(|| "the metadata group".to_owned()));
+        (!parts.is_empty()).then(|| parts.join(" and "))
+    }
+
+    fn nodes(&self, matches: impl Fn(&NodeStatus) -> bool) -> Option<String> {
+        let names: Vec<_> =
+            self.status.nodes.iter().filter(|node| matches(node)).map(|node| &*node.name).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    fn availability(&mut self) {
+        let (survey, me) = (self.survey, &self.status.reported_by);
+        if survey.is_map_stale() {
+            self.add(
+                "stale-map",
+                format!("{me} has an outdated cluster map: run `weir status` at another node"),
+            );
+        }
+        if let Some(groups) = self.groups(|id, _| !survey.has_majority(id)) {
+            let message = format!(
+                "{me} reaches no majority of {groups}: start the nodes that are down, or repair the network. \
+                 Only if they are lost for good, see `weir recover --help`"
+            );
+            self.add("no-quorum", message);
+        }
+        if let Some(groups) = self.groups(|id, group| group.leader.is_none() && survey.has_majority(id)) {
+            let message = format!(
+                "no leader for {groups}: run `weir status --wait`, and check the nodes' logs if it lasts"
+            );
+            self.add("no-leader", message);
+        }
+    }
+
+    fn checksums(&mut self) {
+        let alarms = self.survey.reports.values().flatten().flat_map(|report| &report.vitals.alarms);
+        for message in alarms.collect::<BTreeMap<_, _>>().into_values() {
+            self.add("checksum-mismatch", message.clone());
+        }
+    }
+
+    fn liveness(&mut self, node: &NodeStatus) {
+        let name = &node.name;
+        let lags = |group: &GroupStatus| group.voters().any(|voter| voter.node == *name && !voter.caught_up);
+        if let Some(error) = &node.error {
+            self.add("node-down", format!("{name} is down ({error}): {}", self.remedy_for_down(node)));
+        } else if let Some(groups) = self.groups(|_, group| group.leader.is_some() && lags(group)) {
+            let message = format!(
+                "{name} is behind in {groups}: run `weir status --wait`, and check its log, disk and network \
+                 if it lasts"
+            );
+            self.add("replica-behind", message);
+        }
+    }
+
+    fn remedy_for_down(&self, node: &NodeStatus) -> String {
+        let name = &node.name;
+        let seed = self.status.node(&self.status.reported_by).map_or("HOST:PORT", |node| &node.address);
+        let replace = format!("`weir start --name {name} --dir DIR --join {seed} --replace`");
+        if !self.survey.map.groups().all(|group| self.survey.has_majority(group)) {
+            "start it again with `weir start`".to_owned()
+        } else if node.state == NodeState::Removing {
+            "it is being removed, which `weir status --wait` follows".to_owned()
+        } else if self.survey.map.level().has(Feature::Membership) {
+            format!("start it again, replace it with {replace}, or run `weir node remove {name}`")
+        } else {
+            format!(
+                "start it again. If its data is lost, run `weir upgrade finalize --without {name}`, then {replace}"
+            )
+        }
+    }
+
+    fn redundancy(&mut self) {
+        let (map, wanted) = (&self.survey.map, self.status.replication);
+        let usable = map.nodes.iter().filter(|node| node.details.state.takes_replicas()).count();
+        if let Some(groups) = self.groups(|id, _| id != META && map.goal(id).len() < wanted) {
+            let remedy = if usable < wanted { ADD_NODES } else { "run `weir rebalance`" };
+            self.add("missing-replicas", format!("fewer than {wanted} replicas of {groups}: {remedy}"));
+        }
+        if wanted == 1 {
+            let first = if usable < 3 { format!("{ADD_NODES}, then ") } else { String::new() };
+            let message = format!(
+                "each shard has one replica, so a lost disk loses data: {first}run `weir rebalance --replicas 3`"
+            );
+            self.add("single-replica", message);
+        }
+        for message in zone_warnings(map) {
+            self.add("zones", message);
+        }
+    }
+
+    fn usage(&mut self, node: &NodeStatus) {
+        let (name, status) = (&node.name, self.status);
+        if node.resources.is_some_and(|resources| resources.disk_full) {
+            let message = format!(
+                "the disk of {name} is full: delete data, enlarge the volume, or run `weir node drain {name}`"
+            );
+            self.add("disk-full", message);
+        } else if node.headroom_bytes.is_some_and(|bytes| bytes < 0) {
+            let message = format!(
+                "{name} has no room to take over replicas: give it more memory or disk, or add a node and run \
+                 `weir rebalance`"
+            );
+            self.add("low-headroom", message);
+        }
+        // With fewer replicas than nodes, some nodes are spares however the replicas are placed.
+        let idle = node.replicas == 0 && status.nodes.iter().any(|other| other.replicas > 1);
+        match node.state {
+            NodeState::Active if node.up && idle && status.operations.is_empty() => {
+                self.add("idle-node", format!("{name} holds no replicas: run `weir rebalance`"));
+            }
+            NodeState::Drained if node.up => {
+                let message =
+                    format!("{name} is drained: run `weir node remove {name}` or `weir node undrain {name}`");
+                self.add("drained-node", message);
+            }
+            _ => {}
+        }
+    }
+
+    fn upgrade(&mut self) {
+        let level = self.survey.map.level();
+        if level >= Level::NEWEST {
+            return;
+        }
+        let old = self.nodes(|node| node.level_max.is_some_and(|max| max < Level::NEWEST.0));
+        let first = old.map_or_else(String::new, |old| format!("restart {old} with the new binary, then "));
+        let effect = match level.has(Feature::PeerAuthentication) {
+            true => "",
+            false => ", where membership is fixed and only tls-cluster authenticates peers",
+        };
+        let message = format!(
+            "the cluster is still at format level {level}{effect}: {first}run `weir upgrade finalize`"
+        );
+        self.add("not-finalized", message);
+    }
+
+    fn credentials(&mut self) {
+        let mut affected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for node in &self.survey.map.nodes {
+            if let Some(text) =
+                self.survey.report(node.number).and_then(|r| r.vitals.credential_warning.as_ref())
+            {
+                affected.entry(text).or_default().push(&node.name);
+            }
+        }
+        for (text, names) in affected {
+            self.add("no-peer-credential", format!("{}: {text}", names.join(", ")));
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Read-only views of replicas, for `weir status`.
+
+use std::time::Duration;
+
+use weir_store::GroupId;
+
+use super::Group;
+use crate::lost_tail::{Question, Standing};
+use crate::peers::method;
+use crate::{NodeId, Peers, wire};
+
+/// The log of another node's replica. Peers of every release report this.
+#[derive(Debug, Clone, Copy)]
+pub struct RemoteLog {
+    /// The replica's term.
+    pub term: u64,
+    /// Whether it believes that it leads.
+    pub leads: bool,
+    /// Its last index, if that entry is from the current term and so matches the leader's log.
+    pub matched: Option<u64>,
+}
+
+impl RemoteLog {
+    /// Asks `node` about its replica of `group`. `local` is this node's replica, if it has one.
+    pub async fn fetch(
+        peers: &Peers,
+        node: NodeId,
+        group: GroupId,
+        local: Option<Group>,
+        timeout: Duration,
+    ) -> Option<RemoteLog> {
+        let lost = local.is_some_and(|local| *local.tail_lost().borrow());
+        let question = wire::to_bytes(&Question { from: peers.me(), lost });
+        let reply = peers.group_call(node, group, method::STANDING, question, timeout).await.ok()?;
+        let Standing { vote, last, leads, .. } = wire::from_bytes("standing", &reply).ok()?;
+        let term = vote.leader_id.term;
+        let matched = last.filter(|last| last.leader_id.term == term).map(|last| last.index);
+        Some(RemoteLog { term, leads, matched })
+    }
+}
+
+impl Group {
+    /// The bytes received so far, while a snapshot is being received or installed.
+    pub fn incoming_snapshot_bytes(&self) -> Option<u64> {
+        let receiver = &self.0.receiver;
+        (receiver.offered_index() > self.0.applied.get()).then(|| receiver.received_bytes())
+    }
+
+    /// The size of the newest snapshot on disk.
+    pub async fn snapshot_bytes(&self) -> Option<u64> {
+        Some(self.0.snapshots.latest().await.ok()??.bytes)
+    }
+}
