@@ -2,6 +2,8 @@
 
 use crate::node::Node;
 use futures_util::future::join_all;
+use weir_cluster::ShardId;
+use weir_cluster::map::membership::NodeState;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Group;
 
@@ -13,7 +15,7 @@ pub(super) fn ready(node: &Node) -> Result<(), String> {
     serving(node)
 }
 
-/// Every slot is served and this node's replicas have caught up.
+/// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count.
 pub(crate) fn serving(node: &Node) -> Result<(), String> {
     let view = node.topology.view();
     if !view.all_served() {
@@ -21,18 +23,33 @@ pub(crate) fn serving(node: &Node) -> Result<(), String> {
         none_of("no live leader for shard", missing.map(|s| s.id.0.to_string()))?;
         return Err("leaders are not serving yet".to_owned());
     }
+    match view.map.node(view.me).map(|me| me.details.state) {
+        None => return Err("not a member of the cluster".to_owned()),
+        Some(NodeState::Replacing) => {
+            return Err("receiving the replicas of the node that it replaces".to_owned());
+        }
+        Some(_) => {}
+    }
     let lags = |group: &Group| !group.is_caught_up() && !planted(Bug::NoLogPin);
-    let shards = node.shards.all();
-    let behind = shards.iter().filter(|shard| lags(shard.group()));
-    none_of("catching up on shard", behind.map(|shard| shard.id().0.to_string()))
+    let settled = view.map.shards.iter().filter(|shard| shard.replicas.contains(&view.me));
+    let staying = settled.filter(|shard| view.map.goal(shard.id.group()).contains(&view.me));
+    let behind =
+        staying.filter(|shard| node.shards.get(shard.id).is_none_or(|replica| lags(replica.group())));
+    none_of("catching up on shard", behind.map(|shard| shard.id.0.to_string()))
 }
 
-/// Every group in which this node votes can keep committing without it.
+/// No group of this node is moving, and each can keep committing without it.
 pub(super) async fn safe_to_stop(node: &Node) -> Result<(), String> {
-    let mut groups: Vec<_> =
-        node.shards.all().iter().map(|shard| (shard.id().0.to_string(), shard.group().clone())).collect();
-    groups.push(("meta".to_owned(), node.meta.clone()));
     let (view, me) = (node.topology.view(), node.number());
+    let name = |group| ShardId::of(group).map_or_else(|| "meta".to_owned(), |shard| shard.0.to_string());
+    let moving =
+        view.map.groups().filter(|group| view.map.holds(me, *group) && view.map.moving(*group).is_some());
+    none_of("replicas are moving in shard", moving.map(name))?;
+    let local = node.shards.all().into_iter().map(|shard| shard.group().clone()).chain([node.meta.clone()]);
+    // Raft may have promoted this node before the map shows the move.
+    let votes =
+        |group: &Group| view.map.holds(me, group.id()) || group.status().borrow().voters.contains(&me);
+    let groups: Vec<_> = local.filter(votes).map(|group| (name(group.id()), group)).collect();
     let lacks_room = |group: &Group| {
         let voters = group.status().borrow().voters.clone();
         let full = voters.iter().filter(|voter| **voter != me && view.space_low(**voter)).count();
