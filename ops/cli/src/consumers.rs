@@ -1,35 +1,35 @@
 //! `weir consumers`: who works for a group of a running cluster, and taking one out that holds nothing.
 
-use crate::terminal::{is_terminal_control, print, printable};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use crate::endpoint::{self, Endpoint};
+use crate::flags::{self, option};
+use crate::terminal::{print, print_json, printable};
+use clap::{Arg, ArgMatches, Command};
 use std::io::IsTerminal;
 use std::time::Duration;
-use weir_client::{Client, ConsumerInfo, Options, Tls};
+use weir_client::{Client, ConsumerInfo};
 
 const EXAMPLES: &str = "Examples:
   weir consumers orders billing                     # list the consumers of group billing on stream orders
   weir consumers orders billing --delete worker-7   # delete a retired consumer
-  weir consumers orders billing --at 10.0.0.1:7001 --user ops --json";
+  weir consumers orders billing --url redis://ops:secret@10.0.0.1:7001 --json";
 
 /// A longer name overflows its column instead of widening every row.
 const NAME_COLUMN_MAX: usize = 80;
 
 /// The subcommand and its flags.
 pub fn command() -> Command {
-    let text = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
     Command::new("consumers")
         .about("List the consumers of a group, or delete one that has no pending entries")
         .arg(Arg::new("stream").value_name("STREAM").required(true).help("Stream key"))
         .arg(Arg::new("group").value_name("GROUP").required(true).help("Consumer group name"))
-        .arg(text("delete", "CONSUMER", "Delete this consumer, unless it has pending entries"))
-        .arg(text("at", "HOST:PORT", "Address of any node in the cluster").default_value("127.0.0.1:7001"))
-        .arg(text("user", "NAME", "User to authenticate as; the password is read from WEIR_PASSWORD"))
-        .arg(text(
-            "tls-ca-cert",
-            "FILE",
-            "Connect with TLS and verify nodes against this CA certificate (PEM)",
-        ))
-        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON"))
+        .arg(option("delete", "CONSUMER", "Delete this consumer, unless it has pending entries"))
+        .args([flags::json(), flags::yes().hide(true)])
+        .args(endpoint::flags())
+        .arg(
+            option("at", "HOST:PORT", "Address of any node, instead of a URL")
+                .conflicts_with("url")
+                .help_heading("Connection"),
+        )
         .after_help(EXAMPLES)
 }
 
@@ -41,14 +41,16 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let text = |name| matches.get_one::<String>(name).map_or("", String::as_str);
-        let client = Client::connect_with([text("at")], options(matches)).await?;
+        let endpoint = Endpoint::from_flags(matches)?;
+        let options = endpoint.client_options().name("weir-consumers");
+        let client = Client::connect_with([endpoint.address], options).await?;
         let (stream, group, json) = (text("stream"), text("group"), matches.get_flag("json"));
         let Some(consumer) = matches.get_one::<String>("delete") else {
             let consumers = client.xinfo_consumers(stream, group).await?;
-            return print(&if json { as_json(&consumers) } else { as_table(&consumers) });
+            return if json { print_json(&as_json(&consumers)) } else { print(&as_table(&consumers)) };
         };
         match client.remove_consumer(stream, group, consumer).await? {
-            Some(0) if json => print(&json_text(&serde_json::json!({ "deleted": consumer }))),
+            Some(0) if json => print_json(&serde_json::json!({ "deleted": consumer })),
             Some(0) => print(&format!("{} is deleted", printable(consumer.as_bytes()))),
             Some(pending) => anyhow::bail!(
                 "{consumer} has {pending} pending entries: claim them for another consumer first \
@@ -59,21 +61,7 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     })
 }
 
-fn options(matches: &ArgMatches) -> Options {
-    let mut options = Options::default().name("weir-consumers");
-    let password = std::env::var("WEIR_PASSWORD").ok();
-    match (matches.get_one::<String>("user"), password) {
-        (Some(user), password) => options = options.user(user, password.unwrap_or_default()),
-        (None, Some(password)) => options = options.password(password),
-        (None, None) => {}
-    }
-    match matches.get_one::<String>("tls-ca-cert") {
-        Some(file) => options.tls(Tls::trusting(file)),
-        None => options,
-    }
-}
-
-fn as_json(consumers: &[ConsumerInfo]) -> String {
+fn as_json(consumers: &[ConsumerInfo]) -> serde_json::Value {
     let ms = |time: Duration| time.as_millis() as u64;
     let row = |consumer: &ConsumerInfo| {
         serde_json::json!({
@@ -83,13 +71,7 @@ fn as_json(consumers: &[ConsumerInfo]) -> String {
             "inactive_ms": consumer.inactive.map(ms),
         })
     };
-    json_text(&consumers.iter().map(row).collect())
-}
-
-/// `serde_json` escapes only the control characters below U+0020.
-fn json_text(value: &serde_json::Value) -> String {
-    let escape = |c| if is_terminal_control(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() };
-    value.to_string().chars().map(escape).collect()
+    consumers.iter().map(row).collect()
 }
 
 fn as_table(consumers: &[ConsumerInfo]) -> String {

@@ -1,4 +1,69 @@
-//! The operator subcommands of the `weir` binary. They are ordinary clients of a running cluster.
+//! The operator subcommands of the `weir` binary.
+//!
+//! A command's result goes to standard output; questions and progress go to standard error.
 
+mod change;
+mod completions;
+mod connection;
 pub mod consumers;
+mod endpoint;
+mod flags;
+mod init;
+mod operations;
+mod progress;
+mod session;
+mod status;
+mod table;
 pub mod terminal;
+pub mod url;
+
+use clap::{ArgMatches, Command};
+
+pub use endpoint::VARIABLES;
+
+/// The subcommands, in the order of `weir --help`.
+pub fn commands() -> Vec<Command> {
+    vec![
+        init::command(),
+        status::command(),
+        operations::node(),
+        operations::rebalance(),
+        operations::upgrade(),
+        consumers::command(),
+        completions::command(),
+    ]
+}
+
+/// Runs the one of [`commands`] that `matches` selects. `root` is the whole command line, for completions.
+///
+/// # Errors
+/// The command failed, or the cluster failed its check. The process should print the error and exit with 1.
+pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
+    let Some(mut selected) = matches.subcommand() else { anyhow::bail!("no command: see `weir --help`") };
+    while let Some(inner) = selected.1.subcommand() {
+        selected = inner;
+    }
+    let (name, matches) = selected;
+    let result = match name {
+        "completions" => return completions::run(matches, root),
+        "consumers" => return consumers::run(matches),
+        "init" => block_on(init::run(matches)),
+        "status" => block_on(status::run(matches)),
+        _ => block_on(change::run(operations::parse(name, matches)?, matches)),
+    };
+    if let Err(error) = &result
+        && matches.get_flag("json")
+        && !error.is::<terminal::CheckFailed>()
+    {
+        terminal::print_json(&serde_json::json!({ "error": error.to_string() }))?;
+    }
+    result
+}
+
+fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(command);
+    // A name lookup that hangs must not delay the exit.
+    runtime.shutdown_background();
+    result
+}

@@ -1,6 +1,19 @@
 //! Prints to a terminal without letting users' text control it.
 
-use std::io::{self, Write};
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+
+/// The error of a command that has printed its result, and only has to exit with 1.
+#[derive(Debug)]
+pub(crate) struct CheckFailed(pub(crate) &'static str);
+
+impl fmt::Display for CheckFailed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
+}
+
+impl std::error::Error for CheckFailed {}
 
 /// Prints the result of a command. A reader that has left, such as `head`, is not an error; a full disk is.
 pub fn print(text: &str) -> anyhow::Result<()> {
@@ -10,8 +23,37 @@ pub fn print(text: &str) -> anyhow::Result<()> {
     }
 }
 
+/// Prints a JSON document on one line.
+pub(crate) fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
+    // `serde_json` escapes only the control characters below U+0020.
+    let escape = |c| if is_terminal_control(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() };
+    print(&serde_json::to_string(value)?.chars().map(escape).collect::<String>())
+}
+
+/// Prints to standard error. A failure to do so does not interrupt the command.
+pub(crate) fn note(text: &str) {
+    let text = if console::colors_enabled_stderr() { text.into() } else { console::strip_ansi_codes(text) };
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Asks the operator, unless `yes` is set. Fails if the answer is no, or if there is no terminal to ask on.
+pub(crate) fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
+    if yes {
+        return Ok(());
+    }
+    anyhow::ensure!(
+        io::stdin().is_terminal() && io::stderr().is_terminal(),
+        "nothing was changed: there is no terminal to confirm on, so pass --yes"
+    );
+    write!(io::stderr(), "{question} [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    anyhow::ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "cancelled: nothing was changed");
+    Ok(())
+}
+
 /// Whether a terminal would act on the character: control codes, line separators and direction overrides.
-pub(crate) fn is_terminal_control(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -1,8 +1,7 @@
 //! Subcommands, flags and help texts.
 
 use clap::builder::styling::{AnsiColor, Styles};
-use clap::{Arg, ArgAction, Command};
-use weir_cli::consumers;
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
 const ABOUT: &str = "Weir: a replicated Redis Streams cluster.
 By default, a write is acknowledged only after a majority of its shard's replicas have it on disk.";
@@ -13,6 +12,8 @@ const EXAMPLES: &str = "Examples:
   weir config > weir.toml               # write a commented configuration file
   weir start --config weir.toml --name n1 --dir /var/lib/weir --bind 10.0.0.1 \\
       --cluster n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
+  weir status                           # show nodes, shards and warnings
+  weir node remove n2                   # move its replicas elsewhere, then remove it
   weir consumers orders billing         # list the consumers of group billing on stream orders";
 
 const START_EXAMPLES: &str = "Examples:
@@ -20,9 +21,12 @@ const START_EXAMPLES: &str = "Examples:
       --cluster n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003
   weir start --config n2.toml
   WEIR_NAME=n3 WEIR_DIR=data/n3 weir start --config weir.toml
+  weir start --name n4 --dir data/n4 --port 7004 --join 127.0.0.1:7001              # add a node
+  weir start --name n2 --dir data/new --port 7002 --join 127.0.0.1:7001 --replace   # replace a dead one
 
-Start each node with the same --cluster and its own --name and --dir. The cluster bootstraps
-once all nodes are running. Peers connect to --port + 10000. The admin endpoints (/healthz,
+Start each initial node with the same --cluster and its own --name and --dir. The cluster
+bootstraps once all of them are running; with --replace, it waits for `weir init`.
+Peers connect to --port + 10000, or to --peer-port. The admin endpoints (/healthz,
 /readyz, /safe-to-stop, /metrics) are on --port + 20000, or on --admin-port.";
 
 const DEV_EXAMPLES: &str = "Examples:
@@ -33,6 +37,18 @@ const DEV_EXAMPLES: &str = "Examples:
 const CONFIG_EXAMPLES: &str = "Examples:
   weir config > weir.toml                           # start from the defaults
   weir config --redis-conf redis.conf > weir.toml   # translate a Redis configuration";
+
+/// Settings that identify or place one node, which `weir dev` decides itself.
+const NOT_FOR_DEV: [&str; 5] = ["name", "cluster", "join", "replace", "advertise-port"];
+
+/// Parses the command line, or exits with a help text or a usage error.
+pub(crate) fn matches() -> ArgMatches {
+    command().try_get_matches().unwrap_or_else(|error| {
+        // A usage error quotes the argument, which may be a URL with a password.
+        let redacted = std::env::args_os().map(|argument| weir_cli::url::redact(&argument.to_string_lossy()));
+        command().try_get_matches_from(redacted).err().unwrap_or(error).exit()
+    })
+}
 
 pub(crate) fn command() -> Command {
     let styles = Styles::styled()
@@ -64,7 +80,6 @@ pub(crate) fn command() -> Command {
             with_settings(Command::new("start").about("Start one node of a cluster"), false)
                 .after_help(START_EXAMPLES),
         )
-        .subcommand(consumers::command())
         .subcommand(
             Command::new("config")
                 .about("Print all settings with their defaults and descriptions, as TOML")
@@ -75,6 +90,7 @@ pub(crate) fn command() -> Command {
                     ),
                 ),
         )
+        .subcommands(weir_cli::commands())
 }
 
 /// One flag a setting. What a newcomer needs stands in the short help; `--help` has everything.
@@ -86,7 +102,7 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
             .help("TOML configuration file; flags and WEIR_* variables override it [env: WEIR_CONFIG]"),
     );
     for setting in weir_config::manual() {
-        if dev && ["name", "cluster"].contains(&setting.key) {
+        if dev && NOT_FOR_DEV.contains(&setting.key) {
             continue;
         }
         let basic = [
@@ -94,6 +110,9 @@ fn with_settings(mut command: Command, dev: bool) -> Command {
             "dir",
             "port",
             "cluster",
+            "join",
+            "replace",
+            "zone",
             "bind",
             "advertise",
             "shards",

@@ -21,7 +21,7 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
         }
     }
     let (environment, others) = Sources::environment_of(variables());
-    for name in others {
+    for name in others.iter().filter(|name| !weir_cli::VARIABLES.contains(&name.as_str())) {
         report(&format!("{name} is not a setting and is ignored; `weir config` lists all settings"));
     }
     for (name, _) in std::env::vars_os().filter(|(_, value)| value.to_str().is_none()) {

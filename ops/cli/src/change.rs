@@ -1,0 +1,164 @@
+//! The steps of every change: show the plan, confirm, submit, follow.
+
+use crate::flags::within_timeout;
+use crate::operations;
+use crate::progress::Meter;
+use crate::session::{POLL, Session};
+use crate::table::Table;
+use crate::terminal::{confirm, note, print, print_json, printable};
+use anyhow::{Context, bail};
+use clap::ArgMatches;
+use serde::Serialize;
+use std::time::Duration;
+use weir_admin::{NodeState, Operation, Plan, Status, Step, group_name};
+use weir_env::time::{Instant, sleep};
+
+/// The command gives up when no node has replied for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long a finished change waits for every running node to learn of it.
+const PROPAGATION_MAX: Duration = Duration::from_secs(5);
+const CONTINUES: &str = "The change continues in the cluster: see `weir status`, or run this command again";
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Outcome<'a> {
+    #[serde(flatten)]
+    plan: &'a Plan,
+    dry_run: bool,
+    done: bool,
+}
+
+pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::Result<()> {
+    let mut session = Session::new(matches)?;
+    // This also finds the other nodes, in case this one fails or is the one to be removed.
+    session.status().await?;
+    let command = operations::encode(&operation);
+    let command: Vec<&str> = command.iter().map(String::as_str).collect();
+    let mut plan = review(&mut session, &command, matches).await?;
+    if matches.get_flag("dry-run") {
+        return finish(&plan, None, matches);
+    }
+    if plan.changes {
+        match session.request::<Plan>(&command).await {
+            Ok(recorded) if recorded.changes => plan = recorded,
+            Ok(repeated) => plan.epoch = repeated.epoch,
+            Err(failure) if !session.in_doubt => return Err(failure.into()),
+            // An earlier attempt may have removed the node, so that the last one did not find it.
+            Err(failure) => match (&operation, session.status().await) {
+                (Operation::Remove(name), Ok(now)) if now.node(name).is_none() => plan.epoch = now.epoch,
+                _ => bail!(
+                    "{failure}. The change may have been recorded: it is safe to run this command again"
+                ),
+            },
+        }
+    }
+    if matches.get_flag("no-wait") {
+        return finish(&plan, None, matches);
+    }
+    let followed = within_timeout(matches, follow(&mut session, &operation, &plan)).await;
+    let status = followed.with_context(|| format!("timed out. {CONTINUES}"))??;
+    finish(&plan, Some(&conclusion(&operation, &status)?), matches)
+}
+
+/// Shows what `command` would do. Unless this is a dry run, returns only if the operator agrees.
+pub(crate) async fn review(
+    session: &mut Session,
+    command: &[&str],
+    matches: &ArgMatches,
+) -> anyhow::Result<Plan> {
+    let plan: Plan = session.request(&[command, &["DRYRUN"]].concat()).await?;
+    match (matches.get_flag("dry-run"), matches.get_flag("json")) {
+        (true, true) => {}
+        (true, false) => print(&describe(&plan))?,
+        (false, _) => {
+            note(&describe(&plan));
+            confirm("Proceed?", matches.get_flag("yes") || !plan.changes)?;
+        }
+    }
+    Ok(plan)
+}
+
+/// Prints the result. There is a `conclusion` if the work is done.
+pub(crate) fn finish(plan: &Plan, conclusion: Option<&str>, matches: &ArgMatches) -> anyhow::Result<()> {
+    let dry_run = matches.get_flag("dry-run");
+    match conclusion {
+        _ if matches.get_flag("json") => print_json(&Outcome { plan, dry_run, done: conclusion.is_some() }),
+        Some(text) => print(&format!("Done: {}.", printable(text.as_bytes()))),
+        None if dry_run => print("Dry run: nothing was changed."),
+        None => print("Accepted. Follow it with `weir status --wait`."),
+    }
+}
+
+fn describe(plan: &Plan) -> String {
+    let mut text = printable(plan.summary.as_bytes());
+    if !plan.steps.is_empty() {
+        let mut table = Table::new(&["GROUP", "FROM", "TO", "CHANGE"]);
+        for step in &plan.steps {
+            table.row([group_name(step.shard), step.from.join(", "), step.to.join(", "), difference(step)]);
+        }
+        text += &format!("\n\n{table}\n");
+    }
+    for warning in &plan.warnings {
+        text += &format!("\nWarning: {}", printable(warning.as_bytes()));
+    }
+    text
+}
+
+fn difference(Step { shard, from, to }: &Step) -> String {
+    let added = to.iter().filter(|node| !from.contains(node)).map(|node| format!("add {node}"));
+    let removed = from.iter().filter(|node| !to.contains(node)).map(|node| format!("remove {node}"));
+    let leader = to.first().filter(|_| shard.is_some() && to.first() != from.first());
+    added.chain(removed).chain(leader.map(|node| format!("{node} leads"))).collect::<Vec<_>>().join(", ")
+}
+
+/// Polls until the work is done and the running nodes know it, and returns the last status.
+async fn follow(session: &mut Session, operation: &Operation, plan: &Plan) -> anyhow::Result<Status> {
+    let mut meter = Meter::new(plan.steps.len());
+    let moves_replicas = !matches!(operation, Operation::Finalize { .. });
+    let (mut heard, mut done_since) = (Instant::now(), None);
+    loop {
+        match session.status().await {
+            Ok(status) => {
+                heard = Instant::now();
+                if status.epoch < plan.epoch {
+                    meter.say("waiting for the new cluster map");
+                } else if moves_replicas && !status.operations.is_empty() {
+                    meter.show(&status.operations);
+                } else if has_propagated(&status)
+                    || done_since.get_or_insert(heard).elapsed() > PROPAGATION_MAX
+                {
+                    return Ok(status);
+                }
+                // This node may be cut off from the others.
+                if status.epoch < plan.epoch || status.metadata.leader.is_none() {
+                    session.switch_node();
+                }
+            }
+            Err(failure) if heard.elapsed() > SILENCE_MAX => bail!("{failure}. {CONTINUES}"),
+            Err(failure) => meter.say(&format!("retrying: {failure}")),
+        }
+        sleep(POLL).await;
+    }
+}
+
+fn has_propagated(status: &Status) -> bool {
+    status.is_available()
+        && status.nodes.iter().filter_map(|node| node.epoch).all(|epoch| epoch >= status.epoch)
+}
+
+/// Checks that the operation reached its goal, since another operator may have reversed it.
+fn conclusion(operation: &Operation, status: &Status) -> anyhow::Result<String> {
+    let state = |name| status.node(name).map(|node| node.state);
+    Ok(match operation {
+        Operation::Remove(name) | Operation::Drain(name) if state(name).is_none() => {
+            format!("{name} is removed")
+        }
+        Operation::Drain(name) if state(name) == Some(NodeState::Drained) => format!("{name} is drained"),
+        Operation::Undrain(name) if state(name) == Some(NodeState::Active) => format!("{name} is active"),
+        Operation::Rebalance { replicas } if replicas.is_none_or(|n| n as usize == status.replication) => {
+            format!("the replicas are in place, with a replication factor of {}", status.replication)
+        }
+        Operation::Finalize { .. } => format!("the cluster is at format level {}", status.level),
+        _ => bail!("a later change cancelled this one: see `weir status`"),
+    })
+}

@@ -1,0 +1,197 @@
+//! A RESP connection to one node.
+//!
+//! The cluster client needs a slot map and routes by key. Operator commands must also work before the cluster exists
+//! and while it has no leaders.
+
+use crate::endpoint::Endpoint;
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+use std::{fmt, io};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use weir_env::time::timeout;
+use weir_env::{BoxStream, Env};
+use weir_resp::{Value, decode_value, encode_command};
+use weir_tls::{Dialer, Reason};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// Why a request failed, with the message for the operator.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// Nothing was changed. A later attempt, or another node, may succeed.
+    Unavailable(String),
+    /// The request may have been carried out.
+    Unknown(String),
+    /// The server lacks the command.
+    Unsupported(String),
+    /// Repeating the request will not help.
+    Refused(String),
+}
+
+impl Failure {
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Failure::Unavailable(_) | Failure::Unknown(_))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Unavailable(text) | Self::Unknown(text) | Self::Unsupported(text) | Self::Refused(text)) =
+            self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// Opens connections with an endpoint's login and TLS settings.
+pub(crate) struct Connector {
+    pub(crate) endpoint: Endpoint,
+    env: Env,
+    dialer: Option<Dialer>,
+}
+
+impl Connector {
+    pub(crate) fn new(endpoint: Endpoint) -> anyhow::Result<Connector> {
+        let env = Env::system();
+        let dialer = match &endpoint.tls {
+            Some(tls) => Some(Dialer::new(env.clock.clone(), &tls.files.read(&*env.disk)?, tls.trust)?),
+            None => None,
+        };
+        Ok(Connector { endpoint, env, dialer })
+    }
+
+    pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Failure> {
+        let dialed = timeout(CONNECT_TIMEOUT, self.dial(address)).await;
+        let stream = dialed.map_err(|_| unreachable(address, "timed out"))??;
+        let mut connection = Connection { address: address.to_owned(), stream, input: BytesMut::new() };
+        let (user, password) = (self.endpoint.user.as_deref(), self.endpoint.password.as_deref());
+        if user.is_some() || password.is_some() {
+            let auth = ["AUTH", user.unwrap_or("default"), password.unwrap_or_default()];
+            connection.call(&auth, CONNECT_TIMEOUT).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn dial(&self, address: &str) -> Result<BoxStream, Failure> {
+        let stream = self.env.net.connect(address).await.map_err(|error| unreachable(address, error))?;
+        let (Some(dialer), Some(tls)) = (&self.dialer, &self.endpoint.tls) else { return Ok(stream) };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let secured = dialer.connect(stream, tls.server_name.as_deref().unwrap_or(host)).await;
+        secured.map_err(|error| tls_failure(address, &error))
+    }
+}
+
+/// Must be dropped after a transient failure.
+pub(crate) struct Connection {
+    address: String,
+    stream: BoxStream,
+    input: BytesMut,
+}
+
+impl Connection {
+    /// Runs a command whose reply is a string.
+    pub(crate) async fn call(&mut self, command: &[&str], limit: Duration) -> Result<Bytes, Failure> {
+        let Ok(reply) = timeout(limit, self.exchange(command)).await else {
+            let (address, seconds) = (&self.address, limit.as_secs());
+            return Err(Failure::Unknown(format!(
+                "{address} did not reply within {seconds} s: try another node"
+            )));
+        };
+        match reply? {
+            Value::Simple(text) | Value::Bulk(text) => Ok(text),
+            Value::Error(text) => Err(self.error_reply(&String::from_utf8_lossy(&text))),
+            _ => Err(self.wrong_protocol()),
+        }
+    }
+
+    async fn exchange(&mut self, command: &[&str]) -> Result<Value, Failure> {
+        let mut request = Vec::new();
+        encode_command(command, &mut request);
+        // If the write fails, the read reports why: the server may have sent its reason before it closed.
+        if self.stream.write_all(&request).await.is_ok() {
+            let _ = self.stream.flush().await;
+        }
+        loop {
+            if weir_tls::is_alert(&self.input) {
+                return Err(Failure::Refused(format!("{} expects TLS: use a rediss:// URL", self.address)));
+            }
+            match decode_value(&mut self.input) {
+                Ok(Some(value)) => return Ok(value),
+                Ok(None) if self.input.len() < REPLY_BYTES_MAX => self.input.reserve(16 << 10),
+                _ => return Err(self.wrong_protocol()),
+            }
+            match self.stream.read_buf(&mut self.input).await {
+                Ok(0) => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
+                Ok(_) => {}
+                Err(error) => return Err(self.broken(&error)),
+            }
+        }
+    }
+
+    fn error_reply(&self, reply: &str) -> Failure {
+        let address = &self.address;
+        let (code, text) = reply.split_once(' ').unwrap_or(("", reply));
+        Failure::Refused(match code {
+            "TRYAGAIN" | "LOADING" => return Failure::Unavailable(text.to_owned()),
+            "UNKNOWN" => return Failure::Unknown(text.to_owned()),
+            "ERR" if text.starts_with("max number of clients") => return unreachable(address, text),
+            // The reply repeats the arguments, which may include the password.
+            "ERR" if text.starts_with("unknown command") => {
+                return Failure::Unsupported(format!(
+                    "{address} has no operator commands: it is not Weir, or runs a release from before format \
+                     level 2. Restart it with this binary (docs/upgrades.md), or pass the --url of an upgraded node"
+                ));
+            }
+            "NOAUTH" => {
+                format!("{address} needs a password: use redis://USER:PASSWORD@{address} or WEIR_PASSWORD")
+            }
+            "WRONGPASS" => format!(
+                "{address} rejected the user or password: the form is redis://USER:PASSWORD@HOST:PORT, with an \
+                 empty USER for the default user and %25 for a percent sign"
+            ),
+            "NOPERM" => format!("{text}: use an administrator, or grant it with ACL SETUSER name +weir"),
+            "DENIED" => {
+                format!("{address} is in protected mode: run this on its machine, or set requirepass")
+            }
+            "ERR" => text.to_owned(),
+            _ => reply.to_owned(),
+        })
+    }
+
+    fn broken(&self, error: &io::Error) -> Failure {
+        match weir_tls::Error::of_io(error) {
+            Some(error) => tls_failure(&self.address, &error),
+            None => Failure::Unknown(format!(
+                "lost the connection to {}: {error}; check that it is the client port of a running node",
+                self.address
+            )),
+        }
+    }
+
+    fn wrong_protocol(&self) -> Failure {
+        Failure::Refused(format!(
+            "{} does not speak the Redis protocol: use a node's client port",
+            self.address
+        ))
+    }
+}
+
+fn unreachable(address: &str, why: impl fmt::Display) -> Failure {
+    Failure::Unavailable(format!(
+        "cannot connect to {address}: {why}; set --url or WEIR_URL to a running node"
+    ))
+}
+
+fn tls_failure(address: &str, error: &weir_tls::Error) -> Failure {
+    let remedy = match error.reason {
+        Reason::UntrustedCertificate => "pass the cluster's CA with --tls-ca-cert",
+        Reason::WrongName => "connect by a name in the certificate, or pass --tls-server-name",
+        Reason::Refused => "pass a client certificate that the node trusts with --tls-cert and --tls-key",
+        Reason::Expired => "renew the certificate",
+        _ => "check that this is the node's tls-port",
+    };
+    let text = format!("TLS with {address} failed: {error}; {remedy}");
+    if error.reason == Reason::Broken { Failure::Unknown(text) } else { Failure::Refused(text) }
+}

@@ -1,0 +1,48 @@
+//! Flags that several commands share.
+
+use clap::{Arg, ArgAction, ArgMatches};
+use std::time::Duration;
+
+pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+pub(crate) fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name(value).help(help)
+}
+
+pub(crate) fn json() -> Arg {
+    switch("json", "Print the result as one JSON document")
+}
+
+pub(crate) fn yes() -> Arg {
+    switch("yes", "Do not ask for confirmation").short('y')
+}
+
+pub(crate) fn dry_run() -> Arg {
+    switch("dry-run", "Show the plan and change nothing")
+}
+
+pub(crate) fn timeout() -> Arg {
+    let parse =
+        |text: &str| text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text));
+    option("timeout", "DURATION", "Stop waiting and exit with 1 after this long, such as 90s or 10m")
+        .value_parser(parse)
+}
+
+/// The flags of a command that changes the cluster.
+pub(crate) fn of_change() -> [Arg; 5] {
+    [
+        dry_run(),
+        yes(),
+        switch("no-wait", "Return as soon as the cluster has accepted the change"),
+        timeout(),
+        json(),
+    ]
+}
+
+/// Runs `work` until `--timeout` expires.
+pub(crate) async fn within_timeout<T>(matches: &ArgMatches, work: impl Future<Output = T>) -> Option<T> {
+    let limit = matches.get_one("timeout").copied().unwrap_or(Duration::MAX);
+    weir_env::time::timeout(limit, work).await.ok()
+}

@@ -1,0 +1,110 @@
+//! The syntax of `weir node`, `weir rebalance` and `weir upgrade`, on the command line and in RESP.
+
+use crate::{endpoint, flags};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use weir_admin::Operation;
+
+const NODE_HELP: &str = "To add a node, run `weir start --join HOST:PORT` on it, then `weir rebalance`.
+To replace a dead node, run `weir start --replace` with its name and an empty --dir.";
+
+const DRAIN_HELP: &str = "Examples:
+  weir node drain n2 --dry-run   # show where its replicas would go
+  weir node drain n2
+
+The node stays a member. A restart needs no drain: see SAFE TO STOP in `weir status`.";
+
+const UNDRAIN_HELP: &str = "Examples:
+  weir node undrain n2 && weir rebalance";
+
+const REMOVE_HELP: &str = "Examples:
+  weir node remove n2
+  weir node remove n2 --url redis://:secret@10.0.0.1:7001 --yes --json
+
+The node exits once it is removed, and its data directory cannot be used again.
+The work continues if this command is interrupted. Run it again to follow the progress.";
+
+const REBALANCE_HELP: &str = "Examples:
+  weir rebalance --dry-run      # show what would move
+  weir rebalance                # give new nodes their share
+  weir rebalance --replicas 5   # tolerate two failed nodes
+
+The work continues if this command is interrupted. Run it again to follow the progress.";
+
+const FINALIZE_HELP: &str = "Examples:
+  weir upgrade finalize
+  weir upgrade finalize --without n3   # n3 is lost and will be replaced or removed
+
+Run this once every node has the new binary. Afterwards no node can return to the old one.";
+
+pub(crate) fn node() -> Command {
+    let name = Arg::new("name").value_name("NAME").required(true).value_parser(node_name).help("Node name");
+    let subcommands = [
+        change("drain", "Move all replicas off a node", DRAIN_HELP),
+        change("undrain", "Let a drained node hold replicas again, or cancel its removal", UNDRAIN_HELP),
+        change("remove", "Drain a node, dead or alive, and remove it from the cluster", REMOVE_HELP),
+    ];
+    container("node", "Drain or remove a node")
+        .subcommands(subcommands.map(|command| command.arg(&name)))
+        .after_help(NODE_HELP)
+}
+
+pub(crate) fn rebalance() -> Command {
+    let replicas = flags::option("replicas", "N", "Also change the number of replicas per shard");
+    change("rebalance", "Spread replicas and leaders evenly over nodes and zones", REBALANCE_HELP)
+        .arg(replicas.value_parser(value_parser!(u32)).display_order(0))
+}
+
+pub(crate) fn upgrade() -> Command {
+    let without = flags::option("without", "NAME", "Leave this dead node behind; may be repeated");
+    let finalize =
+        change("finalize", "Raise the cluster's format level to enable new features", FINALIZE_HELP)
+            .arg(without.action(ArgAction::Append).value_parser(node_name).display_order(0));
+    container("upgrade", "Finish a rolling upgrade").subcommand(finalize)
+}
+
+fn container(name: &'static str, about: &'static str) -> Command {
+    Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
+}
+
+fn change(name: &'static str, about: &'static str, help: &'static str) -> Command {
+    Command::new(name).about(about).args(flags::of_change()).args(endpoint::flags()).after_help(help)
+}
+
+/// Rejects a misplaced URL, whose password the server would repeat in its error.
+fn node_name(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains("://") {
+        return Err("expected a node name from `weir status`");
+    }
+    Ok(text.to_owned())
+}
+
+/// The operation of the innermost subcommand.
+pub(crate) fn parse(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<Operation> {
+    let name = || matches.get_one::<String>("name").cloned().unwrap_or_default();
+    Ok(match subcommand {
+        "drain" => Operation::Drain(name()),
+        "undrain" => Operation::Undrain(name()),
+        "remove" => Operation::Remove(name()),
+        "rebalance" => Operation::Rebalance { replicas: matches.get_one("replicas").copied() },
+        "finalize" => Operation::Finalize {
+            without: matches.get_many::<String>("without").unwrap_or_default().cloned().collect(),
+        },
+        other => anyhow::bail!("unknown command {other}: see `weir --help`"),
+    })
+}
+
+/// The RESP command that requests `operation`.
+pub(crate) fn encode(operation: &Operation) -> Vec<String> {
+    let command = |words: &[&str]| ["WEIR"].iter().chain(words).map(|word| word.to_string()).collect();
+    match operation {
+        Operation::Drain(name) => command(&["DRAIN", name]),
+        Operation::Undrain(name) => command(&["UNDRAIN", name]),
+        Operation::Remove(name) => command(&["REMOVE", name]),
+        Operation::Rebalance { replicas: None } => command(&["REBALANCE"]),
+        Operation::Rebalance { replicas: Some(n) } => command(&["REBALANCE", "REPLICAS", &n.to_string()]),
+        Operation::Finalize { without } => {
+            let options = without.iter().flat_map(|name| ["WITHOUT", name.as_str()]);
+            command(&["FINALIZE"].into_iter().chain(options).collect::<Vec<_>>())
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! `weir status`.
+
+mod render;
+
+use crate::connection::Failure;
+use crate::progress::Meter;
+use crate::session::{POLL, Session};
+use crate::terminal::{CheckFailed, print, print_json};
+use crate::{endpoint, flags};
+use anyhow::Context;
+use clap::{ArgMatches, Command};
+use weir_admin::Status;
+use weir_env::time::sleep;
+
+const HELP: &str = "Examples:
+  weir status --url redis://:secret@10.0.0.1:7001
+  weir status --wait --timeout 10m   # between the steps of a rolling restart
+  weir status --json | jq -r '.nodes[] | select(.safe_to_stop).name'
+
+Exits with 0 if every shard and the metadata group have a leader and all replicas caught up,
+no operation is running and no checksums differ. Otherwise exits with 1.";
+
+pub(crate) fn command() -> Command {
+    let wait = flags::switch("wait", "Wait until the cluster is reachable and healthy");
+    Command::new("status")
+        .about("Show nodes, shards, running operations and warnings")
+        .args([wait, flags::timeout(), flags::json(), flags::yes().hide(true)])
+        .args(endpoint::flags())
+        .after_help(HELP)
+}
+
+pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
+    let mut session = Session::new(matches)?;
+    let mut last = None;
+    if matches.get_flag("wait") {
+        flags::within_timeout(matches, until_healthy(&mut session, &mut last)).await;
+    } else {
+        last = flags::within_timeout(matches, session.status()).await;
+    }
+    let status =
+        last.context("timed out before the node replied: raise --timeout, or try another node")??;
+    match matches.get_flag("json") {
+        true => print_json(&status)?,
+        false => print(&render::page(&status))?,
+    }
+    if status.healthy { Ok(()) } else { Err(CheckFailed("the cluster is not healthy").into()) }
+}
+
+/// Keeps the latest result in `last`, where it outlives a timeout.
+async fn until_healthy(session: &mut Session, last: &mut Option<Result<Status, Failure>>) {
+    let mut meter = Meter::new(0);
+    loop {
+        match last.insert(session.status().await) {
+            Ok(status) if status.healthy => return,
+            Ok(status) if !status.operations.is_empty() => meter.show(&status.operations),
+            Ok(status) => meter.say(status.warnings.first().map_or("waiting", |warning| &warning.message)),
+            Err(failure) if failure.is_transient() => meter.say(&failure.to_string()),
+            Err(_) => return,
+        }
+        sleep(POLL).await;
+    }
+}
