@@ -7,6 +7,7 @@ pub(crate) mod inspect;
 mod probes;
 pub(crate) mod roster;
 mod space;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -39,6 +39,7 @@ mod types;
 mod watchdog;
 mod watermark;
 mod wire;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -59,3 +60,4 @@ pub use snapshot_codec::{SnapshotSink, SnapshotSource};
 pub use status::GroupStatus;
 pub use types::NodeId;
 pub use watermark::Watermark;
+pub use witness::ReplicaProgress;

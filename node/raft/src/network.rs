@@ -377,7 +377,12 @@ impl Answers {
             Ok(None) => None,
             Ok(Some(answer)) => match wire::decode_append_answer(answer) {
                 Ok(answer) => match this.confirmed.check(answer) {
-                    Ok(answer) => Some((Ok(answer), Some(this))),
+                    Ok(answer) => {
+                        if let Ok(Some(matched)) = &answer {
+                            this.confirmed.reversions.acknowledged(this.confirmed.to, matched);
+                        }
+                        Some((Ok(answer), Some(this)))
+                    }
                     Err(error) => Some((Err(error), None)),
                 },
                 Err(error) => Some((Err(NetworkError::new(&error).into()), None)),

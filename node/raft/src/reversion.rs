@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_env::time::Instant;
-use weir_store::GroupId;
+use weir_store::{GroupId, LogPosition};
 
 use crate::NodeId;
-use crate::types::LogId;
+use crate::types::{LogId, position};
 
 /// A replica that lost its tail says so more often than this until it is restored.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(10);
@@ -25,6 +25,8 @@ pub(crate) struct Reversions {
     /// The mode lets a power loss take what was confirmed.
     possible: bool,
     peers: Mutex<BTreeMap<NodeId, Seen>>,
+    /// Outlives leadership, as evidence of a rollback.
+    acknowledged: Mutex<BTreeMap<NodeId, LogPosition>>,
 }
 
 #[derive(Default)]
@@ -36,7 +38,21 @@ struct Seen {
 
 impl Reversions {
     pub(crate) fn new(group: GroupId, possible: bool) -> Self {
-        Self { group, possible, peers: Mutex::default() }
+        Self { group, possible, peers: Mutex::default(), acknowledged: Mutex::default() }
+    }
+
+    /// Records a follower's reply to an append. Heartbeat replies do not count, as they do not wait for the WAL.
+    pub(crate) fn acknowledged(&self, peer: NodeId, entry: &LogId) {
+        let entry = position(entry);
+        self.acknowledged
+            .lock()
+            .entry(peer)
+            .and_modify(|highest| *highest = entry.max(*highest))
+            .or_insert(entry);
+    }
+
+    pub(crate) fn highest_acknowledged(&self, peer: NodeId) -> Option<LogPosition> {
+        self.acknowledged.lock().get(&peer).copied()
     }
 
     /// A follower says whether it lost its tail.
@@ -63,8 +79,8 @@ impl Reversions {
                 index = confirmed.index,
                 "node {peer} no longer has log entries that it acknowledged: its disk lost them or \
                  its data directory was replaced by an older copy. Replication to it is suspended. \
-                 Stop that node and keep it stopped, because its vote could lose acknowledged writes; \
-                 see docs/failures.md"
+                 Its vote could lose acknowledged writes: unless it fences itself, stop it, move its data \
+                 directory aside and start it with --replace; see docs/failures.md"
             );
         }
         Err(format!("node {peer} no longer has entry {}, which it acknowledged", confirmed.index))
@@ -79,8 +95,6 @@ impl Reversions {
 
 #[cfg(test)]
 mod tests {
-    use weir_store::LogPosition;
-
     use super::*;
     use crate::types::log_id;
 
