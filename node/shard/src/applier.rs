@@ -1,5 +1,6 @@
 //! Feeds committed batches to the machine, in order, once, and tells everybody who has to know.
 
+use crate::capture::MARKER;
 use crate::request::Waiting;
 use crate::snapshots;
 use crate::state::{Core, State};
@@ -25,6 +26,9 @@ pub(crate) struct Applier {
 
 impl StateMachine for Applier {
     fn apply(&mut self, committed: Vec<Committed>) {
+        if self.core.is_stopped() {
+            return;
+        }
         let Some(last) = committed.last().map(|c| c.position.index) else { return };
         let (mut keys_to_wake, started) = (BTreeSet::new(), Instant::now());
         for one in committed {
@@ -34,6 +38,8 @@ impl StateMachine for Applier {
                 });
             }
         }
+        // Entries without a payload change no state, so this needs no lock.
+        self.core.capture.advance(last);
         self.core.applied.send_replace(last);
         if !keys_to_wake.is_empty() {
             self.core.wake(&keys_to_wake);
@@ -75,12 +81,16 @@ impl StateMachine for Applier {
         sink: Box<dyn SnapshotSink>,
         at: weir_store::LogPosition,
     ) -> Result<(), String> {
+        if self.core.is_stopped() {
+            return Ok(());
+        }
         let machine = snapshots::finish(sink)?;
         self.core.metrics.installs.inc();
         let mut state = self.core.lock();
         self.core.note_founded(&machine);
         self.core.clock.saw(machine.last_stamp_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
+        self.core.capture.advance(at.index);
         // Everything may have changed: whoever waits here looks again.
         let keys = state.waiters.keys();
         drop(state);
@@ -165,6 +175,10 @@ impl Applier {
             if let Some(client) = client {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
+        }
+        self.core.capture.advance(index);
+        if *batch == MARKER && !self.core.is_stopped() {
+            self.core.capture.mark(&state.machine);
         }
         self.core.metrics.apply_time.time(began.elapsed());
     }

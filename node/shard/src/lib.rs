@@ -14,6 +14,8 @@ mod applier;
 mod background;
 pub mod backlog;
 mod batcher;
+mod capture;
+mod checksum;
 pub mod chunked;
 mod chunked_read;
 mod coalesce;
@@ -38,6 +40,7 @@ mod state;
 mod types;
 mod waiters;
 
+pub use checksum::Checkpoint;
 pub use handle::{Pending, ShardHandle};
 pub use limits::{Limits, Unanswered};
 pub use metrics::ShardMetrics;

@@ -1,5 +1,6 @@
 //! The state that a replica's tasks share.
 
+use crate::capture::Capture;
 use crate::holds::Holds;
 use crate::in_flight::InFlight;
 use crate::memory::reply_limit;
@@ -29,6 +30,7 @@ pub(crate) struct Core {
     state: Mutex<State>,
     pub(crate) in_flight: Mutex<InFlight>,
     pub(crate) holds: Holds,
+    pub(crate) capture: Capture,
     /// Rung when a proposal ended, so that the next batch may leave.
     proposal_ended: Notify,
     /// Commands of proposals that ended since the batcher last asked.
@@ -106,6 +108,7 @@ impl Core {
             state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
             in_flight: Mutex::default(),
             holds: Holds::default(),
+            capture: Capture::default(),
             proposal_ended: Notify::new(),
             answered: AtomicUsize::new(0),
             applied: watch::channel(0).0,
