@@ -6,6 +6,7 @@ mod dump;
 mod entries;
 mod events;
 mod figures;
+mod frozen;
 mod groups;
 mod hashes;
 mod idempotence;

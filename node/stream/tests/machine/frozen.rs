@@ -1,0 +1,83 @@
+//! Guards the log format and the outcome of apply, which format levels 1 and 2 share.
+//!
+//! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
+//! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
+
+use bytes::Bytes;
+use weir_stream::*;
+
+/// Matches exhaustively on every enum that can occur in a log entry.
+macro_rules! frozen {
+    ($($name:ident: $($variant:ident)+;)+) => {
+        $(const _: fn(&$name) = |value| match value {
+            $($name::$variant { .. } => {})+
+        };)+
+    };
+}
+
+frozen! {
+    Command: Xadd Xdel Xtrim Xsetid Xgroup Xreadgroup Xack Xclaim Xautoclaim Del Set Rename Expire Persist
+        ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
+        Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
+        EditSortedSet EditList Sort SetManyIf Script Retain;
+    StringEdit: Append SetRange Increment GetDelete GetExpire DeleteIf IncrementFloat IncrementWithin;
+    Increment: Int Float;
+    KeepUntil: Forever Deadline;
+    Refs: Keep Delete Acked;
+    NackMode: Silent Fail Fatal;
+    Op: Command Query Answer;
+    ReadyAnswer: Simple Bulk Error;
+    AddId: Auto AutoSeq Given Once;
+    TrimTo: MaxLen MinId;
+    GroupChange: Create SetId Destroy CreateConsumer DelConsumer;
+    GroupStart: Last Id;
+    GroupReadId: New After;
+    ClaimTime: Now Idle At;
+    SetCondition: Always IfAbsent IfPresent IfEqual IfNotEqual IfDigest IfNotDigest;
+    ExpireWhen: In At;
+    ExpireCondition: Always IfNone IfSome IfLater IfSooner IfSomeAndSooner;
+    Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
+        CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
+        RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw;
+    CommonPart: Text Length Places;
+    ReadId: After Last LastEntry;
+    HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist
+        Replace;
+    FieldCondition: Always IfAbsent IfPresent;
+    HashQuery: Get GetMany All Fields Values Count Has Strlen Draw Scan Ends;
+    End: Left Right;
+    ListEdit: Push Pop PopAny Move MoveMany Set Insert Remove Trim;
+    ListQuery: Range Length Index Position;
+    Combine: Intersect Unite Subtract;
+    SetEdit: Add Remove Pop Move Store Take;
+    SetQuery: Members Count Has HasEach Draw Combined CombinedCount Scan;
+    SortedSetEdit: Add Increment Remove RemoveSpan Pop PopFirst StoreRange StoreCombined;
+    ScoreEnd: Min Max;
+    Span: Ranks Scores Members;
+    MemberBound: First Included Excluded Last;
+    SetOperation: Union Intersection Difference;
+    Aggregate: Sum Min Max Count;
+    SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
+}
+
+/// `../data/record.py` recorded the batches and the hashes from the binary of release 0.1.0.
+#[test]
+fn the_log_of_level_1_replays_to_the_states_that_the_release_had() {
+    let steps: Vec<(Vec<Bytes>, u64)> =
+        postcard::from_bytes(include_bytes!("../data/level-1.replay")).expect("a recording");
+    assert!(steps.len() > 100);
+    for as_leader in [false, true] {
+        let mut machine = Machine::new();
+        for (step, (entries, hash)) in steps.iter().enumerate() {
+            let batches: Vec<Batch> =
+                entries.iter().map(|entry| Batch::decode(entry).expect("a batch")).collect();
+            for (batch, entry) in batches.iter().zip(entries) {
+                assert!(batch.encode() == *entry, "the encoding of {batch:?} has changed");
+                for command in &batch.commands {
+                    machine.apply(batch.stamp, command, as_leader);
+                }
+            }
+            assert_eq!(machine.state_hash(), *hash, "step {step} has another outcome: {batches:?}");
+        }
+    }
+}
