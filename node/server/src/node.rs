@@ -52,6 +52,8 @@ pub struct Node {
     pub dir: Arc<weir_cluster::identity::DataDir>,
     /// Plans and carries out membership changes.
     pub membership: Arc<weir_membership::Service>,
+    /// Compares the replicas of each shard.
+    pub checksums: Arc<weir_integrity::Checksums>,
     /// Its log.
     pub wal: Wal,
     /// The group that holds the cluster map.

@@ -120,14 +120,7 @@ impl Witness {
     }
 
     /// Exchanges and stores evidence until `closing` ends.
-    pub fn run(
-        self: Arc<Self>,
-        closing: impl Future<Output = ()> + Send + 'static,
-    ) -> BoxFuture<'static, ()> {
-        self.run_boxed(Box::pin(closing))
-    }
-
-    fn run_boxed(self: Arc<Self>, closing: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    pub fn run(self: Arc<Self>, closing: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -141,7 +134,7 @@ impl Witness {
     ///
     /// # Errors
     /// The request is malformed, or this node is fenced.
-    pub async fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
+    pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
         let Request { seen } = codec::decode(payload)?;
         self.check_mark(from, seen);
         if let Some(message) = self.fenced.get() {

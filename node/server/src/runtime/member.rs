@@ -23,6 +23,7 @@ use weir_cluster::topology::Topology;
 use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_env::Env;
+use weir_integrity::Witness;
 use weir_membership::{Context, Service, contacts};
 use weir_raft::{PeerIdentity, Peers, Registry};
 use weir_shard::Shards;
@@ -64,6 +65,14 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     peers.set_me(me, peer_identity(&identity));
     let topology = Topology::new(me);
     let _ = rpc.topology.set(topology.clone());
+
+    let fenced = stop.clone();
+    let fenced = Box::new(move |why: String| fenced.fail(why));
+    let witness =
+        Witness::open(env.clone(), dir.clone(), wal.clone(), peers.clone(), registry.clone(), fenced);
+    let _ = rpc.witness.set(witness.clone());
+    witness.check_start().await?;
+    stop.run(&env, "witness", witness.run(Box::pin(stop.closing())));
 
     let scripts = Arc::new(weir_script::Host::default());
     let starter = Arc::new(Starter {
@@ -177,6 +186,8 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     });
     let _ = rpc.publisher.set(node.publisher.clone());
     let _ = rpc.forwarder.set(node.forwarder.clone());
+    let _ = rpc.checksums.set(node.checksums.clone());
+    stop.run(&env, "checksums", node.checksums.clone().run());
     stop.run(&env, "announce", wiring::announcer(&node).run());
     stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
     stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));

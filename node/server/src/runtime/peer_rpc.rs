@@ -12,6 +12,7 @@ use weir_cluster::map::MetaCommand;
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_env::Env;
+use weir_integrity::{Checksums, Witness};
 use weir_raft::{CallFrom, Group, Nonce, PeerHandler};
 
 /// The peer port opens before the node has started, so each service is set when it becomes available.
@@ -21,6 +22,8 @@ pub(super) struct RpcHandler {
     pub(super) topology: OnceLock<Topology>,
     pub(super) meta: OnceLock<Group>,
     pub(super) membership: OnceLock<Arc<weir_membership::Service>>,
+    pub(super) witness: OnceLock<Arc<Witness>>,
+    pub(super) checksums: OnceLock<Arc<Checksums>>,
     pub(super) publisher: OnceLock<Arc<Publisher>>,
     pub(super) forwarder: OnceLock<Arc<Forwarder>>,
     pub(super) clock: OnceLock<Arc<StampClock>>,
@@ -34,6 +37,8 @@ impl RpcHandler {
             topology: OnceLock::new(),
             meta: OnceLock::new(),
             membership: OnceLock::new(),
+            witness: OnceLock::new(),
+            checksums: OnceLock::new(),
             clock: OnceLock::new(),
             publisher: OnceLock::new(),
             forwarder: OnceLock::new(),
@@ -70,6 +75,12 @@ impl PeerHandler for RpcHandler {
                     .ok_or("this node is still starting")?
                     .serve(rpc, from.node, payload)
                     .await
+            }
+            (Rpc::Witness, _) if from.verified => {
+                self.witness.get().ok_or("this node is still starting")?.serve(from.node, &payload)
+            }
+            (Rpc::Checksum, _) if from.verified => {
+                self.checksums.get().ok_or("this node is still starting")?.serve(&payload).await
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,

@@ -23,6 +23,7 @@ use weir_cluster::topology::Topology;
 use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
+use weir_integrity::Checksums;
 use weir_raft::{Group, Peers};
 use weir_script::Host;
 use weir_shard::Shards;
@@ -79,6 +80,8 @@ pub(super) fn assemble(parts: Parts) -> Node {
     let write_timeout = Duration::from_millis(config.write_timeout_ms);
     let metadata =
         MetadataClient::new(env.clone(), topology.clone(), peers.clone(), meta.clone(), write_timeout);
+    let interval = Duration::from_millis(config.checksum_interval_ms);
+    let checksums = Checksums::new(env.clone(), peers.clone(), topology.clone(), shards.clone(), interval);
     scripts.attach(&publisher);
     Node {
         identity: parts.identity,
@@ -105,6 +108,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         scripts,
         metrics,
         acl,
+        checksums,
         run_id,
         settings,
         clients,
