@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
-use weir_env::Env;
+use weir_env::{Disk, Env};
 
 use crate::error::Error;
 use crate::group::{Group, LogState, Planned};
-use crate::options::{Durability, WalOptions};
+use crate::options::{Durability, Owner, WalOptions};
 use crate::owner::OwnerFile;
 use crate::position::{GroupId, LogEntry, LogPosition};
 use crate::queue::{Done, Gate, Op, Shared, append_bytes};
@@ -85,6 +85,11 @@ impl Wal {
         // The first step prepares the spare files.
         shared.wake.wake();
         Ok(Self { handle: Arc::new(Handle { shared, recovery, recovered, owner }) })
+    }
+
+    /// The node that the log in `dir` belongs to; `None` if there is no log.
+    pub fn owner(disk: &dyn Disk, dir: &Path) -> Result<Option<Owner>, Error> {
+        Ok(OwnerFile::read(disk, dir, &Owner::default())?.map(OwnerFile::into_owner))
     }
 
     /// The part of group `id`. A group needs no creating.

@@ -73,6 +73,10 @@ impl OwnerFile {
         Ok(Some(Self(Mutex::new(record))))
     }
 
+    pub(crate) fn into_owner(self) -> Owner {
+        self.0.into_inner().owner
+    }
+
     /// Notes a start. What is said afterwards by [`Self::lost`] survives a power loss. Answers whether the log ended
     /// in order before.
     pub(crate) fn opened(
