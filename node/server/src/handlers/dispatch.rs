@@ -3,7 +3,7 @@
 use super::flush::flush;
 use super::plain_port::{self, NO_CLUSTER};
 use super::wait::{Ends, deadline, wait, wait_synced, waited_for};
-use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts};
+use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;
 use crate::node::Node;
 use crate::session::{Session, Written};
@@ -126,6 +126,7 @@ pub(crate) async fn later(node: Arc<Node>, call: Control, written: Written, kind
         Control::ConfigSet(pairs) => config::set(&node, &pairs).await,
         Control::ConfigRewrite => config::rewrite(&node).await,
         Control::Observe(call) => diagnostics::later(&node, call).await,
+        Control::Weir(call) => Box::pin(weir::execute(&node, call)).await,
         Control::DbSize => plain_port::db_size(&node, is_whole).await,
         Control::Scan(call) => scan::scan(&node, &call, is_whole).await,
         Control::Keys(pattern) => scan::keys(&node, &pattern, is_whole).await,

@@ -14,6 +14,7 @@ mod plain_port;
 mod scan;
 mod scripts;
 mod wait;
+pub(crate) mod weir;
 
 use bytes::Bytes;
 use weir_stream::Reply;

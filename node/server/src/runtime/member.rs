@@ -184,6 +184,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
             asked_to_stop.send_replace(true);
         }
     });
+    let _ = rpc.node.set(Arc::downgrade(&node));
     let _ = rpc.publisher.set(node.publisher.clone());
     let _ = rpc.forwarder.set(node.forwarder.clone());
     let _ = rpc.checksums.set(node.checksums.clone());

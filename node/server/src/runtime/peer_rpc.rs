@@ -2,10 +2,12 @@
 
 use crate::control::announce;
 use crate::control::metadata::has_map;
+use crate::handlers::weir::reporter;
 use crate::messaging::Publisher;
+use crate::node::Node;
 use crate::routing::forward::Forwarder;
 use bytes::Bytes;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use weir_cluster::bootstrap;
 use weir_cluster::clock::StampClock;
 use weir_cluster::map::MetaCommand;
@@ -26,6 +28,7 @@ pub(super) struct RpcHandler {
     pub(super) checksums: OnceLock<Arc<Checksums>>,
     pub(super) publisher: OnceLock<Arc<Publisher>>,
     pub(super) forwarder: OnceLock<Arc<Forwarder>>,
+    pub(super) node: OnceLock<Weak<Node>>,
     pub(super) clock: OnceLock<Arc<StampClock>>,
 }
 
@@ -39,6 +42,7 @@ impl RpcHandler {
             membership: OnceLock::new(),
             witness: OnceLock::new(),
             checksums: OnceLock::new(),
+            node: OnceLock::new(),
             clock: OnceLock::new(),
             publisher: OnceLock::new(),
             forwarder: OnceLock::new(),
@@ -81,6 +85,10 @@ impl PeerHandler for RpcHandler {
             }
             (Rpc::Checksum, _) if from.verified => {
                 self.checksums.get().ok_or("this node is still starting")?.serve(&payload).await
+            }
+            (Rpc::Report, _) if from.verified => {
+                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
+                reporter(&node).serve().await
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,

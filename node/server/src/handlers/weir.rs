@@ -1,0 +1,75 @@
+//! The `WEIR` container, which the operator commands call.
+
+use super::{bulk, info};
+use crate::node::Node;
+use std::path::Path;
+use std::time::Duration;
+use weir_admin::{Plan, Resources};
+use weir_cluster::admission::Refusal;
+use weir_cluster::credentials;
+use weir_command::error;
+use weir_command::request::weir::WeirCall;
+use weir_membership::status::{self, Reporter, Vitals};
+use weir_stream::Reply;
+
+/// A container's memory limit, in cgroup v2 and v1.
+const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+
+pub(super) async fn execute(node: &Node, call: WeirCall) -> Reply {
+    match call {
+        WeirCall::Status => json(&status::collect(reporter(node)).await),
+        WeirCall::Operate { operation, dry_run } => match node.membership.operate(operation, dry_run).await {
+            Ok(plan) => json(&plan),
+            Err(Refusal::Unavailable(why)) => error(format!("TRYAGAIN {why}")),
+            Err(Refusal::Unknown(why)) => error(format!("UNKNOWN {why}")),
+            Err(refusal) => error(format!("ERR {refusal}")),
+        },
+        WeirCall::Init { .. } => {
+            let summary = "the cluster already exists".to_owned();
+            json(&Plan { summary, epoch: node.topology.map().epoch, ..Plan::default() })
+        }
+        WeirCall::Verify => match node.checksums.verify().await {
+            Ok(verdicts) => json(&verdicts),
+            Err(why) => error(format!("ERR {why}")),
+        },
+        WeirCall::PeerPort => Reply::Int(node.config.effective_peer_port().into()),
+    }
+}
+
+/// This node's part of the status.
+pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
+    let disk = node.wal.disk_usage();
+    let resources = Resources {
+        data_bytes: node.shards.data_bytes(),
+        resident_bytes: info::resident_bytes(node),
+        memory_limit_bytes: memory_limit(node),
+        disk_free_bytes: disk.free_bytes,
+        disk_capacity_bytes: disk.capacity_bytes,
+        disk_full: *node.wal.space_low().borrow(),
+    };
+    let protected = node.settings.protected_mode.on();
+    Reporter {
+        topology: &node.topology,
+        peers: &node.peers,
+        meta: &node.meta,
+        shards: &node.shards,
+        heartbeat: Duration::from_millis(node.config.heartbeat_ms),
+        vitals: Vitals {
+            version: Some(info::WEIR_VERSION.to_owned()),
+            resources: Some(resources),
+            credential_warning: credentials::warning(&node.config, &node.acl, protected).map(str::to_owned),
+            alarms: node.checksums.alarms().into_iter().map(|alarm| (alarm.shard, alarm.message)).collect(),
+        },
+    }
+}
+
+fn memory_limit(node: &Node) -> Option<u64> {
+    let read =
+        |path: &str| String::from_utf8(node.env.disk.read(Path::new(path)).ok()?).ok()?.trim().parse().ok();
+    let maxmemory = Some(node.settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0);
+    CGROUP_LIMITS.into_iter().filter_map(read).chain(info::memory_total(node)).chain(maxmemory).min()
+}
+
+fn json(value: &impl serde::Serialize) -> Reply {
+    serde_json::to_string(value).map_or_else(|why| error(format!("ERR cannot encode the reply: {why}")), bulk)
+}
