@@ -90,7 +90,12 @@ pub(crate) fn finish(plan: &Plan, conclusion: Option<&str>, matches: &ArgMatches
 }
 
 fn describe(plan: &Plan) -> String {
-    let mut text = printable(plan.summary.as_bytes());
+    let heading = match (plan.changes, plan.steps.is_empty()) {
+        (true, _) => "Plan",
+        (false, false) => "In progress",
+        (false, true) => "Nothing to change",
+    };
+    let mut text = format!("{heading}: {}", printable(plan.summary.as_bytes()));
     if !plan.steps.is_empty() {
         let mut table = Table::new(&["GROUP", "FROM", "TO", "CHANGE"]);
         for step in &plan.steps {

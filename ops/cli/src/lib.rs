@@ -16,6 +16,7 @@ mod status;
 mod table;
 pub mod terminal;
 pub mod url;
+mod verify;
 
 use clap::{ArgMatches, Command};
 
@@ -29,6 +30,7 @@ pub fn commands() -> Vec<Command> {
         operations::node(),
         operations::rebalance(),
         operations::upgrade(),
+        verify::command(),
         consumers::command(),
         completions::command(),
     ]
@@ -48,6 +50,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "completions" => return completions::run(matches, root),
         "consumers" => return consumers::run(matches),
         "init" => block_on(init::run(matches)),
+        "verify" => block_on(verify::run(matches)),
         "status" => block_on(status::run(matches)),
         _ => block_on(change::run(operations::parse(name, matches)?, matches)),
     };
