@@ -3,6 +3,7 @@
 use crate::call::Limits;
 use crate::command::{Cmd, Unit};
 use crate::connection::OpenError;
+use crate::contacts::Contacts;
 use crate::error::Error;
 use crate::nodes::Nodes;
 use crate::options::Options;
@@ -10,7 +11,7 @@ use crate::reply::FromValue;
 use crate::topology::Topology;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
@@ -24,6 +25,11 @@ use weir_resp::Value;
 const NEXT_NODE_AFTER: Duration = Duration::from_millis(250);
 /// The minimum interval between slot map refreshes.
 const MAP_PAUSE: Duration = Duration::from_millis(100);
+/// How often to check for new nodes. An idle client must learn of them before the nodes that it knows are removed.
+const DISCOVER_EVERY: Duration = Duration::from_secs(1);
+
+/// The addresses that gave no slot map, with the reasons.
+type Failures = Vec<(Arc<str>, OpenError)>;
 
 /// A handle to a cluster.
 ///
@@ -68,13 +74,15 @@ pub(crate) struct Inner {
     pub(crate) nodes: Nodes,
     pub(crate) topology: RwLock<Topology>,
     seeds: Vec<Arc<str>>,
+    contacts: Mutex<Contacts>,
     map_wanted: Arc<Notify>,
 }
 
 impl Client {
     /// Connects to a cluster with the default [`Options`].
     ///
-    /// Each address has the form `host:port`. One reachable node is enough; the client discovers the others.
+    /// Each address has the form `host:port`. One reachable node is enough; the client discovers the others,
+    /// and keeps working when all of these addresses have left the cluster.
     ///
     /// # Errors
     ///
@@ -101,6 +109,7 @@ impl Client {
         let inner = Arc::new(Inner {
             nodes: Nodes::new(options.clone())?,
             topology: RwLock::new(Topology::empty()),
+            contacts: Mutex::new(Contacts::new(&seeds)),
             seeds,
             map_wanted: Arc::default(),
             options,
@@ -263,33 +272,69 @@ impl Inner {
         }
     }
 
-    /// Requests the slot map from nodes in random order, with staggered starts, and uses the first one
-    /// returned.
-    async fn refresh(self: &Arc<Self>) -> Result<(), Vec<(Arc<str>, OpenError)>> {
-        let mut addrs: Vec<Arc<str>> = self.topology.read().nodes().to_vec();
+    async fn refresh(&self) -> Result<(), Failures> {
+        let (map, _) = self.fetch_map().await?;
+        self.contacts.lock().update(&map);
+        self.use_map(map);
+        Ok(())
+    }
+
+    /// Refreshes the slot map only if a node has appeared or failed. Otherwise the reply, which may come from
+    /// an isolated node, must not replace routes that work.
+    async fn discover(&self) -> Result<(), Failures> {
+        if self.topology.read().ids().is_empty() {
+            return Ok(());
+        }
+        let (map, failures) = self.fetch_map().await?;
+        let appeared = self.contacts.lock().update(&map);
+        if appeared || failures.iter().any(|(addr, _)| self.topology.read().nodes().contains(addr)) {
+            self.use_map(map);
+        }
+        Ok(())
+    }
+
+    fn use_map(&self, map: Topology) {
+        self.options.observer.map_refreshed(map.nodes().len());
+        *self.topology.write() = map;
+    }
+
+    /// Returns the recently known nodes in random order, followed by the other seeds.
+    fn candidates(&self) -> Vec<Arc<str>> {
+        let mut addrs = self.topology.read().nodes().to_vec();
+        addrs.extend(self.contacts.lock().addrs().cloned());
+        addrs.sort();
+        addrs.dedup();
+        for i in (1..addrs.len()).rev() {
+            addrs.swap(i, self.below(i + 1));
+        }
         for seed in &self.seeds {
             if !addrs.contains(seed) {
                 addrs.push(seed.clone());
             }
         }
-        for i in (1..addrs.len()).rev() {
-            addrs.swap(i, self.below(i + 1));
-        }
+        addrs
+    }
+
+    /// Asks the candidates with staggered starts. Returns the first slot map and the failures before it. A map
+    /// that seems to be another cluster's is the last resort.
+    async fn fetch_map(&self) -> Result<(Topology, Failures), Failures> {
+        let addrs = self.candidates();
+        self.nodes.retain(&addrs);
         let mut addrs = addrs.into_iter();
         let mut asked = FuturesUnordered::new();
-        let mut failures = Vec::new();
+        let (mut failures, mut foreign) = (Vec::new(), None);
         loop {
             if let Some(addr) = addrs.next() {
-                asked.push(self.ask_map(addr));
+                asked.push(async move { self.ask_map(addr.clone()).await.map(|map| (addr, map)) });
             } else if asked.is_empty() {
-                return Err(failures);
+                let Some(map) = foreign else { return Err(failures) };
+                return Ok((map, failures));
             }
             match timeout(NEXT_NODE_AFTER, asked.next()).await {
-                Ok(Some(Ok(map))) => {
-                    self.options.observer.map_refreshed(map.nodes().len());
-                    *self.topology.write() = map;
-                    return Ok(());
+                Ok(Some(Ok((addr, map)))) if self.contacts.lock().is_foreign(&addr, &map) => {
+                    foreign = Some(map)
                 }
+                Ok(Some(Ok((_, map)))) => return Ok((map, failures)),
                 Ok(Some(Err(failure))) => failures.push(failure),
                 Ok(None) | Err(_) => {}
             }
@@ -342,13 +387,28 @@ pub(crate) fn jittered(env: &Env, min: Duration, max: Duration, attempts: u32) -
 /// Refreshes the slot map periodically and on request, until the client is dropped.
 async fn keep_map(client: Weak<Inner>, wanted: Arc<Notify>, every: Duration) {
     loop {
-        let _ = timeout(every, wanted.notified()).await;
+        tokio::select! {
+            biased;
+            _ = timeout(every, wanted.notified()) => {}
+            () = keep_discovering(&client) => {}
+        }
         let Some(inner) = client.upgrade() else { return };
         if let Err(failures) = inner.refresh().await {
             tracing::debug!(target: "weir_client", ?failures, "failed to refresh the slot map");
         }
         drop(inner);
         sleep(MAP_PAUSE).await;
+    }
+}
+
+/// Checks for new nodes until the client is dropped.
+async fn keep_discovering(client: &Weak<Inner>) {
+    loop {
+        sleep(DISCOVER_EVERY).await;
+        let Some(inner) = client.upgrade() else { return };
+        if let Err(failures) = inner.discover().await {
+            tracing::debug!(target: "weir_client", ?failures, "failed to check for new nodes");
+        }
     }
 }
 

@@ -82,6 +82,7 @@ mod client;
 mod command;
 mod commands;
 mod connection;
+mod contacts;
 mod entry;
 mod error;
 mod fan_in;

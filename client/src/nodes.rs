@@ -16,7 +16,7 @@ const FAILED_FOR: Duration = Duration::from_millis(50);
 /// The maximum number of idle dedicated connections per node.
 const IDLE_MAX: usize = 64;
 
-/// The connections to every node contacted so far.
+/// The connections to the nodes of the cluster.
 pub(crate) struct Nodes {
     options: Options,
     secure: Option<Secure>,
@@ -109,6 +109,11 @@ impl Nodes {
             None => Connection::open(&self.options, self.secure.as_ref(), addr).await?,
         };
         Ok(Lent { connection, node, _permit: permit })
+    }
+
+    /// Closes the connections to all other nodes, once their calls in flight have ended.
+    pub(crate) fn retain(&self, addrs: &[Arc<str>]) {
+        self.nodes.lock().retain(|addr, _| addrs.contains(addr));
     }
 
     /// Retires a shared connection. New calls open another one, while calls in flight keep using it.

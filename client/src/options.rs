@@ -82,7 +82,8 @@ impl Options {
 
     /// Sets the interval between periodic refreshes of the slot map.
     ///
-    /// Redirects and failures also trigger a refresh. The default is 30 seconds.
+    /// Redirects and failures also trigger a refresh, and so does a new node, for which the client checks
+    /// every second. The default is 30 seconds.
     pub fn refresh_every(mut self, every: Duration) -> Self {
         self.refresh_every = every;
         self

@@ -1,6 +1,8 @@
 //! The client's cached map from slots to leaders.
 
 use crate::slot::SLOTS;
+use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_resp::Value;
 
@@ -13,17 +15,18 @@ pub(crate) struct Topology {
     /// Index into `nodes` for each slot.
     owners: Vec<u16>,
     nodes: Vec<Arc<str>>,
+    ids: BTreeMap<Arc<str>, Bytes>,
 }
 
 impl Topology {
     /// Creates a map with no nodes.
     pub(crate) fn empty() -> Topology {
-        Topology { owners: vec![NOBODY; usize::from(SLOTS)], nodes: Vec::new() }
+        Topology { owners: vec![NOBODY; usize::from(SLOTS)], nodes: Vec::new(), ids: BTreeMap::new() }
     }
 
     /// Creates the map of a standalone server, which owns every slot.
     pub(crate) fn single(addr: &Arc<str>) -> Topology {
-        Topology { owners: vec![0; usize::from(SLOTS)], nodes: vec![addr.clone()] }
+        Topology { owners: vec![0; usize::from(SLOTS)], nodes: vec![addr.clone()], ids: BTreeMap::new() }
     }
 
     /// Parses a `CLUSTER SLOTS` reply. A node listed without a host gets the host of `asked`.
@@ -50,7 +53,11 @@ impl Topology {
                     None if host.is_nil() => asked_host.to_owned(),
                     None => return None,
                 };
-                let index = map.index_of(&format!("{host}:{port}"));
+                let addr = format!("{host}:{port}");
+                let index = map.index_of(&addr);
+                if let Some(id) = node.get(2).and_then(Value::bytes) {
+                    map.ids.insert(addr.into(), Bytes::copy_from_slice(id));
+                }
                 if at == 0 {
                     map.owners[usize::from(first)..=usize::from(last)].fill(index);
                 }
@@ -75,6 +82,11 @@ impl Topology {
     /// Returns all nodes, including followers.
     pub(crate) fn nodes(&self) -> &[Arc<str>] {
         &self.nodes
+    }
+
+    /// Returns the node IDs by address. A standalone server has none.
+    pub(crate) fn ids(&self) -> &BTreeMap<Arc<str>, Bytes> {
+        &self.ids
     }
 
     /// Records a slot's leader after a redirect or a successful call.

@@ -1,5 +1,6 @@
 //! The client against scripted nodes, on simulated time.
 
 mod calls;
+mod membership;
 mod producer;
 mod sockets;
