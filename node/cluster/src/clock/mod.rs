@@ -7,7 +7,7 @@
 mod step;
 
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,8 +36,6 @@ pub enum Reading {
 pub struct StampClock {
     clock: Arc<dyn Clock>,
     skew_us_max: i64,
-    /// The other nodes of the cluster.
-    peers: usize,
     /// A first stamp may be given.
     known: AtomicBool,
     became_known: Notify,
@@ -52,6 +50,10 @@ struct State {
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
     steps: StepDetector,
+    /// The number of clocks that count, including this node's.
+    nodes: usize,
+    /// The peers whose clocks count. Any peer does until they are set.
+    peers: Option<BTreeSet<NodeId>>,
     heard: BTreeMap<NodeId, Heard>,
     /// The warning about this node's wall clock was given.
     warned: bool,
@@ -76,17 +78,17 @@ impl State {
     /// The clock that the cluster goes by, out of those heard lately and `own`: the median, but never one that less than
     /// half of all `nodes` could have put ahead, however few were heard. Too early rather than too late, since keys that
     /// end too early are lost and keys that end late are not.
-    fn agreed(&self, nodes: usize, own_us: i64, now: Duration) -> i64 {
+    fn agreed(&self, own_us: i64, now: Duration) -> i64 {
         let sorted = |all: &mut dyn Iterator<Item = &Heard>| {
             let mut all: Vec<i64> = all.map(|heard| heard.offset_us).chain([own_us]).collect();
             all.sort_unstable();
             all
         };
         let fresh = sorted(&mut self.heard.values().filter(|heard| heard.is_fresh(now)));
-        if fresh.len() * 2 <= nodes {
+        if fresh.len() * 2 <= self.nodes {
             return sorted(&mut self.heard.values())[0];
         }
-        let wrong_most = (nodes - 1) / 2;
+        let wrong_most = (self.nodes - 1) / 2;
         fresh[((fresh.len() - 1) / 2).min(fresh.len() - 1 - wrong_most)]
     }
 }
@@ -114,13 +116,14 @@ impl StampClock {
             value_us: micros_of(clock.wall_ms()),
             settled: false,
             steps: StepDetector::new(),
+            nodes: peers + 1,
+            peers: None,
             heard: BTreeMap::new(),
             warned: false,
         };
         StampClock {
             clock,
             skew_us_max: micros_of(skew_ms_max),
-            peers,
             known: AtomicBool::new(peers == 0),
             became_known: Notify::new(),
             floor_ms: AtomicU64::new(0),
@@ -147,6 +150,9 @@ impl StampClock {
         };
         let all = {
             let mut state = self.state.lock();
+            if state.peers.as_ref().is_some_and(|peers| !peers.contains(&peer)) {
+                return;
+            }
             let at = self.clock.mono();
             let offset_us = micros_of(shows) - self.mono_us();
             let is_better = |known: &Heard| {
@@ -156,7 +162,7 @@ impl StampClock {
                 state.heard.insert(peer, Heard { offset_us, measured, at });
             }
             self.warn(&mut state);
-            state.heard.len() >= self.peers
+            state.heard.len() + 1 >= state.nodes
         };
         if all {
             self.set_known();
@@ -166,7 +172,28 @@ impl StampClock {
     /// Every peer was asked for its clock: whoever has not answered by now is not waited for, once a majority is
     /// known: all of fewer may be wrong.
     pub fn everybody_asked(&self) {
-        if (self.state.lock().heard.len() + 1) * 2 > self.peers + 1 {
+        let state = self.state.lock();
+        if (state.heard.len() + 1) * 2 > state.nodes {
+            self.set_known();
+        }
+    }
+
+    /// Sets the peers whose clocks count, and forgets the readings of all others.
+    pub fn set_peers(&self, peers: BTreeSet<NodeId>) {
+        let mut state = self.state.lock();
+        state.heard.retain(|peer, _| peers.contains(peer));
+        if state.heard.len() == peers.len() {
+            self.set_known();
+        }
+        (state.nodes, state.peers) = (peers.len() + 1, Some(peers));
+    }
+
+    /// Stops waiting for a majority of all clocks if a majority of `voters` is known, counting `me`. Time then follows
+    /// the earliest known clock until more nodes are up.
+    pub fn accept_majority_of(&self, voters: &[NodeId], me: NodeId) {
+        let state = self.state.lock();
+        let known = voters.iter().filter(|voter| **voter == me || state.heard.contains_key(voter));
+        if known.count() * 2 > voters.len() {
             self.set_known();
         }
     }
@@ -198,7 +225,7 @@ impl StampClock {
     /// What to add to this node's wall clock to get the cluster's median, in ms.
     pub fn median_offset_ms(&self) -> i64 {
         let own_us = self.own_us();
-        (self.state.lock().agreed(self.peers + 1, own_us, self.clock.mono()) - own_us) / 1000
+        (self.state.lock().agreed(own_us, self.clock.mono()) - own_us) / 1000
     }
 
     /// [`StampClock::now_ms`] for a stamp. From the first one on, the clock never goes back.
@@ -228,7 +255,7 @@ impl StampClock {
 
     fn warn(&self, state: &mut State) {
         let own_us = self.own_us();
-        let offset_us = state.agreed(self.peers + 1, own_us, self.clock.mono()) - own_us;
+        let offset_us = state.agreed(own_us, self.clock.mono()) - own_us;
         let far = offset_us.abs() > self.skew_us_max;
         if far && !state.warned {
             tracing::warn!(
@@ -243,7 +270,7 @@ impl StampClock {
         let mut state = self.state.lock();
         let mono = self.clock.mono();
         let own_us = self.own_us();
-        let median_us = state.agreed(self.peers + 1, own_us, mono);
+        let median_us = state.agreed(own_us, mono);
         let apart_us = (median_us - own_us).abs();
         let target_us = self.mono_us() + if apart_us > self.skew_us_max { median_us } else { own_us };
         let elapsed_us = mono.saturating_sub(state.at).as_micros() as i64;
@@ -267,7 +294,7 @@ impl StampClock {
     }
 
     fn compare_with_majority(&self, state: &mut State, own_us: i64, now: Duration) {
-        let nodes = self.peers + 1;
+        let nodes = state.nodes;
         let cluster_us = state.value_us - now.as_micros() as i64;
         if state.settled {
             let majority = |since| majority_us(&state.heard, nodes, own_us, now, since);
@@ -570,5 +597,29 @@ mod tests {
         some.heard(2, Reading::Measured(NOW_MS));
         some.everybody_asked();
         assert!(some.is_known());
+    }
+
+    #[test]
+    fn the_majority_follows_the_membership() {
+        let (clock, hands) = follower(1);
+        clock.set_peers([1, 2].into());
+        assert!(
+            run(&clock, &hands, &[HOUR_MS, 0, 0, HOUR_MS, HOUR_MS], 0, 10) <= 1_000,
+            "3 and 4 do not count"
+        );
+        clock.set_peers([2, 4].into());
+        assert_eq!(run(&clock, &hands, &[HOUR_MS, 0, 0, 0, HOUR_MS], 0, 10), HOUR_MS as i64);
+    }
+
+    #[test]
+    fn a_majority_of_one_shard_starts_at_its_earliest_clock() {
+        let clock = StampClock::new(Hands::at(NOW_MS + HOUR_MS), 500, 5);
+        clock.accept_majority_of(&[1, 4, 9], 1);
+        clock.heard(9, Reading::Measured(NOW_MS));
+        clock.everybody_asked();
+        assert!(!clock.is_known());
+        clock.accept_majority_of(&[1, 4, 9], 1);
+        assert!(clock.is_known());
+        assert_eq!(clock.stamp_ms(), NOW_MS);
     }
 }

@@ -1,8 +1,10 @@
-//! Soft state between nodes: each tells all others, every second and on change, which shards it leads, what
-//! it has heard about the others, and what its wall clock shows. The answer tells the same about the receiver.
+//! Exchanges soft state with each peer, every second and on change: leaders, disk state, the wall clock and the
+//! progress of replicas. The reply carries the same for the receiver.
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +12,11 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::clock::{Reading, StampClock};
 use weir_cluster::rpc::Rpc;
-use weir_cluster::topology::{Leadership, Topology};
+use weir_cluster::topology::{Leadership, ReplicaReport, ReplicaReports, Topology};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
 use weir_raft::{NodeId, Peers};
+use weir_shard::{ShardHandle, Shards};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// After a failed call the peer is tried again sooner, so that one lost packet does not count for long.
@@ -23,6 +26,10 @@ const GATHER: Duration = Duration::from_millis(5);
 /// Longest round trip that is taken for a measurement of the peer's clock.
 const ROUND_TRIP_MS_MAX: u64 = 100;
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
+/// How long a starting node waits for the clocks of a majority of all nodes, before a shard's majority is enough.
+const CLOCK_WAIT: Duration = Duration::from_secs(2);
+/// How often a condition that holds up clients is checked.
+const POLL: Duration = Duration::from_millis(50);
 
 /// What a node says.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,18 +59,55 @@ impl Announcement {
             Err(e) => unreachable!("plain data always encodes: {e}"),
         }
     }
+}
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        postcard::from_bytes(bytes).map_err(|e| format!("bad announcement: {e}"))
-    }
+/// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it.
+struct Message {
+    announcement: Announcement,
+    replicas: Option<ReplicaReports>,
+}
 
-    /// Takes in what `teller` said.
-    fn learn(self, topology: &Topology, teller: NodeId) {
-        topology.set_space_low(teller, self.space_low);
-        for (shard, heard) in self.leaders {
-            topology.observe(shard, heard, teller);
+impl Message {
+    fn encode(env: &Env, topology: &Topology) -> Bytes {
+        let (view, none) = (topology.view(), ReplicaReports::new());
+        match postcard::to_allocvec(&(
+            Announcement::of(env, topology),
+            view.reports(view.me).unwrap_or(&none),
+        )) {
+            Ok(bytes) => bytes.into(),
+            Err(e) => unreachable!("plain data always encodes: {e}"),
         }
     }
+
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let invalid = |e| format!("bad announcement: {e}");
+        let (announcement, rest) = postcard::take_from_bytes(bytes).map_err(invalid)?;
+        let replicas = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose().map_err(invalid)?;
+        Ok(Message { announcement, replicas })
+    }
+
+    fn apply(self, topology: &Topology, sender: NodeId) {
+        if topology.map().is_removed(sender) {
+            return;
+        }
+        topology.set_reports(sender, self.replicas);
+        topology.heard_from(sender);
+        topology.set_space_low(sender, self.announcement.space_low);
+        for (shard, heard) in self.announcement.leaders {
+            topology.observe(shard, heard, sender);
+        }
+    }
+}
+
+/// Updates the topology with the progress of this node's replicas. Returns whether all have caught up.
+pub(crate) fn report_replicas(topology: &Topology, shards: &Shards) -> bool {
+    let report = |shard: &ShardHandle| {
+        (shard.id(), ReplicaReport { applied: shard.applied(), caught_up: shard.group().is_caught_up() })
+    };
+    let reports: ReplicaReports = shards.all().iter().map(report).collect();
+    let (me, caught_up) = (topology.view().me, reports.values().all(|report| report.caught_up));
+    topology.set_reports(me, Some(reports));
+    caught_up
 }
 
 /// Answers a peer's announcement.
@@ -77,13 +121,12 @@ pub fn answer(
     from: NodeId,
     payload: &[u8],
 ) -> Result<Bytes, String> {
-    let said = Announcement::decode(payload)?;
-    topology.heard_from(from);
+    let said = Message::decode(payload)?;
     if let Some(clock) = clock {
-        clock.heard(from, Reading::AtLeast(said.wall_ms));
+        clock.heard(from, Reading::AtLeast(said.announcement.wall_ms));
     }
-    said.learn(topology, from);
-    Ok(Announcement::of(env, topology).encode())
+    said.apply(topology, from);
+    Ok(Message::encode(env, topology))
 }
 
 /// Exchanges announcements with all peers.
@@ -91,64 +134,142 @@ pub(crate) struct Announcer {
     pub(crate) env: Env,
     pub(crate) peers: Peers,
     pub(crate) topology: Topology,
+    pub(crate) shards: Shards,
     pub(crate) clock: Arc<StampClock>,
 }
 
 impl Announcer {
     /// Announces until the node stops. Also tells the stamp clock what the peers' clocks show.
     pub(crate) async fn run(self) {
+        futures_util::join!(self.follow_members(), self.watch_catch_up(), self.await_clock());
+    }
+
+    /// Runs one loop per peer, so that a silent peer delays no other.
+    async fn follow_members(&self) {
         let mut changed = self.topology.changed();
-        let mut failing = BTreeSet::new();
+        let unasked = Mutex::new(BTreeSet::new());
+        let (mut peers, mut loops) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
             changed.borrow_and_update();
-            let all_answered = self.round(&mut failing).await;
-            self.clock.everybody_asked();
-            let pause = if all_answered { EVERY } else { RETRY };
+            let view = self.topology.view();
+            let others = view.map.nodes.iter().map(|node| node.number).filter(|node| *node != view.me);
+            let votes = |node: &NodeId| view.map.groups().any(|group| view.map.holds(*node, group));
+            self.clock.set_peers(others.clone().filter(votes).collect());
+            for peer in others.filter(|peer| peers.insert(*peer)) {
+                unasked.lock().insert(peer);
+                loops.push(self.announce_to(peer, &unasked));
+            }
+            tokio::select! {
+                biased;
+                Some(removed) = loops.next() => {
+                    peers.remove(&removed);
+                    unasked.lock().remove(&removed);
+                }
+                _ = changed.changed() => {}
+            }
+        }
+    }
+
+    /// Returns `peer` once it has left the map. `unasked` holds the peers whose first call has not ended.
+    async fn announce_to(&self, peer: NodeId, unasked: &Mutex<BTreeSet<NodeId>>) -> NodeId {
+        let mut changed = self.topology.changed();
+        let mut logged = false;
+        while let Some(name) = self.topology.map().node(peer).map(|node| node.name.clone()) {
+            changed.borrow_and_update();
+            let result = self.exchange(peer).await;
+            match &result {
+                Ok(()) if logged => {
+                    logged = false;
+                    tracing::info!(peer = ?name, "connection to peer restored");
+                }
+                Err(error) if !logged && self.topology.unreachable_for(peer).is_some() => {
+                    logged = true;
+                    tracing::warn!(peer = ?name, %error, "cannot reach peer");
+                }
+                _ => {}
+            }
+            unasked.lock().remove(&peer);
+            if unasked.lock().is_empty() {
+                self.clock.everybody_asked();
+            }
+            let pause = if result.is_ok() { EVERY } else { RETRY };
             if let Ok(Ok(())) = timeout(pause, changed.changed()).await {
                 sleep(GATHER).await;
             }
         }
+        peer
     }
 
-    /// Returns whether all peers replied. `failing` holds the peers whose failure has been logged.
-    async fn round(&self, failing: &mut BTreeSet<NodeId>) -> bool {
-        let view = self.topology.view();
-        let payload = Announcement::of(&self.env, &self.topology).encode();
-        let others = view.map.nodes.iter().filter(|n| n.number != view.me);
-        let results = join_all(others.clone().map(|peer| self.tell(peer.number, payload.clone()))).await;
-        let all_replied = results.iter().all(Result::is_ok);
-        for (peer, result) in others.zip(results) {
-            match result {
-                Ok(()) if failing.remove(&peer.number) => {
-                    tracing::info!(peer = ?peer.name, "connection to peer restored")
-                }
-                Err(error) if !self.topology.view().reachable(peer.number) && failing.insert(peer.number) => {
-                    tracing::warn!(peer = ?peer.name, %error, "cannot reach peer");
-                }
-                _ => {}
+    /// Announces at once when this node's replicas have caught up.
+    async fn watch_catch_up(&self) {
+        let mut before = false;
+        loop {
+            let caught_up = report_replicas(&self.topology, &self.shards);
+            if std::mem::replace(&mut before, caught_up) != caught_up {
+                self.topology.touch();
             }
+            sleep(if caught_up { EVERY } else { POLL }).await;
         }
-        all_replied
     }
 
-    async fn tell(&self, to: NodeId, payload: Bytes) -> Result<(), String> {
+    /// Lets a shard that has a majority serve even if most of the cluster's nodes are down.
+    async fn await_clock(&self) {
+        sleep(CLOCK_WAIT).await;
+        while !self.clock.is_known() {
+            let view = self.topology.view();
+            for shard in self.shards.all().iter().filter(|shard| shard.leads()) {
+                // A quorum of a joint configuration need not be a majority of all its voters.
+                let (group, voters) = (shard.id().group(), shard.group().status().borrow().voters.clone());
+                for voters in [voters, view.map.voters(group), view.map.goal(group)] {
+                    self.clock.accept_majority_of(&voters, view.me);
+                }
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn exchange(&self, to: NodeId) -> Result<(), String> {
+        report_replicas(&self.topology, &self.shards);
+        let payload = Message::encode(&self.env, &self.topology);
         let sent = self.env.clock.mono();
         let answer = self.peers.call(to, Rpc::Announce.number(), payload, CALL_TIMEOUT).await;
         let said = answer
             .map_err(|error| error.to_string())
-            .and_then(|bytes| Announcement::decode(&bytes))
+            .and_then(|bytes| Message::decode(&bytes))
             .inspect_err(|_| self.topology.missed(to))?;
         let round_trip_ms = (self.env.clock.mono() - sent).as_millis() as u64;
         // The peer's clock was read somewhere within the round trip: a slow one says little.
         self.clock.heard(
             to,
             match round_trip_ms {
-                0..=ROUND_TRIP_MS_MAX => Reading::Measured(said.wall_ms + round_trip_ms / 2),
-                _ => Reading::AtLeast(said.wall_ms),
+                0..=ROUND_TRIP_MS_MAX => Reading::Measured(said.announcement.wall_ms + round_trip_ms / 2),
+                _ => Reading::AtLeast(said.announcement.wall_ms),
             },
         );
-        self.topology.heard_from(to);
-        said.learn(&self.topology, to);
+        said.apply(&self.topology, to);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announcements_with_and_without_replicas_are_compatible() {
+        let (env, sender, receiver) = (Env::system(), Topology::new(1), Topology::new(2));
+        let reports = ReplicaReports::from([(ShardId(3), ReplicaReport { applied: 900, caught_up: true })]);
+        sender.set_reports(1, Some(reports.clone()));
+        sender.set_space_low(1, true);
+        let bytes = Message::encode(&env, &sender);
+        answer(&env, &receiver, None, 1, &bytes).unwrap();
+        assert_eq!(receiver.view().reports(1), Some(&reports));
+
+        // Decoded and encoded as release 0.1.0 does.
+        let released: Announcement = postcard::from_bytes(&bytes).unwrap();
+        assert!(released.space_low);
+        answer(&env, &receiver, None, 1, &released.encode()).unwrap();
+        assert_eq!(receiver.view().reports(1), None);
+        assert!(answer(&env, &receiver, None, 1, &bytes[..bytes.len() - 1]).is_err());
     }
 }

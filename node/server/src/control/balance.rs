@@ -1,10 +1,10 @@
 //! Spreads leadership: each shard goes back to its preferred leader (its first replica) once that node is up,
 //! reachable and caught up. A node whose disk is down to its reserve hands over what it leads. One move at a time,
-//! never right after an election, so that it cannot flap.
+//! never right after an election, so that it cannot flap. A shard whose membership is changing is left to its reconciler.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
-use weir_cluster::topology::Topology;
+use weir_cluster::topology::{Health, Topology};
 use weir_env::time::{Instant, sleep};
 use weir_raft::NodeId;
 use weir_shard::{ShardHandle, Shards};
@@ -66,15 +66,20 @@ fn due(topology: &Topology, shard: &ShardHandle, seen: &mut Seen) -> Option<Node
         seen.not_before = seen.not_before.max(Instant::now() + SETTLED_AFTER);
         seen.looks = 0;
     }
+    let Some(entry) = view.map.shard(shard.id()).filter(|entry| view.map.moving(entry.id.group()).is_none())
+    else {
+        seen.looks = 0;
+        return None;
+    };
     let matched = shard.group().matched();
     // On a slow link even one entry can take long, and the shard accepts no writes during a transfer.
     let needed = std::mem::replace(&mut seen.committed, status.committed)
         .max(status.last_index.saturating_sub(LAG_MAX));
     let fit = |n: NodeId| {
         let caught_up = matched.iter().any(|(m, at)| *m == n && *at >= needed);
-        n != view.me && caught_up && view.reachable(n) && !view.space_low(n)
+        n != view.me && caught_up && view.health(entry, n) == Health::Online && !view.space_low(n)
     };
-    let preferred = view.map.shard(shard.id()).and_then(|s| s.replicas.first().copied());
+    let preferred = entry.replicas.first().copied();
     let better = match preferred.filter(|n| fit(*n)) {
         // Whoever has the most, when this node can take no more.
         None if view.space_low(view.me) => {

@@ -133,6 +133,7 @@ pub(crate) fn announcer(node: &Node) -> Announcer {
         env: node.env.clone(),
         peers: node.peers.clone(),
         topology: node.topology.clone(),
+        shards: node.shards.clone(),
         clock: node.stamp_clock.clone(),
     }
 }
