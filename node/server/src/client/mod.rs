@@ -199,6 +199,10 @@ impl Clients {
 }
 
 impl Client {
+    pub(crate) fn wake(&self) {
+        self.waker.wake();
+    }
+
     fn waiting_bytes(&self) -> usize {
         self.backlog.bytes() + self.inbox.bytes()
     }

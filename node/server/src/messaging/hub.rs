@@ -88,6 +88,19 @@ impl Hub {
         }
     }
 
+    /// Drops the state of removed nodes. Returns the number of messages that were queued for them.
+    pub(super) fn forget_peers(&self, removed: impl Fn(NodeId) -> bool) -> u64 {
+        self.heard.lock().retain(|node, _| !removed(*node));
+        self.outbox.forget(removed)
+    }
+
+    pub(super) fn wake_shard_subscribers(&self) {
+        let all = self.listeners.lock();
+        for client in all[SubscriptionKind::ShardChannel as usize].values().flat_map(BTreeMap::values) {
+            client.wake();
+        }
+    }
+
     /// Names that somebody listens to, if they fit.
     pub fn names(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Vec<Bytes> {
         let all = self.listeners.lock();
@@ -123,6 +136,8 @@ pub struct Subscriptions {
     names: [BTreeSet<Bytes>; 3],
     /// Of the directory of users, when the rights to all of these were last looked at.
     pub generation: u64,
+    /// The membership version against which the shard channels were last checked.
+    pub(crate) membership: u64,
 }
 
 impl Subscriptions {

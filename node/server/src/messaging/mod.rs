@@ -40,7 +40,7 @@ impl Publisher {
         let reached: Vec<NodeId> = match message.scope {
             Scope::Cluster | Scope::Keyspace => view.map.nodes.iter().map(|n| n.number).collect(),
             Scope::Shard => {
-                view.shard_of(key_slot(&message.channel)).map_or(Vec::new(), |s| s.replicas.clone())
+                view.shard_of(key_slot(&message.channel)).map_or(Vec::new(), |shard| view.holders(shard))
             }
         };
         for to in reached.into_iter().filter(|to| *to != view.me) {
@@ -48,6 +48,21 @@ impl Publisher {
         }
         self.metrics.pubsub_published.inc();
         here
+    }
+
+    /// After each membership change, forgets removed nodes and has shard subscribers check their channels.
+    pub(crate) async fn follow_map(self: Arc<Self>) {
+        let (mut changed, mut seen) = (self.topology.changed(), 0);
+        loop {
+            let map = self.topology.map();
+            if std::mem::replace(&mut seen, map.membership.version) != map.membership.version {
+                self.metrics.pubsub_dropped.add(self.hub.forget_peers(|node| map.is_removed(node)));
+                self.hub.wake_shard_subscribers();
+            }
+            if changed.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Takes what another node's clients published.

@@ -42,6 +42,16 @@ impl Outbox {
         self.queues.lock().values().map(|queue| queue.bytes).sum()
     }
 
+    /// Drops the queues of removed nodes, and returns the number of messages in them.
+    pub(super) fn forget(&self, removed: impl Fn(NodeId) -> bool) -> u64 {
+        let mut dropped = 0;
+        self.queues.lock().retain(|node, queue| {
+            dropped += if removed(*node) { queue.waiting.len() as u64 } else { 0 };
+            !removed(*node)
+        });
+        dropped
+    }
+
     /// Takes what goes out next; `None` ends the sending.
     fn next(&self, to: NodeId) -> Option<Batch> {
         let mut queues = self.queues.lock();

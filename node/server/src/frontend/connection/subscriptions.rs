@@ -9,11 +9,12 @@ use crate::routing::router::Access;
 use crate::session::Session;
 use bytes::Bytes;
 use std::sync::Arc;
+use weir_cluster::topology::View;
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::table::Row;
 use weir_command::{Control, error};
 use weir_resp::Proto;
-use weir_stream::{Reply, Slot};
+use weir_stream::{Reply, Slot, key_slot};
 
 impl Connection {
     /// In version 2 of the protocol a client that listens cannot tell answers from messages, so that only these are
@@ -71,22 +72,15 @@ impl Connection {
         match self.node.router.route_now(slot, Access::Write) {
             Some(Ok(_)) => Ok(()),
             Some(Err(redirect)) => Err(super::in_flight::redirected(&redirect, &self.session.client)),
-            None => {
-                let view = self.node.topology.view();
-                match view.shard_of(slot).is_some_and(|shard| shard.replicas.contains(&view.me)) {
-                    true => Ok(()),
-                    false => Err(error(NO_LEADER.to_string())),
-                }
-            }
+            None if holds(&self.node.topology.view(), slot) => Ok(()),
+            None => Err(error(NO_LEADER.to_string())),
         }
     }
 
     /// A client of the plain port is sent nowhere: any node publishes to all replicas of the shard, and each of these
     /// hears what is published.
     fn shard_is_heard(&self, call: &PubSubCall, slot: Slot) -> Result<(), Reply> {
-        let view = self.node.topology.view();
-        let heard = view.shard_of(slot).is_some_and(|shard| shard.replicas.contains(&view.me));
-        match heard || matches!(call, PubSubCall::Publish(_)) {
+        match holds(&self.node.topology.view(), slot) || matches!(call, PubSubCall::Publish(_)) {
             true => Ok(()),
             false => Err(error("ERR this node has no replica of the channel's shard, use SUBSCRIBE")),
         }
@@ -105,7 +99,28 @@ impl Connection {
             self.output.push(&delivery.reply(), self.session.proto);
             any = true;
         }
-        any
+        any || self.leave_moved_channels()
+    }
+
+    /// Unsubscribes from the channels of shards that have left this node, as Redis does when a slot moves.
+    fn leave_moved_channels(&mut self) -> bool {
+        let (kind, subscriptions) = (SubscriptionKind::ShardChannel, &mut self.session.subscriptions);
+        if subscriptions.of(kind).is_empty() || self.session.client.inbox.bytes() > 0 {
+            return false;
+        }
+        let view = self.node.topology.view();
+        let version = view.map.membership.version;
+        if std::mem::replace(&mut subscriptions.membership, version) == version {
+            return false;
+        }
+        let moved = subscriptions.of(kind).iter().filter(|name| !holds(&view, key_slot(name)));
+        let moved: Vec<Bytes> = moved.cloned().collect();
+        if moved.is_empty() {
+            return false;
+        }
+        let notices = unsubscribe(&self.node, &mut self.session, kind, moved);
+        self.output.push(&notices, self.session.proto);
+        true
     }
 
     /// Whether the user may still hear all that is listened to; looked at when users were changed.
@@ -124,6 +139,11 @@ impl Connection {
             && may(SubscriptionKind::Pattern)
             && may(SubscriptionKind::ShardChannel)
     }
+}
+
+/// Whether messages for the shard channels of `slot` reach this node.
+fn holds(view: &View, slot: Slot) -> bool {
+    view.shard_of(slot).is_some_and(|shard| view.map.holds(view.me, shard.id.group()))
 }
 
 /// What a transaction has of the family, and PING, whose answer depends on it: when the rest is done, and only if it is.
