@@ -1,5 +1,6 @@
 //! FLUSHALL and FLUSHDB on the shards that this node leads.
 
+use super::cluster::lines;
 use crate::node::Node;
 use crate::routing::redirect::{NO_LEADER, Redirect};
 use crate::session::Written;
@@ -34,6 +35,8 @@ pub(super) async fn flush(node: &Node) -> (Reply, Written) {
         Ok(()) if !led.is_empty() => None,
         // Another node's shards are flushed there, but what nobody leads is flushed nowhere.
         Ok(()) if node.shards.all().iter().any(|shard| !has_leader(node, shard)) => Some(no_leader(node)),
+        // Clients flush every master, and a node without replicas appears as a master without slots.
+        Ok(()) if lines::shard_of(&node.topology.view(), node.number()).is_none() => None,
         // As a replica of a Redis cluster does.
         Ok(()) => Some(LEADS_NOTHING.to_owned()),
         Err(Some(refusal)) => Some(refusal.to_owned()),

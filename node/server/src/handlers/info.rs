@@ -248,14 +248,13 @@ fn unsaved(node: &Node) -> u64 {
 /// Numbers that only rise, by their names here. CONFIG RESETSTAT lets them start again.
 pub fn totals(node: &Node) -> Vec<(&'static str, u64)> {
     let metrics = &node.metrics;
-    let expired = |shard: &ShardHandle| metrics.shard(shard.id()).expired.get();
     vec![
         ("total_connections_received", metrics.connections_accepted.get()),
         ("total_commands_processed", metrics.commands().iter().map(|(_, c)| c.latency.count()).sum()),
         ("total_net_input_bytes", metrics.input_bytes.get()),
         ("total_net_output_bytes", metrics.output_bytes.get()),
         ("rejected_connections", metrics.connections_rejected.get()),
-        ("expired_keys", node.shards.all().iter().map(expired).sum()),
+        ("expired_keys", metrics.expired_keys()),
         ("client_output_buffer_limit_disconnections", metrics.pubsub_disconnected.get()),
         ("acl_access_denied_auth", metrics.acl_denied_auth.get()),
         ("acl_access_denied_cmd", metrics.acl_denied_cmd.get()),
@@ -400,6 +399,7 @@ fn weir(node: &Node, out: &mut Fields) {
     out.put("node_number", node.number());
     out.put("cluster_id", node.identity.cluster_id());
     out.put("map_epoch", view.map.epoch);
+    out.put("format_level", view.map.level());
     out.put("durability", durability.name());
     out.put("durability_can_lose", durability.can_lose());
     let wait = match durability {
@@ -416,7 +416,11 @@ fn weir(node: &Node, out: &mut Fields) {
     for shard in node.shards.all() {
         let status = shard.group().status().borrow().clone();
         let leader = status.leader.and_then(|n| view.map.node(n)).map_or("?", |n| n.name.as_str());
-        let role = if status.is_leader { "leader" } else { "follower" };
+        let role = match (status.is_leader, status.voters.contains(&view.me)) {
+            (true, _) => "leader",
+            (false, true) => "follower",
+            (false, false) => "learner",
+        };
         out.put(
             format_args!("shard{}", shard.id().0),
             format_args!(

@@ -101,6 +101,11 @@ impl Metrics {
         self.shards.write().entry(id).or_default().clone()
     }
 
+    /// Keys expired by this node, including those of replicas that have since moved away.
+    pub(crate) fn expired_keys(&self) -> u64 {
+        self.shards.read().values().map(|shard| shard.expired.get()).sum()
+    }
+
     /// Counts an error reply by the first word of its text.
     pub fn error(&self, text: &str) {
         let prefix = text.split(' ').next().unwrap_or("ERR");

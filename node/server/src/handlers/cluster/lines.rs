@@ -3,7 +3,6 @@
 
 use weir_cluster::map::{NodeEntry, ShardEntry};
 use weir_cluster::topology::View;
-use weir_config::PEER_PORT_OFFSET;
 use weir_raft::NodeId;
 use weir_stream::SlotRange;
 
@@ -30,7 +29,7 @@ pub fn line(view: &View, node: &NodeEntry, now_ms: u64, tls: bool) -> String {
         node.id,
         node.host,
         view.map.client_port(node, tls),
-        node.port + PEER_PORT_OFFSET,
+        node.peer_port(),
         flags.join(","),
         master.and_then(|m| view.map.node(m)).map_or("-", |m| m.id.as_str()),
         config_epoch(view, node.number),
@@ -68,9 +67,10 @@ pub fn shard_of(view: &View, node: NodeId) -> Option<&ShardEntry> {
     view.led_by(node).next().or_else(|| lowest_replica(view, node))
 }
 
-/// CLUSTER MYSHARDID.
+/// CLUSTER MYSHARDID. A node without replicas is a master without slots, and its node ID stands in.
 pub fn shard_hex(view: &View, node: NodeId) -> String {
-    shard_of(view, node).map(|s| s.hex.clone()).unwrap_or_default()
+    let own = view.map.node(node).map(|node| &node.id);
+    shard_of(view, node).map(|shard| &shard.hex).or(own).cloned().unwrap_or_default()
 }
 
 /// The term of the shard that the node stands for.

@@ -10,6 +10,7 @@ pub mod lines;
 mod slot_stats;
 pub mod slots;
 
+use crate::control::announce::report_replicas;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -25,7 +26,10 @@ pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
     let name = String::from_utf8_lossy(word).to_ascii_lowercase();
     match name.as_str() {
         "slots" => slots::slots(&view, tls),
-        "shards" => slots::shards(&view),
+        "shards" => {
+            report_replicas(&node.topology, &node.shards);
+            slots::shards(&node.topology.view())
+        }
         "nodes" => bulk(lines::nodes(&view, node.env.clock.wall_ms(), tls)),
         "replicas" | "slaves" => replicas(&view, &rest[0], node.env.clock.wall_ms(), tls),
         "info" => bulk(info(&view)),
@@ -105,11 +109,15 @@ fn failure_reports(view: &View, id: &[u8]) -> Reply {
 fn why_not(name: &str) -> String {
     let why = match name {
         "failover" => {
-            "leadership is per shard: a node that stops hands it over, and one that fails is replaced in an election"
+            "leadership is per shard: a node that stops hands it over, and one that fails is replaced in an \
+             election; `weir node drain NAME` moves all shards off a node"
         }
-        "meet" | "forget" | "reset" | "replicate" => {
-            "the nodes of a cluster are those of --cluster, agreed on when it was founded"
+        "meet" => {
+            "the nodes of a cluster are those of --cluster and those added with `weir start --join HOST:PORT`"
         }
+        "forget" => "remove a node with `weir node remove NAME`",
+        "reset" => "remove this node with `weir node remove NAME`, or rebuild it with `weir start --replace`",
+        "replicate" => "replicas are placed by `weir rebalance [--replicas N]`",
         "set-config-epoch" => "epochs are terms of Raft",
         _ => "slots are given to shards when the cluster is founded",
     };

@@ -9,7 +9,7 @@
 
 use super::bulk;
 use weir_cluster::map::{NodeEntry, ShardEntry};
-use weir_cluster::topology::View;
+use weir_cluster::topology::{Health, View};
 use weir_raft::NodeId;
 use weir_stream::{Reply, Slot, SlotRange};
 
@@ -78,12 +78,15 @@ pub fn shards(view: &View) -> Reply {
     let pair = |name: &str, value: Reply| (bulk(name), value);
     let shard = |shard: &ShardEntry| {
         let leader = view.leadership(shard.id).leader;
-        // The leader first, as clients expect.
-        let mut numbers = shard.replicas.clone();
-        numbers.sort_by_key(|n| Some(*n) != leader);
+        let numbers = view.holders(shard);
         let nodes = numbers.iter().filter_map(|n| view.map.node(*n)).map(|node| {
             let role = if Some(node.number) == leader { "master" } else { "replica" };
-            let health = if view.reachable(node.number) { "online" } else { "fail" };
+            let health = match view.health(shard, node.number) {
+                Health::Online => "online",
+                Health::Loading => "loading",
+                Health::Failed => "fail",
+            };
+            let report = view.reports(node.number).and_then(|reports| reports.get(&shard.id));
             let tls_port = view.map.tls_ports.get(&node.number).copied();
             let mut fields = vec![pair("id", bulk(node.id.clone()))];
             if tls_port != Some(node.port) {
@@ -96,7 +99,7 @@ pub fn shards(view: &View) -> Reply {
                 pair("ip", bulk(node.host.clone())),
                 pair("endpoint", bulk(node.host.clone())),
                 pair("role", bulk(role)),
-                pair("replication-offset", Reply::Int(0)),
+                pair("replication-offset", Reply::Int(report.map_or(0, |report| report.applied as i64))),
                 pair("health", bulk(health)),
             ]);
             Reply::Map(fields)
@@ -120,7 +123,9 @@ mod tests {
     use super::*;
     use crate::handlers::cluster::tests::view;
     use weir_cluster::ShardId;
-    use weir_cluster::topology::Leadership;
+    use weir_cluster::map::ClusterMap;
+    use weir_cluster::map::membership::Edit;
+    use weir_cluster::topology::{Leadership, ReplicaReport};
 
     /// Rows as (first, last, ports).
     fn rows(reply: Reply) -> Vec<(i64, i64, Vec<i64>)> {
@@ -188,5 +193,38 @@ mod tests {
         let Reply::Map(node) = &nodes[0] else { panic!() };
         assert_eq!((node[1].1.clone(), node[4].1.clone()), (Reply::Int(7002), bulk("master")));
         assert_eq!(nodes.len(), 3);
+    }
+
+    #[test]
+    fn a_new_replica_is_loading_and_has_no_slots_row_until_it_leads() {
+        let topology = super::super::tests::topology(1);
+        let mut map = ClusterMap::clone(&topology.map());
+        map.shards.truncate(1);
+        map.edit(Edit::put(NodeEntry { number: 9, port: 7009, ..NodeEntry::default() }));
+        map.edit(Edit::Move(1, vec![9, 1, 2]));
+        topology.set_map(map.into());
+        for (node, applied, caught_up) in [(1, 50, true), (2, 10, false), (3, 40, true), (9, 49, true)] {
+            topology.set_reports(node, Some([(ShardId(0), ReplicaReport { applied, caught_up })].into()));
+        }
+        topology.missed(3);
+        topology.missed(3);
+        let led_by = |leader| {
+            let heard = Leadership { term: leader, leader: Some(leader), serving: Some(true) };
+            topology.observe(ShardId(0), heard, leader);
+            let Reply::Array(shards) = shards(&topology.view()) else { panic!() };
+            let Reply::Map(shard) = &shards[0] else { panic!() };
+            let Reply::Array(nodes) = &shard[1].1 else { panic!() };
+            let state = |node: &Reply| {
+                let Reply::Map(fields) = node else { panic!() };
+                (fields[5].1.clone(), fields[6].1.clone())
+            };
+            (nodes.iter().map(state).collect::<Vec<_>>(), rows(slots(&topology.view(), false)).remove(1).2)
+        };
+        let states =
+            |all: [(i64, &str); 4]| all.map(|(offset, health)| (Reply::Int(offset), bulk(health))).to_vec();
+        let before = states([(50, "online"), (10, "loading"), (40, "fail"), (49, "loading")]);
+        assert_eq!(led_by(1), (before, vec![7001, 7002]));
+        let after = states([(49, "online"), (50, "online"), (10, "loading"), (40, "fail")]);
+        assert_eq!(led_by(9), (after, vec![7009, 7001, 7002]));
     }
 }
