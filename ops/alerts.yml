@@ -7,6 +7,25 @@ groups:
         expr: weir_ready == 0
         for: 30s
         annotations: { summary: "{{ $labels.instance }}: some slots have no serving leader" }
+      - alert: WeirUnderReplicated
+        expr: weir_shards_under_replicated > 0
+        for: 5m
+        annotations: { summary: "{{ $value }} shards lack replicas; find the node with weir status, then restart it or rebuild it with weir start --replace (docs/failures.md)" }
+      - alert: WeirNodeUnreachable
+        expr: weir_nodes_unreachable > 0
+        for: 5m
+        annotations: { summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes; see weir status, and use weir node remove for a node that is gone for good" }
+      - alert: WeirMoveStuck
+        expr: weir_moves > 0 and changes(weir_moves[30m]) == 0
+        for: 5m
+        annotations: { summary: "No replica move has finished for 30 minutes; check the target nodes with weir status" }
+      - alert: WeirChecksumMismatch
+        expr: weir_checksum_mismatches > 0
+        annotations: { summary: "The replicas of {{ $value }} shards hold different data; weir verify names the nodes (docs/failures.md#checksum-alarm)" }
+      - alert: WeirUpgradeNotFinalized
+        expr: weir_format_level < weir_format_level_max
+        for: 7d
+        annotations: { summary: "The cluster is still at format level {{ $value }}; upgrade every node, then run weir upgrade finalize (docs/upgrades.md)" }
       - alert: WeirFollowerBehind
         expr: weir_raft_follower_lag_ms > 10000 or weir_raft_follower_lag_entries > 100000
         for: 1m

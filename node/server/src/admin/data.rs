@@ -1,12 +1,9 @@
 //! Metrics of what a shard holds: totals, and its first streams with their groups and consumers.
 
-use super::Page;
+use super::page::{Labels, Page};
 use crate::node::Node;
-use std::fmt::Display;
 use weir_shard::ShardHandle;
 use weir_stream::{AGES_MS, GroupStats, Machine, StreamStats};
-
-type Labels<'a> = [(&'a str, &'a dyn Display)];
 
 pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
     let id = shard.id().0;

@@ -1,6 +1,6 @@
 //! Metrics of disk space, snapshots and catch-up.
 
-use super::Page;
+use super::page::Page;
 use crate::node::Node;
 use std::fmt::Display;
 

@@ -3,6 +3,8 @@
 
 mod data;
 mod disk;
+mod membership;
+mod page;
 pub(crate) mod probes;
 
 use crate::handlers::info;
@@ -12,13 +14,12 @@ use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::collections::BTreeSet;
+use page::Page;
 use std::convert::Infallible;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use weir_env::{BoxStream, Env, Listener, in_place};
-use weir_metrics::Histogram;
 use weir_shard::ShardHandle;
 
 /// Most admin connections at once; more wait to be accepted.
@@ -98,7 +99,7 @@ async fn answer(site: &Site, path: &str) -> Response<Full<Bytes>> {
         }
         ("/readyz", Some(node)) => verdict(probes::ready(node), "ready"),
         ("/safe-to-stop", Some(node)) => verdict(probes::safe_to_stop(node).await, "safe to stop"),
-        ("/metrics", None) => (StatusCode::OK, build_info()),
+        ("/metrics", None) => (StatusCode::OK, build_info().finish()),
         ("/metrics", Some(node)) => (StatusCode::OK, in_place(|| metrics(node))),
         ("/", _) => (StatusCode::OK, "weir admin: /healthz /readyz /safe-to-stop /metrics\n".to_owned()),
         _ => (
@@ -120,107 +121,7 @@ fn verdict(probe: Result<(), String>, good: &str) -> (StatusCode, String) {
     }
 }
 
-/// Prometheus' text format. `help` and `type` are printed once a name.
-#[derive(Default)]
-struct Page {
-    text: String,
-    named: BTreeSet<&'static str>,
-}
-
-impl Page {
-    fn head(&mut self, name: &'static str, kind: &str, help: &str) {
-        if self.named.insert(name) {
-            let _ = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        }
-    }
-
-    fn put(
-        &mut self,
-        name: &'static str,
-        kind: &str,
-        help: &str,
-        labels: &[(&str, &dyn Display)],
-        value: impl Display,
-    ) {
-        self.head(name, kind, help);
-        self.text.push_str(name);
-        self.labels(labels, None);
-        let _ = writeln!(self.text, " {value}");
-    }
-
-    fn gauge(
-        &mut self,
-        name: &'static str,
-        help: &str,
-        labels: &[(&str, &dyn Display)],
-        value: impl Display,
-    ) {
-        self.put(name, "gauge", help, labels, value);
-    }
-
-    fn counter(
-        &mut self,
-        name: &'static str,
-        help: &str,
-        labels: &[(&str, &dyn Display)],
-        value: impl Display,
-    ) {
-        self.put(name, "counter", help, labels, value);
-    }
-
-    /// `rows`: upper bound (`None` = +Inf) and the count at or below it.
-    fn buckets(
-        &mut self,
-        name: &'static str,
-        help: &str,
-        labels: &[(&str, &dyn Display)],
-        rows: impl Iterator<Item = (Option<f64>, u64)>,
-        sum: f64,
-        count: u64,
-    ) {
-        self.head(name, "histogram", help);
-        for (bound, below) in rows {
-            let bound = bound.map_or_else(|| "+Inf".to_owned(), |b| b.to_string());
-            let _ = write!(self.text, "{name}_bucket");
-            self.labels(labels, Some(&bound));
-            let _ = writeln!(self.text, " {below}");
-        }
-        for (suffix, value) in [("sum", sum.to_string()), ("count", count.to_string())] {
-            let _ = write!(self.text, "{name}_{suffix}");
-            self.labels(labels, None);
-            let _ = writeln!(self.text, " {value}");
-        }
-    }
-
-    fn histogram(
-        &mut self,
-        name: &'static str,
-        help: &str,
-        labels: &[(&str, &dyn Display)],
-        values: &Histogram,
-    ) {
-        let unit = if values.is_time() { 1e-6 } else { 1.0 };
-        let rows = values.cumulative();
-        let count = rows.last().map_or(0, |(_, n)| *n);
-        let scaled = rows.into_iter().map(|(bound, below)| (bound.map(|b| b as f64 * unit), below));
-        self.buckets(name, help, labels, scaled, values.sum() as f64 * unit, count);
-    }
-
-    fn labels(&mut self, labels: &[(&str, &dyn Display)], bound: Option<&str>) {
-        let all = labels.iter().map(|(k, v)| (*k, v.to_string())).chain(bound.map(|b| ("le", b.to_owned())));
-        let mut open = false;
-        for (name, value) in all {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.text, "{}{name}=\"{value}\"", if open { "," } else { "{" });
-            open = true;
-        }
-        if open {
-            self.text.push('}');
-        }
-    }
-}
-
-fn build_info() -> String {
+fn build_info() -> Page {
     let mut page = Page::default();
     page.gauge(
         "weir_build_info",
@@ -228,12 +129,13 @@ fn build_info() -> String {
         &[("version", &info::WEIR_VERSION)],
         1,
     );
-    page.text
+    page
 }
 
 fn metrics(node: &Node) -> String {
-    let mut page = Page { text: build_info(), named: BTreeSet::from(["weir_build_info"]) };
+    let mut page = build_info();
     process(node, &mut page);
+    membership::metrics(node, &mut page);
     commands(node, &mut page);
     log(node, &mut page);
     disk::metrics(node, &mut page);
@@ -243,7 +145,7 @@ fn metrics(node: &Node) -> String {
         data::shard(node, &mut page, &shard);
     }
     raft(node, &mut page, &"meta", &node.meta, node.meta.status().borrow().ready);
-    page.text
+    page.finish()
 }
 
 fn process(node: &Node, page: &mut Page) {
@@ -523,30 +425,6 @@ fn shard_flow(node: &Node, page: &mut Page, shard: &ShardHandle) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_page_is_what_prometheus_reads() {
-        let mut page = Page::default();
-        page.gauge("a", "Help.", &[("k", &"x\"y")], 1);
-        page.gauge("a", "Help.", &[], 2);
-        let histogram = Histogram::of_time();
-        histogram.time(Duration::from_millis(2));
-        page.histogram("b", "Time.", &[("k", &1)], &histogram);
-        assert!(
-            page.text.starts_with("# HELP a Help.\n# TYPE a gauge\na{k=\"x\\\"y\"} 1\na 2\n# HELP b Time.\n")
-        );
-        assert!(
-            page.text.contains("b_bucket{k=\"1\",le=\"0.001\"} 0\nb_bucket{k=\"1\",le=\"0.002\"} 1\n"),
-            "{}",
-            page.text
-        );
-        assert!(
-            page.text
-                .ends_with("b_bucket{k=\"1\",le=\"+Inf\"} 1\nb_sum{k=\"1\"} 0.002\nb_count{k=\"1\"} 1\n"),
-            "{}",
-            page.text
-        );
-    }
 
     #[tokio::test]
     async fn before_the_node_has_joined_it_is_alive_and_not_ready() {

@@ -1,0 +1,45 @@
+//! Metrics of the cluster's nodes and redundancy, as this node sees them.
+
+use super::page::Page;
+use crate::control::announce::report_replicas;
+use crate::node::Node;
+use weir_cluster::level::Level;
+use weir_cluster::map::ShardEntry;
+use weir_cluster::map::membership::NodeState;
+use weir_cluster::topology::Health;
+
+const STATES: [(NodeState, &str); 4] = [
+    (NodeState::Active, "active"),
+    (NodeState::Replacing, "replacing"),
+    (NodeState::Draining, "draining"),
+    (NodeState::Removing, "removing"),
+];
+
+pub(super) fn metrics(node: &Node, page: &mut Page) {
+    report_replicas(&node.topology, &node.shards);
+    let view = node.topology.view();
+    let map = &view.map;
+    page.gauge("weir_format_level", "Format level of the cluster.", &[], map.level());
+    page.gauge(
+        "weir_format_level_max",
+        "Highest format level that this binary supports.",
+        &[],
+        Level::NEWEST,
+    );
+    for (state, name) in STATES {
+        let count = map.nodes.iter().filter(|node| node.details.state == state).count();
+        page.gauge("weir_nodes", "Members of the cluster, by state.", &[("state", &name)], count);
+    }
+    let unreachable = map.nodes.iter().filter(|node| !view.reachable(node.number)).count();
+    page.gauge("weir_nodes_unreachable", "Members that this node cannot reach.", &[], unreachable);
+    page.gauge("weir_moves", "Raft groups whose membership is changing.", &[], map.membership.moves.len());
+    let online = |shard: &ShardEntry| {
+        view.holders(shard).into_iter().filter(|node| view.health(shard, *node) == Health::Online).count()
+    };
+    page.gauge(
+        "weir_shards_under_replicated",
+        "Shards with fewer reachable, caught-up voters than the replication factor.",
+        &[],
+        map.shards.iter().filter(|shard| online(shard) < map.replication()).count(),
+    );
+}
