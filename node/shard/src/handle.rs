@@ -201,9 +201,11 @@ impl ShardHandle {
         self.0.core.lock().waiters.unblock(client, how)
     }
 
-    /// Whether this node leads the shard, has applied its own first entry, and a quorum still answers it.
+    /// Whether this node leads the shard, has applied its own first entry, has a quorum, and is not transferring its
+    /// leadership.
     pub fn serving(&self) -> bool {
-        self.0.core.serving()
+        // In this order: a transfer ends only with the term, and then the second check fails.
+        !self.0.group.is_transferring() && self.0.core.serving()
     }
 
     /// The Raft group below.

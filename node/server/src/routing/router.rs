@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::topology::Topology;
 use weir_config::Config;
-use weir_env::time::{Instant, timeout_at};
+use weir_env::time::{Instant, sleep, timeout_at};
 use weir_raft::Peers;
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::Slot;
@@ -21,7 +21,7 @@ pub enum Access {
     Write,
     /// Read it, linearizably.
     Read,
-    /// Read it from any replica (after READONLY).
+    /// Read it from any voter (after READONLY).
     FollowerRead,
 }
 
@@ -29,6 +29,9 @@ pub enum Access {
 pub(crate) const ELECTION_STEPS: u32 = 8;
 /// A leader that loses its quorum only for a moment may cause no change of the topology.
 const RECHECK: Duration = Duration::from_millis(250);
+/// A stopping node waits for this long a pause in its redirects, at most [`QUIET_CHECKS_MAX`] times.
+const QUIET: Duration = Duration::from_millis(50);
+const QUIET_CHECKS_MAX: u32 = 8;
 
 /// Routes slots to local replicas or to their leaders.
 pub(crate) struct Router {
@@ -82,7 +85,7 @@ impl Router {
             return (view.map.epoch > 0).then_some(Err(NOT_SERVED));
         };
         if let Some(local) = self.shards.get(shard.id)
-            && (local.serving() || access == Access::FollowerRead)
+            && (local.serving() || access == Access::FollowerRead && shard.replicas.contains(&view.me))
         {
             return Some(Ok(local));
         }
@@ -94,6 +97,21 @@ impl Router {
             port: leader.port,
             tls_port: view.map.client_port(leader, true),
         }))
+    }
+
+    /// After this node has transferred its shards, waits until active clients have their replies and have followed
+    /// their redirects. A connection that closed earlier would leave its last write without an outcome.
+    pub(crate) async fn redirects_settled(&self) {
+        let redirects = || self.metrics.errors().get("MOVED").copied();
+        let unanswered = |shard: &ShardHandle| !shard.serving() && shard.unanswered().commands > 0;
+        for _ in 0..QUIET_CHECKS_MAX {
+            let before = redirects();
+            sleep(QUIET).await;
+            if redirects() == before && self.held.commands() == 0 && !self.shards.all().iter().any(unanswered)
+            {
+                return;
+            }
+        }
     }
 
     async fn hold(
