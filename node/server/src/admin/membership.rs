@@ -42,4 +42,17 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
         &[],
         map.shards.iter().filter(|shard| online(shard) < map.replication()).count(),
     );
+    let (mismatches, comparisons) = (node.checksums.alarms().len(), node.checksums.comparisons());
+    page.gauge(
+        "weir_checksum_mismatches",
+        "Shards whose replicas have different checksums.",
+        &[],
+        mismatches,
+    );
+    page.counter(
+        "weir_checksum_comparisons_total",
+        "Checksum comparisons that this node has heard of.",
+        &[],
+        comparisons,
+    );
 }
