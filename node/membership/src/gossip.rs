@@ -3,6 +3,7 @@
 //! A node that was down may not know the current meta leader's key, and nodes that have moved cannot elect a leader
 //! until they find each other.
 
+use crate::contacts::introduce;
 use crate::context::{Context, QUICK, SLOW};
 use crate::messages::{decode, encode};
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use weir_cluster::local::Contact;
 use weir_cluster::map::{decode_map, encode_map};
 use weir_cluster::rpc::Rpc;
 use weir_env::time::sleep;
-use weir_raft::{Error, NodeId};
+use weir_raft::{CallFrom, Error, NodeId};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A newer map usually arrives through the meta group within this time.
@@ -28,12 +29,24 @@ enum Message {
     Here(Option<String>),
     /// Returns the encoded map.
     Map,
+    /// The members of the cluster with this ID, for a node that knows none of them. Needs only the credential for joining.
+    Members(String, Vec<Contact>),
 }
 
-pub(crate) fn answer(context: &Context, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
+pub(crate) fn answer(context: &Context, from: &CallFrom, payload: &[u8]) -> Result<Bytes, String> {
     match decode(payload).map_err(|error| error.to_string())? {
+        Message::Members(cluster_id, members) => {
+            let stored = context.dir.read(Clone::clone);
+            let known = stored.local.contacts.iter().map(|contact| contact.number);
+            let last = known.fold(context.map().membership.last_number, NodeId::max);
+            if cluster_id == stored.identity.cluster_id() {
+                introduce(&context.peers, members.iter().filter(|member| member.number > last));
+            }
+            Ok(Bytes::new())
+        }
+        _ if !from.verified => Err("not a member of this cluster".to_owned()),
         Message::Here(address) => {
-            address.into_iter().for_each(|address| context.peers.set_addr(from, address));
+            address.into_iter().for_each(|address| context.peers.set_addr(from.node, address));
             Ok(encode(&context.map().membership.version))
         }
         Message::Map => Ok(encode_map(&context.map()).into()),
@@ -60,6 +73,12 @@ pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>)
                     newest = newest.max((decode(&version).unwrap_or(0), contact.number));
                 }
                 Err(Error::Removed) => return,
+                Err(Error::Refused { .. })
+                    if contact.number < context.me() && !found.contains(&contact.number) =>
+                {
+                    send_members(context, contact).await;
+                    try_other_address(context, contact);
+                }
                 Err(_) if !found.contains(&contact.number) => try_other_address(context, contact),
                 Err(_) => {}
             }
@@ -69,6 +88,15 @@ pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>)
         }
         sleep(INTERVAL).await;
     }
+}
+
+/// A node that was down when this one joined does not know its key, and may know no other member that could tell it.
+async fn send_members(context: &Context, to: &Contact) {
+    let members = context.dir.read(|stored| {
+        Message::Members(stored.identity.cluster_id().to_owned(), stored.local.contacts.clone())
+    });
+    let _ = context.peers.call_addr(&to.address, Rpc::Gossip.number(), encode(&members), QUICK).await;
+    context.peers.forget_addrs();
 }
 
 /// Alternates between the stored address and the one in `--cluster`, for when all nodes have moved at once.

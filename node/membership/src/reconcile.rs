@@ -38,13 +38,22 @@ enum Step {
     Done,
 }
 
-/// `members` are all nodes that should receive the log.
-fn next_step(roster: &Roster, me: NodeId, goal: &Nodes, members: &Nodes) -> Step {
+/// `members` are all nodes that should receive the log, and `up` tells which nodes are reachable.
+fn next_step(
+    roster: &Roster,
+    me: NodeId,
+    goal: &Nodes,
+    members: &Nodes,
+    up: impl Fn(NodeId) -> bool,
+) -> Step {
     let voters = roster.configs.last().cloned().unwrap_or_default();
     let with_leader = goal | &Nodes::from([me]);
     if roster.configs.len() > 1 {
         // A leader that is only among the old voters goes back to them.
         Step::LeaveJoint(if voters.contains(&me) { voters } else { roster.configs[0].clone() })
+    } else if !goal.contains(&me) && voters.intersection(goal).any(|node| up(*node)) {
+        // As early as possible: as an extra voter, this node could give one zone half of the votes.
+        Step::HandOver
     } else if roster.learners != members - &voters {
         Step::SetLearners(members - &voters)
     } else if voters != with_leader {
@@ -126,7 +135,9 @@ impl Reconciler<'_> {
                 map.moving(id).map(|moving| moving.version).or_else(|| (id == META).then_some(0))?;
             let (goal, members) = (map.goal(id), members(&map, id));
             let goal_set = goal.iter().copied().collect();
-            match next_step(&roster, me, &goal_set, &members) {
+            match next_step(&roster, me, &goal_set, &members, |node| {
+                self.cluster.topology.view().reachable(node)
+            }) {
                 Step::LeaveJoint(voters) => {
                     let present = roster.configs.iter().fold(roster.learners.clone(), |all, set| &all | set);
                     let learners = &(&present & &members) - &voters;
@@ -156,7 +167,7 @@ impl Reconciler<'_> {
                     }
                 }
                 Step::HandOver => {
-                    let replies = self.probe(&goal_set, version, lag).await;
+                    let replies = self.probe(&(&goal_set & &roster.configs[0]), version, lag).await;
                     if let Some(to) = goal.iter().find(|node| replies.get(node) == Some(&true)) {
                         return self.group.transfer_leader(*to).await.ok();
                     }
@@ -241,9 +252,11 @@ mod tests {
     fn each_membership_has_one_next_step() {
         let set = |digits: &str| digits.bytes().map(|digit| NodeId::from(digit - b'0')).collect::<Nodes>();
         for (configs, learners, me, expected) in [
-            (&["123"][..], "", 1, Step::SetLearners(set("4"))),
-            (&["123"], "5", 1, Step::SetLearners(set("4"))),
-            (&["123"], "4", 1, Step::EnterJoint(set("1234"))),
+            (&["123"][..], "", 1, Step::HandOver),
+            (&["123"], "", 2, Step::SetLearners(set("4"))),
+            (&["123"], "5", 2, Step::SetLearners(set("4"))),
+            (&["123"], "4", 2, Step::EnterJoint(set("234"))),
+            (&["1"], "234", 1, Step::EnterJoint(set("1234"))),
             (&["123", "1234"], "", 1, Step::LeaveJoint(set("1234"))),
             (&["1234"], "", 1, Step::HandOver),
             (&["1234"], "", 4, Step::EnterJoint(set("234"))),
@@ -256,7 +269,11 @@ mod tests {
                 learners: set(learners),
                 ..Roster::default()
             };
-            assert_eq!(next_step(&roster, me, &set("234"), &set("234")), expected, "{roster:?} led by {me}");
+            assert_eq!(
+                next_step(&roster, me, &set("234"), &set("234"), |_| true),
+                expected,
+                "{roster:?} led by {me}"
+            );
         }
     }
 }

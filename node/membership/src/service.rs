@@ -14,7 +14,7 @@ use weir_cluster::map::membership::Edit;
 use weir_cluster::rpc::Rpc;
 use weir_env::BoxFuture;
 use weir_env::time::{Instant, sleep, timeout};
-use weir_raft::NodeId;
+use weir_raft::CallFrom;
 use weir_store::GroupId;
 
 const RETRY: Duration = Duration::from_millis(200);
@@ -70,11 +70,11 @@ impl Service {
     ///
     /// # Errors
     /// The payload is malformed.
-    pub fn serve(&self, rpc: Rpc, from: NodeId, payload: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    pub fn serve(&self, rpc: Rpc, from: CallFrom, payload: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let malformed = |error: Refusal| error.to_string();
             match rpc {
-                Rpc::Gossip => gossip::answer(&self.cluster, from, &payload),
+                Rpc::Gossip => gossip::answer(&self.cluster, &from, &payload),
                 Rpc::Join => {
                     let request = Request::Join(decode(&payload).map_err(malformed)?);
                     let reply: JoinReply = self.cluster.call_leader(request).await;

@@ -72,13 +72,9 @@ impl PeerHandler for RpcHandler {
                 announce::answer(&self.env, topology, clock, from.node, &payload)
             }
             (Rpc::Join | Rpc::Membership | Rpc::Gossip, _)
-                if from.verified || rpc == Rpc::Join && from.admitted =>
+                if from.verified || rpc != Rpc::Membership && from.admitted =>
             {
-                self.membership
-                    .get()
-                    .ok_or("this node is still starting")?
-                    .serve(rpc, from.node, payload)
-                    .await
+                self.membership.get().ok_or("this node is still starting")?.serve(rpc, from, payload).await
             }
             (Rpc::Witness, _) if from.verified => {
                 self.witness.get().ok_or("this node is still starting")?.serve(from.node, &payload)
