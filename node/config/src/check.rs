@@ -62,13 +62,6 @@ impl Config {
                 self.replicas
             ));
         }
-        if !self.cluster.is_empty() && self.replicas as usize > self.cluster.len() {
-            return fail(format!(
-                "replicas = {} needs at least that many nodes, but `cluster` lists {}",
-                self.replicas,
-                self.cluster.len()
-            ));
-        }
         if self.shards > 1024 {
             return fail(format!(
                 "shards = {} is too many: each shard is a Raft group; choose at most 1024",
@@ -129,29 +122,68 @@ impl Config {
         Ok(())
     }
 
-    /// What `weir start` needs beyond values that are right one by one.
+    /// Checks what every start needs.
     ///
     /// # Errors
-    /// A missing name, directory or list, or a name that the list does not have.
-    pub fn check_start(&self) -> Result<(), ConfigError> {
+    /// The name or the directory is missing.
+    pub fn check_node(&self) -> Result<(), ConfigError> {
         let fail = |text: String| Err(ConfigError(text));
         if self.name.is_empty() {
-            return fail("--name is missing: set it to this node's name in --cluster".into());
+            return fail("--name is missing: set it to this node's name".into());
+        }
+        if !is_name(&self.name) {
+            return fail(format!(
+                "--name {:?} is not valid: use letters, digits, `-`, `_` and `.`",
+                self.name
+            ));
         }
         if self.dir.as_os_str().is_empty() {
             return fail("--dir is missing: set it to this node's data directory".into());
         }
+        Ok(())
+    }
+
+    /// Checks what the first start needs.
+    ///
+    /// # Errors
+    /// As [`Config::check_node`], or the node can neither join nor bootstrap a cluster.
+    pub fn check_start(&self) -> Result<(), ConfigError> {
+        self.check_node()?;
+        let lists_others = self.cluster.iter().any(|member| member.name != self.name);
+        if !self.join.is_empty() || self.replace && lists_others { Ok(()) } else { self.check_list() }
+    }
+
+    /// Checks that this node can take part in a bootstrap.
+    ///
+    /// # Errors
+    /// `cluster` does not list it at its port, or has too few nodes.
+    pub fn check_bootstrap(&self) -> Result<(), ConfigError> {
+        self.check_list()?;
+        self.check_port()
+    }
+
+    fn check_list(&self) -> Result<(), ConfigError> {
+        let fail = |text: String| Err(ConfigError(text));
         if self.cluster.is_empty() {
             return fail(
-                "--cluster is missing: list all nodes as n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT".into(),
+                "--cluster is missing: list all nodes as n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT, or name a \
+                 running cluster with --join HOST:PORT"
+                    .into(),
             );
         }
         if self.me().is_none() {
             let names: Vec<&str> = self.cluster.iter().map(|m| m.name.as_str()).collect();
             return fail(format!(
-                "--name {} is not in --cluster, which lists {}",
+                "--name {} is not in --cluster, which lists {}; to add a node, use --join HOST:PORT",
                 self.name,
                 names.join(", ")
+            ));
+        }
+        if self.replicas as usize > self.cluster.len() {
+            return fail(format!(
+                "replicas = {} needs at least that many nodes, but `cluster` lists {}",
+                self.replicas,
+                self.cluster.len()
             ));
         }
         Ok(())
@@ -191,6 +223,10 @@ impl Config {
             (
                 self.cluster_secret.get() != self.cluster_secret.get().trim(),
                 "cluster-secret begins or ends with a space or line break, which is part of the secret",
+            ),
+            (
+                self.effective_advertise_port() != self.port && self.peer_port == 0,
+                "advertise-port does not apply to peers, which dial port + 10000; forward that number unchanged, or set peer-port",
             ),
             (self.dir.starts_with("~"), "dir begins with `~`, which is not expanded; write the full path"),
             (

@@ -11,6 +11,12 @@ const LISTENERS: usize = 12;
 /// The client, TLS and plain ports.
 const CLIENT_PORTS: usize = 3;
 
+/// The number of peers assumed if `cluster` lists none, and the most that are provided for beyond the list.
+const PEERS_UNLISTED: usize = 4;
+const PEERS_MAX: usize = 64;
+/// About what everything but clients and peers needs.
+const OTHER_USES: usize = 1024;
+
 /// The most connections of each kind.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
@@ -28,7 +34,7 @@ impl Budget {
     /// Divides `config.descriptors_max`.
     pub fn of(config: &Config) -> Budget {
         let total = config.descriptors_max.unwrap_or(usize::MAX);
-        let links = PER_PEER * config.cluster.len().saturating_sub(1);
+        let links = PER_PEER * peers(config, total);
         // Below the admin server's own limit, at which it would stop accepting.
         let admin = (total / 32).clamp(4, 60);
         let (peer, refusals) = (links + admin, admin / 4);
@@ -38,6 +44,13 @@ impl Budget {
         let clients = total.saturating_sub(reserved).max(total / 8).max(1);
         Budget { clients, refusals, peer, admin }
     }
+}
+
+/// The number of peers to provide for. A cluster can outgrow its list, so peers also get what clients do not need.
+fn peers(config: &Config, total: usize) -> usize {
+    let listed = config.cluster.len().checked_sub(1).unwrap_or(PEERS_UNLISTED);
+    let spare = total.saturating_sub(config.maxclients).saturating_sub(OTHER_USES);
+    listed.max((spare / (2 * PER_PEER)).min(PEERS_MAX))
 }
 
 /// Logs a warning if `maxclients` does not fit.

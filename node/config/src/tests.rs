@@ -98,6 +98,16 @@ fn values_that_let_nothing_through_are_refused_by_their_name() {
 }
 
 #[test]
+fn invalid_membership_settings_are_refused() {
+    for seed in ["h", "7001", "h:0", "h:70000", ":1", "n1=h:1", "::1"] {
+        assert!(error("", &[], &[("join", seed)]).contains("is not HOST:PORT"), "{seed}");
+    }
+    assert!(!error("", &[], &[("join", "redis://:hunter2@h:1")]).contains("hunter2"));
+    assert!(error("", &[], &[("zone", "a\nb")]).starts_with(r#"zone "a\nb" is not valid"#));
+    assert!(error("", &[], &[("peer-port", "7001")]).starts_with("peer-port 7001 is this node's client"));
+}
+
+#[test]
 fn a_default_is_nobodys_choice() {
     let sources = sources("port = 1\n", &[("timeout", "2")], &[("shards", "3")]);
     let chosen = ["port", "timeout", "shards", "wal-segment-bytes"].map(|key| sources.sets(key));
@@ -130,7 +140,7 @@ fn start_says_what_is_missing() {
     let list = ("cluster", "n1=h:7001,n2=h:7002");
     assert_eq!(
         text(&[("name", "n4"), ("dir", "d"), list]),
-        "--name n4 is not in --cluster, which lists n1, n2"
+        "--name n4 is not in --cluster, which lists n1, n2; to add a node, use --join HOST:PORT"
     );
     let flags = [("name", "n2"), ("dir", "d"), list];
     let config = Config::load(&sources("", &[], &flags)).unwrap();
@@ -173,6 +183,8 @@ fn every_source_accepts_the_usual_spellings() {
         ("log", &["warning", "WARN"], "warn"),
         ("log", &["notice", ""], "info"),
         ("log", &["weir_raft=debug", "info, weir-raft = debug,"], "info,weir_raft=debug"),
+        ("join", &["h:1, [::1]:2", "redis://h:1/ [::1]:2"], "h:1,[::1]:2"),
+        ("replace", &["", "no"], "false"),
         ("cluster", &["a = h:1, b=h:2,", "a=h:1\nb=h:2"], "a=h:1,b=h:2"),
     ] {
         for text in texts {
