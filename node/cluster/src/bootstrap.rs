@@ -9,9 +9,15 @@
 //!
 //! Every step is written before it is told, so a kill at any point leaves a node that goes on from there. A node
 //! that comes back empty under a name that members know would have a second vote, so it is refused.
+//!
+//! If any node has `--replace` or `--join`, the first node to become *Prepared* needs `weir init`. The others follow a
+//! node that is prepared with the same node IDs, so the permission ends when any of the directories is wiped.
 
+use crate::admission::Location;
 use crate::error::Error;
 use crate::identity::{DataDir, Founder, Founding, Identity, Phase, list, same_members};
+use crate::key::Key;
+use crate::level::Feature;
 use crate::rpc::Rpc;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -20,14 +26,13 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use weir_config::{Config, Durability, Member};
-use weir_env::time::{Instant, sleep};
+use weir_env::time::sleep;
 use weir_raft::Peers;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
-const TELL_EVERY: Duration = Duration::from_secs(5);
-/// A node that found a mistake goes on answering this long, so that the others hear of it too.
-const LINGER: Duration = Duration::from_millis(1500);
+/// How long a round waits for each node.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a round without progress.
+pub const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// What a node says about itself before there is a cluster, and to those who have none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +53,27 @@ pub struct Hello {
     pub stream_node_max_entries: u32,
     /// As above.
     pub stream_node_max_bytes: u32,
+    /// Its public key. Release 0.1.0 has none.
+    #[serde(default)]
+    pub key: Option<Key>,
+    /// Its addresses and zone as an initial member.
+    #[serde(default)]
+    pub location: Option<Location>,
+    /// Whether it bootstraps only after `weir init`.
+    #[serde(default)]
+    pub needs_init: bool,
+    /// Why it cannot bootstrap at all.
+    #[serde(default)]
+    pub obstacle: Option<String>,
+}
+
+/// The operator's request in one round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Init {
+    /// There is none.
+    NotRequested,
+    /// `weir init` has reached this node.
+    Requested,
 }
 
 /// This node's identity while it may still change; the peer handler answers from it.
@@ -66,7 +92,38 @@ impl Introduction {
             durability: config.durability,
             stream_node_max_entries: config.stream_node_max_entries,
             stream_node_max_bytes: config.stream_node_max_bytes,
+            key: None,
+            location: config.me().map(|me| Location {
+                host: config.advertise.clone(),
+                port: config.effective_advertise_port(),
+                peer_host: me.host.clone(),
+                peer_port: config.effective_peer_port(),
+                zone: config.zone.clone(),
+            }),
+            needs_init: config.replace || !config.join.is_empty(),
+            obstacle: config.check_bootstrap().err().map(|error| error.0),
         })))
+    }
+
+    /// Sets the node's public key.
+    pub fn with_key(self, key: Key) -> Self {
+        self.0.lock().key = Some(key);
+        self
+    }
+
+    /// Keeps every cluster that lists this node from bootstrapping.
+    pub fn forbid_bootstrap(&self, reason: &str) {
+        self.0.lock().obstacle = Some(reason.to_owned());
+    }
+
+    /// Stores `identity`, and only then shows it to peers.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn store(&self, dir: &DataDir, identity: Identity) -> Result<(), Error> {
+        dir.save(&identity)?;
+        self.0.lock().identity = identity;
+        Ok(())
     }
 
     /// The answer to [`Rpc::Hello`].
@@ -77,17 +134,18 @@ impl Introduction {
         }
     }
 
-    fn now(&self) -> Hello {
+    /// What peers see at the moment.
+    pub fn now(&self) -> Hello {
         self.0.lock().clone()
     }
 }
 
-/// Returns once this node is a member: its identity is final and on disk.
+/// Runs rounds on the default peer ports until this node is a member. The server uses `weir_join`, which also finds
+/// other ports and serves `weir init`.
 ///
 /// # Errors
 /// The lists disagree, this node lost its data, or the disk fails.
 pub async fn found(dir: &DataDir, introduction: &Introduction, peers: &Peers) -> Result<Identity, Error> {
-    let mut told = None;
     loop {
         let me = introduction.now();
         if me.identity.phase == Phase::Member {
@@ -95,57 +153,58 @@ pub async fn found(dir: &DataDir, introduction: &Introduction, peers: &Peers) ->
             return Ok(me.identity);
         }
         let others = me.list.iter().filter(|m| m.name != me.identity.name);
-        let answers = join_all(others.map(|other| ask(peers, other))).await;
-        match decide(&me, &answers) {
-            Step::Write(identity) => {
-                dir.save(&identity)?;
-                introduction.0.lock().identity = identity;
-            }
-            Step::Wait(missing) => {
-                let due = told.is_none_or(|at: Instant| at.elapsed() >= TELL_EVERY);
-                if due {
-                    // The first round often comes before the other nodes have started; that is not news.
-                    if told.is_some() {
-                        tracing::info!("waiting for {missing} before bootstrapping the cluster");
-                    }
-                    told = Some(Instant::now());
-                }
-                sleep(ROUND_PAUSE).await;
-            }
-            Step::Refuse(why) => {
-                sleep(LINGER).await;
-                return Err(Error::Refused(why));
-            }
+        let asked =
+            others.map(|m| async move { (m.clone(), ask(peers, &m.peer_addr(), CALL_TIMEOUT).await.ok()) });
+        match decide(&me, &join_all(asked).await, Init::NotRequested) {
+            Step::Write(identity) => introduction.store(dir, *identity)?,
+            Step::Wait(_) | Step::Blocked(_) | Step::NeedsInit => sleep(ROUND_PAUSE).await,
+            Step::Refuse(why) => return Err(Error::Refused(why)),
         }
     }
 }
 
-async fn ask(peers: &Peers, other: &Member) -> (Member, Option<Hello>) {
-    let answer = peers.call_addr(&other.peer_addr(), Rpc::Hello.number(), Bytes::new(), CALL_TIMEOUT).await;
-    let hello = answer.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    (other.clone(), hello)
+/// Asks the node with this peer address who it is.
+///
+/// # Errors
+/// As [`Peers::call_addr`].
+pub async fn ask(peers: &Peers, address: &str, timeout: Duration) -> Result<Hello, weir_raft::Error> {
+    let reply = peers.call_addr(address, Rpc::Hello.number(), Bytes::new(), timeout).await?;
+    serde_json::from_slice(&reply)
+        .map_err(|e| weir_raft::Error::Invalid(format!("invalid reply from {address}: {e}")))
 }
 
+/// The outcome of a round.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
-    /// Write this down, then go on.
-    Write(Identity),
-    /// Ask again; somebody is missing.
+pub enum Step {
+    /// Store this identity and continue.
+    Write(Box<Identity>),
+    /// Wait for these nodes.
     Wait(String),
-    /// Cannot go on.
+    /// A listed node cannot bootstrap, for this reason.
+    Blocked(String),
+    /// All nodes are empty and agree. Only `weir init` is missing.
+    NeedsInit,
+    /// The node must stop, for this reason.
     Refuse(String),
 }
 
 /// What one round of answers means for this node. `answers` holds every other listed node.
-fn decide(me: &Hello, answers: &[(Member, Option<Hello>)]) -> Step {
+pub fn decide(me: &Hello, answers: &[(Member, Option<Hello>)], init: Init) -> Step {
     let heard = || answers.iter().filter_map(|(member, hello)| Some((member, hello.as_ref()?)));
-    for (member, hello) in heard() {
-        if let Some(why) = mismatch(me, member, hello) {
-            return Step::Refuse(why);
-        }
+    let all = || heard().map(|(_, hello)| hello).chain([me]);
+    if let Some(step) = heard().find_map(|(_, hello)| adopt(me, hello)) {
+        return step;
     }
     if let Some((member, hello)) = heard().find(|(_, hello)| hello.identity.phase == Phase::Member) {
-        return adopt(me, member, hello);
+        return Step::Refuse(not_a_member(me, member, hello));
+    }
+    if let Some((name, why)) = all().find_map(|hello| Some((&hello.identity.name, hello.obstacle.as_ref()?)))
+    {
+        return Step::Blocked(format!("{name} cannot bootstrap a cluster: {why}"));
+    }
+    if let Some(why) = heard().find_map(|(member, hello)| mismatch(me, member, hello)) {
+        // A node that looks for an existing cluster may have an outdated list.
+        return if me.needs_init { Step::Blocked(why) } else { Step::Refuse(why) };
     }
     let missing: Vec<String> =
         answers.iter().filter(|(_, hello)| hello.is_none()).map(|(member, _)| member.to_string()).collect();
@@ -153,43 +212,61 @@ fn decide(me: &Hello, answers: &[(Member, Option<Hello>)]) -> Step {
         return Step::Wait(missing.join(", "));
     }
     let founding = founding_of(me, heard().map(|(_, hello)| hello));
+    let ids = |founding: &Founding| founding.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
+    // Release 0.1.0 has no key, and prepares without permission.
+    let begun = all().any(|hello| {
+        hello.key.is_some() && hello.identity.founding.as_ref().map(ids) == Some(ids(&founding))
+    });
+    if all().any(|hello| hello.needs_init) && !begun && init == Init::NotRequested {
+        return Step::NeedsInit;
+    }
     let all_prepared = heard().all(|(_, hello)| {
         hello.identity.phase == Phase::Prepared && hello.identity.founding.as_ref() == Some(&founding)
     });
     let prepared = me.identity.phase == Phase::Prepared && me.identity.founding.as_ref() == Some(&founding);
-    let write =
-        |phase| Step::Write(Identity { phase, founding: Some(founding.clone()), ..me.identity.clone() });
     match (prepared, all_prepared) {
-        (false, _) => write(Phase::Prepared),
-        (true, true) => write(Phase::Member),
+        (false, _) => write(me, Phase::Prepared, founding),
+        (true, true) => write(me, Phase::Member, founding),
         (true, false) => Step::Wait("the other nodes to store the initial membership".to_owned()),
     }
 }
 
-/// A member knows the cluster: join it if it knows this node.
-fn adopt(me: &Hello, member: &Member, hello: &Hello) -> Step {
-    let name = &me.identity.name;
-    let Some(founding) = &hello.identity.founding else {
-        return Step::Refuse(format!(
-            "{member} is a cluster member but did not identify its cluster: check its log"
-        ));
-    };
-    match founding.nodes.iter().find(|n| n.member.name == *name) {
-        Some(known) if known.id == me.identity.id => Step::Write(Identity {
-            phase: Phase::Member,
-            founding: Some(founding.clone()),
-            ..me.identity.clone()
-        }),
-        Some(_) => Step::Refuse(format!(
-            "{name} lost its data and cannot rejoin as {name}: the cluster at {member} has a \
-             different node ID for that name. Check that --dir is the directory this node last ran \
-             with and that its volume is mounted. Otherwise keep this node stopped: restoring an \
-             older copy can lose acknowledged writes; see docs/failures.md"
-        )),
-        None => Step::Refuse(format!(
-            "{name} is not a member of the cluster at {member}: check --cluster and --name"
-        )),
+fn write(me: &Hello, phase: Phase, founding: Founding) -> Step {
+    let mut identity = Identity { phase, ..me.identity.clone() };
+    if phase == Phase::Member {
+        identity.set_level(founding.level);
     }
+    identity.founding = Some(founding);
+    Step::Write(Box::new(identity))
+}
+
+/// Completes the bootstrap if `other` is a member of a cluster that was created with this node.
+pub fn adopt(me: &Hello, other: &Hello) -> Option<Step> {
+    let founding = other.identity.founding.as_ref().filter(|_| other.identity.phase == Phase::Member)?;
+    founding.nodes.iter().find(|node| node.id == me.identity.id)?;
+    if me.durability != founding.durability {
+        let durability = founding.durability.name();
+        return Some(Step::Refuse(format!(
+            "the cluster was bootstrapped with --durability {durability}: use that value"
+        )));
+    }
+    Some(write(me, Phase::Member, founding.clone()))
+}
+
+fn not_a_member(me: &Hello, member: &Member, hello: &Hello) -> String {
+    let name = &me.identity.name;
+    if hello.identity.founding.as_ref().is_some_and(|founding| founding.number_of(name).is_some()) {
+        return format!(
+            "{name} lost its data and cannot rejoin as {name}: the cluster at {member} has a different node ID for \
+             that name. Check --dir and that its volume is mounted. If the data is gone, start with --replace to \
+             rebuild this node from the others; do not restore an older copy"
+        );
+    }
+    format!(
+        "{name} is not a member of the cluster at {member}: check --cluster and --dir. If it lost its data, start \
+         with --replace to rejoin. To add it as a new node, start with --join {}:{}",
+        member.host, member.port
+    )
 }
 
 fn mismatch(me: &Hello, member: &Member, hello: &Hello) -> Option<String> {
@@ -220,12 +297,10 @@ fn mismatch(me: &Hello, member: &Member, hello: &Hello) -> Option<String> {
     if me.durability != hello.durability {
         return Some(differs("durability", &me.durability.name(), &hello.durability.name()));
     }
-    // A member's numbers are stored; a node that joins late takes them over.
-    let founded = hello.identity.phase == Phase::Member;
-    if me.shards != hello.shards && !founded {
+    if me.shards != hello.shards {
         return Some(differs("shards", &me.shards, &hello.shards));
     }
-    if me.replicas != hello.replicas && !founded {
+    if me.replicas != hello.replicas {
         return Some(differs("replicas", &me.replicas, &hello.replicas));
     }
     None
@@ -236,18 +311,21 @@ fn founding_of<'a>(me: &'a Hello, others: impl Iterator<Item = &'a Hello>) -> Fo
     let mut all: Vec<&Hello> = others.chain([me]).collect();
     // n2 before n10.
     all.sort_by_key(|hello| (hello.identity.name.len(), hello.identity.name.clone()));
+    let level = all.iter().map(|hello| hello.identity.level()).min().unwrap_or_default();
     let nodes = all
         .iter()
         .filter_map(|hello| {
             let member = me.list.iter().find(|m| m.name == hello.identity.name)?;
             let (id, advertise) = (hello.identity.id.clone(), hello.advertise.clone());
-            Some(Founder { id, advertise, member: member.clone(), key: None, location: None })
+            let key = hello.key.filter(|_| level.has(Feature::PeerAuthentication));
+            let location = hello.location.clone().filter(|_| level.has(Feature::Membership));
+            Some(Founder { id, advertise, member: member.clone(), key, location })
         })
         .collect();
     let first = all.first().copied().unwrap_or(me);
     Founding {
         cluster_id: first.identity.cluster_id_drawn.clone(),
-        level: first.identity.level(),
+        level,
         nodes,
         shards: me.shards,
         replicas: me.replicas,
@@ -267,7 +345,7 @@ mod tests {
         let identity = Identity {
             assigned: None,
             origin: None,
-            format: 1,
+            format: 3,
             name: name.to_owned(),
             id: format!("id-of-{name}"),
             cluster_id_drawn: format!("cluster-of-{name}"),
@@ -288,6 +366,10 @@ mod tests {
             durability: Durability::Always,
             stream_node_max_entries: 100,
             stream_node_max_bytes: 4096,
+            key: Some(Key([1; 32])),
+            location: None,
+            needs_init: false,
+            obstacle: None,
         }
     }
 
@@ -300,6 +382,9 @@ mod tests {
         }
         /// One round of `node`, which reaches only `reached`.
         fn round(&mut self, node: usize, reached: &[usize]) -> Option<Step> {
+            self.round_with(node, reached, Init::NotRequested)
+        }
+        fn round_with(&mut self, node: usize, reached: &[usize], init: Init) -> Option<Step> {
             let me = self.0[node].clone();
             if me.identity.phase == Phase::Member {
                 return None;
@@ -310,9 +395,9 @@ mod tests {
                     (me.list[other].clone(), reached.contains(&other).then(|| self.0[other].clone()))
                 })
                 .collect();
-            let step = decide(&me, &answers);
+            let step = decide(&me, &answers, init);
             if let Step::Write(identity) = &step {
-                self.0[node].identity = identity.clone();
+                self.0[node].identity = Identity::clone(identity);
             }
             Some(step)
         }
@@ -371,6 +456,31 @@ mod tests {
         assert!(why.starts_with("n2 lost its data and cannot rejoin as n2: "), "{why}");
     }
 
+    #[test]
+    fn one_init_covers_all_nodes_until_one_is_wiped() {
+        let (mut world, all) = (World::new(), [0, 1, 2]);
+        world.0[1].needs_init = true;
+        assert!(all.iter().all(|node| world.round(*node, &all) == Some(Step::NeedsInit)));
+        world.round_with(0, &all, Init::Requested);
+        world.round(1, &all);
+        assert_eq!(world.phases(), [Phase::Prepared, Phase::Prepared, Phase::Joining]);
+        world.wipe(2);
+        assert!(all.iter().all(|node| world.round(*node, &all) == Some(Step::NeedsInit)));
+        world.round_with(2, &all, Init::Requested);
+        for node in [0, 1, 2, 0, 1] {
+            world.round(node, &all);
+        }
+        assert_eq!(world.phases(), [Phase::Member; 3]);
+    }
+
+    #[test]
+    fn init_needs_every_node_present_and_empty() {
+        let mut world = World::new();
+        assert!(matches!(world.round_with(0, &[1], Init::Requested), Some(Step::Wait(_))));
+        world.0[2].obstacle = Some("it holds data".into());
+        assert!(matches!(world.round_with(0, &[1, 2], Init::Requested), Some(Step::Blocked(_))));
+    }
+
     /// Rounds are not atomic: half of the answers may be older than a wipe or a step of the others.
     #[test]
     fn wipes_at_any_point_never_leave_members_of_two_clusters() {
@@ -398,8 +508,10 @@ mod tests {
                     }
                     let answers =
                         me.list.iter().cloned().zip(answers).filter(|(m, _)| m.name != me.identity.name);
-                    if let Step::Write(identity) = decide(&me, &answers.collect::<Vec<_>>()) {
-                        world.0[node].identity = identity;
+                    if let Step::Write(identity) =
+                        decide(&me, &answers.collect::<Vec<_>>(), Init::NotRequested)
+                    {
+                        world.0[node].identity = *identity;
                     }
                 } else {
                     half_asked[node] =
@@ -417,13 +529,20 @@ mod tests {
     fn mistakes_in_the_lists_are_named_on_both_sides() {
         let (me, mut other) = (hello("n1"), hello("n2"));
         other.list[2].port = 9;
-        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))]) else { panic!() };
+        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))], Init::NotRequested) else {
+            panic!()
+        };
         assert!(why.starts_with("n1 and n2 were started with different --cluster lists: n1=h:7001"), "{why}");
-        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(hello("n3")))]) else { panic!() };
+        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(hello("n3")))], Init::NotRequested)
+        else {
+            panic!()
+        };
         assert!(why.starts_with("--cluster lists h:7002 as n2, but that address belongs to n3"), "{why}");
         let mut other = hello("n2");
         other.durability = Durability::Os;
-        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))]) else { panic!() };
+        let Step::Refuse(why) = decide(&me, &[(me.list[1].clone(), Some(other))], Init::NotRequested) else {
+            panic!()
+        };
         assert!(why.contains("different --durability: always here, os there"), "{why}");
     }
 }

@@ -12,6 +12,12 @@ pub enum Error {
     /// Starting would break a promise; the text says what to do.
     #[error("{0}")]
     Refused(String),
+    /// A file of this node is damaged or missing, or the node is fenced after a rollback.
+    #[error("{0}")]
+    Damaged(String),
+    /// The cluster has removed this node. Not a failure: starting it again cannot help.
+    #[error("{0}")]
+    Removed(String),
     /// A file or directory of this node failed.
     #[error("{0}")]
     Disk(String),
@@ -24,6 +30,25 @@ pub enum Error {
     /// A Raft group cannot start or cannot go on.
     #[error("{0}")]
     Raft(#[from] weir_raft::Error),
+}
+
+impl Error {
+    /// Classifies the reason for which a running node stopped.
+    pub fn of_stop(why: String) -> Error {
+        if weir_store::Error::describes_damage(&why) { Error::Damaged(why) } else { Error::Refused(why) }
+    }
+
+    /// Whether this node's own data is lost or cannot be trusted, so that `--replace` may rebuild it.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Damaged(_) => true,
+            Error::Store(error) => error.is_damage(),
+            Error::Raft(weir_raft::Error::Storage(text) | weir_raft::Error::Stopped(text)) => {
+                weir_store::Error::describes_damage(text)
+            }
+            _ => false,
+        }
+    }
 }
 
 /// What an IO error on the data directory means for an operator.

@@ -6,20 +6,28 @@
 use crate::admission::Location;
 use crate::error::{Error, data_dir_error};
 use crate::key::Key;
-use crate::level::Level;
+use crate::level::{Feature, Level};
 use crate::local::Local;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::path::{Path, PathBuf};
-use weir_config::{Config, Durability, Member};
+use weir_config::{Config, Durability, Member, PEER_PORT_OFFSET};
 use weir_env::{Env, Rng};
 use weir_raft::NodeId;
 
 /// The `format` of `node.json` at level 1. Each level adds one, so that an older binary refuses the directory.
 pub const DIR_FORMAT: u32 = 2;
 
-const FILE: &str = "node.json";
+/// The name of the identity file.
+pub const FILE: &str = "node.json";
+/// The directory `damaged-N` holds the files that repair number N set aside.
+pub const DAMAGED_PREFIX: &str = "damaged-";
+/// The file `replacement-N` is the next `node.json`, while repair number N sets files aside.
+pub const REPLACEMENT_PREFIX: &str = "replacement-";
+
+/// Where `weir recover` prepares the new files.
+const RECOVERING: &str = "recovering";
 
 /// How far this node has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,7 +101,7 @@ pub struct Identity {
     pub cluster_id_drawn: String,
     /// How far it has come.
     pub phase: Phase,
-    /// Set from [`Phase::Prepared`] on.
+    /// Set from [`Phase::Prepared`] on, and once a repair has been admitted.
     pub founding: Option<Founding>,
     /// The number of a node that is not a founder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -116,6 +124,15 @@ impl Identity {
     /// This node's number in Raft; 0 before it is a member.
     pub fn number(&self) -> NodeId {
         self.assigned.or_else(|| self.founding.as_ref()?.number_of(&self.name)).unwrap_or(0)
+    }
+
+    /// Whether a repair has been admitted and the node has yet to complete its join.
+    pub fn is_repaired(&self) -> bool {
+        self.phase == Phase::Joining && self.founding.is_some()
+    }
+
+    fn founder(&self) -> Option<&Founder> {
+        self.founding.as_ref()?.nodes.iter().find(|node| node.member.name == self.name)
     }
 
     /// The level that a binary must support to open this directory.
@@ -145,6 +162,59 @@ pub struct Stored {
     pub local: Local,
 }
 
+impl Stored {
+    /// A new identity that belongs to no cluster.
+    pub fn generate(rng: &dyn Rng, config: &Config) -> Stored {
+        let mut identity = Identity {
+            format: DIR_FORMAT,
+            name: config.name.clone(),
+            id: draw_hex(rng),
+            cluster_id_drawn: draw_hex(rng),
+            phase: Phase::Joining,
+            founding: None,
+            assigned: None,
+            origin: None,
+        };
+        identity.set_level(config.bootstrap_level.map_or(Level::NEWEST, Level));
+        let mut stored = Stored { identity, local: Local::default() };
+        stored.complete(rng, config);
+        stored
+    }
+
+    /// Fills in what release 0.1.0 does not store.
+    fn complete(&mut self, rng: &dyn Rng, config: &Config) {
+        self.local.secret_key.get_or_insert_with(|| {
+            let mut key = Key([0; 32]);
+            rng.fill(&mut key.0);
+            key
+        });
+        let identity = &mut self.identity;
+        let is_member = identity.phase == Phase::Member;
+        if identity.origin.is_none() || !is_member {
+            let founder = identity.founder().filter(|_| is_member).map(|founder| &founder.member);
+            let listed = founder.or_else(|| config.me()).map(|member| member.host.clone());
+            identity.origin = Some(Origin { listed, bind: config.bind.clone() });
+        }
+    }
+
+    /// Whether peers must authenticate from the start. A member's own level may only mean that a finalize has begun.
+    pub fn requires_authentication(&self) -> bool {
+        let level = match (self.identity.phase, &self.identity.founding) {
+            (Phase::Member, Some(founding)) => founding.level,
+            _ => self.identity.level(),
+        };
+        level.has(Feature::PeerAuthentication) || self.local.version.is_some()
+    }
+
+    /// The bytes of `node.json`.
+    pub fn encode(&self) -> Vec<u8> {
+        match serde_json::to_string_pretty(self) {
+            Ok(text) => with_checksum(&text).into_bytes(),
+            Err(e) => unreachable!("plain data always encodes: {e}"),
+        }
+    }
+}
+
 /// A data directory that this process alone uses.
 pub struct DataDir {
     env: Env,
@@ -152,7 +222,8 @@ pub struct DataDir {
     stored: Mutex<Option<Stored>>,
     /// Held during a write, so that readers of `stored` do not wait for the disk.
     writing: Mutex<()>,
-    _lock: Mutex<Box<dyn Any + Send>>,
+    /// `None` after [`DataDir::release`].
+    lock: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
 impl DataDir {
@@ -170,7 +241,7 @@ impl DataDir {
             path: path.to_owned(),
             stored: Mutex::default(),
             writing: Mutex::default(),
-            _lock: Mutex::new(lock),
+            lock: Mutex::new(Some(lock)),
         })
     }
 
@@ -186,6 +257,12 @@ impl DataDir {
         }
     }
 
+    /// Gives up the claim, even if tasks still hold this value. Later writes fail.
+    pub fn release(&self) {
+        let _writing = self.writing.lock();
+        *self.lock.lock() = None;
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
@@ -196,40 +273,82 @@ impl DataDir {
     /// # Errors
     /// The directory belongs to another node, was written by another version, is damaged, or holds other things.
     pub fn identity(&self, config: &Config) -> Result<Identity, Error> {
+        let Some(mut stored) = self.load()? else {
+            let stored = Stored::generate(&*self.env.rng, config);
+            self.create(stored.clone())?;
+            return Ok(stored.identity);
+        };
+        self.check_name(&stored.identity.name, config)?;
+        stored.complete(&*self.env.rng, config);
+        let identity = stored.identity.clone();
+        self.assume(stored);
+        if identity.phase == Phase::Member {
+            check_against_founding(config, &identity)?;
+        }
+        Ok(identity)
+    }
+
+    /// Checks that `config` is for the node whose data this is.
+    ///
+    /// # Errors
+    /// It names another node than `owner`.
+    pub fn check_name(&self, owner: &str, config: &Config) -> Result<(), Error> {
+        if owner == config.name {
+            return Ok(());
+        }
+        Err(Error::Refused(format!(
+            "{} holds the data of node {owner}, not of {}: check --name and --dir",
+            self.path.display(),
+            config.name
+        )))
+    }
+
+    /// Reads `node.json`. Returns `None` for an empty directory.
+    ///
+    /// # Errors
+    /// The directory was written by a newer version, is damaged, or holds other things.
+    pub fn load(&self) -> Result<Option<Stored>, Error> {
         let file = self.path.join(FILE);
         if !self.env.disk.exists(&file) {
-            check_ours(&self.env, &self.path)?;
-            let identity = Identity {
-                format: DIR_FORMAT,
-                name: config.name.clone(),
-                id: draw_hex(&*self.env.rng),
-                cluster_id_drawn: draw_hex(&*self.env.rng),
-                phase: Phase::Joining,
-                founding: None,
-                assigned: None,
-                origin: None,
-            };
-            self.save(&identity)?;
-            return Ok(identity);
+            if self.env.disk.exists(&self.path.join(RECOVERING)) {
+                return Err(Error::Refused(format!(
+                    "{}: `weir recover` was interrupted: run it again",
+                    self.path.display()
+                )));
+            }
+            if has_wal(&self.env, &self.path) {
+                return Err(damage(&file, "is missing, but the directory is not empty"));
+            }
+            return check_ours(&self.env, &self.path).map(|()| None);
         }
         let bytes = self.env.disk.read(&file).map_err(|e| data_dir_error(&file, "cannot be read", &e))?;
         // A process that died in the middle of [`DataDir::save`] may have left a name that is not on disk yet.
         self.env.disk.sync_dir(&self.path).map_err(|e| data_dir_error(&self.path, "cannot be synced", &e))?;
-        let stored = read_identity(&file, &bytes)?;
-        let identity = stored.identity.clone();
+        let is_ours = bytes.starts_with(CHECKSUM_START.as_bytes()) || has_wal(&self.env, &self.path);
+        let stored = read_identity(&file, &bytes).map_err(|error| match error {
+            Error::Damaged(_) if !is_ours => Error::Refused(format!(
+                "{} is damaged or belongs to another program, and there is no WAL beside it: check --dir, or use \
+                 an empty directory",
+                file.display()
+            )),
+            other => other,
+        })?;
+        self.assume(stored.clone());
+        Ok(Some(stored))
+    }
+
+    /// Replaces all of `node.json`; durable on return.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn create(&self, stored: Stored) -> Result<(), Error> {
+        let _writing = self.writing.lock();
+        self.write(stored)
+    }
+
+    /// Sets what [`DataDir::read`] returns, without writing it.
+    pub fn assume(&self, stored: Stored) {
         *self.stored.lock() = Some(stored);
-        if identity.name != config.name {
-            return Err(Error::Refused(format!(
-                "{} holds the data of node {}, not of {}: check --name and --dir",
-                self.path.display(),
-                identity.name,
-                config.name
-            )));
-        }
-        if let (Phase::Member, Some(founding)) = (identity.phase, &identity.founding) {
-            check_against_founding(config, founding)?;
-        }
-        Ok(identity)
     }
 
     /// Replaces the identity; durable on return.
@@ -265,11 +384,10 @@ impl DataDir {
 
     fn write(&self, stored: Stored) -> Result<(), Error> {
         let file = self.path.join(FILE);
-        let text = match serde_json::to_string_pretty(&stored) {
-            Ok(text) => with_checksum(&text),
-            Err(e) => unreachable!("plain data always encodes: {e}"),
-        };
-        let text = text.into_bytes();
+        if self.lock.lock().is_none() {
+            return Err(Error::Disk(format!("{} cannot be written: the node has stopped", file.display())));
+        }
+        let text = stored.encode();
         self.env
             .disk
             .write_atomic(&file, &text)
@@ -279,18 +397,44 @@ impl DataDir {
     }
 }
 
-/// Without an identity the directory must be empty but for traces of a first start that was cut short.
+/// The N of a name `PREFIX-N`.
+pub fn repair_number(name: &str, prefix: &str) -> Option<u32> {
+    name.strip_prefix(prefix)?.parse().ok()
+}
+
+/// Whether a directory with this entry still counts as empty.
+pub fn is_ignored(name: &str) -> bool {
+    name == "LOCK"
+        || name == "lost+found"
+        || name.starts_with("before-recovery-")
+        || repair_number(name, DAMAGED_PREFIX).is_some()
+}
+
+fn has_wal(env: &Env, path: &Path) -> bool {
+    env.disk.exists(&path.join("wal").join("owner"))
+}
+
+/// A directory without a node's files must be empty, apart from traces of an interrupted first start.
 fn check_ours(env: &Env, path: &Path) -> Result<(), Error> {
-    if env.disk.exists(&path.join(FILE)) {
+    if env.disk.exists(&path.join(FILE)) || has_wal(env, path) {
         return Ok(());
     }
     let names = env.disk.read_dir(path).map_err(|e| data_dir_error(path, "cannot be read", &e))?;
-    let ours = |name: &str| name == "LOCK" || name == "lost+found" || name == format!("{FILE}.tmp");
+    if names.iter().any(|name| name == RECOVERING || repair_number(name, REPLACEMENT_PREFIX).is_some()) {
+        return Ok(());
+    }
+    let ours = |name: &str| match name {
+        // A link or mount that was prepared for the WAL.
+        "wal" => {
+            env.disk.read_dir(&path.join(name)).is_ok_and(|names| names.iter().all(|name| is_ignored(name)))
+        }
+        _ => is_ignored(name) || name == format!("{FILE}.tmp"),
+    };
     match names.iter().find(|name| !ours(name)) {
         None => Ok(()),
         Some(other) => Err(Error::Refused(format!(
-            "{} has no {FILE} but is not empty (it contains {other}): check --dir. A node of a new \
-             cluster needs an empty directory; if this node has run here before, delete nothing and \
+            "{} has no {FILE} but is not empty (it contains {other}): check --dir. A new \
+             node needs an empty directory; if this node has run here before, delete nothing and \
              see docs/failures.md",
             path.display()
         ))),
@@ -313,23 +457,29 @@ fn checksum_is_right(text: &[u8]) -> bool {
     format!("{:08x}", crc32c::crc32c(rest)).as_bytes() == stored
 }
 
+fn damage(file: &Path, what: &str) -> Error {
+    Error::Damaged(format!(
+        "{} {what}. Start this node with --replace to rebuild it from the other nodes. Do not restore an older \
+         copy; see docs/failures.md",
+        file.display()
+    ))
+}
+
 fn read_identity(file: &Path, bytes: &[u8]) -> Result<Stored, Error> {
     #[derive(Deserialize)]
     struct Format {
         format: u32,
     }
-    let damaged = |e: &dyn std::fmt::Display| {
-        Error::Refused(format!(
-            "{} is damaged ({e}): the node cannot start without it. Do not delete the data directory \
-             or replace it with an older copy; see docs/failures.md",
-            file.display()
-        ))
-    };
+    let damaged = |e: &dyn std::fmt::Display| damage(file, &format!("is damaged ({e})"));
     let Format { format } = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
-    if format != DIR_FORMAT {
+    let newest = DIR_FORMAT + Level::NEWEST.0 - 1;
+    // Before the checksum, which another format may compute differently.
+    if !(DIR_FORMAT..=newest).contains(&format) {
         return Err(Error::Refused(format!(
-            "{} was written with data format {format}, this build reads {DIR_FORMAT}: start it with the version of weir that wrote it",
-            file.display()
+            "{} was written with data format {format}, this build reads {DIR_FORMAT} to {newest} (up to format \
+             level {}): start it with the version of weir that wrote it",
+            file.display(),
+            Level::NEWEST
         )));
     }
     if !checksum_is_right(bytes) {
@@ -337,9 +487,7 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Stored, Error> {
     }
     let stored: Stored = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
     let identity = &stored.identity;
-    let founder =
-        identity.founding.as_ref().and_then(|f| f.nodes.iter().find(|n| n.member.name == identity.name));
-    if let Some(founder) = founder
+    if let Some(founder) = identity.founder()
         && founder.id != identity.id
     {
         return Err(damaged(&format!(
@@ -350,16 +498,16 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Stored, Error> {
     Ok(stored)
 }
 
-/// What is stored is final; flags that say otherwise are a mistake somewhere.
-fn check_against_founding(config: &Config, founding: &Founding) -> Result<(), Error> {
-    let stored: Vec<Member> = founding.nodes.iter().map(|n| n.member.clone()).collect();
-    if !same_members(&stored, &config.cluster) {
+/// Refuses settings that an initial member cannot follow. A node that joined adopts the cluster's.
+fn check_against_founding(config: &Config, identity: &Identity) -> Result<(), Error> {
+    let (Some(founding), Some(founder)) = (&identity.founding, identity.founder()) else { return Ok(()) };
+    let ports = (founder.member.port, founder.member.port.saturating_add(PEER_PORT_OFFSET));
+    if let Err(remedy) = identity.level().require(Feature::Membership)
+        && (config.effective_advertise_port(), config.effective_peer_port()) != ports
+    {
         return Err(Error::Refused(format!(
-            "--cluster {} does not match the list stored by {}, which is {}: membership cannot \
-             change, so use the stored list",
-            list(&config.cluster),
-            config.name,
-            list(&stored)
+            "{} must keep --port {} and peer port {} for now, because {remedy}",
+            config.name, ports.0, ports.1
         )));
     }
     if config.durability != founding.durability {
@@ -369,16 +517,6 @@ fn check_against_founding(config: &Config, founding: &Founding) -> Result<(), Er
             config.durability.name(),
             founding.durability.name()
         )));
-    }
-    for (flag, given, stored) in
-        [("shards", config.shards, founding.shards), ("replicas", config.replicas, founding.replicas)]
-    {
-        if given != 0 && given != stored {
-            return Err(Error::Refused(format!(
-                "--{flag} {given} does not match the cluster, which was bootstrapped with {stored}: \
-                 it cannot change, so use the original value"
-            )));
-        }
     }
     Ok(())
 }
@@ -478,25 +616,34 @@ mod tests {
         assert!(
             refused(&[("name", "n2"), ("cluster", LIST)]).contains("holds the data of node n1, not of n2")
         );
-        let text = refused(&[("name", "n1"), ("cluster", "n1=h:7001,n2=h:7002,n3=h:7009")]);
-        assert!(
-            text.contains("does not match the list stored by n1, which is n1=h:7001,n2=h:7002,n3=h:7003"),
-            "{text}"
-        );
         let text = refused(&[("name", "n1"), ("cluster", LIST), ("durability", "os")]);
         assert!(
             text.contains("--durability os does not match the cluster, which was bootstrapped with always")
         );
-        assert!(
-            refused(&[("name", "n1"), ("cluster", LIST), ("shards", "5")])
-                .contains("--shards 5 does not match")
-        );
+        let moved =
+            [("name", "n1"), ("port", "7005"), ("cluster", "n9=h:1"), ("shards", "5"), ("replicas", "5")];
+        assert_eq!(dir.identity(&config(&moved)).unwrap().level(), Level::NEWEST);
+        dir.update(|stored| stored.identity.set_level(Level::FIRST)).unwrap();
+        assert!(refused(&moved).contains("weir upgrade finalize"));
 
         let file = temp.path().join(FILE);
         env.disk.write_atomic(&file, br#"{"format": 7, "something": "new"}"#).unwrap();
         assert!(refused(&[("name", "n1")]).contains("data format 7, this build reads 2"));
         env.disk.write_atomic(&file, b"{").unwrap();
         assert!(refused(&[("name", "n1")]).contains("is damaged"));
+    }
+
+    #[test]
+    fn opening_a_level_1_directory_provides_a_key_and_writes_nothing() {
+        let (temp, env) = (tempfile::tempdir().unwrap(), Env::system());
+        let config = Config { bootstrap_level: Some(1), ..config(&[("name", "n1"), ("cluster", LIST)]) };
+        let dir = DataDir::claim(&env, temp.path()).unwrap();
+        let old =
+            Stored { identity: Identity { origin: None, ..member(&dir, &config) }, local: Local::default() };
+        dir.create(old.clone()).unwrap();
+        assert_eq!(dir.identity(&config).unwrap().format, DIR_FORMAT);
+        assert!(dir.read(|stored| stored.local.secret_key.is_some()));
+        assert_eq!(dir.load().unwrap(), Some(old));
     }
 
     #[test]

@@ -80,8 +80,8 @@ impl Port<'_> {
                 Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
                     return Err(Error::Listen(format!(
                         "{role} port {addr} is in use by another process: stop that process, or \
-                         choose another --{key} (peers use --port + 10000, admin by default --port + \
-                         20000; --port cannot change after bootstrap)"
+                         choose another --{key} (by default, peers use --port + 10000 and admin --port + \
+                         20000)"
                     )));
                 }
                 Err(e) => {

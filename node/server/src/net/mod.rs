@@ -9,8 +9,8 @@ use bind::Port;
 use bounded::Bounded;
 use tls::Tls;
 use weir_cluster::Error;
+use weir_config::Config;
 use weir_config::descriptors::Budget;
-use weir_config::{Config, PEER_PORT_OFFSET};
 use weir_env::{Env, Listener};
 
 /// Opens all ports for clients.
@@ -38,8 +38,8 @@ pub(crate) async fn bind_peer(
     config: &Config,
     tls: Option<&Tls>,
 ) -> Result<Box<dyn Listener>, Error> {
-    let number = config.port + PEER_PORT_OFFSET;
-    let port = Port { number, role: "peer", key: "port", hosts: &config.bind, hosts_key: "bind" };
+    let number = config.effective_peer_port();
+    let port = Port { number, role: "peer", key: "peer-port", hosts: &config.bind, hosts_key: "bind" };
     // The bound is below TLS, so that a handshake counts as activity.
     let listener = Bounded::wrap(port.bind(env).await?, port.role, Budget::of(config).peer);
     Ok(match tls {

@@ -9,7 +9,7 @@ use weir_env::{BoxFuture, Env, TaskHandle};
 pub(super) struct Stop {
     pub(super) closing: Sender<bool>,
     pub(super) ended: Sender<Option<Result<(), String>>>,
-    pub(super) tasks: Mutex<Vec<TaskHandle>>,
+    tasks: Mutex<Vec<TaskHandle>>,
 }
 
 impl Stop {
@@ -20,7 +20,22 @@ impl Stop {
 
     pub(super) fn run(&self, env: &Env, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let boxed: BoxFuture<'static, ()> = Box::pin(task);
-        self.tasks.lock().push(env.spawn.spawn(name, boxed));
+        let mut tasks = self.tasks.lock();
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(env.spawn.spawn(name, boxed));
+    }
+
+    /// Aborts all tasks. The future completes once they have dropped what they own.
+    pub(super) fn abort_tasks(&self) -> impl Future + use<> {
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.iter().for_each(TaskHandle::abort);
+        futures_util::future::join_all(tasks.into_iter().map(TaskHandle::join))
+    }
+
+    /// Returns how the node ended.
+    pub(super) async fn end(&self) -> Result<(), String> {
+        let mut ended = self.ended.subscribe();
+        ended.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()).unwrap_or(Ok(()))
     }
 
     /// Ends when the node is told to stop.

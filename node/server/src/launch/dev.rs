@@ -1,0 +1,136 @@
+//! `weir dev`: a local cluster in one process.
+
+use super::process::{asked_to_stop, first_end, hints, run_to_end, stop, worker_threads, world};
+use crate::cli::input::sources;
+use crate::cli::open_files;
+use crate::cli::output::{announce, report, start_logging};
+use crate::cli::signals::Signals;
+use clap::ArgMatches;
+use std::path::Path;
+use weir_config::Config;
+use weir_config::address::{authority, local_host};
+use weir_env::Env;
+use weir_env::hooks::Hooks;
+use weir_server::runtime::{RunningNode, start_node};
+
+/// Each node prepares three segments; several nodes in one process need not take 600 MB before the first write.
+const DEV_SEGMENT_BYTES: u64 = 8 << 20;
+
+pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
+    let mut sources = sources(matches)?;
+    let nodes = *matches.get_one::<u16>("nodes").unwrap_or(&3);
+    let first = Config::load(&sources)?;
+    let last = first.port.checked_add(nodes - 1).filter(|port| *port <= weir_config::PORT_MAX);
+    anyhow::ensure!(
+        last.is_some(),
+        "--port {} is too high for {nodes} nodes: the highest client port is {}",
+        first.port,
+        weir_config::PORT_MAX
+    );
+    let temporary = match first.dir.as_os_str().is_empty() {
+        true => Some(tempfile::Builder::new().prefix("weir-dev-").tempdir()?),
+        false => None,
+    };
+    let dir = temporary.as_ref().map_or_else(|| first.dir.clone(), |t| t.path().to_owned());
+    let names: Vec<(String, u16)> = (0..nodes).map(|i| (format!("n{}", i + 1), first.port + i)).collect();
+    let host = local_host(&first.bind);
+    let list: Vec<String> =
+        names.iter().map(|(name, port)| format!("{name}={}", authority(&host, *port))).collect();
+    let plain_port = sources.sets("plain-port").then_some(first.plain_port);
+    // A host in the file or the environment is meant for a real node.
+    sources.flags.entry("advertise".to_owned()).or_default();
+    let descriptors_max = open_files::raise_limit().map(|free| free / usize::from(nodes));
+    let mut configs = Vec::new();
+    for (name, port) in &names {
+        // What `dev` decides wins over file and environment, as flags do.
+        for (key, value) in [
+            ("name", name.clone()),
+            ("port", port.to_string()),
+            ("dir", dir.join(name).display().to_string()),
+            ("cluster", list.join(",")),
+            ("join", String::new()),
+            ("replace", "false".to_owned()),
+            ("advertise-port", "0".to_owned()),
+        ] {
+            sources.flags.insert(key.to_owned(), value);
+        }
+        // One port of the whole cluster for clients that know none: at the first node.
+        let at_first = plain_port.unwrap_or(first.port - 1);
+        let here = if *port == first.port { at_first } else { 0 };
+        sources.flags.insert("plain-port".to_owned(), here.to_string());
+        for (key, base) in
+            [("tls-port", first.tls_port), ("admin-port", first.admin_port), ("peer-port", first.peer_port)]
+        {
+            if base != 0 {
+                let own = base.checked_add(port - first.port);
+                let own = own.ok_or_else(|| {
+                    anyhow::anyhow!("--{key} is too high for {nodes} nodes on consecutive ports")
+                })?;
+                sources.flags.insert(key.to_owned(), own.to_string());
+            }
+        }
+        if !sources.sets("wal-segment-bytes") {
+            sources.flags.insert("wal-segment-bytes".to_owned(), DEV_SEGMENT_BYTES.to_string());
+        }
+        configs.push(Config { descriptors_max, ..Config::load(&sources)? });
+    }
+    start_logging(&configs[0])?;
+    let threads = worker_threads(&configs[0], configs.len());
+    let ran = run_to_end(threads, async {
+        if plain_port.is_none() {
+            leave_out_taken_port(&mut configs[0]).await;
+        }
+        run_dev(configs, &dir, temporary.is_some(), hooks).await
+    });
+    if let Some(temporary) = temporary {
+        let path = temporary.path().to_owned();
+        if let Err(e) = temporary.close() {
+            report(&format!("{} could not be removed: {e}", path.display()));
+        }
+    }
+    ran
+}
+
+/// Nobody asked for the usual plain port by its number: a development cluster starts without one if it is taken.
+async fn leave_out_taken_port(first: &mut Config) {
+    let ip = local_host(&first.bind).parse().unwrap_or_else(|_| std::net::Ipv4Addr::LOCALHOST.into());
+    let address = std::net::SocketAddr::new(ip, first.plain_port);
+    if first.plain_port != 0 && Env::system().net.bind(address).await.is_err() {
+        tracing::warn!(
+            port = first.plain_port,
+            "the default plain port is in use; starting without one (set --plain-port)"
+        );
+        first.plain_port = 0;
+    }
+}
+
+async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hooks) -> anyhow::Result<()> {
+    let mut signals = Signals::new()?;
+    let (host, hints) = (local_host(&configs[0].bind), hints(&configs[0]));
+    let ports: Vec<u16> = configs.iter().map(|c| c.port).collect();
+    let starting = configs.into_iter().map(|config| start_node(world(hooks), config));
+    let running = tokio::select! {
+        started = futures_util::future::try_join_all(starting) => started?,
+        () = signals.wait(&[]) => return Ok(()),
+    };
+    let nodes: Vec<&RunningNode> = running.iter().collect();
+    let served = async {
+        for node in &nodes {
+            node.ready().await;
+        }
+        let shown: Vec<String> = ports.iter().map(u16::to_string).collect();
+        let data = match temporary {
+            true => format!("deletes the data in {}; use --dir DIR to keep data", dir.display()),
+            false => format!("data is kept in {}", dir.display()),
+        };
+        let ready = format!("ready {} nodes on {host}, client ports {}", nodes.len(), shown.join(", "));
+        announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data})"));
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = served => Ok(()),
+        ended = first_end(&nodes) => Err(anyhow::Error::msg(ended)),
+        () = signals.wait(&nodes) => stop(&nodes).await,
+        () = asked_to_stop(&nodes) => stop(&nodes).await,
+    }
+}

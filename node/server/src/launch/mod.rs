@@ -1,0 +1,5 @@
+//! The subcommands that run nodes. Not part of the library.
+
+pub(crate) mod dev;
+mod process;
+pub(crate) mod start;

@@ -1,0 +1,95 @@
+//! What `weir start` and `weir dev` share: the async runtime, stopping, and the hints after `ready`.
+
+use std::time::Duration;
+use weir_config::Config;
+use weir_config::address::{authority, local_host};
+use weir_env::Env;
+use weir_env::hooks::Hooks;
+use weir_server::runtime::RunningNode;
+
+/// All of a stop must fit in this. Container runtimes kill after 10 s.
+const STOP_MAX: Duration = Duration::from_millis(7800);
+/// What still runs after that (a read from a disk that hangs) is left behind.
+const LEAVE_MAX: Duration = Duration::from_millis(100);
+/// Stack of a thread.
+const THREAD_STACK_BYTES: usize = 8 << 20;
+
+/// Commands that reach the node from this machine, for the lines after `ready`.
+pub(super) fn hints(config: &Config) -> String {
+    let target = |port: u16, tls: bool| {
+        let tls = if tls { "--tls " } else { "" };
+        match &*local_host(&config.bind) {
+            "127.0.0.1" => format!("{tls}-p {port}"),
+            host => format!("{tls}-h {host} -p {port}"),
+        }
+    };
+    let client = target(config.port, config.tls_port == config.port);
+    let mut text = format!("  try:  redis-cli -c {client} XADD s '*' a 1\n");
+    if config.plain_port != 0 {
+        let plain = target(config.plain_port, config.plain_port_tls);
+        text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
+    }
+    let host = local_host(config.effective_admin_bind());
+    let host = if host == "127.0.0.1" { "localhost" } else { &host };
+    format!("{text}  see:  curl {}/metrics", authority(host, config.effective_admin_port()))
+}
+
+/// The world of a node. What is not as it should be there is said.
+pub(super) fn world(hooks: &Hooks) -> Env {
+    if hooks.any() {
+        tracing::warn!(?hooks, "test hooks are enabled: durability and consistency are not guaranteed");
+    }
+    hooks.env()
+}
+
+/// Returns when a client of any of them called SHUTDOWN.
+pub(super) async fn asked_to_stop(nodes: &[&RunningNode]) {
+    let asked = nodes.iter().map(|node| Box::pin(node.asked_to_stop()));
+    futures_util::future::select_all(asked).await;
+}
+
+/// Why the first node ended by itself.
+pub(super) async fn first_end(nodes: &[&RunningNode]) -> String {
+    let ends = nodes.iter().map(|node| Box::pin(node.stopped()));
+    let (end, ..) = futures_util::future::select_all(ends).await;
+    end.err().unwrap_or_else(|| "the node stopped".to_owned())
+}
+
+/// All nodes at once when they share a process: nobody is left to hand leadership to.
+pub(super) async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
+    tracing::info!("stopping");
+    let all = futures_util::future::join_all(nodes.iter().map(|node| async {
+        match nodes.len() {
+            1 => node.shutdown().await,
+            _ => node.close().await,
+        }
+    }));
+    if tokio::time::timeout(STOP_MAX, all).await.is_err() {
+        tracing::warn!("shutdown timed out; acknowledged writes are unaffected");
+    }
+    Ok(())
+}
+
+/// The setting `worker-threads`, for that many nodes in this process.
+pub(super) fn worker_threads(config: &Config, nodes: usize) -> usize {
+    match config.worker_threads {
+        0 => {
+            let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
+            (nodes * cores / 2).clamp(1, cores)
+        }
+        threads => threads,
+    }
+}
+
+pub(super) fn run_to_end(
+    threads: usize,
+    body: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    // Scripts may nest calls of C; what is not used costs nothing.
+    let runtime =
+        runtime.worker_threads(threads).thread_stack_size(THREAD_STACK_BYTES).enable_all().build()?;
+    let ran = runtime.block_on(body);
+    runtime.shutdown_timeout(LEAVE_MAX);
+    ran
+}

@@ -1,0 +1,75 @@
+//! `weir start`: one node of a cluster.
+
+use super::process::{asked_to_stop, first_end, hints, run_to_end, stop, worker_threads, world};
+use crate::cli::input::sources;
+use crate::cli::open_files;
+use crate::cli::output::{announce, report, start_logging};
+use crate::cli::signals::Signals;
+use clap::ArgMatches;
+use std::time::Duration;
+use weir_cluster::Error;
+use weir_config::Config;
+use weir_config::address::authority;
+use weir_env::hooks::Hooks;
+use weir_server::runtime::{RunningNode, start_node};
+
+/// Limits the rate of restarts if a failure keeps coming back.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
+
+pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
+    let mut config = Config::load(&sources(matches)?)?;
+    config.check_node()?;
+    start_logging(&config)?;
+    config.descriptors_max = open_files::raise_limit();
+    run_to_end(worker_threads(&config, 1), serve(&config, hooks)).or_else(|error| {
+        let Some(Error::Removed(message)) = error.downcast_ref() else { return Err(error) };
+        report(message);
+        Ok(())
+    })
+}
+
+async fn serve(config: &Config, hooks: &Hooks) -> anyhow::Result<()> {
+    let (mut signals, env) = (Signals::new()?, world(hooks));
+    loop {
+        let running = tokio::select! {
+            started = start_node(env.clone(), config.clone()) => started?,
+            () = signals.wait(&[]) => return Ok(()),
+        };
+        let nodes = [&running];
+        let ready = async {
+            running.ready().await;
+            announce(&format!("{}\n{}", ready_line(&running), hints(config)));
+            std::future::pending().await
+        };
+        let failure = tokio::select! {
+            never = ready => never,
+            why = first_end(&nodes) => Some(why),
+            () = signals.wait(&nodes) => None,
+            () = asked_to_stop(&nodes) => None,
+        };
+        let Some(why) = failure else {
+            stop(&nodes).await?;
+            return Ok(running.check_fence()?);
+        };
+        if !running.wants_repair() {
+            running.check_fence()?;
+            anyhow::bail!(why);
+        }
+        tracing::warn!(cause = why, "--replace is set: restarting this node to repair it");
+        running.release().await;
+        tokio::time::sleep(RESTART_PAUSE).await;
+    }
+}
+
+fn ready_line(running: &RunningNode) -> String {
+    let node = running.node();
+    let map = node.topology.map();
+    let members: Vec<_> =
+        map.nodes.iter().map(|n| format!("{}={}", n.name, authority(&n.peer_host, n.port))).collect();
+    format!(
+        "ready {} serves clients on port {}, its cluster is {}",
+        node.config.name,
+        node.config.port,
+        members.join(",")
+    )
+}

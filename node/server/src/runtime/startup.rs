@@ -1,0 +1,187 @@
+//! Takes a node from its data directory to serving clients.
+//!
+//! A join or a repair changes the node's identity and settings. The attempt is then torn down, and the next one starts
+//! from the directory, exactly as it would after a crash.
+
+use super::member::{self, peer_identity};
+use super::resources::Resources;
+use super::{peer_rpc::RpcHandler, watch};
+use crate::admin;
+use crate::client::Kind;
+use crate::frontend::listener;
+use crate::net::tls::Tls;
+use crate::net::{bind_admin, bind_all, bind_peer};
+use crate::node::Node;
+use futures_util::future::LocalBoxFuture;
+use std::sync::Arc;
+use weir_cluster::bootstrap::Introduction;
+use weir_cluster::error::data_dir_error;
+use weir_cluster::identity::{DataDir, Identity, Phase, Stored};
+use weir_cluster::key::Key;
+use weir_cluster::{Error, credentials};
+use weir_config::{Config, Durability};
+use weir_env::Env;
+use weir_join::{Candidate, ClientPort, Outcome, check_fence};
+use weir_raft::{Peers, serve_peers};
+use weir_store::{Owner, Wal, WalOptions};
+
+/// An async body is compiled in each crate that awaits it. The box keeps the whole server in this one.
+#[inline(never)]
+pub(super) fn start(
+    env: Env,
+    config: Config,
+) -> LocalBoxFuture<'static, Result<(Arc<Node>, Resources), Error>> {
+    Box::pin(async move {
+        config.check_node()?;
+        if !env.disk.exists(&config.dir) {
+            config.check_start()?;
+        }
+        let (mut damaged, mut may_repair) = (false, config.replace);
+        loop {
+            let mut resources = Resources::new(DataDir::claim(&env, &config.dir)?);
+            let failure = match Box::pin(attempt(&env, &config, &mut resources, damaged)).await {
+                Ok(Some(node)) => return Ok((node, resources)),
+                other => other.err(),
+            };
+            resources.release(None).await;
+            damaged = failure.is_some();
+            if let Some(error) = failure {
+                // Once per start, so that a failing disk does not cause one replacement after another.
+                if !error.is_damage() || !std::mem::take(&mut may_repair) {
+                    return Err(error);
+                }
+                tracing::warn!(cause = %error, "--replace is set: asking the cluster to rebuild this node");
+            }
+        }
+    })
+}
+
+/// Returns `None` if a cluster has admitted the node, which needs another attempt.
+async fn attempt(
+    env: &Env,
+    config: &Config,
+    resources: &mut Resources,
+    damaged: bool,
+) -> Result<Option<Arc<Node>>, Error> {
+    let (dir, stop, registry) = (resources.dir.clone(), resources.stop.clone(), resources.registry.clone());
+    let repair = weir_join::open_directory(env, config, &dir, damaged)?;
+    let stored = dir.read(Stored::clone);
+    let config = Arc::new(weir_join::adapt_settings(env, config, &stored).await);
+
+    let tls = Tls::open(env, &config)?;
+    let client_listeners = bind_all(env, &config).await?;
+    let peer_listener = bind_peer(env, &config, tls.as_deref()).await?;
+    let admin_listener = bind_admin(env, &config).await?;
+    let site = admin::Site::default();
+    stop.run(env, "admin", admin::serve(env.clone(), admin_listener, site.clone(), stop.closing()));
+    if let Some(tls) = tls.clone() {
+        stop.run(env, "certificates", tls.watch());
+    }
+    if repair.is_none() {
+        let wal = open_wal(env, &config, &dir, &stored.identity).await?;
+        watch::wal(env, resources.wal.insert(wal), &stop);
+    }
+
+    let (peers, key) = connect_peers(env, &config, &stored, tls.as_deref());
+    let introduction = Introduction::new(stored.identity.clone(), &config).with_key(key);
+    if damaged || stored.identity.is_repaired() {
+        introduction
+            .forbid_bootstrap("its directory holds data of an existing cluster; see `weir recover --help`");
+    }
+    let rpc = Arc::new(RpcHandler::new(env, &introduction));
+    let serve =
+        serve_peers(env.clone(), peer_listener, peers.clone(), registry.clone(), rpc.clone(), stop.closing());
+    *resources.peer_server.get_mut() = Some(env.spawn.spawn("peer listener", Box::pin(serve)));
+
+    if stored.identity.phase != Phase::Member {
+        let ports = client_listeners.iter().map(|(kind, listener)| {
+            let encrypted = *kind == Kind::Tls || *kind == Kind::Whole && config.plain_port_tls;
+            ClientPort {
+                listener: &**listener,
+                tls: tls.as_deref().and_then(Tls::clients).filter(|_| encrypted),
+            }
+        });
+        let candidate = Candidate {
+            env,
+            config: &config,
+            dir: &dir,
+            introduction: &introduction,
+            key,
+            peers: &peers,
+            dialer: tls.as_deref().and_then(Tls::dialer),
+            repair: repair.as_ref(),
+        };
+        if weir_join::enroll(candidate, ports.collect()).await? == Outcome::Admitted {
+            return Ok(None);
+        }
+    }
+
+    let wal = resources.wal.clone().expect("only a repair has no WAL, and it never bootstraps");
+    let member =
+        member::Member { env: env.clone(), config, dir: dir.clone(), wal, peers, registry, rpc, tls };
+    let started = tokio::select! {
+        biased;
+        started = member::start(member, &stop) => started,
+        Err(why) = stop.end() => Err(Error::of_stop(why)),
+    };
+    check_fence(&dir)?;
+    let node = started?;
+    site.open(&node);
+    for (kind, listener) in client_listeners {
+        let (closing, node) = (stop.closing(), node.clone());
+        stop.run(env, "listener", async move {
+            tokio::select! {
+                () = closing => {}
+                () = listener::serve(node, listener, kind) => {}
+            }
+        });
+    }
+    Ok(Some(node))
+}
+
+/// Also returns this node's public key.
+fn connect_peers(env: &Env, config: &Config, stored: &Stored, tls: Option<&Tls>) -> (Peers, Key) {
+    let peers =
+        Peers::new(tls.map_or_else(|| env.clone(), Tls::peer_env), 0, peer_identity(&stored.identity));
+    let secret = stored.local.secret_key.expect("an open directory has a key");
+    credentials::install(env, config, &peers, secret, stored.identity.phase == Phase::Member);
+    if stored.requires_authentication() {
+        peers.require_authentication();
+    }
+    (peers, Key(weir_auth::public_key(&secret.0)))
+}
+
+async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity) -> Result<Wal, Error> {
+    let path = dir.path().join("wal");
+    let total = env
+        .disk
+        .total_bytes(dir.path())
+        .map_err(|e| data_dir_error(dir.path(), "cannot be checked for free space", &e))?;
+    let options = WalOptions {
+        segment_bytes: config.wal_segment_bytes,
+        cache_bytes: config.wal_cache_bytes,
+        reserve_bytes: config.wal_reserve_bytes.min(total / 10),
+        durability: match config.durability {
+            Durability::Always => weir_store::Durability::Always,
+            Durability::EverySec => weir_store::Durability::EverySec,
+            Durability::Os => weir_store::Durability::Os,
+        },
+        // It was there before this node became a member.
+        must_exist: identity.phase == Phase::Member,
+        owner: Owner {
+            name: identity.name.clone(),
+            node: identity.id.clone(),
+            cluster: peer_identity(identity).cluster_id,
+        },
+        ..WalOptions::default()
+    };
+    let wal = Wal::open(env, &path, options).await?;
+    let found = wal.recovery();
+    if !found.clean {
+        let torn = found
+            .torn
+            .map_or_else(|| "nowhere".to_owned(), |(file, at)| format!("{} at {at}", file.display()));
+        tracing::info!(entries = found.entries, torn, "recovered WAL after unclean shutdown");
+    }
+    Ok(wal)
+}
