@@ -56,9 +56,6 @@ async fn a_directory_that_does_not_fit_is_refused_and_stays_as_it_is() {
     cluster.terminate(0).await.expect("a clean end");
     // Of another node.
     refuses(&cluster, 0, |a| set(a, "--name", "other"), &["n1", "other"]).await;
-    // With another member list.
-    let members = format!("n1=127.0.0.1:{},n2=127.0.0.1:{}", cluster.port(0), cluster.port(0) + 1);
-    refuses(&cluster, 0, |a| set(a, "--cluster", &members), &["--cluster"]).await;
     // With another durability than the cluster's.
     refuses(&cluster, 0, |a| a.extend(["--durability".into(), "os".into()]), &["durability"]).await;
     // Of another version.
@@ -72,6 +69,7 @@ async fn a_directory_that_does_not_fit_is_refused_and_stays_as_it_is() {
     std::fs::write(&file, &before[..before.len() / 2]).expect("written");
     refuses(&cluster, 0, |_| {}, &["node.json"]).await;
     std::fs::write(&file, &before).expect("written");
+    cluster.set_arguments(0, "--cluster outdated=127.0.0.1:1 --shards 2 --replicas 3");
     cluster.start_all().await.expect("as before");
     assert_eq!(length(&cluster, "s").await, "1");
 }
@@ -109,12 +107,12 @@ async fn settings_that_make_no_sense_are_named() {
 }
 
 #[tokio::test]
-async fn a_wiped_node_cannot_come_back_under_its_old_name() {
+async fn a_wiped_node_is_told_to_use_replace() {
     let mut cluster = start(3, "").await;
     add(&cluster, "s").await;
     cluster.kill(1).await.expect("killed");
     std::fs::remove_dir_all(cluster.data(1)).expect("wiped");
-    refuses(&cluster, 1, |_| {}, &["n2 lost its data and cannot rejoin as n2"]).await;
+    refuses(&cluster, 1, |_| {}, &["n2 lost its data and cannot rejoin as n2", "--replace"]).await;
     // The others go on.
     add(&cluster, "s").await;
     assert_eq!(length(&cluster, "s").await, "2");
