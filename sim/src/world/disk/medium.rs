@@ -146,6 +146,10 @@ impl NameChange {
         parent_of(path)
     }
 
+    fn vacates(&self, name: &Path) -> bool {
+        matches!(self, Self::Remove { path } | Self::Rename { from: path, .. } if path == name)
+    }
+
     /// The directory's own name need not be durable yet. A power loss drops what is unreachable by then.
     fn apply(self, names: &mut BTreeMap<PathBuf, Node>) {
         match self {
@@ -157,6 +161,13 @@ impl NameChange {
             }
             Self::Rename { from, to, node } => {
                 names.remove(&from);
+                if matches!(node, Node::Dir) {
+                    let moved = |path: PathBuf| {
+                        path.strip_prefix(&from).map_or_else(|_| path.clone(), |rest| to.join(rest))
+                    };
+                    *names =
+                        std::mem::take(names).into_iter().map(|(path, node)| (moved(path), node)).collect();
+                }
                 names.insert(to, node);
             }
         }
@@ -216,6 +227,13 @@ impl Medium {
                 Some(Node::Dir) => {}
                 Some(Node::File(_)) => return Err(about(ErrorKind::NotADirectory, dir)),
                 None => {
+                    // Otherwise the removal of an earlier directory of this name would later take the new files.
+                    if let Some(removal) = self.pending.iter().find(|change| change.vacates(dir)) {
+                        let parent = removal.directory().to_owned();
+                        self.persist(|change| {
+                            change.directory().starts_with(dir) || change.directory() == parent
+                        });
+                    }
                     self.change(NameChange::Create { path: dir.to_owned(), node: Node::Dir });
                 }
             }
@@ -245,20 +263,9 @@ impl Medium {
         if self.live.contains_key(to) && !self.read_dir(to)?.is_empty() {
             return Err(about(ErrorKind::DirectoryNotEmpty, to));
         }
-        let inside: Vec<(PathBuf, Node)> = self
-            .live
-            .iter()
-            .filter(|(path, _)| path.starts_with(from))
-            .map(|(path, node)| (path.clone(), node.clone()))
-            .collect();
-        for (path, node) in inside {
-            let moved = match path.strip_prefix(from) {
-                Ok(rest) if rest.as_os_str().is_empty() => to.to_owned(),
-                Ok(rest) => to.join(rest),
-                Err(_) => continue,
-            };
-            self.change(NameChange::Rename { from: path, to: moved, node });
-        }
+        // Pending changes name the old path, so they cannot wait until after the rename.
+        self.persist(|change| change.directory().starts_with(from));
+        self.change(NameChange::Rename { from: from.to_owned(), to: to.to_owned(), node: Node::Dir });
         Ok(())
     }
 
@@ -281,14 +288,14 @@ impl Medium {
         if !is_dir(&self.live, dir) {
             return Err(about(ErrorKind::NotFound, dir));
         }
-        for change in std::mem::take(&mut self.pending) {
-            if change.directory() == dir {
-                change.apply(&mut self.stable);
-            } else {
-                self.pending.push(change);
-            }
-        }
+        self.persist(|change| change.directory() == dir);
         Ok(())
+    }
+
+    fn persist(&mut self, pick: impl Fn(&NameChange) -> bool) {
+        for change in self.pending.extract_if(.., |change| pick(change)) {
+            change.apply(&mut self.stable);
+        }
     }
 
     /// Bytes in all files that have a name.
@@ -494,6 +501,20 @@ mod tests {
             let ones = found.iter().filter(|b| **b == 7).count();
             ones > 0 && ones < 3 * SECTOR
         }));
+    }
+
+    #[test]
+    fn a_renamed_directory_takes_its_files_along() {
+        let build = |medium: &mut Medium| {
+            medium.create_dir_all(Path::new("/d/a")).unwrap();
+            lock(&written(medium, "/d/a/f", b"kept")).sync();
+            medium.sync_dir(Path::new("/d/a")).unwrap();
+            medium.rename(Path::new("/d/a"), Path::new("/d/b")).unwrap();
+            medium.create_dir_all(Path::new("/d/a")).unwrap();
+            medium.sync_dir(Path::new("/d")).unwrap();
+        };
+        assert!(found(build, "/d/b/f").iter().all(Option::is_some));
+        assert!(found(build, "/d/a/f").iter().all(Option::is_none));
     }
 
     #[test]
