@@ -11,6 +11,7 @@
 //! | [`report`] | failover and latency estimates for a user's cluster |
 //! | [`runner`] | running, exploring and shrinking seeds |
 //! | [`scenarios`] | generating a plan from a seed |
+//! | [`operator`] | membership changes during a run |
 //! | [`faults`] | fault types, fault injection and planted bugs |
 //! | [`workload`] | clients and their recorded history |
 //! | [`cluster`] | real nodes on simulated machines |
@@ -21,6 +22,7 @@ mod cli;
 mod cluster;
 mod faults;
 mod invariants;
+mod operator;
 mod report;
 mod runner;
 mod scenarios;

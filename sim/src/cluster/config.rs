@@ -2,12 +2,32 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use weir_config::{Config, Sources};
 
 use super::{PLAIN_PORT, PORT, SEGMENT_BYTES};
 use crate::world::conditions::Conditions;
 
+/// The machines of a cluster whose membership changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Layout {
+    /// Machines after the initial members. They are stopped at first.
+    pub(crate) spares: usize,
+    /// The zone of each machine.
+    pub(crate) zones: Vec<String>,
+    /// The cluster bootstraps at format level 1.
+    pub(crate) first_level: bool,
+}
+
+impl Layout {
+    pub(crate) fn zone(&self, machine: usize) -> &str {
+        self.zones.get(machine).map_or("", String::as_str)
+    }
+}
+
 /// Everything needed to start a cluster.
+#[derive(Clone)]
 pub(crate) struct ClusterConfig {
     pub(crate) nodes: usize,
     pub(crate) shards: u32,
@@ -16,12 +36,20 @@ pub(crate) struct ClusterConfig {
     /// Overrides of node settings. The last value for a name wins.
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) conditions: Option<Conditions>,
+    pub(crate) layout: Layout,
 }
 
 impl ClusterConfig {
     /// A cluster on a LAN with fast disks and no overrides.
     pub(crate) fn new(nodes: usize, shards: u32) -> Self {
-        Self { nodes, shards, plain_port: false, settings: Vec::new(), conditions: None }
+        Self {
+            nodes,
+            shards,
+            plain_port: false,
+            settings: Vec::new(),
+            conditions: None,
+            layout: Layout::default(),
+        }
     }
 
     /// Replicas per shard.
@@ -31,20 +59,19 @@ impl ClusterConfig {
     }
 
     /// Settings of a simulated node: the defaults, with small files unless there are conditions.
-    pub(super) fn node_config(&self, name: &str, cluster: &str) -> Config {
+    pub(super) fn node_config(&self, machine: usize, own: &[(&str, &str)]) -> Config {
         let port = PORT.to_string();
         let shards = self.shards.to_string();
         let usual = [
-            ("name", name),
+            ("zone", self.layout.zone(machine)),
             ("dir", "/data"),
             ("port", &port),
-            ("cluster", cluster),
             ("bind", "0.0.0.0"),
             ("protected-mode", "no"),
             ("shards", &shards),
         ];
         let mut flags: BTreeMap<String, String> =
-            usual.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            usual.iter().chain(own).map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
         if self.conditions.is_none() {
             flags.insert("wal-segment-bytes".to_owned(), SEGMENT_BYTES.to_string());
             flags.insert("snapshot-log-bytes".to_owned(), "32768".to_owned());
@@ -57,6 +84,7 @@ impl ClusterConfig {
         }
         flags.extend(self.settings.iter().cloned());
         match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
+            Ok(config) if self.layout.first_level => Config { bootstrap_level: Some(1), ..config },
             Ok(config) => config,
             Err(error) => panic!("settings of the simulated nodes: {error}"),
         }

@@ -2,22 +2,20 @@
 
 mod config;
 pub(crate) mod liveness;
+mod machine;
+pub(crate) mod membership;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
 use weir_checker::check::Violation;
-use weir_cluster::ShardId;
-use weir_config::Config;
-use weir_raft::NodeId;
+use weir_cluster::{ShardId, identity::Stored, map::ClusterMap};
+use weir_env::Disk;
+use weir_raft::{Group, NodeId};
 use weir_server::node::Node;
 use weir_shard::ShardHandle;
 
-pub(crate) use self::config::ClusterConfig;
+pub(crate) use self::config::{ClusterConfig, Layout};
+use self::machine::Machine;
 use crate::{
     invariants::{
         bounds_are_kept,
@@ -29,7 +27,7 @@ use crate::{
         shards_serve_soon::{self, Service},
         watermarks_keep_order::{self, Marks, Watermarks},
     },
-    world::{World, disk::medium::lock, micros},
+    world::{World, disk::SimDisk, micros},
 };
 
 /// Size of a log file: small, so that runs come to new ones often.
@@ -48,28 +46,22 @@ const COMPARE_EVERY: Duration = Duration::from_millis(500);
 /// The same under a load, whose states have megabytes.
 const COMPARE_LOADED_EVERY: Duration = Duration::from_secs(5);
 
-/// Which shard's leadership is to be handed to which node.
-type Orders = mpsc::UnboundedSender<(u32, NodeId)>;
-
-/// The node that runs on a machine now. Weak, since a crash must drop all that a process held.
-#[derive(Clone, Default)]
-struct Window {
-    node: Arc<Mutex<Weak<Node>>>,
-    /// Shards whose leadership its process is to hand to another node.
-    orders: Arc<Mutex<Option<Orders>>>,
-}
-
 /// A cluster under observation.
 pub(crate) struct Cluster {
     pub(crate) world: World,
-    windows: Vec<Window>,
+    pub(crate) machines: Vec<Rc<Machine>>,
+    pub(crate) config: ClusterConfig,
+    /// The `--cluster` list of the initial members.
+    founders: String,
     election_timeout_max: Duration,
-    /// Replicas per shard.
-    voters: usize,
     compare_every: Duration,
     leaders: Leaders,
     states: States,
     watermarks: Watermarks,
+    /// The WAL group of each replica, which changes when a shard returns to a node.
+    logs: BTreeMap<(usize, u32), Option<u32>>,
+    /// The index of the newest membership entry that each shard has applied.
+    configured: BTreeMap<u32, u64>,
     /// Whether what is applied has to be on the disks of a majority.
     syncs_always: bool,
     /// After the faults: how soon every shard serves.
@@ -87,45 +79,40 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts nodes with empty disks, n1, n2 and so on.
     pub(crate) fn new(world: World, cluster: &ClusterConfig) -> Self {
-        let names: Vec<String> = (1..=cluster.nodes).map(|number| format!("n{number}")).collect();
+        let names: Vec<String> =
+            (1..=cluster.nodes + cluster.layout.spares).map(|number| format!("n{number}")).collect();
         Self::with_names(world, cluster, &names.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     /// The same with names of one's own.
     pub(crate) fn with_names(mut world: World, cluster: &ClusterConfig, names: &[&str]) -> Self {
         let list: Vec<String> = names.iter().map(|name| format!("{name}={name}:{PORT}")).collect();
-        let mut windows = Vec::new();
-        let mut election_timeout_max = Config::default().election_timeout_ms_max;
-        for name in names {
-            let config = cluster.node_config(name, &list.join(","));
-            election_timeout_max = config.election_timeout_ms_max;
-            let window = Window::default();
-            windows.push(window.clone());
-            world.add_node(name, move |env| {
-                let (config, window) = (config.clone(), window.clone());
-                async move {
-                    let running = weir_server::runtime::start_node(env, config)
-                        .await
-                        .map_err(|error| error.to_string())?;
-                    *lock(&window.node) = Arc::downgrade(running.node());
-                    let (orders, obeyed) = mpsc::unbounded_channel();
-                    *lock(&window.orders) = Some(orders);
-                    tokio::select! {
-                        end = running.stopped() => end,
-                        never = obey(Arc::downgrade(running.node()), obeyed) => never,
-                    }
-                }
-            });
+        let founders = list[..cluster.nodes].join(",");
+        let mut machines = Vec::new();
+        for (index, name) in names.iter().enumerate() {
+            let spare = index >= cluster.nodes;
+            let members = if spare { &list[index] } else { &founders };
+            let machine = Machine::new(cluster.node_config(index, &[("name", name), ("cluster", members)]));
+            machine.parked.set(spare);
+            machines.push(machine.clone());
+            world.add_node(name, move |env| machine.clone().boot(env));
+            if spare {
+                world.kill(index);
+            }
         }
+        let election_timeout_max = machines[0].config.borrow().election_timeout_ms_max;
         if let Some(conditions) = &cluster.conditions {
             world.impose(conditions);
         }
         let loaded = cluster.conditions.is_some_and(|conditions| conditions.load.is_some());
         Self {
             world,
-            windows,
+            machines,
+            config: cluster.clone(),
+            founders,
             election_timeout_max: Duration::from_millis(election_timeout_max),
-            voters: cluster.replicas(),
+            logs: BTreeMap::new(),
+            configured: BTreeMap::new(),
             compare_every: if loaded { COMPARE_LOADED_EVERY } else { COMPARE_EVERY },
             leaders: Leaders::default(),
             states: States::default(),
@@ -140,13 +127,43 @@ impl Cluster {
         }
     }
 
+    /// Sets the flags of a machine's next start: `--join` with a `seed`, and otherwise the original `--cluster`.
+    pub(crate) fn configure(&self, index: usize, name: &str, seed: Option<usize>, replace: bool) {
+        let seed = seed.map(|seed| self.address(seed));
+        let flags = [
+            ("name", name),
+            ("advertise", self.world.nodes[index].name.as_str()),
+            ("replace", if replace { "yes" } else { "no" }),
+            seed.as_deref().map_or(("cluster", self.founders.as_str()), |seed| ("join", seed)),
+        ];
+        self.machines[index].config.replace(self.config.node_config(index, &flags));
+    }
+
+    /// The machine on which `map` places the node with this Raft ID.
+    pub(crate) fn machine_of(&self, map: &ClusterMap, number: NodeId) -> Option<usize> {
+        let host = &map.node(number)?.peer_host;
+        self.world.nodes.iter().position(|machine| machine.name == *host)
+    }
+
+    fn running(&self) -> impl Iterator<Item = Arc<Node>> {
+        (0..self.nodes()).filter_map(|index| self.node(index))
+    }
+
+    /// The newest cluster map of the running nodes.
+    fn map(&self) -> Arc<ClusterMap> {
+        self.running()
+            .map(|node| node.topology.view().map.clone())
+            .max_by_key(|map| map.epoch)
+            .unwrap_or_default()
+    }
+
     /// `host:port` of a node, for clients.
     pub(crate) fn address(&self, node: usize) -> String {
         format!("{}:{PORT}", self.world.nodes[node].name)
     }
 
     pub(crate) fn nodes(&self) -> usize {
-        self.windows.len()
+        self.machines.len()
     }
 
     /// The longest election timeout of its groups.
@@ -178,7 +195,7 @@ impl Cluster {
 
     /// The machine whose replica leads `shard`, in the highest term if several think so.
     pub(crate) fn leader_of(&self, shard: u32) -> Option<usize> {
-        let leads = (0..self.windows.len()).filter_map(|index| {
+        let leads = (0..self.machines.len()).filter_map(|index| {
             let replica = self.node(index)?.shards.get(ShardId(shard))?;
             let status = replica.group().status();
             let status = status.borrow();
@@ -190,8 +207,8 @@ impl Cluster {
     /// A machine whose replica does not lead `shard`.
     pub(crate) fn follower_of(&self, shard: u32) -> Option<usize> {
         let leader = self.leader_of(shard)?;
-        (1..self.windows.len())
-            .map(|step| (leader + step) % self.windows.len())
+        (1..self.machines.len())
+            .map(|step| (leader + step) % self.machines.len())
             .find(|index| self.node(*index).is_some_and(|node| node.shards.get(ShardId(shard)).is_some()))
     }
 
@@ -207,16 +224,15 @@ impl Cluster {
         else {
             return false;
         };
-        let orders = lock(&self.windows[leader].orders);
-        orders.as_ref().is_some_and(|orders| orders.send((shard, to)).is_ok())
+        self.machines[leader].transfer(shard, to)
     }
 
     pub(crate) fn node(&self, index: usize) -> Option<Arc<Node>> {
-        if self.world.is_up(index) { lock(&self.windows[index].node).upgrade() } else { None }
+        if self.world.is_up(index) { self.machines[index].node() } else { None }
     }
 
     fn watch_leaders(&mut self) -> Result<(), String> {
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 let (group, status) = (replica.id().0, replica.group().status());
@@ -241,9 +257,10 @@ impl Cluster {
 
     /// Looks at the points of progress of every replica, and at the disks below them.
     fn watch_marks(&mut self) -> Result<(), String> {
-        let mut furthest: BTreeMap<u32, (u64, Vec<Option<u64>>)> = BTreeMap::new();
-        for index in 0..self.windows.len() {
-            let life = self.world.nodes[index].starts();
+        let mut furthest: BTreeMap<u32, ShardHandle> = BTreeMap::new();
+        let mut durable = BTreeMap::new();
+        for index in 0..self.machines.len() {
+            let life = self.machines[index].starts.get();
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 let (shard, applied) = (replica.id().0, replica.applied());
@@ -253,25 +270,44 @@ impl Cluster {
                     let status = status.borrow();
                     Marks { term: status.term, snapshot: status.snapshot, applied }
                 };
+                let log =
+                    node.dir.read(|stored| stored.local.replicas.get(&shard).map(|replica| replica.log));
+                if self.logs.insert((index, shard), log) != Some(log) {
+                    self.watermarks.forget(index, shard);
+                }
                 self.watermarks.saw(index, life, shard, marks)?;
-                let (most, durable) = furthest.entry(shard).or_insert_with(|| (0, vec![None; self.voters]));
-                *most = applied.max(*most);
-                if let Some(slot) = durable.iter_mut().find(|slot| slot.is_none()) {
-                    *slot = Some(group.durable_index());
+                if self.machines[index].tampered.get() != Some(node.number()) {
+                    durable.insert((shard, node.number()), group.durable_index().max(marks.snapshot));
+                }
+                if furthest.get(&shard).is_none_or(|other| other.applied() < applied) {
+                    furthest.insert(shard, replica);
                 }
             }
         }
-        if self.syncs_always {
-            for (shard, (applied, durable)) in furthest {
-                watermarks_keep_order::check_majority(shard, applied, &durable)?;
+        for (shard, replica) in furthest.into_iter().filter(|_| self.syncs_always) {
+            let (entry, configs) = replica.group().configuration();
+            let newest = self.configured.entry(shard).or_default();
+            // The voters of a superseded configuration may have deleted their replicas.
+            if entry.index < *newest {
+                continue;
             }
+            if entry.index <= replica.applied() {
+                *newest = entry.index;
+            }
+            // The entry may predate a joint configuration, so a majority of either half is enough.
+            let halves = configs.iter().filter(|voters| !voters.is_empty()).map(|voters| {
+                let durable: Vec<_> =
+                    voters.iter().map(|node| durable.get(&(shard, *node)).copied()).collect();
+                watermarks_keep_order::check_majority(shard, replica.applied(), &durable)
+            });
+            halves.reduce(Result::or).transpose()?;
         }
         Ok(())
     }
 
     /// Looks at what can grow on every node.
     fn watch_bounds(&self) -> Result<(), String> {
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             let config = &node.config;
             let connections = usize::try_from(node.metrics.connections_open.get()).unwrap_or(usize::MAX);
@@ -305,7 +341,7 @@ impl Cluster {
         let now = self.world.now();
         let within = self.election_timeout_max * shards_serve_soon::ELECTIONS_MAX;
         let mut shards: BTreeMap<u32, (usize, bool)> = BTreeMap::new();
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 let (running, serves) = shards.entry(replica.id().0).or_default();
@@ -313,8 +349,9 @@ impl Cluster {
                 *serves |= replica.serving();
             }
         }
+        let voters = self.map().replication();
         for (shard, (running, serves)) in shards {
-            service.saw(shard, now, 2 * running > self.voters, serves, within)?;
+            service.saw(shard, now, 2 * running > voters, serves, within)?;
         }
         self.service = Some(service);
         Ok(())
@@ -322,7 +359,7 @@ impl Cluster {
 
     /// Compares the state of every replica that moved with what was seen at the same index before.
     pub(crate) fn compare_states(&mut self) -> Result<(), String> {
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 self.hash(index, &replica)?;
@@ -335,7 +372,7 @@ impl Cluster {
     fn compare_those_at_one_index(&mut self) -> Result<(), String> {
         let now = self.world.now();
         let mut places: BTreeMap<(u32, u64), Vec<(usize, ShardHandle)>> = BTreeMap::new();
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 let shard = replica.id().0;
@@ -380,7 +417,7 @@ impl Cluster {
 
     fn replicas(&self) -> BTreeMap<u32, Vec<(usize, Progress)>> {
         let mut all: BTreeMap<u32, Vec<(usize, Progress)>> = BTreeMap::new();
-        for index in 0..self.windows.len() {
+        for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
                 let last = replica.group().status().borrow().last_index;
@@ -394,14 +431,14 @@ impl Cluster {
     /// Whether every shard has all its replicas but those of nodes that stay out, all with the same applied index and
     /// nothing more in their logs.
     pub(crate) fn replicas_are_level(&self) -> bool {
-        let out = (0..self.windows.len()).filter(|index| self.node(*index).is_none()).count();
-        replicas_converge::are_level(&self.replicas(), out, self.voters)
+        let map = self.map();
+        let out = map.nodes.len().saturating_sub(self.running().count());
+        replicas_converge::are_level(&self.replicas(), out, map.replication())
     }
 
     /// Snapshots that the running processes have installed.
     pub(crate) fn snapshots_installed(&self) -> u64 {
-        let nodes = (0..self.windows.len()).filter_map(|index| self.node(index));
-        nodes
+        self.running()
             .map(|node| {
                 node.shards
                     .all()
@@ -431,14 +468,13 @@ impl Cluster {
     }
 }
 
-/// Carries out orders from outside the process.
-async fn obey(node: Weak<Node>, mut orders: mpsc::UnboundedReceiver<(u32, NodeId)>) -> Result<(), String> {
-    while let Some((shard, to)) = orders.recv().await {
-        let replica = node.upgrade().and_then(|node| node.shards.get(ShardId(shard)));
-        if let Some(replica) = replica {
-            // It may have lost the leadership by now.
-            let _ = replica.group().transfer_leader(to).await;
-        }
-    }
-    std::future::pending().await
+/// The node's replicas of the meta group and of its shards.
+pub(crate) fn groups_of(node: &Node) -> Vec<Group> {
+    let shards = node.shards.all().into_iter().map(|shard| shard.group().clone());
+    [node.meta.clone()].into_iter().chain(shards).collect()
+}
+
+/// The contents of `node.json` on a disk.
+pub(crate) fn stored(disk: &SimDisk) -> Option<Stored> {
+    serde_json::from_slice(&disk.read(Path::new("/data/node.json")).ok()?).ok()
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::membership::Step;
+
 /// How often each fault struck at each point.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage(BTreeMap<String, BTreeMap<String, u64>>);
@@ -117,7 +119,10 @@ const DYING: [&str; 4] = ["kill follower", "kill leader", "power off follower", 
 fn reachable() -> impl Iterator<Item = (&'static str, &'static str)> {
     let between = BETWEEN.iter().map(|fault| (*fault, "between steps"));
     let inside = DYING.iter().flat_map(|fault| INSIDE.iter().map(|point| (*fault, *point)));
-    between.chain(inside).chain([("failed sync", "log sync")])
+    let triggered = ["triggered crash", "triggered partition"]
+        .into_iter()
+        .flat_map(|fault| Step::ALL.map(|step| (fault, step.name())));
+    between.chain(inside).chain(triggered).chain([("failed sync", "log sync")])
 }
 
 #[cfg(test)]
@@ -138,6 +143,6 @@ mod tests {
         assert_eq!(rest.missing(), ["kill leader at log sync"]);
         rest.add(&coverage);
         assert_eq!(rest.missing(), Vec::<String>::new());
-        assert_eq!(rest.table().lines().count(), 37);
+        assert_eq!(rest.table().lines().count(), 39);
     }
 }

@@ -180,12 +180,35 @@ impl Injector {
         judged.err().map(|text| cluster.violation(damaged_nodes_stop::NAME, text))
     }
 
-    fn inject(&mut self, fault: &Fault, cluster: &mut Cluster) {
+    /// Takes a machine out of service until [`Self::unpark`].
+    pub(crate) fn park(&mut self, node: usize, power: bool, cluster: &mut Cluster) {
+        cluster.machines[node].parked.set(true);
+        if power {
+            cluster.world.power_off(node);
+        } else if cluster.world.is_up(node) {
+            cluster.world.kill(node);
+        }
+        self.went_down(node, cluster.world.now());
+    }
+
+    /// Starts a machine that was out of service.
+    pub(crate) fn unpark(&mut self, node: usize, cluster: &mut Cluster) {
+        if cluster.machines[node].parked.replace(false) {
+            self.start(node, cluster);
+        }
+    }
+
+    /// Allows late replies during an outage and its aftermath.
+    pub(crate) fn disturbed(&self, from: Duration, to: Duration) {
+        self.recorder.disturbed(from, to + self.aftermath);
+    }
+
+    pub(crate) fn inject(&mut self, fault: &Fault, cluster: &mut Cluster) {
         cluster.world.trace.line("world", format_args!("fault: {fault}"));
         let now = cluster.world.now();
         let end = now + Duration::from_millis(fault.lasts_ms());
         if !matches!(fault, Fault::ClockJump { .. }) {
-            self.recorder.disturbed(now, end + self.aftermath);
+            self.disturbed(now, end);
             self.last_fault = Some(now);
         }
         let done = self.carry_out(fault, now, end, cluster);
@@ -213,7 +236,8 @@ impl Injector {
                         Fault::KillAll { .. } => Crash::Kill,
                         _ => Crash::Power,
                     };
-                    if cluster.world.is_up(node) || matches!(how, Crash::Power) {
+                    let in_service = !cluster.machines[node].parked.get();
+                    if cluster.world.is_up(node) || in_service && matches!(how, Crash::Power) {
                         self.crash(node, how, Duration::from_millis(*down_ms), cluster);
                     }
                 }
@@ -404,6 +428,9 @@ impl Injector {
     }
 
     fn start(&mut self, node: usize, cluster: &mut Cluster) {
+        if cluster.machines[node].parked.get() {
+            return;
+        }
         let now = cluster.world.now();
         if let Some(from) = self.down_since.remove(&node) {
             self.recorder.outage(node, from, now);

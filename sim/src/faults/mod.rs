@@ -5,6 +5,7 @@
 pub(crate) mod coverage;
 pub(crate) mod injector;
 pub(crate) mod planted;
+pub(crate) mod trigger;
 
 use std::fmt;
 

@@ -17,10 +17,18 @@ pub(crate) enum Excuse {
 pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<(), String> {
     let named = match excuse {
         None => return Err(format!("{node} exited unexpectedly: {said}")),
-        Some(Excuse::Damaged) => {
-            ["damaged", "corrupt", "truncated", "missing", "lost", "holds no", "cannot be read", "not a"]
-                .as_slice()
-        }
+        Some(Excuse::Damaged) => [
+            "damaged",
+            "corrupt",
+            "truncated",
+            "missing",
+            "lost",
+            "holds no",
+            "cannot be read",
+            "not a",
+            "back in time",
+        ]
+        .as_slice(),
         Some(Excuse::Wiped) => &["lost its data", "rejoin"],
         Some(Excuse::SyncFails) => &["cannot sync", "WAL failure", "cannot prepare", "cannot fill", "error"],
     };

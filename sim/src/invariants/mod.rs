@@ -12,7 +12,11 @@ pub(crate) mod heals_in_time;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
 pub(crate) mod log_matching;
+pub(crate) mod membership_converges;
+pub(crate) mod no_false_alarms;
 pub(crate) mod nothing_panics;
+pub(crate) mod one_history_per_group;
+pub(crate) mod one_identity_per_raft_id;
 pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
@@ -22,17 +26,20 @@ pub(crate) mod requests_make_progress;
 pub(crate) mod search;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
+pub(crate) mod stale_copies_are_fenced;
 pub(crate) mod surface;
 pub(crate) mod time_follows_clocks;
+pub(crate) mod voters_are_caught_up;
 pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
+pub(crate) mod zone_loss_stops_no_shard;
 
 /// Checked by the `wal`, `raft` and `power` scenarios against their own models.
 pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 25] = [
+pub(crate) const WORDS: [(&str, &str); 32] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -43,7 +50,10 @@ pub(crate) const WORDS: [(&str, &str); 25] = [
     (collections::NAME, "list, sorted set and hash commands are linearizable"),
     (one_lease_holder::NAME, "a lease has at most one holder at a time"),
     (ends_in_time::NAME, "a key with a TTL is readable until it expires and never afterwards"),
-    (damaged_nodes_stop::NAME, "a node exits only after a disk fault, with an error that names the cause"),
+    (
+        damaged_nodes_stop::NAME,
+        "a node exits only after its removal, or after a disk fault with an error that names the cause",
+    ),
     (
         watermarks_keep_order::NAME,
         "snapshots hold only applied entries, applied entries are durable on a majority, and indexes never decrease",
@@ -74,6 +84,19 @@ pub(crate) const WORDS: [(&str, &str); 25] = [
         time_follows_clocks::NAME,
         "ids follow a majority's forward clock step within 10 s and never run ahead of it",
     ),
+    (
+        membership_converges::NAME,
+        "every membership change ends with full redundancy and no joint configuration",
+    ),
+    (voters_are_caught_up::NAME, "a new voter has every entry that was committed before it joined the group"),
+    (one_history_per_group::NAME, "a group is initialized once, and each leader has all committed entries"),
+    (one_identity_per_raft_id::NAME, "a Raft ID is never given to a second node"),
+    (zone_loss_stops_no_shard::NAME, "every shard accepts writes while one of three zones is lost"),
+    (
+        stale_copies_are_fenced::NAME,
+        "a restored directory is fenced within 2 s of reaching a peer that saw a later state",
+    ),
+    (no_false_alarms::NAME, "checksums raise no alarm, and no intact directory is fenced as rolled back"),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

@@ -23,6 +23,11 @@ impl Watermarks {
         self.0.contains_key(&(node, shard))
     }
 
+    /// Forgets a deleted replica. If the shard returns to the node, it starts empty.
+    pub(crate) fn forget(&mut self, node: usize, shard: u32) {
+        self.0.remove(&(node, shard));
+    }
+
     /// Notes where the replica of `shard` on `node` is, in the node's `life`th process.
     pub(crate) fn saw(&mut self, node: usize, life: u32, shard: u32, now: Marks) -> Result<(), String> {
         if now.snapshot > now.applied {

@@ -16,16 +16,17 @@ use weir_checker::{
 use weir_store::{GroupId, Wal, WalOptions};
 
 use crate::{
-    cluster::{Cluster, SEGMENT_BYTES, liveness::Monitor},
+    cluster::{Cluster, SEGMENT_BYTES, liveness::Monitor, stored},
     faults::{injector::Injector, planted::Bug},
     invariants::{
         collections, ends_in_time, equal_state_at_equal_index, heals_in_time, linearizable,
         log_matching::{self, Logs},
         one_lease_holder, replicas_converge, surface,
     },
+    operator::Operator,
     runner::{Options, Verdict},
     scenarios::plan::Plan,
-    workload::{self, GROUPS, Phase, Stage, keys_of_every_shard, recorder::Recorder},
+    workload::{self, GROUPS, Phase, Stage, client::Client, keys_of_every_shard, recorder::Recorder},
     world::{
         World,
         disk::medium::lock,
@@ -75,6 +76,7 @@ struct Run {
     injector: Injector,
     /// Present while progress under the plan's conditions is checked.
     monitor: Option<Monitor>,
+    operator: Option<Operator>,
     healed_in: Option<Duration>,
     counts: (usize, usize, usize),
 }
@@ -89,10 +91,11 @@ impl Run {
         // Behind a plain port there is one way more.
         let there_and_back = if plan.crowd.plain { 2 * there_and_back } else { there_and_back };
         let conditions = plan.worst_conditions();
+        let operator = plan.operator.as_ref().map(|script| Operator::new(script, &cluster));
         let history = History {
             keys: keys.clone(),
             groups: GROUPS.iter().map(|&group| group.to_owned()).collect(),
-            nodes: plan.nodes,
+            nodes: cluster.nodes(),
             // A blocked XREADGROUP goes through the log first.
             late_max: there_and_back
                 + 150_000
@@ -106,7 +109,7 @@ impl Run {
             recorder: Recorder::new(trace.clone(), history),
             trace,
             grid: cluster.world.grid.clone(),
-            nodes: (0..plan.nodes)
+            nodes: (0..cluster.nodes())
                 .map(|node| (cluster.address(node), cluster.world.nodes[node].disk.clone()))
                 .collect(),
             keys,
@@ -126,7 +129,8 @@ impl Run {
             },
             crowd: plan.crowd,
             shards: plan.shards,
-            replicas: plan.cluster().replicas(),
+            replicas: if operator.is_some() { cluster.nodes() } else { cluster.config.replicas() },
+            patience_max: if operator.is_some() { Duration::from_secs(1) } else { Duration::MAX },
             conditions,
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),
@@ -135,7 +139,20 @@ impl Run {
             cuts: Rc::new(Cell::new(0)),
             seed: cluster.world.derived_seed(),
         };
-        cluster.world.add_client("c", stage.clone().run());
+        let console = operator.as_ref().map(|operator| {
+            let nodes = stage.nodes.iter().map(|(address, _)| address.clone()).collect();
+            operator
+                .console
+                .clone()
+                .run(Client::new(nodes, stage.grid.clone(), stage.seed), stage.trace.clone())
+        });
+        let clients = stage.clone();
+        cluster.world.add_client("c", async move {
+            if let Some(console) = console {
+                tokio::task::spawn_local(console);
+            }
+            clients.run().await
+        });
         // The plan begins with the work.
         let injector = Injector::new(Vec::new(), Duration::ZERO, stage.cuts.clone(), stage.recorder.clone());
         Self {
@@ -144,6 +161,7 @@ impl Run {
             stage,
             injector,
             monitor: None,
+            operator,
             healed_in: None,
             counts: (0, 0, 0),
         }
@@ -194,11 +212,22 @@ impl Run {
 
     fn step(&mut self) -> Result<(), Violation> {
         for (node, said) in self.cluster.step()? {
+            if let Some(operator) = &self.operator
+                && operator.exited(node, &said, &mut self.cluster, &mut self.injector)?
+            {
+                continue;
+            }
             if let Some(violation) = self.injector.ended(node, &said, &mut self.cluster) {
                 return Err(violation);
             }
         }
         self.injector.act(&mut self.cluster);
+        if let Some(operator) = &mut self.operator {
+            operator.watch(&mut self.cluster, &mut self.injector)?;
+            if self.stage.phase.get() == Phase::Work {
+                operator.act(&mut self.cluster, &mut self.injector)?;
+            }
+        }
         self.monitor.as_mut().map_or(Ok(()), |monitor| monitor.check(&self.cluster, self.injector.last_fault))
     }
 
@@ -218,6 +247,7 @@ impl Run {
         let mut owners_checked = started;
         while self.cluster.world.now() < end
             || !self.injector.over()
+            || self.operator.as_ref().is_some_and(|operator| !operator.is_done())
             || self.monitor.as_ref().is_some_and(Monitor::awaits_catch_up)
         {
             self.step()?;
@@ -270,7 +300,17 @@ impl Run {
             let name = self.cluster.world.nodes[index].name.clone();
             let disk = self.cluster.world.nodes[index].disk.copy();
             let env = self.cluster.world.bare_env(disk.clone());
-            let (logs, groups) = (logs.clone(), self.plan.shards);
+            let groups =
+                match stored(&disk).map(|stored| stored.local).filter(|local| local.version.is_some()) {
+                    Some(local) => local
+                        .replicas
+                        .iter()
+                        .map(|(shard, replica)| (shard + 1, replica.log))
+                        .chain([(0, 0)])
+                        .collect(),
+                    None => (0..=self.plan.shards).map(|group| (group, group)).collect(),
+                };
+            let logs = logs.clone();
             left.push(name.clone());
             self.cluster.world.add_client(&format!("audit-{name}"), async move {
                 let read = read_log(&env, groups).await?;
@@ -338,13 +378,13 @@ impl Run {
     }
 }
 
-/// Everything that a node's log holds.
-async fn read_log(env: &weir_env::Env, shards: u32) -> Result<Logs, Box<dyn std::error::Error>> {
+/// Everything that a node's log holds. `groups` pairs each Raft group with its group in the WAL.
+async fn read_log(env: &weir_env::Env, groups: Vec<(u32, u32)>) -> Result<Logs, Box<dyn std::error::Error>> {
     let options = WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() };
     let wal = Wal::open(env, Path::new("/data/wal"), options).await?;
     let mut logs = Logs::default();
-    for group in 0..=shards {
-        let log = wal.group(GroupId(group));
+    for (group, log) in groups {
+        let log = wal.group(GroupId(log));
         let state = log.state();
         let first = state.purged.map_or(0, |purged| purged.index + 1);
         let end = state.last.map_or(0, |last| last.index + 1);

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 41] = [
+const TOPICS: [(&str, &str); 48] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -44,6 +44,13 @@ const TOPICS: [(&str, &str); 41] = [
     ("followers_catch_up", "liveness"),
     ("space_is_reclaimed", "disk"),
     ("time_follows_clocks", "time"),
+    ("membership_converges", "membership"),
+    ("voters_are_caught_up", "membership"),
+    ("one_history_per_group", "membership"),
+    ("one_identity_per_raft_id", "membership"),
+    ("zone_loss_stops_no_shard", "membership"),
+    ("stale_copies_are_fenced", "disk"),
+    ("no_false_alarms", "disk"),
     ("one_leader_per_term", "Raft"),
     ("log_matching", "Raft"),
     ("watermarks_keep_order", "Raft"),

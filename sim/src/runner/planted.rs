@@ -39,12 +39,10 @@ impl Bug {
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
-            ServerBug::NoLogPin
-            | ServerBug::ReusedRaftId
-            | ServerBug::RivalGroup
-            | ServerBug::EarlyPromotion
-            | ServerBug::AbandonedJoint
-            | ServerBug::NoFence => Scenario::BusyCatchUp,
+            ServerBug::NoLogPin => Scenario::BusyCatchUp,
+            ServerBug::ReusedRaftId => Scenario::Replace,
+            ServerBug::RivalGroup | ServerBug::EarlyPromotion | ServerBug::AbandonedJoint => Scenario::Join,
+            ServerBug::NoFence => Scenario::StaleCopy,
         }
     }
 
@@ -117,12 +115,12 @@ impl Bug {
             ServerBug::KeepTheEnded => &["one_lease_holder"],
             ServerBug::IgnoreFreeSpace => &["space_is_reclaimed"],
             ServerBug::FixedTimeouts => &["requests_make_progress", "leaders_are_stable"],
-            ServerBug::NoLogPin
-            | ServerBug::ReusedRaftId
-            | ServerBug::RivalGroup
-            | ServerBug::EarlyPromotion
-            | ServerBug::AbandonedJoint
-            | ServerBug::NoFence => &["followers_catch_up"],
+            ServerBug::NoLogPin => &["followers_catch_up"],
+            ServerBug::ReusedRaftId => &["one_identity_per_raft_id"],
+            ServerBug::RivalGroup => &["one_history_per_group"],
+            ServerBug::EarlyPromotion => &["voters_are_caught_up"],
+            ServerBug::AbandonedJoint => &["membership_converges"],
+            ServerBug::NoFence => &["stale_copies_are_fenced"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

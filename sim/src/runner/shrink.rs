@@ -4,6 +4,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use crate::{
     faults::planted::Bug,
+    operator::script::Action,
     runner::subprocess,
     scenarios::{Scenario, plan::Plan},
     workload::Crowd,
@@ -64,7 +65,13 @@ fn size(plan: &Plan) -> String {
         + crowd.waiters
         + crowd.scratchers;
     let calls = plan.calls_max.map_or_else(|| "all".to_owned(), |most| most.to_string());
-    format!("{} faults, {clients} clients, {calls} calls", plan.faults.len())
+    format!("{} faults, {clients} clients, {calls} calls", plan.faults.len() + triggers(plan).len())
+}
+
+/// The positions of the faults in the operator's script.
+fn triggers(plan: &Plan) -> Vec<usize> {
+    let actions = plan.operator.iter().flat_map(|script| &script.actions).enumerate();
+    actions.filter(|(_, action)| matches!(action, Action::Arm(_))).map(|(at, _)| at).collect()
 }
 
 /// One run a try, in a process of its own.
@@ -116,6 +123,9 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
             }
         }
         piece /= 2;
+    }
+    for at in triggers(&plan).into_iter().rev() {
+        keep(&mut plan, &|plan| _ = plan.operator.as_mut().map(|script| script.actions.remove(at)));
     }
     // Whole kinds of clients, then all but one of a kind.
     let kinds: [fn(&mut Crowd) -> &mut usize; 8] = [

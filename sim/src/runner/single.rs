@@ -56,6 +56,10 @@ pub(crate) fn run(
         eprintln!("scenario {} has no plan to override; omit --nodes and --seconds", scenario.name());
         return ExitCode::from(2);
     };
+    if plan.operator.is_some() && nodes.is_some() {
+        eprintln!("scenario {} chooses its own nodes; omit --nodes", scenario.name());
+        return ExitCode::from(2);
+    }
     plan.bug = bug;
     if let Some(nodes) = nodes {
         plan.nodes = usize::from(nodes);

@@ -3,6 +3,7 @@
 //! Nothing runs here. `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
 
 mod blocking;
+mod builder;
 mod busy_catch_up;
 mod clock_jumps;
 mod collections;
@@ -11,6 +12,7 @@ mod exactly_once;
 mod expiry;
 mod failover;
 mod groups;
+mod join;
 mod large_values;
 mod leadership_transfer;
 mod leases;
@@ -23,13 +25,17 @@ mod plain_port;
 pub(crate) mod plan;
 mod power_loss;
 mod refs;
+mod remove;
+mod replace;
 mod slow_cluster;
 mod slow_disk;
 mod small_disk;
 mod smoke;
 mod snapshot_catch_up;
+mod stale_copy;
 mod transactions;
 mod wait;
+mod zone_loss;
 
 use clap::ValueEnum;
 use rand::{Rng, rngs::StdRng};
@@ -107,6 +113,18 @@ pub(crate) enum Scenario {
     BusyCatchUp,
     /// Links fail permanently while some node still reaches a majority.
     PartialNetwork,
+    /// Nodes join and shards gain replicas, with faults at each step.
+    Join,
+    /// Live and dead nodes are drained and removed, with faults at each step.
+    Remove,
+    /// Wiped and damaged nodes are replaced, with faults at each step.
+    Replace,
+    /// A node starts from an old copy of its data directory.
+    #[value(alias = "stale-copy")]
+    StaleCopy,
+    /// One of three zones fails, also during a membership change.
+    #[value(alias = "zone-loss")]
+    ZoneLoss,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -128,11 +146,11 @@ impl Scenario {
 
     /// What a seed draws; `None` for scenarios that test a part of the server, which draw as they go. Acts follow each
     /// other, all with the clients of the first, until there is work for most of [`RUN_MS`]; of the last one only what
-    /// fits.
+    /// fits. A plan with an operator has one act, which ends with its script.
     pub(crate) fn plan(self, seed: u64) -> Option<Plan> {
         let mut rng = Plan::rng(seed);
         let mut plan = self.act(seed, &mut rng)?;
-        while plan.work_ms < WORK_MS_MIN {
+        while plan.operator.is_none() && plan.work_ms < WORK_MS_MIN {
             let act = self.act(seed, &mut rng)?;
             let from_ms = plan.work_ms;
             let fits = |planned: &Planned| from_ms + planned.at_ms + planned.fault.lasts_ms() < WORK_MS_MIN;
@@ -179,6 +197,11 @@ impl Scenario {
             Self::SmallDisk => small_disk::draw,
             Self::BusyCatchUp => busy_catch_up::draw,
             Self::PartialNetwork => partial_network::draw,
+            Self::Join => join::draw,
+            Self::Remove => remove::draw,
+            Self::Replace => replace::draw,
+            Self::StaleCopy => stale_copy::draw,
+            Self::ZoneLoss => zone_loss::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);
@@ -234,7 +257,7 @@ mod tests {
         for scenario in Scenario::value_variants() {
             let Some(plan) = scenario.plan(7) else { continue };
             assert_eq!(Some(&plan), scenario.plan(7).as_ref());
-            assert!(plan.work_ms >= WORK_MS_MIN && !plan.faults.is_empty());
+            assert!(plan.operator.is_some() || plan.work_ms >= WORK_MS_MIN && !plan.faults.is_empty());
             // Shorter by an act at least, or the first was long enough.
             let first = scenario.act(7, &mut Plan::rng(7)).unwrap();
             assert!(first.faults == plan.faults[..first.faults.len()]);

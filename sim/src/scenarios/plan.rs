@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::ClusterConfig,
     faults::{Fault, Planned, planted::Bug},
+    operator::script::Script,
     scenarios::Scenario,
     workload::{Crowd, Mix},
     world::conditions::Conditions,
@@ -35,6 +36,9 @@ pub(crate) struct Plan {
     /// The environment of the whole run. Without it: a LAN, large fast disks, and settings for small files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) conditions: Option<Conditions>,
+    /// Membership changes. The clients work until the last one is done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) operator: Option<Script>,
     /// In the order in which they strike.
     pub(crate) faults: Vec<Planned>,
     /// Calls of all clients together, then they only wait; for cutting a run down.
@@ -78,6 +82,7 @@ impl Plan {
             },
             settings: Vec::new(),
             conditions: None,
+            operator: None,
             faults: Vec::new(),
             calls_max: None,
             bug: None,
@@ -112,6 +117,7 @@ impl Plan {
             plain_port: self.crowd.plain,
             settings: self.settings.clone(),
             conditions: self.conditions,
+            layout: self.operator.as_ref().map(|script| script.layout.clone()).unwrap_or_default(),
         }
     }
 
@@ -163,6 +169,9 @@ impl Plan {
                     "line {line}: {field} is {value}, but must be between {least} and {most}"
                 ));
             }
+        }
+        if let Some(script) = &plan.operator {
+            script.validate(plan.nodes).map_err(|error| format!("line {}: {error}", line_of("operator")))?;
         }
         Ok(plan)
     }

@@ -93,11 +93,13 @@ pub(crate) struct Stage {
     pub(crate) leases: Vec<String>,
     pub(crate) crowd: Crowd,
     pub(crate) shards: u32,
-    /// Replicas per shard.
+    /// The most replicas that a shard can have.
     pub(crate) replicas: usize,
     pub(crate) conditions: Option<Conditions>,
     /// How long the conditions may delay a write. Added to the timeouts of clients.
     pub(crate) write_time: Duration,
+    /// Limits the timeouts of clients, so that a lost reply does not idle one for most of a short run.
+    pub(crate) patience_max: Duration,
     pub(crate) reports: Rc<RefCell<Reports>>,
     pub(crate) calls_max: Option<u64>,
     /// The planted bug that is in the clients, if that one is planted.
@@ -210,7 +212,7 @@ impl Worker {
         let seed = stage.seed.wrapping_add(0x9e37_79b9_7f4a_7c15u64.wrapping_mul(u64::from(number) + 1));
         let nodes = stage.nodes.iter().map(|(address, _)| address.clone()).collect();
         let mut client = Client::new(nodes, stage.grid.clone(), seed);
-        client.patience += stage.write_time;
+        client.patience = client.patience.min(stage.patience_max) + stage.write_time;
         if stage.crowd.plain {
             client.set_plain();
         }

@@ -198,6 +198,13 @@ impl SimDisk {
         lock(&self.0).medium = Medium::default();
     }
 
+    /// Replaces all files with those of `backup`.
+    pub(crate) fn restore(&self, backup: &Self) {
+        let files = lock(&backup.0).medium.copy();
+        self.wipe();
+        lock(&self.0).medium = files;
+    }
+
     fn keep_copy(&self) {
         let mut state = lock(&self.0);
         let copy = state.medium.copy();

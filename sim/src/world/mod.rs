@@ -65,13 +65,6 @@ pub(crate) struct Node {
     starts: u32,
 }
 
-impl Node {
-    /// How often its software was started.
-    pub(crate) fn starts(&self) -> u32 {
-        self.starts
-    }
-}
-
 /// All machines and the network between them.
 pub(crate) struct World {
     sim: turmoil::Sim<'static>,

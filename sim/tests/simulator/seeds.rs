@@ -29,6 +29,13 @@ fn a_cluster_survives_power_losses() {
 }
 
 #[test]
+fn membership_changes_survive_faults_at_their_steps() {
+    for scenario in ["join", "remove", "replace", "stale_copy", "zone_loss"] {
+        passes(scenario, "1..2");
+    }
+}
+
+#[test]
 fn the_wal_survives_crashes_and_disk_faults() {
     passes("wal", "1..6");
 }
@@ -74,5 +81,15 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn a_full_run_repeats_byte_for_byte() {
         expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
+        expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn membership_bugs_are_detected() {
+        for bug in ["reused-raft-id", "rival-group", "early-promotion", "abandoned-joint", "no-fence"] {
+            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+        }
     }
 }

@@ -1,0 +1,95 @@
+//! One machine of a cluster: its settings, and access to the server that runs on it.
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::{Arc, Weak},
+};
+
+use tokio::sync::mpsc;
+use weir_cluster::ShardId;
+use weir_config::Config;
+use weir_env::Env;
+use weir_raft::NodeId;
+use weir_server::{
+    node::Node,
+    runtime::{RunningNode, start_node},
+};
+
+/// The state that the simulator shares with the machine's process.
+pub(crate) struct Machine {
+    /// The settings of the next start.
+    pub(crate) config: RefCell<Config>,
+    /// The machine is out of service, so the end of a fault does not restart it.
+    pub(crate) parked: Cell<bool>,
+    /// The Raft ID whose directory was damaged or restored from a copy.
+    pub(crate) tampered: Cell<Option<NodeId>>,
+    /// How often a node has started here.
+    pub(super) starts: Cell<u32>,
+    /// Weak, because a crash must drop everything that the process held.
+    node: RefCell<Weak<Node>>,
+    transfers: RefCell<Option<mpsc::UnboundedSender<(u32, NodeId)>>>,
+}
+
+impl Machine {
+    pub(super) fn new(config: Config) -> Rc<Self> {
+        Rc::new(Self {
+            config: RefCell::new(config),
+            parked: Cell::default(),
+            tampered: Cell::default(),
+            starts: Cell::default(),
+            node: RefCell::default(),
+            transfers: RefCell::default(),
+        })
+    }
+
+    pub(super) fn node(&self) -> Option<Arc<Node>> {
+        self.node.borrow().upgrade()
+    }
+
+    /// Asks the process to transfer its leadership of `shard`. Returns `false` if it does not run.
+    pub(super) fn transfer(&self, shard: u32, to: NodeId) -> bool {
+        self.transfers.borrow().as_ref().is_some_and(|transfers| transfers.send((shard, to)).is_ok())
+    }
+
+    /// Returns a new process. Like the `weir` binary, it starts the node again if `--replace` can repair it.
+    pub(super) fn boot(self: Rc<Self>, env: Env) -> impl Future<Output = Result<(), String>> {
+        self.node.take();
+        let config = self.config.borrow().clone();
+        async move {
+            loop {
+                let running =
+                    start_node(env.clone(), config.clone()).await.map_err(|error| error.to_string())?;
+                let end = self.serve(&running).await;
+                if end.is_ok() || !running.wants_repair() {
+                    return end;
+                }
+                self.node.take();
+                running.release().await;
+            }
+        }
+    }
+
+    async fn serve(&self, running: &RunningNode) -> Result<(), String> {
+        self.node.replace(Arc::downgrade(running.node()));
+        self.starts.set(self.starts.get() + 1);
+        let (sender, transfers) = mpsc::unbounded_channel();
+        self.transfers.replace(Some(sender));
+        tokio::select! {
+        end = running.stopped() => return end,
+        () = running.asked_to_stop() => {}
+        () = transfer_leaders(running.node(), transfers) => {}
+        }
+        running.shutdown().await;
+        Ok(())
+    }
+}
+
+async fn transfer_leaders(node: &Node, mut transfers: mpsc::UnboundedReceiver<(u32, NodeId)>) {
+    while let Some((shard, to)) = transfers.recv().await {
+        if let Some(replica) = node.shards.get(ShardId(shard)) {
+            // It may have lost the leadership by now.
+            let _ = replica.group().transfer_leader(to).await;
+        }
+    }
+}

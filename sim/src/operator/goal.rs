@@ -1,0 +1,110 @@
+//! The cluster that the operator has asked for, kept independently of the cluster map.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_admin::Operation;
+use weir_cluster::{
+    ids::META,
+    level::Level,
+    map::{ClusterMap, membership::NodeState},
+};
+
+use crate::{
+    cluster::{Cluster, groups_of},
+    invariants::membership_converges::{check_redundancy, check_replica},
+};
+
+pub(super) struct Goal {
+    /// The machine of each member, by name.
+    pub(super) members: BTreeMap<String, usize>,
+    drained: BTreeSet<String>,
+    replicas: usize,
+}
+
+impl Goal {
+    pub(super) fn new(cluster: &Cluster) -> Self {
+        let members = (0..cluster.config.nodes).map(|index| (cluster.world.nodes[index].name.clone(), index));
+        Self { members: members.collect(), drained: BTreeSet::new(), replicas: cluster.config.replicas() }
+    }
+
+    pub(super) fn apply(&mut self, operation: &Operation) {
+        match operation {
+            Operation::Drain(name) => _ = self.drained.insert(name.clone()),
+            Operation::Undrain(name) => _ = self.drained.remove(name),
+            Operation::Remove(name) => {
+                self.members.remove(name);
+                if self.members.len() < 5 {
+                    self.replicas = self.replicas.min(3);
+                }
+            }
+            Operation::Rebalance { replicas: Some(count) } => self.replicas = *count as usize,
+            Operation::Rebalance { replicas: None } | Operation::Finalize { .. } => {}
+        }
+    }
+
+    pub(super) fn includes(&self, machine: usize) -> bool {
+        self.members.values().any(|member| *member == machine)
+    }
+
+    /// Returns the first difference from the goal. Machines that the operator has stopped are not inspected.
+    pub(super) fn check(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), String> {
+        self.check_map(cluster, map)?;
+        (0..cluster.nodes()).filter(|index| !cluster.machines[*index].parked.get()).try_for_each(|index| {
+            self.check_node(cluster, map, index)
+                .map_err(|text| format!("{}: {text}", cluster.world.nodes[index].name))
+        })
+    }
+
+    fn check_map(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), String> {
+        if let Some((group, moving)) = map.membership.moves.first_key_value() {
+            return Err(format!("group {group} is still moving to {:?}", moving.goal));
+        }
+        let found = (map.level(), map.nodes.len(), map.replication());
+        let wanted = (Level::NEWEST, self.members.len(), self.replicas);
+        if found != wanted {
+            return Err(format!("level, nodes and replicas are {found:?} instead of {wanted:?}"));
+        }
+        let mut active = BTreeSet::new();
+        for node in &map.nodes {
+            let state =
+                if self.drained.contains(&node.name) { NodeState::Draining } else { NodeState::Active };
+            if node.details.state != state
+                || cluster.machine_of(map, node.number) != self.members.get(&node.name).copied()
+            {
+                return Err(format!("{} is {:?} on host {}", node.name, node.details.state, node.peer_host));
+            }
+            active.extend(state.takes_replicas().then_some(node.number));
+        }
+        map.groups().try_for_each(|group| {
+            check_redundancy(&map.voters(group).into_iter().collect(), &active, self.replicas)
+                .map_err(|text| format!("group {group} {text}"))
+        })
+    }
+
+    fn check_node(&self, cluster: &Cluster, map: &ClusterMap, index: usize) -> Result<(), String> {
+        if !self.includes(index) {
+            return Err("still runs after its removal".to_owned());
+        }
+        let node = cluster.node(index).filter(|node| node.has_been_ready()).ok_or("is not ready")?;
+        if node.topology.view().map.epoch < map.epoch {
+            return Err("has an old cluster map".to_owned());
+        }
+        let replicas = groups_of(&node);
+        for group in map.groups() {
+            let wanted = group == META || map.holds(node.number(), group);
+            match (replicas.iter().find(|replica| replica.id() == group), wanted) {
+                (Some(replica), true) if *replica.tail_lost().borrow() => {
+                    return Err(format!("group {group} has not recovered from a power loss"));
+                }
+                (Some(replica), true) => {
+                    check_replica(&replica.configuration().1, &map.voters(group).into_iter().collect())
+                        .map_err(|text| format!("group {group} {text}"))?;
+                }
+                (Some(_), false) => return Err(format!("still has a replica of group {group}")),
+                (None, true) => return Err(format!("has no replica of group {group}")),
+                (None, false) => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+//! Nodes are drained and removed, alive or dead, and shards return to a node that they had left.
+
+use rand::{Rng, rngs::StdRng};
+use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
+
+use super::{
+    builder::{Builder, name},
+    plan::Plan,
+};
+use crate::operator::script::Action;
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    match rng.random_range(0..8u32) {
+        0 | 1 => alive(Builder::new(plan, rng, 4)),
+        2 | 3 => dead(Builder::new(plan, rng, 4)),
+        4..7 => leave_and_return(Builder::new(plan, rng, 4)),
+        _ => while_one_is_down(Builder::new(plan, rng, 3)),
+    }
+}
+
+fn alive(mut script: Builder) {
+    script.maybe_defer_syncs();
+    script.maybe_upgrade();
+    let node = script.founder();
+    script.operate(Remove(name(node)));
+}
+
+fn dead(mut script: Builder) {
+    script.maybe_upgrade();
+    let node = script.founder();
+    if script.chance(0.3) {
+        script.begin(Drain(name(node)));
+    }
+    script.stop(node);
+    script.operate(Remove(name(node)));
+    // It has to learn of its removal and exit.
+    script.push(Action::Start(node));
+    script.push(Action::Converge);
+}
+
+fn leave_and_return(mut script: Builder) {
+    script.maybe_defer_syncs();
+    let node = script.rng.random_range(0..3);
+    if script.chance(0.5) {
+        script.begin(Drain(name(node)));
+    } else {
+        script.operate(Drain(name(node)));
+    }
+    script.push(Action::Command(Undrain(name(node))));
+    if script.plan.shards > 1 && script.chance(0.5) {
+        script.operate(Rebalance { replicas: None });
+    } else {
+        let other = (node + script.rng.random_range(1..4)) % 4;
+        script.operate(Drain(name(other)));
+    }
+}
+
+/// A node returns to a cluster in which one or both of the peers that it knew are gone.
+fn while_one_is_down(mut script: Builder) {
+    let absent = script.founder();
+    script.stop(absent);
+    for offset in 1..=script.rng.random_range(1..=2) {
+        script.join();
+        script.operate(Remove(name((absent + offset) % 3)));
+    }
+    script.push(Action::Start(absent));
+    script.push(Action::Converge);
+}

@@ -1,0 +1,42 @@
+//! One of three zones loses its power or its network, and then returns or is rebuilt.
+
+use rand::{Rng, rngs::StdRng};
+use weir_admin::Operation::{Drain, Rebalance};
+
+use super::{
+    builder::{Builder, name},
+    plan::Plan,
+};
+use crate::{operator::script::Action, world::pick};
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    // Neighbors share a zone, so a placement that ignores zones fails.
+    let zones = *pick(rng, &["aabc", "aabc", "aabbc", "aaabc"]);
+    let grows = rng.random_bool(0.4);
+    let mut script = Builder::new(plan, rng, zones.len() - usize::from(grows));
+    script.script().layout.zones = zones.chars().map(String::from).collect();
+    if grows {
+        script.join();
+        script.operate(Rebalance { replicas: None });
+    } else if script.chance(0.6) {
+        script.begin(Drain(name(0)));
+    }
+
+    let (zone, power) = (*pick(script.rng, &["a", "a", "b", "c"]), script.chance(0.6));
+    script.push(Action::LoseZone { zone: zone.to_owned(), power });
+    script.sleep(0..800);
+    if power {
+        let rebuild = grows && script.chance(0.6);
+        for (machine, _) in zones.match_indices(zone) {
+            if rebuild {
+                script.push(Action::Wipe(machine));
+                script.replace(machine, machine);
+            } else {
+                script.push(Action::Start(machine));
+            }
+        }
+    } else {
+        script.push(Action::Reconnect);
+    }
+    script.push(Action::Converge);
+}
