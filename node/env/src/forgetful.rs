@@ -180,10 +180,11 @@ impl Disk for ForgetfulDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if dir_of(from) != dir_of(to) {
-            return Err(io::Error::new(
-                ErrorKind::Unsupported,
-                "the test disk only supports renames within a directory",
-            ));
+            // A move between directories is durable at once.
+            self.sync_dir(&dir_of(from))?;
+            self.sync_dir(&dir_of(to))?;
+            self.names.lock().seen.retain(|seen, _| !seen.starts_with(from) && seen != to);
+            return self.below.rename(from, to);
         }
         let mut names = self.names.lock();
         let inode = names.find(from)?;
