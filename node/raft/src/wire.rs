@@ -327,6 +327,37 @@ mod tests {
         }
     }
 
+    /// These bytes come from openraft's `Serialize`. If an upgrade of openraft changes them, convert through own types.
+    #[test]
+    fn openraft_types_keep_the_bytes_of_format_level_1() {
+        use crate::snapshot_file::{Label, Origin};
+        use crate::types::{SnapshotMeta, StoredMembership};
+        use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
+        use openraft::raft::{VoteRequest, VoteResponse};
+
+        #[track_caller]
+        fn frozen<T: Serialize + DeserializeOwned>(value: T, bytes: &[u8]) {
+            assert_eq!(to_bytes(&value), bytes);
+            assert_eq!(to_bytes(&from_bytes::<T>("value", bytes).unwrap()), bytes);
+        }
+        let (vote, last) = (Vote::new(5, 2), Some(id(4, 9)));
+        assert_eq!(encode_vote(&vote)[..], [5, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
+        frozen(VoteRequest::<TypeConfig>::new(vote, last), &[5, 1, 2, 0, 1, 4, 9, 0]);
+        frozen(VoteResponse::<TypeConfig>::new(vote, last, true), &[5, 1, 2, 0, 1, 1, 4, 9]);
+        frozen(TransferLeaderRequest::<TypeConfig>::new(vote, 3, last), &[5, 1, 2, 0, 3, 1, 4, 9]);
+        let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
+        frozen::<TransferLeaderResponse<TypeConfig>>(Err(behind), &[1, 1, 1, 4, 9, 0]);
+
+        let nodes = BTreeMap::from([(1, "a"), (2, "b"), (3, "c")].map(|(n, addr)| (n, BasicNode::new(addr))));
+        let joint = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2])], nodes).unwrap();
+        let joint_bytes = [2, 2, 1, 2, 1, 2, 3, 1, 1, b'a', 2, 1, b'b', 3, 1, b'c'];
+        frozen(joint.clone(), &joint_bytes);
+        let meta =
+            SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(Some(id(3, 6)), joint) };
+        let label = Label { meta, origin: Origin { node: 7, draw: 8 } };
+        frozen(label, &[&[1, 4, 9, 1, 3, 6][..], &joint_bytes, &[0, 7, 8]].concat());
+    }
+
     #[test]
     fn a_newer_version_is_named() {
         let error = decode_append(Bytes::from_static(&[9])).unwrap_err();

@@ -2,6 +2,8 @@
 //! every node. It holds what must be agreed: who the nodes are, which shards exist, where their replicas stand,
 //! and the settings of the whole cluster. Who leads a shard is not here: that is soft state (`topology.rs`).
 
+#[cfg(test)]
+mod frozen;
 pub mod membership;
 
 use crate::acl::directory::{UserChange, Users};
