@@ -24,6 +24,7 @@ mod log_store;
 mod lost_tail;
 mod machine;
 mod network;
+pub mod offline;
 mod peer_server;
 mod peers;
 mod propose;

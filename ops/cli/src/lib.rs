@@ -11,6 +11,7 @@ mod flags;
 mod init;
 mod operations;
 mod progress;
+mod recover;
 mod session;
 mod status;
 mod table;
@@ -31,6 +32,7 @@ pub fn commands() -> Vec<Command> {
         operations::rebalance(),
         operations::upgrade(),
         verify::command(),
+        recover::command(),
         consumers::command(),
         completions::command(),
     ]
@@ -51,6 +53,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "consumers" => return consumers::run(matches),
         "init" => block_on(init::run(matches)),
         "verify" => block_on(verify::run(matches)),
+        "recover" => block_on(recover::run(matches)),
         "status" => block_on(status::run(matches)),
         _ => block_on(change::run(operations::parse(name, matches)?, matches)),
     };
