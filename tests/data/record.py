@@ -1,0 +1,151 @@
+#!/usr/bin/env python3
+"""Records a data directory that every later version must open, and the replies that it must then give.
+
+Usage: tests/data/record.py WEIR_BINARY tests/data/level-N
+
+Every feature is written twice: before a snapshot, and after it, where only the log has it. The node is then killed.
+level-1 was recorded with release 0.1.0 (f36dcb2). Never record a released level again.
+"""
+
+import re
+import shlex
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import redis
+
+PORT = 11431  # Also in tests/tests/cluster/upgrade.rs: a node cannot change its port at level 1.
+FUTURE_MS = 32503680000000
+MANY = [f"m{n}" for n in range(600)]
+
+# "%" stands for the key prefix.
+WRITES = f"""
+SET %string hello; APPEND %string -world; SETRANGE %string 0 J; INCRBY %counter 41; INCRBYFLOAT %float 1.5
+SET %large {"abcdefgh" * 200}; MSET %a 1 %b 2 %deleted 3; MSETEX 1 %ends 4 NX PXAT {FUTURE_MS}
+RENAME %a %renamed; DEL %deleted; PEXPIREAT %counter {FUTURE_MS}; EXPIRE %b 1000; PERSIST %b; SET %expired 1 PX 1
+HSET %hash a 1 b 2 c 3; HDEL %hash c; HINCRBY %hash a 4; HPEXPIREAT %hash {FUTURE_MS} FIELDS 1 b
+SADD %set a b c d e; SPOP %set; SADD %integers 3 1 2; SUNIONSTORE %union %set %integers
+ZADD %zset 1 a 2.5 b -inf c; ZINCRBY %zset 3 a; ZUNIONSTORE %zunion 2 %zset %integers; ZPOPMAX %zunion
+RPUSH %list c a b d; LMOVE %list %moved RIGHT LEFT; LINSERT %list BEFORE a e; SORT %list ALPHA STORE %sorted
+HSET %large-hash {" ".join(MANY)}; SADD %large-set {" ".join(MANY)}; RPUSH %large-list {" ".join(MANY)}
+ZADD %large-zset {" ".join(f"{n % 7} {member}" for n, member in enumerate(MANY))}
+{";".join(f"XADD %stream {n}-1 f{n % 3} {n}" for n in range(1, 121))}
+XGROUP CREATE %stream g 0; XGROUP CREATE %stream late $; XGROUP SETID %stream late 50-1
+XGROUP CREATECONSUMER %stream late idle; XREADGROUP GROUP g ann COUNT 12 STREAMS %stream >
+XACK %stream g 3-1; XCLAIM %stream g bob 0 4-1; XAUTOCLAIM %stream g bob 0 5-1 COUNT 1
+XREADGROUP GROUP g cat COUNT 1 CLAIM 0 STREAMS %stream >; XNACK %stream g FAIL IDS 1 6-1
+XDEL %stream 7-1; XDELEX %stream DELREF IDS 1 8-1; XACKDEL %stream g IDS 1 9-1
+XTRIM %stream MINID 2; XTRIM %stream MINID 3 DELREF; XSETID %stream 500-0
+XGROUP CREATE %empty g $ MKSTREAM; XREADGROUP GROUP g ann BLOCK 1 STREAMS %empty >
+XADD %idmp 1-1 n 0; XCFGSET %idmp IDMP-DURATION 86400 IDMP-MAXSIZE 50; XIDMPRECORD %idmp p zero 1-1
+XADD %idmp IDMP p one * n 1; XADD %idmp IDMP p one * n 1; XADD %idmp IDMPAUTO q * n 2
+XADD %retained {FUTURE_MS}-1 n 1; XCFGSET %retained RETAIN-MAXLEN 1000 RETAIN-DURATION 604800
+COPY %hash %copy; MULTI; INCR %transaction; EXEC; WATCH %transaction; MULTI; INCR %transaction; EXEC
+EVAL "return redis.call('SET', KEYS[1], 'from a script')" 1 %scripted
+"""
+
+READS = {
+    "string": "GET {}",
+    "hash": "HGETALL {}",
+    "set": "SORT_RO {} ALPHA",
+    "zset": "ZRANGE {} 0 -1 WITHSCORES",
+    "list": "LRANGE {} 0 -1",
+    "stream": "XINFO STREAM {} FULL COUNT 0",
+}
+
+
+def call(node: redis.Connection, *arguments: object) -> object:
+    node.send_command(*arguments)
+    return node.read_response()
+
+
+def show(reply: object) -> str:
+    """Formats a reply as the Rust harness does."""
+    if isinstance(reply, list):
+        return f"[{', '.join(map(show, reply))}]"
+    if isinstance(reply, bytes):
+        return reply.decode()
+    return "nil" if reply is None else str(reply)
+
+
+def library(name: str) -> str:
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return 7 end)"
+
+
+def write(node: redis.Connection, name: str) -> list[str]:
+    """Uses every feature, and returns the commands that read the results."""
+    prefix = f"{{{name}}}"
+    for command in re.split("[;\n]", WRITES.strip().replace("%", prefix)):
+        call(node, *shlex.split(command))
+    for key in ("stream", "hash"):
+        call(node, "RESTORE", f"{prefix}restored-{key}", 0, call(node, "DUMP", prefix + key))
+    call(node, "ACL", "SETUSER", name, "on", ">password", f"~{prefix}*", "&news", "+@read", "-hgetall")
+    sha = show(call(node, "SCRIPT", "LOAD", f"return '{name}'"))
+    call(node, "FUNCTION", "LOAD", library(name))
+    time.sleep(0.3)  # Lets the node log the expiry.
+    reads = [f"ACL GETUSER {name}", f"EVALSHA {sha} 1 {prefix}", f"FCALL {name} 1 {prefix}"]
+    for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
+        reads.append(READS[show(call(node, "TYPE", key))].format(key))
+    reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
+    return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
+
+
+@contextmanager
+def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Connection]:
+    flags = f"--name n1 --port {PORT} --cluster n1=127.0.0.1:{PORT} --shards 2 --wal-segment-bytes 1mb"
+    command = [weir, "start", "--dir", str(data), "--snapshot-log-bytes", snapshot_log_bytes, *flags.split()]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        try:
+            if not any(line.startswith(b"ready ") for line in process.stdout or ()):
+                sys.exit("the node did not start")
+            yield redis.Connection(host="127.0.0.1", port=PORT, protocol=2)
+        finally:
+            process.kill()
+
+
+def record(weir: str, data: Path) -> str:
+    with running(weir, data, "1") as node:
+        reads = write(node, "snapshot")
+        call(node, "SAVE")
+        # SAVE leaves out the meta group, which takes a snapshot after 1 MiB of log.
+        for n in range(12):
+            call(node, "FUNCTION", "LOAD", "REPLACE", library("padding") + " " * (100_000 + n))
+        call(node, "FUNCTION", "DELETE", "padding")
+        time.sleep(2)
+    if not any(b"register_function" in file.read_bytes() for file in data.glob("groups/0/snapshot-*")):
+        sys.exit("the meta group took no snapshot")
+    with running(weir, data, "64mb") as node:
+        reads += [*write(node, "log"), "DBSIZE"]
+        replies = "".join(f"{command} => {show(call(node, *command.split()))}\n" for command in reads)
+    # The deduplication window ends a day after the recording.
+    return re.sub(r"(ids-tracked, )\d+", r"\1?", replies)
+
+
+def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uid, member.gid, member.uname, member.gname, member.mtime = 0, 0, "", "", 0
+    return member
+
+
+def main() -> None:
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    weir, out = sys.argv[1], Path(sys.argv[2])
+    if out.exists():
+        sys.exit(f"{out} exists; a recording is never replaced")
+    with tempfile.TemporaryDirectory() as name:
+        root = Path(name)
+        (root / "replies.txt").write_text(record(weir, root / "n1"))
+        out.mkdir()
+        with tarfile.open(out / "node.tar.gz", "w:gz") as archive:
+            for member in ("n1", "replies.txt"):
+                archive.add(root / member, member, filter=anonymous)
+
+
+if __name__ == "__main__":
+    main()
