@@ -84,11 +84,15 @@ pub async fn connect(auth: &Authenticator, io: BoxIo, certified: bool) -> Result
     let channel = handshake.state.get_handshake_hash().to_vec();
     let mut stream = handshake.finish()?;
 
+    // A member also uses this handshake, to reach one that has missed its join. Its `requirepass` may be outdated.
+    let admins = auth.admins();
+    let current = admins.as_ref().and_then(|admins| admins.hashes(&own.user).last());
+    let password_hash = current.or(own.password_hash.as_ref());
     let mut keys = Vec::new();
     let respond = |challenge: &Challenge| {
         let secret = match challenge.kind {
             SecretKind::Cluster => own.cluster_secret.as_ref()?,
-            SecretKind::Password => own.password_hash.as_ref()?,
+            SecretKind::Password => password_hash?,
         };
         let (exchange, message) = Exchange::start(Side::Dialer, secret, &*auth.rng);
         let key = exchange.finish(&challenge.message, &channel)?;
@@ -101,7 +105,7 @@ pub async fn connect(auth: &Authenticator, io: BoxIo, certified: bool) -> Result
 
     let has_credential = own.cluster_secret.is_some()
         || own.password_hash.is_some()
-        || auth.admins().is_some_and(|admins| !admins.anonymous);
+        || admins.is_some_and(|admins| !admins.anonymous);
     match receive(&mut stream).await? {
         Verdict::Proven(proof) if keys.iter().any(|key| key.verify(Side::Acceptor, &proof)) => Ok(stream),
         Verdict::Waived if certified || !has_credential => Ok(stream),
@@ -153,10 +157,8 @@ pub async fn accept(
 }
 
 fn challenge(auth: &Authenticator, admins: &Admins, user: &str) -> (Vec<Exchange>, Vec<Challenge>) {
-    // During bootstrap only the default user exists, whatever `join-user` says.
-    let hashes = admins.passwords.get(user.as_bytes()).or_else(|| admins.passwords.get(&b"default"[..]));
     let passwords =
-        hashes.into_iter().flatten().rev().take(PASSWORDS_MAX).map(|hash| (SecretKind::Password, hash));
+        admins.hashes(user).iter().rev().take(PASSWORDS_MAX).map(|hash| (SecretKind::Password, hash));
     let secrets = auth.own.cluster_secret.iter().map(|secret| (SecretKind::Cluster, secret)).chain(passwords);
     let started = secrets.map(|(kind, secret)| {
         let (exchange, message) = Exchange::start(Side::Acceptor, secret, &*auth.rng);

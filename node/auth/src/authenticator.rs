@@ -33,6 +33,14 @@ pub struct Admins {
     pub anonymous: bool,
 }
 
+impl Admins {
+    /// Falls back to the default user, who is the only one during bootstrap, whatever `join-user` says.
+    pub(crate) fn hashes(&self, user: &str) -> &[String] {
+        let hashes = self.passwords.get(user.as_bytes()).or_else(|| self.passwords.get(&b"default"[..]));
+        hashes.map_or(&[], Vec::as_slice)
+    }
+}
+
 /// The state behind a node's handshakes.
 pub struct Authenticator {
     pub(crate) rng: Arc<dyn Rng>,

@@ -190,6 +190,8 @@ async fn only_a_current_password_is_accepted() {
     assert!(!grant.is_current(&seed));
     assert!(matches!(join(&wire, &old, &seed).await, (Err(Error::NoSharedCredential), Err(_))));
     assert!(matches!(join(&wire, &node(1, "", "new"), &seed).await, (Ok(()), Ok(_))));
+    old.set_admins(admins("new"));
+    assert!(matches!(join(&wire, &old, &seed).await, (Ok(()), Ok(_))), "a member follows the rotation");
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use weir_raft::{Error, PeerIdentity, Peers};
 const PATIENCE: Duration = Duration::from_secs(20);
 const HELLO: u16 = 1;
 const JOIN: u16 = 7;
+const GOSSIP: u16 = 9;
 
 async fn assert_refused(cluster: &mut TestCluster, node: usize, arguments: &str) {
     cluster.set_arguments(node, arguments);
@@ -20,7 +21,7 @@ async fn assert_refused(cluster: &mut TestCluster, node: usize, arguments: &str)
 }
 
 #[tokio::test]
-async fn no_call_is_served_without_a_credential_and_only_hello_and_join_without_a_key() {
+async fn no_call_is_served_without_a_credential_and_no_member_call_without_a_key() {
     let cluster = start(1, "--shards 1 --requirepass password --cluster-secret secret").await;
     let address = format!("127.0.0.1:{}", cluster.port(0) + 10_000);
     let stored = std::fs::read(cluster.data(0).join("node.json")).expect("node.json");
@@ -58,7 +59,7 @@ async fn no_call_is_served_without_a_credential_and_only_hello_and_join_without_
         }
         match (kind, call(with_secret(Some("secret"))).await) {
             (HELLO, reply) => assert!(String::from_utf8_lossy(&reply.expect("a reply")).contains(cluster_id)),
-            (JOIN, _) => {}
+            (JOIN | GOSSIP, _) => {}
             (_, reply) => {
                 let error = reply.expect_err("for members only").to_string();
                 assert!(error.contains("not a member") || error.contains("unknown call"), "{kind}: {error}");
