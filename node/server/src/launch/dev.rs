@@ -114,6 +114,11 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
         () = signals.wait(&[]) => return Ok(()),
     };
     let nodes: Vec<&RunningNode> = running.iter().collect();
+    let created = nodes[0].node().identity.founding.as_ref().map_or(0, |founding| founding.nodes.len());
+    if created > nodes.len() && nodes[0].node().topology.map().nodes.len() > nodes.len() {
+        stop(&nodes).await?;
+        anyhow::bail!("{} holds a larger cluster: use --nodes {created}, or another --dir", dir.display());
+    }
     let served = async {
         for node in &nodes {
             node.ready().await;
