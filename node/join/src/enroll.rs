@@ -249,7 +249,7 @@ fn plan(me: &Hello) -> Plan {
     let (nodes, durability) = (list(&me.list), me.durability.name());
     Plan {
         summary: format!(
-            "Create a cluster of {nodes} (shards: {shards}, replicas: {replicas}, durability: {durability})."
+            "create a cluster of {nodes} (shards: {shards}, replicas: {replicas}, durability: {durability})"
         ),
         changes: true,
         epoch: 1,

@@ -233,7 +233,7 @@ impl<'a> Lobby<'a> {
         let (reply, replied) = oneshot::channel();
         let request = (!self.cluster_exists.get()).then_some(InitRequest { dry_run, reply });
         self.requests.borrow_mut().extend(request);
-        let summary = "The cluster already exists, and this node is waiting to join it.".to_owned();
+        let summary = "the cluster already exists, and this node is waiting to join it".to_owned();
         replied.await.unwrap_or_else(|_| Ok(Plan { summary, ..Plan::default() }))
     }
 }

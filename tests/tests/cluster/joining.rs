@@ -59,7 +59,7 @@ async fn a_node_joins_adopts_the_durability_moves_and_is_removed() {
     let node = cluster.join(0, "").await.unwrap();
     logged(&cluster, node, &format!("its cluster is n1={},n2={}", cluster.address(0), cluster.address(node)))
         .await;
-    script(&mut connect(&cluster, node).await, "CONFIG GET durability => [durability everysec]").await;
+    script(&mut connect(&cluster, node).await, "CONFIG GET durability => [durability, everysec]").await;
     let id = node_id(&cluster, node).await;
 
     let twin = cluster.add(0);
@@ -99,7 +99,7 @@ async fn with_replace_only_an_authorized_init_creates_the_cluster() {
         assert!(found.starts_with(reply), "{command}: {found}");
     }
     cluster.spawn(1).unwrap();
-    ask_until(&mut lobby, "WEIR INIT DRYRUN", |plan| plan.contains("Create a cluster")).await;
+    ask_until(&mut lobby, "WEIR INIT DRYRUN", |plan| plan.contains("create a cluster")).await;
     assert!(fs::read_to_string(cluster.data(0).join("node.json")).unwrap().contains(r#""phase": "joining""#));
     cluster.operate(1, "init").await.unwrap();
     cluster.start_all().await.unwrap();
@@ -126,7 +126,7 @@ async fn a_cluster_bootstraps_behind_a_port_mapping() {
     cluster.start_all().await.unwrap();
     let mut other = connect(&cluster, 1).await;
     ask_until(&mut other, "GET k", |reply| reply == format!("-MOVED 7629 127.0.0.1:{outside}")).await;
-    ask_until(&mut other, "CLUSTER SLOTS", |slots| slots.contains(&format!("127.0.0.1 {outside}"))).await;
+    ask_until(&mut other, "CLUSTER SLOTS", |slots| slots.contains(&format!("127.0.0.1, {outside}"))).await;
 }
 
 #[tokio::test]
