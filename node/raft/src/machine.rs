@@ -23,10 +23,10 @@ use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::{Peers, Watermark, wire};
 
-/// One batch given to the machine ends at this many bytes or entries, so that a long replay does not hold
-/// all of it in memory.
-const BATCH_BYTES_MAX: u64 = 4 << 20;
-const BATCH_ENTRIES_MAX: usize = 8192;
+/// Apply yields after this many bytes or entries, so that a replica that is catching up does not stall the other
+/// shards on its thread.
+const BATCH_BYTES_MAX: u64 = 256 << 10;
+const BATCH_ENTRIES_MAX: usize = 256;
 
 /// Chunks of a snapshot are gathered up to about this many bytes before they are written.
 const CHUNK_BYTES: usize = 1 << 20;
