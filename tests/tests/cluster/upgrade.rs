@@ -182,7 +182,7 @@ async fn a_rolling_upgrade_with_a_rollback_loses_and_repeats_nothing() -> Result
         key_led_by(&cluster, node).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         if step == 0 || *binary == old {
-            assert_refused(&cluster, "upgrade finalize", "n2").await?;
+            assert_refused(&cluster, "upgrade finalize", "supports only format level 1").await?;
         }
     }
     assert_eq!(cluster.wait_healthy(0).await?["level"], 1);
