@@ -1,5 +1,6 @@
 //! Reads the data directory of a stopped node.
 
+use crate::swap::wal_dir;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -86,7 +87,8 @@ impl Source {
         }
         let cluster = identity.cluster_id().to_owned();
         let owner = Owner { name: identity.name.clone(), node: identity.id.clone(), cluster };
-        let wal = source.unless_damaged(WalReader::open(env, &dir.join("wal"), &owner))?.map(Arc::new);
+        let wal =
+            source.unless_damaged(WalReader::open(env, &wal_dir(&*env.disk, dir), &owner))?.map(Arc::new);
         let open = |group: GroupId, log: GroupId| {
             let snapshots = SnapshotStore::inspect(env, &dir.join("groups").join(group.to_string()));
             Replica::open(snapshots, wal.clone().map(|wal| (wal, log)))

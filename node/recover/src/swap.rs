@@ -30,6 +30,15 @@ struct Journal {
     report: Report,
 }
 
+/// The WAL of a data directory. That of a backup has stayed behind if it is on another disk.
+pub(crate) fn wal_dir(disk: &dyn Disk, dir: &Path) -> PathBuf {
+    let backup = dir.file_name().filter(|name| name.to_string_lossy().starts_with(BACKUP));
+    let elsewhere = backup.map(|name| dir.with_file_name("wal").join(name));
+    elsewhere
+        .filter(|wal| disk.exists(wal) && !disk.exists(&dir.join("wal/owner")))
+        .unwrap_or_else(|| dir.join("wal"))
+}
+
 pub(crate) struct Swap {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
