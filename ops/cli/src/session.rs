@@ -2,6 +2,7 @@
 
 use crate::connection::{Connection, Connector, Failure};
 use crate::endpoint::{Endpoint, bracket_ipv6};
+use crate::terminal::{note, printable};
 use clap::ArgMatches;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -61,8 +62,11 @@ impl Session {
                 Err(failure) if failure.is_transient() => {
                     self.in_doubt |= matches!(failure, Failure::Unknown(_));
                     self.switch_node();
+                    if failing_since.is_none() {
+                        note(&format!("retrying: {}", printable(failure.to_string().as_bytes())));
+                    }
                     if failing_since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
-                        return Err(failure);
+                        return Err(self.lost_quorum().await.map_or(failure, Failure::Unavailable));
                     }
                 }
                 result => return result,
@@ -87,6 +91,12 @@ impl Session {
     pub(crate) fn switch_node(&mut self) {
         self.connection = None;
         self.addresses.rotate_left(1);
+    }
+
+    /// The status explains a lost majority better than the one call that failed because of it.
+    async fn lost_quorum(&mut self) -> Option<String> {
+        let mut warnings = self.status().await.ok()?.warnings.into_iter();
+        warnings.find(|warning| warning.code == "no-quorum").map(|warning| warning.message)
     }
 
     async fn status_here(&mut self) -> Result<Status, Failure> {

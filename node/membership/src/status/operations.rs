@@ -106,6 +106,7 @@ fn copy_stage(survey: &Survey, group: GroupId, node: NodeId) -> (u8, String) {
         }
         (Some(_), _) => (RECEIVED, format!("{name} to load a snapshot")),
         _ if replica.index == 0 => (0, format!("the copy to {name} to start")),
+        _ if replica.index >= leader.index => (COPIED, format!("{name} to apply its log")),
         _ => {
             let lag = leader.index.saturating_sub(replica.index);
             (share(replica.index, leader.index, COPIED), format!("{name} to catch up (lag {lag})"))
