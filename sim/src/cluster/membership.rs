@@ -190,8 +190,9 @@ impl Observer {
             let position = (status.term, status.last_index, status.committed);
             let moved =
                 self.replicas.entry(index).or_default().insert(group.id(), position) != Some(position);
-            // Initialization writes index 0, so it does not change the position.
-            if moved || status.last_index == 0 {
+            // Initialization writes index 0, so it does not change the position. The status can also lag by a tick,
+            // which is as long as some joint configurations last.
+            if moved || status.last_index == 0 || status.is_leader && self.map.moving(group.id()).is_some() {
                 drop(status);
                 self.watch_replica(cluster, index, node.number(), &group).map_err(|(invariant, text)| {
                     cluster.violation(
@@ -259,10 +260,14 @@ impl Observer {
                 .filter(|node| !old_configs.iter().any(|set| set.contains(node)))
             {
                 // Its last acknowledgement may still be in flight.
-                let own = machine(*node)
-                    .and_then(|index| self.replicas.get(&index)?.get(&id))
-                    .map(|(_, last, _)| last);
-                let matched = progress.get(node).max(own).copied().unwrap_or(0);
+                let replicas =
+                    machine(*node).and_then(|index| cluster.node(index)).map(|node| groups_of(&node));
+                let own = replicas
+                    .iter()
+                    .flatten()
+                    .find(|replica| replica.id() == id)
+                    .map(|replica| replica.applied().get());
+                let matched = progress.get(node).copied().max(own).unwrap_or(0);
                 state.targets.check(*node, matched).map_err(|text| (voters_are_caught_up::NAME, text))?;
             }
         }
