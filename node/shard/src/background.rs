@@ -54,6 +54,8 @@ pub(crate) async fn keep_time(
         // A reader that parks with an earlier deadline ends the sleep.
         let _ = time::timeout(sleep, core.earlier_deadline.notified()).await;
     }
+    // Ends `serve_woken`, which would keep the data alive.
+    core.woken.notify_one();
 }
 
 /// Deletes due keys while this node leads, whether or not anybody asks for them.
