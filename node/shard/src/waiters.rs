@@ -7,7 +7,6 @@ use crate::request::{AnswerSender, Submission};
 use crate::types::{Answer, Park, Unblock};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use weir_command::cost::weight;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
@@ -400,7 +399,7 @@ fn with_noack_forgotten(mut command: Command) -> Command {
 #[cfg(debug_assertions)]
 fn with_its_time_again(mut park: Park) -> Park {
     if planted(Bug::DeadlineStartsAgain) {
-        park.deadline = park.deadline.map(|at| at + Duration::from_millis(400));
+        park.deadline = park.deadline.map(|at| at + std::time::Duration::from_millis(400));
     }
     park
 }
