@@ -88,6 +88,4 @@ pub struct Replica {
     pub log: u32,
     /// The group's floor when the replica was created.
     pub floor: Option<Floor>,
-    /// The membership version at which it was created.
-    pub since: u64,
 }

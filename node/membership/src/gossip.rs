@@ -7,19 +7,23 @@ use crate::contacts::introduce;
 use crate::context::{Context, QUICK, SLOW};
 use crate::messages::{decode, encode};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::level::Feature;
 use weir_cluster::local::Contact;
-use weir_cluster::map::{decode_map, encode_map};
+use weir_cluster::map::membership::NodeState;
+use weir_cluster::map::{ClusterMap, decode_map, encode_map};
 use weir_cluster::rpc::Rpc;
 use weir_env::time::sleep;
 use weir_raft::{CallFrom, Error, NodeId};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const REMOVAL_POLL: Duration = Duration::from_millis(50);
 /// A newer map usually arrives through the meta group within this time.
 const REPLICATION_DELAY: Duration = Duration::from_millis(100);
 
@@ -87,6 +91,30 @@ pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>)
             fetch(context, newest.1).await;
         }
         sleep(INTERVAL).await;
+    }
+}
+
+/// Returns when a peer says that this node was removed. A removed node gets no further map, and holds its clients'
+/// commands until it knows, so it asks often once its removal is under way.
+pub(crate) async fn await_removal(context: &Context) {
+    let (mut maps, me) = (context.maps.subscribe(), context.me());
+    let is_leaving =
+        |map: &Arc<ClusterMap>| map.node(me).is_some_and(|node| node.details.state == NodeState::Removing);
+    loop {
+        let map = maps.borrow_and_update().clone();
+        let ask = |node: NodeId| async move {
+            let call = || context.peers.call(node, Rpc::Gossip.number(), encode(&Message::Here(None)), QUICK);
+            while call().await != Err(Error::Removed) {
+                sleep(REMOVAL_POLL).await;
+            }
+        };
+        let others = map.nodes.iter().map(|node| node.number).filter(|node| *node != me && is_leaving(&map));
+        let mut replies: FuturesUnordered<_> = others.map(ask).collect();
+        tokio::select! {
+            biased;
+            Some(()) = replies.next() => return,
+            _ = maps.changed() => if context.map().is_removed(me) { return },
+        }
     }
 }
 

@@ -24,7 +24,7 @@ pub fn follow(local: &mut Local, map: &ClusterMap, me: NodeId) {
                 log = LATER_LOGS + local.logs_created;
                 local.logs_created += 1;
             }
-            Replica { log, floor: map.membership.floors.get(&shard.group().0).copied(), since: version }
+            Replica { log, floor: map.membership.floors.get(&shard.group().0).copied() }
         });
         local.replicas.insert(shard.0, replica);
     }
@@ -41,7 +41,7 @@ mod tests {
     fn a_returning_shard_gets_a_new_log_and_a_floor_and_survives_an_older_map() {
         let (mut map, mut local) = (cluster(&["", ""], 1, 1), Local::default());
         follow(&mut local, &map, 1);
-        assert_eq!(local.replicas[&0], Replica { log: 1, floor: None, since: 0 });
+        assert_eq!(local.replicas[&0], Replica { log: 1, floor: None });
 
         settle(&mut map, &[(GroupId(1), vec![2])].into());
         let gone = map.clone();
@@ -51,9 +51,6 @@ mod tests {
         settle(&mut map, &[(GroupId(1), vec![1])].into());
         follow(&mut local, &map, 1);
         follow(&mut local, &gone, 1);
-        assert_eq!(
-            local.replicas[&0],
-            Replica { log: LATER_LOGS, floor: Some(map.membership.floors[&1]), since: 2 }
-        );
+        assert_eq!(local.replicas[&0], Replica { log: LATER_LOGS, floor: Some(map.membership.floors[&1]) });
     }
 }

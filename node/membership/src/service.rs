@@ -97,6 +97,7 @@ impl Service {
             tokio::select! {
                 biased;
                 () = gossip::run(cluster, address) => {}
+                () = gossip::await_removal(cluster) => {}
                 () = work => {}
             }
         })

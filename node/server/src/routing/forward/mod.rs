@@ -255,6 +255,7 @@ impl Forwarder {
                 weir_raft::Error::NotConnected { .. }
                 | weir_raft::Error::NoAddress(_)
                 | weir_raft::Error::Refused { .. }
+                | weir_raft::Error::Removed
                 | weir_raft::Error::Remote { .. },
             ) => work.iter().map(nobody).collect(),
             Err(error) => {
