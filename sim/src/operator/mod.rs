@@ -148,6 +148,7 @@ impl Operator {
                 self.goal.apply(operation);
                 self.console.operate(operation);
             }
+            Action::Inject(ref fault) => injector.inject(fault, cluster),
             Action::Write => self.write(cluster),
             Action::Join(machine) => {
                 self.configure(machine, machine, true, false, cluster);

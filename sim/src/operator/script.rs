@@ -5,7 +5,7 @@ use weir_admin::Operation;
 
 use crate::{
     cluster::{Layout, membership::Step},
-    faults::{Damage, trigger::Trigger},
+    faults::{Damage, Fault, trigger::Trigger},
 };
 
 /// The machines of a run and what the operator does with them.
@@ -21,6 +21,8 @@ pub(crate) struct Script {
 pub(crate) enum Action {
     /// Arms a fault until the end of the next [`Action::Converge`].
     Arm(Trigger),
+    /// Injects a fault now.
+    Inject(Fault),
     /// Waits this many milliseconds.
     Sleep(u64),
     /// Waits until a shard reaches this step, or until the cluster has converged.

@@ -7,7 +7,11 @@ use super::{
     builder::{Builder, name},
     plan::Plan,
 };
-use crate::operator::script::Action;
+use crate::{
+    cluster::membership::Step,
+    faults::{Fault, Who},
+    operator::script::Action,
+};
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     match rng.random_range(0..8u32) {
@@ -42,7 +46,10 @@ fn leave_and_return(mut script: Builder) {
     script.maybe_defer_syncs();
     let node = script.rng.random_range(0..3);
     if script.chance(0.5) {
-        script.begin(Drain(name(node)));
+        // A slow learner keeps the move open until the goal changes.
+        script.push(Action::Inject(Fault::SlowDisk { who: Who::Node(3), delay_ms_max: 150, ms: 1200 }));
+        script.push(Action::Command(Drain(name(node))));
+        script.push(Action::Await(Step::LearnerAdded));
     } else {
         script.operate(Drain(name(node)));
     }
