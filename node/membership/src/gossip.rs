@@ -24,6 +24,8 @@ use weir_raft::{CallFrom, Error, NodeId};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const REMOVAL_POLL: Duration = Duration::from_millis(50);
+/// The longest time that a key from [`Message::Members`] is trusted without a map that confirms it.
+const PROVISIONAL: Duration = Duration::from_secs(10);
 /// A newer map usually arrives through the meta group within this time.
 const REPLICATION_DELAY: Duration = Duration::from_millis(100);
 
@@ -40,10 +42,12 @@ enum Message {
 pub(crate) fn answer(context: &Context, from: &CallFrom, payload: &[u8]) -> Result<Bytes, String> {
     match decode(payload).map_err(|error| error.to_string())? {
         Message::Members(cluster_id, members) => {
-            let stored = context.dir.read(Clone::clone);
-            let known = stored.local.contacts.iter().map(|contact| contact.number);
-            let last = known.fold(context.map().membership.last_number, NodeId::max);
-            if cluster_id == stored.identity.cluster_id() {
+            let last = last_known(context);
+            // Until authentication is enforced, any caller counts as admitted.
+            if context
+                .dir
+                .read(|stored| stored.requires_authentication() && stored.identity.cluster_id() == cluster_id)
+            {
                 introduce(&context.peers, members.iter().filter(|member| member.number > last));
             }
             Ok(Bytes::new())
@@ -54,6 +58,28 @@ pub(crate) fn answer(context: &Context, from: &CallFrom, payload: &[u8]) -> Resu
             Ok(encode(&context.map().membership.version))
         }
         Message::Map => Ok(encode_map(&context.map()).into()),
+    }
+}
+
+/// The highest node number in the map or among the stored contacts.
+fn last_known(context: &Context) -> NodeId {
+    let stored = context.dir.read(|stored| stored.local.contacts.iter().map(|contact| contact.number).max());
+    context.map().membership.last_number.max(stored.unwrap_or(0))
+}
+
+/// Drops keys that no map has confirmed. Otherwise they would outlast the password that introduced them.
+pub(crate) async fn expire_provisional_keys(context: &Context) {
+    loop {
+        sleep(PROVISIONAL).await;
+        if context.map().level().has(Feature::PeerAuthentication) {
+            let last = last_known(context);
+            context.peers.forget_keys_above(last);
+            // A newer map may have arrived in between.
+            introduce(
+                &context.peers,
+                Contact::all(&context.map()).iter().filter(|contact| contact.number > last),
+            );
+        }
     }
 }
 
@@ -77,14 +103,14 @@ pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>)
                     newest = newest.max((decode(&version).unwrap_or(0), contact.number));
                 }
                 Err(Error::Removed) => return,
-                Err(Error::Refused { .. })
-                    if contact.number < context.me() && !found.contains(&contact.number) =>
-                {
-                    send_members(context, contact).await;
-                    try_other_address(context, contact);
+                Err(error) => {
+                    if matches!(error, Error::Refused { .. }) && contact.number < context.me() {
+                        send_members(context, contact).await;
+                    }
+                    if !found.contains(&contact.number) {
+                        try_other_address(context, contact);
+                    }
                 }
-                Err(_) if !found.contains(&contact.number) => try_other_address(context, contact),
-                Err(_) => {}
             }
         }
         if context.map_at(newest.0, REPLICATION_DELAY).await.is_none() {

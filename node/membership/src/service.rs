@@ -91,7 +91,12 @@ impl Service {
             let cluster = &*self.cluster;
             let address = || self.location.get().map(|at| format!("{}:{}", at.peer_host, at.peer_port));
             let work = async {
-                tokio::join!(reconcile::run_meta(cluster), reconcile::run_shards(cluster), self.conclude());
+                tokio::join!(
+                    reconcile::run_meta(cluster),
+                    reconcile::run_shards(cluster),
+                    self.conclude(),
+                    gossip::expire_provisional_keys(cluster)
+                );
                 std::future::pending().await
             };
             tokio::select! {

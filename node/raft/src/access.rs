@@ -90,6 +90,10 @@ impl Access {
         }
     }
 
+    pub(crate) fn unpin_above(&self, last: NodeId) {
+        self.0.write().keys.retain(|node, _| *node <= last);
+    }
+
     pub(crate) fn is_removed(&self, node: NodeId) -> bool {
         self.0.read().removed.contains(&node)
     }

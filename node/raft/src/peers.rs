@@ -207,6 +207,11 @@ impl Peers {
         self.0.access.pin(node, key);
     }
 
+    /// Forgets the keys of all numbers above `last`, and cuts their connections. They can be set again.
+    pub fn forget_keys_above(&self, last: NodeId) {
+        self.0.access.unpin_above(last);
+    }
+
     /// Stops accepting and dialing unauthenticated connections, and cuts the open ones. Cannot be undone.
     pub fn require_authentication(&self) {
         self.0.access.enforce();
