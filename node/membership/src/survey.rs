@@ -26,6 +26,8 @@ pub(crate) struct Answer {
     pub(crate) leads: BTreeSet<u32>,
     /// The peers that it considers dead.
     pub(crate) dead: BTreeSet<NodeId>,
+    /// It is loading replicas, and may not watch its peers yet.
+    pub(crate) starting: bool,
 }
 
 pub(crate) async fn answer(context: &Context, without: Option<NodeId>) -> Answer {
@@ -40,7 +42,9 @@ pub(crate) async fn answer(context: &Context, without: Option<NodeId>) -> Answer
     let leads = join_all(leads).await.into_iter().flatten().collect();
     let is_dead = |node: &NodeId| context.topology.unreachable_for(*node) >= Some(DEAD_AFTER);
     let dead = context.map().nodes.iter().map(|node| node.number).filter(is_dead).collect();
-    Answer { newest: Level::NEWEST, leads, dead }
+    let map = context.topology.map();
+    let is_loading = |group| map.voters(group).contains(&context.me()) && context.groups.get(group).is_none();
+    Answer { newest: Level::NEWEST, leads, dead, starting: map.epoch == 0 || map.groups().any(is_loading) }
 }
 
 /// Every member's answer, or why there is none.
@@ -60,7 +64,10 @@ impl Survey {
     }
 
     pub(crate) fn is_dead(&self, node: NodeId) -> bool {
-        self.0.values().flatten().all(|answer| answer.dead.contains(&node))
+        let mut witnesses = self.0.values().flatten().filter(|answer| !answer.starting).peekable();
+        !self.live().contains(&node)
+            && witnesses.peek().is_some()
+            && witnesses.all(|answer| answer.dead.contains(&node))
     }
 
     pub(crate) fn has_leader(&self, group: GroupId) -> bool {

@@ -80,19 +80,19 @@ fn replace(
     mut node: NodeEntry,
 ) -> Result<Draft, Refusal> {
     let name = &old.name;
-    if !survey.is_dead(old.number) {
-        return Err(Refusal::Alive(format!(
-            "{name} at {}:{} is still alive, or has only just stopped: stop it before you replace it, or choose another --name",
-            old.host, old.port
-        )));
-    }
     let held: Vec<_> = map.groups().filter(|group| map.holds(old.number, *group)).collect();
     let unconfirmed: Vec<_> = held.iter().copied().filter(|group| !survey.has_leader(*group)).collect();
-    if !unconfirmed.is_empty() {
+    if !unconfirmed.is_empty() && !survey.live().contains(&old.number) {
         return Err(Refusal::Unavailable(format!(
             "{} cannot confirm a majority without {name}: start the other nodes, or use `weir recover` if they are \
              lost for good",
             group_list(&unconfirmed)
+        )));
+    }
+    if !survey.is_dead(old.number) {
+        return Err(Refusal::Alive(format!(
+            "{name} at {}:{} is still alive, or has only just stopped: stop it before you replace it, or choose another --name",
+            old.host, old.port
         )));
     }
     let mut draft =

@@ -32,6 +32,12 @@ pub(crate) fn evacuate(
         )));
     }
     let holds_replicas = map.shards.iter().any(|shard| map.goal(shard.id.group()).contains(&node.number));
+    let silent = !live.contains(&node.number) && !survey.is_dead(node.number);
+    if silent && holds_replicas && remaining < map.replication() {
+        return Err(Refusal::Unavailable(format!(
+            "{name} does not reply but does not count as dead yet: try again in a few seconds"
+        )));
+    }
     let loses_replicas = holds_replicas && live.contains(&node.number);
     if loses_replicas && (3..map.replication()).contains(&remaining) {
         draft.edit(Edit::SetReplication(3));

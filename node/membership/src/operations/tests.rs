@@ -9,7 +9,8 @@ fn survey(map: &ClusterMap, dead: &[NodeId]) -> Survey {
     let has_majority =
         |voters: Vec<NodeId>| voters.iter().filter(|n| !dead.contains(n)).count() * 2 > voters.len();
     let leads = map.groups().filter(|group| has_majority(map.voters(*group))).map(|group| group.0).collect();
-    let answer = Answer { newest: Level::NEWEST, leads, dead: dead.iter().copied().collect() };
+    let answer =
+        Answer { newest: Level::NEWEST, leads, dead: dead.iter().copied().collect(), starting: false };
     Survey(
         map.nodes
             .iter()
@@ -91,4 +92,11 @@ fn five_replicas_become_three_when_a_live_node_leaves() {
     assert_eq!(remove(&draft.map, &[], "n1").unwrap().edits, []);
     let map = finish(draft);
     assert!(map.groups().all(|group| map.voters(group).len() == 3));
+}
+
+#[test]
+fn a_starting_node_neither_vetoes_a_death_nor_counts_as_dead() {
+    let mut survey = survey(&cluster(&[""; 5], 5, 1), &[4, 5]);
+    survey.0.insert(4, Ok(Answer { starting: true, ..Answer::default() }));
+    assert!(survey.is_dead(5) && !survey.is_dead(4));
 }
