@@ -107,7 +107,8 @@ impl Source {
             if replica.last.is_some_and(|last| last.index > 0) {
                 // Below its floor, a learner may have replayed a membership from an earlier time as a voter.
                 let voter = replica.voters.contains(&identity.number()) && replica.last >= floor;
-                source.shards.insert(shard, ShardCopy { replica, complete: voter && wal.is_some() });
+                let complete = voter && wal.is_some() && local.fenced.is_none();
+                source.shards.insert(shard, ShardCopy { replica, complete });
             }
         }
         Ok(source)

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use weir_cluster::Error;
 use weir_cluster::identity::DataDir;
+use weir_cluster::level::Feature;
 use weir_cluster::local::Fence;
 use weir_cluster::rpc::Rpc;
 use weir_env::planted::{Bug, planted};
@@ -252,6 +253,8 @@ impl Witness {
             let message = self.dir.read(|stored| fence.message(&stored.identity.name));
             let stored = self.dir.update(|stored| {
                 stored.local.fenced.get_or_insert(fence);
+                // Release 0.1.0 would ignore the fence, so it must refuse the directory.
+ stored.identity.set_level(stored.identity.level().max(Feature::Membership.level()));
             });
             if let Err(error) = stored {
                 tracing::error!(%error, "cannot store the fence; move the data directory aside before the next start");

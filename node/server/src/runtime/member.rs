@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rates;
 use std::sync::Arc;
-use tokio::sync::watch::{Receiver, Sender, channel};
+use tokio::sync::watch::{Receiver, channel};
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::admission::Location;
 use weir_cluster::clock::StampClock;
@@ -114,7 +114,11 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
         credentials::update(&peers, &ClusterMap::default(), &users);
     }
     let (removed_sender, mut removed) = channel(false);
-    stop.run(&env, "membership", serve_until_removed(membership.clone(), dir.clone(), removed_sender));
+    let service = membership.clone();
+    stop.run(&env, "membership", async move {
+        service.run().await;
+        removed_sender.send_replace(true);
+    });
 
     // The cached map and the meta log can both be older than what this node has acted on.
     let is_current = |map: &Arc<ClusterMap>| {
@@ -126,7 +130,10 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let first_map = tokio::select! {
         biased;
         Ok(map) = maps.wait_for(is_current) => map.clone(),
-        _ = removed.wait_for(|removed| *removed) => return Err(Error::Refused(Fence::Removed.message(&identity.name))),
+        _ = removed.wait_for(|removed| *removed) => {
+            record_removal(&dir);
+            return Err(Error::Removed(Fence::Removed.message(&identity.name)));
+        }
     };
     let stored_location = Location::of(own_entry(&first_map, &identity)?);
     let location = weir_join::locate(&config, &identity, &stored_location);
@@ -178,9 +185,11 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let mut replicas = Replicas::new(node.clone(), starter, registry, stop.clone());
     replicas.follow(&first_map).await?;
     stop.run(&env, "replicas", replicas.run(maps));
-    let asked_to_stop = node.asked_to_stop.clone();
+    // Only after the replicas have opened. An interrupted repair leaves a replaced identity, and must find its damage again.
+    let (asked_to_stop, dir) = (node.asked_to_stop.clone(), node.dir.clone());
     stop.run(&env, "removal", async move {
         if removed.wait_for(|removed| *removed).await.is_ok() {
+            record_removal(&dir);
             asked_to_stop.send_replace(true);
         }
     });
@@ -212,13 +221,11 @@ pub(super) fn peer_identity(identity: &Identity) -> PeerIdentity {
     }
 }
 
-async fn serve_until_removed(membership: Arc<Service>, dir: Arc<DataDir>, removed: Sender<bool>) {
-    membership.run().await;
+fn record_removal(dir: &DataDir) {
     tracing::info!("this node was removed from the cluster or replaced");
     if let Err(error) = dir.update(|stored| stored.local.fenced = Some(Fence::Removed)) {
         tracing::warn!(%error, "cannot record the removal; the other nodes reject this one regardless");
     }
-    removed.send_replace(true);
 }
 
 /// Publishes this node's addresses and zone as soon as the format level allows it.
