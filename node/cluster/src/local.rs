@@ -42,7 +42,8 @@ impl Fence {
         match self {
             Fence::Removed => format!(
                 "{name} was removed from the cluster or replaced, so this data directory cannot be used again. To \
-                 add the machine back, start it with an empty --dir and --join HOST:PORT"
+                 add the machine back, start it with an empty --dir and --join HOST:PORT, under a --name that is \
+                 not in use"
             ),
             Fence::RolledBack(evidence) => format!(
                 "{name} is fenced because its data directory went back in time ({evidence}), so its vote could \

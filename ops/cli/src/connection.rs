@@ -149,7 +149,7 @@ impl Connection {
             }
             "WRONGPASS" => format!(
                 "{address} rejected the user or password: the form is redis://USER:PASSWORD@HOST:PORT, with an \
-                 empty USER for the default user and %25 for a percent sign"
+                 empty USER for the default user and %25 for a percent sign; also check WEIR_PASSWORD"
             ),
             "NOPERM" => format!("{text}: use an administrator, or grant it with ACL SETUSER name +weir"),
             "DENIED" => {

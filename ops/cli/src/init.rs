@@ -50,10 +50,13 @@ async fn until_serving(session: &mut Session, new: bool) -> anyhow::Result<Statu
         match session.status().await {
             Ok(status) if status.healthy || !new && status.is_available() => return Ok(status),
             Ok(status) => match status.nodes.iter().find(|node| !node.up) {
-                Some(node) => meter.say(&format!("waiting for {} to start", node.name)),
+                Some(node) => meter
+                    .say(&format!("waiting for {} to start; if it is running, see `weir status`", node.name)),
                 None => meter.say("waiting for the shards to elect leaders"),
             },
-            Err(failure) if failure.is_transient() => meter.say("waiting for the nodes to form the cluster"),
+            Err(failure) if failure.is_transient() => {
+                meter.say("waiting for the node to become a member; its log says what is missing")
+            }
             Err(failure) => return Err(failure.into()),
         }
         sleep(POLL).await;

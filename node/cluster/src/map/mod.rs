@@ -595,6 +595,6 @@ mod tests {
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
         bytes[0] = 9;
-        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 4"));
+        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 5"));
     }
 }

@@ -104,7 +104,7 @@ impl List<'_> {
         let seed = self.status.node(&self.status.reported_by).map_or("HOST:PORT", |node| &node.address);
         let replace = format!("`weir start --name {name} --dir DIR --join {seed} --replace`");
         if !self.survey.map.groups().all(|group| self.survey.has_majority(group)) {
-            "start it again with `weir start`".to_owned()
+            "start it again with `weir start` and its data, because --replace needs a majority".to_owned()
         } else if node.state == NodeState::Removing {
             "it is being removed, which `weir status --wait` follows".to_owned()
         } else if self.survey.map.level().has(Feature::Membership) {
@@ -153,7 +153,9 @@ impl List<'_> {
         let idle = node.replicas == 0 && status.nodes.iter().any(|other| other.replicas > 1);
         match node.state {
             NodeState::Active if node.up && idle && status.operations.is_empty() => {
-                self.add("idle-node", format!("{name} holds no replicas: run `weir rebalance`"));
+                let grow =
+                    if status.replication == 1 && status.nodes.len() >= 3 { " --replicas 3" } else { "" };
+                self.add("idle-node", format!("{name} holds no replicas: run `weir rebalance{grow}`"));
             }
             NodeState::Drained if node.up => {
                 let message =

@@ -62,6 +62,7 @@ pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
         if (leads, serves) != (led, served) {
             let state = match (leads, serves) {
                 (true, true) => "serving as leader",
+                (true, false) if shard.group().is_transferring() => "transferring leadership",
                 (true, false) => "leader is waiting for quorum confirmation",
                 _ => "no longer the leader",
             };
