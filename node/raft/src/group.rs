@@ -225,7 +225,6 @@ impl Group {
         let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
         let network = Network {
-            log: log.clone(),
             peers: peers.clone(),
             group: id,
             lease: lease.clone(),
@@ -626,8 +625,7 @@ fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Conf
         election_timeout_max: NEVER_MS + 1,
         // Only timeouts of ours bound a snapshot's transfer, chunk by chunk.
         install_snapshot_timeout: 3_600_000,
-        // The log store limits messages. A probe's range must span the log for `tail_probe` in `network.rs`.
-        max_payload_entries: u64::MAX / 2,
+        max_payload_entries: 1024,
         // Snapshots and purging go by bytes, see `compaction.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -24,9 +24,6 @@ use crate::wire;
 /// Bytes read from the log at once: for one message to a follower, or for one step of apply.
 const READ_BYTES: usize = 1 << 20;
 
-/// Most entries in one message to a follower.
-const MESSAGE_ENTRIES_MAX: u64 = 1024;
-
 /// Bytes handed to the log in one call, unless a single entry is larger.
 const APPEND_BYTES: usize = 64 << 20;
 
@@ -134,7 +131,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// had, may ask for what is purged by now. The library would send what is left behind the old position, so such
     /// a read has to come back empty: it is then a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let mut entries = self.read(start, end.min(start + MESSAGE_ENTRIES_MAX)).await?;
+        let mut entries = self.read(start, end).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }

@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, Sleep};
-use weir_store::{GroupId, GroupLog};
+use weir_store::GroupId;
 
 use crate::latency::{Path, Sending, within};
 use crate::lease::Lease;
@@ -36,7 +36,7 @@ use crate::peers::{self, method};
 use crate::reversion::Reversions;
 use crate::snapshot_file::SnapshotData;
 use crate::snapshot_transfer;
-use crate::types::{LogId, TypeConfig, Vote, log_id};
+use crate::types::{LogId, TypeConfig, Vote};
 use crate::{Error, NodeId, Peers, wire};
 
 /// A stream is given up when a request has had no reply for this long, plus the time that its bytes may need. The
@@ -61,7 +61,6 @@ type AppendAnswer = StreamAppendResult<TypeConfig>;
 pub(crate) struct Network {
     pub(crate) peers: Peers,
     pub(crate) group: GroupId,
-    pub(crate) log: GroupLog,
     pub(crate) lease: Arc<Lease>,
     pub(crate) lost_tail: Arc<LostTail>,
     pub(crate) reversions: Arc<Reversions>,
@@ -80,7 +79,6 @@ impl Network {
             confirmed: Confirmed { to, reversions: self.reversions.clone(), last: Arc::default() },
             beats,
             beat_stream: None,
-            tail: self.log.state().last.map(log_id),
         }
     }
 }
@@ -109,8 +107,6 @@ pub(crate) struct Link {
     /// Heartbeats come as streams of one request each; they share one stream that stays open.
     beats: bool,
     beat_stream: Option<BeatStream>,
-    /// The leader's last entry when the link was created. The first append stream takes it for [`tail_probe`].
-    tail: Option<LogId>,
 }
 
 /// What a follower confirmed to this leader.
@@ -213,7 +209,7 @@ impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendAnswer, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
@@ -233,14 +229,6 @@ impl NetStreamAppend<TypeConfig> for Link {
                 let answer = self.beat(&first).await.and_then(|answer| self.confirmed.check(answer));
                 self.lease.heartbeat_ended(self.to, answer.is_ok());
                 return Ok(Box::pin(stream::iter([answer])) as BoxStream<'s, _>);
-            }
-            if let Some(tail) = self.tail.take()
-                && let Some(probe) = tail_probe(&first, tail)
-            {
-                let answer = self.stream_append(stream::iter([probe]), option).await?.next().await;
-                if !matches!(answer, None | Some(Ok(Err(StreamAppendError::Conflict(_))))) {
-                    return Ok(Box::pin(stream::iter(answer)) as BoxStream<'s, _>);
-                }
             }
             let sent = Arc::new(Unanswered::new(self.path.clone()));
             let (alive, ended) = oneshot::channel();
@@ -263,19 +251,6 @@ impl NetStreamAppend<TypeConfig> for Link {
             Ok(Box::pin(stream::unfold(Some(reading), Answers::next)) as BoxStream<'s, _>)
         })
     }
-}
-
-/// An empty request at the end of the log that a new leader inherited, to try before its `first` request.
-///
-/// openraft finds a follower's position by binary search from the middle of the log, with a full message of old
-/// entries in each step, while clients wait. Most followers have the whole log, so one round trip skips the search.
-fn tail_probe(first: &AppendRequest, tail: LogId) -> Option<AppendRequest> {
-    let inherited = tail.leader_id.term < first.vote.leader_id.term;
-    (inherited && tail.index > first.entries.last()?.log_id.index).then(|| AppendRequest {
-        prev_log_id: Some(tail),
-        entries: Vec::new(),
-        ..*first
-    })
 }
 
 /// Returns `input` and a guard whose drop destroys it, even if the transport has stopped polling because the peer
@@ -474,7 +449,7 @@ mod tests {
     use weir_store::LogPosition;
 
     use super::*;
-    use crate::types::Entry;
+    use crate::types::{Entry, log_id};
 
     fn request(prev: u64, commit: u64, entries: u64) -> AppendRequest {
         let at = |index| log_id(LogPosition::new(1, index));
@@ -488,18 +463,6 @@ mod tests {
             leader_commit: Some(at(commit)),
             entries: (1..=entries).map(|n| entry(prev + n)).collect(),
         }
-    }
-
-    #[test]
-    fn a_new_leader_probes_its_tail_unless_the_first_request_reaches_it() {
-        let probe = |term, tail| {
-            let first = AppendRequest { vote: Vote::new_committed(term, 1), ..request(50, 0, 10) };
-            let probe = tail_probe(&first, log_id(LogPosition::new(1, tail)))?;
-            Some((probe.prev_log_id?.index, probe.entries.len()))
-        };
-        assert_eq!(probe(2, 100), Some((100, 0)));
-        assert_eq!(probe(2, 60), None);
-        assert_eq!(probe(1, 100), None);
     }
 
     fn unanswered() -> Arc<Unanswered> {
