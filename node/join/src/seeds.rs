@@ -9,11 +9,12 @@ use weir_cluster::identity::Phase;
 use weir_config::address::unbracketed;
 use weir_config::{Member, PEER_PORT_OFFSET, Seed};
 use weir_env::BoxStream;
-use weir_env::time::{Instant, timeout};
+use weir_env::time::{Instant, sleep, timeout};
 use weir_resp::{Value, decode_value, encode_command};
 
 /// A seed that does not reply is asked for its peer port this often.
 const DISCOVER_EVERY: Duration = Duration::from_millis(500);
+const RETRY: Duration = Duration::from_millis(100);
 const DISCOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: usize = 4096;
 
@@ -66,8 +67,22 @@ impl Target {
         let mut reply = ask(candidate.peers, &self.address, CALL_TIMEOUT).await;
         let expected = |hello: &Hello| self.listed.as_ref().is_none_or(|m| m.name == hello.identity.name);
         let due = reply.is_ok() || self.discovered.is_none_or(|at| at.elapsed() >= DISCOVER_EVERY);
-        if !reply.as_ref().is_ok_and(expected) && due && self.discover(candidate).await {
-            reply = ask(candidate.peers, &self.address, CALL_TIMEOUT).await;
+        if !reply.as_ref().is_ok_and(expected) && due {
+            // A node that has just come up accepts the connection to its client port, but does not reply on it.
+            let (address, was_down) = (self.address.clone(), reply.is_err() && !self.rejects());
+            let comes_up = async {
+                while ask(candidate.peers, &address, CALL_TIMEOUT).await.is_err() {
+                    sleep(RETRY).await;
+                }
+            };
+            let ask_again = tokio::select! {
+                biased;
+                moved = self.discover(candidate) => moved,
+                () = comes_up, if was_down => true,
+            };
+            if ask_again {
+                reply = ask(candidate.peers, &self.address, CALL_TIMEOUT).await;
+            }
         }
         self.reply = Some(reply);
     }
