@@ -16,6 +16,7 @@ mod draft;
 mod fixtures;
 pub mod founding;
 mod gossip;
+mod intake;
 pub mod manifest;
 mod messages;
 mod operations;

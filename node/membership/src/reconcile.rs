@@ -2,12 +2,11 @@
 //!
 //! The next step follows from the membership and the goal alone, so a new leader continues where the last one stopped.
 
-use crate::context::{Cluster, Context, QUICK, SLOW};
+use crate::context::{Cluster, QUICK, SLOW};
 use crate::messages::Request;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use weir_cluster::admission::Refusal;
 use weir_cluster::ids::META;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::Floor;
@@ -143,9 +142,13 @@ impl Reconciler<'_> {
                     let learners = &(&present & &members) - &voters;
                     self.commit(&roster, vec![voters], learners).await?;
                 }
-                Step::SetLearners(learners) => {
-                    let new = &learners - &roster.learners;
-                    if id != META && self.probe(&new, version, Duration::ZERO).await.len() < new.len() {
+                Step::SetLearners(mut learners) => {
+                    if id != META {
+                        let ready =
+                            self.probe(&(&learners - &roster.learners), version, Duration::ZERO).await;
+                        learners.retain(|node| roster.learners.contains(node) || ready.contains_key(node));
+                    }
+                    if learners == roster.learners {
                         return None;
                     }
                     self.commit(&roster, roster.configs.clone(), learners).await?;
@@ -228,20 +231,6 @@ impl Reconciler<'_> {
 
 fn caught_up(replies: &BTreeMap<NodeId, bool>) -> Nodes {
     replies.iter().filter(|(_, caught_up)| **caught_up).map(|(node, _)| *node).collect()
-}
-
-/// Serves [`Request::Reach`].
-pub(crate) async fn reach(
-    context: &Context,
-    group: GroupId,
-    version: u64,
-    index: u64,
-    wait: Duration,
-) -> Result<bool, Refusal> {
-    let stored = context.dir.read(|stored| stored.local.version >= Some(version));
-    let group = context.groups.get(group).filter(|_| stored);
-    let group = group.ok_or_else(|| Refusal::Unavailable("the replica has not started yet".to_owned()))?;
-    Ok(timeout(wait, group.applied().reached(index)).await.is_ok())
 }
 
 #[cfg(test)]

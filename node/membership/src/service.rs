@@ -2,6 +2,7 @@
 
 use crate::context::{Cluster, Context, Handler};
 use crate::coordinator::Coordinator;
+use crate::intake::Intake;
 use crate::messages::{Request, decode, encode};
 use crate::{gossip, operations, reconcile, survey, upgrade};
 use bytes::Bytes;
@@ -25,6 +26,7 @@ const LINGER: Duration = Duration::from_secs(2);
 pub struct Service {
     cluster: Arc<Cluster>,
     coordinator: Coordinator,
+    intake: Intake,
     location: OnceLock<Location>,
 }
 
@@ -34,7 +36,7 @@ impl Service {
         Arc::new_cyclic(|service: &Weak<Service>| {
             let cluster = Arc::new(Cluster { context, local: service.clone() });
             let coordinator = Coordinator { cluster: cluster.clone(), turn: Default::default() };
-            Service { cluster, coordinator, location: OnceLock::new() }
+            Service { cluster, coordinator, intake: Intake::default(), location: OnceLock::new() }
         })
     }
 
@@ -158,14 +160,10 @@ impl Handler for Service {
                     encode(&Ok::<_, Refusal>(survey::answer(context, without).await))
                 }
                 Request::Reach { group, version, index, wait_ms } => encode(
-                    &reconcile::reach(
-                        context,
-                        GroupId(group),
-                        version,
-                        index,
-                        Duration::from_millis(wait_ms),
-                    )
-                    .await,
+                    &self
+                        .intake
+                        .reach(context, GroupId(group), version, index, Duration::from_millis(wait_ms))
+                        .await,
                 ),
                 Request::Key => encode(&upgrade::key(context)),
                 Request::Prepare { level, contacts } => encode(&upgrade::prepare(context, level, &contacts)),
