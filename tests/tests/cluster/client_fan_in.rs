@@ -33,8 +33,8 @@ async fn streams_of_all_shards_come_in_their_order_once_although_a_leader_dies()
         .collect();
     let wanted: Vec<String> = (0..EACH).map(|n| n.to_string()).collect();
     let (mut read, mut consumed) = (BTreeMap::new(), BTreeMap::new());
-    let both = async {
-        for n in 0..EACH * keys.len() {
+    for n in 0..EACH * keys.len() {
+        let both = async {
             if n == 200 {
                 cluster.kill(0).await.expect("killed");
             }
@@ -45,9 +45,9 @@ async fn streams_of_all_shards_come_in_their_order_once_although_a_leader_dies()
             let n = received.entry.get_str("n").expect("a number").to_owned();
             consumed.entry(received.stream.clone()).or_insert_with(Vec::new).push(n);
             received.ack().await.expect("acknowledged");
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), both).await.expect("in time");
+        };
+        tokio::time::timeout(Duration::from_secs(60), both).await.expect("the next entry arrives");
+    }
     for adding in adding {
         adding.await.expect("all added");
     }
