@@ -15,6 +15,7 @@ use weir_env::time::{Instant, sleep, timeout};
 use weir_raft::{Group, NodeId, Roster};
 use weir_store::GroupId;
 
+const PROGRESS_POLL: Duration = Duration::from_millis(2);
 const RETRY: Duration = Duration::from_millis(100);
 /// A replica has caught up if it applies the leader's commit index this quickly. Writes wait about as long when it
 /// takes over, so the limit starts low and grows only while replicas miss it.
@@ -204,7 +205,7 @@ impl Reconciler<'_> {
             && caught_up(&self.probe(&[node].into(), version, LAG_MIN * 2).await).contains(&node)
     }
 
-    /// For each of `nodes` that runs its replica: whether it applied the current commit index within `lag`.
+    /// For each of `nodes` that runs its replica: whether it stored and applied the current commit index within `lag`.
     async fn probe(&self, nodes: &Nodes, version: u64, lag: Duration) -> BTreeMap<NodeId, bool> {
         let index = self.group.status().borrow().committed.max(self.group.applied().get());
         let wait = if lag.is_zero() { lag } else { lag + self.cluster.peers.extra_latency() * 2 };
@@ -212,7 +213,14 @@ impl Reconciler<'_> {
             &Request::Reach { group: self.group.id().0, version, index, wait_ms: wait.as_millis() as u64 };
         let view = self.cluster.topology.view();
         let calls = nodes.iter().filter(|node| view.reachable(**node)).map(|node| async move {
-            Some((*node, self.cluster.call(*node, request.clone(), QUICK + wait).await.ok()?))
+            let applied: bool = self.cluster.call(*node, request.clone(), QUICK + wait).await.ok()?;
+            // A replica can apply an entry before its own copy is on disk.
+            let stored = async {
+                while *node != self.cluster.me() && self.group.progress().get(node) < Some(&index) {
+                    sleep(PROGRESS_POLL).await;
+                }
+            };
+            Some((*node, applied && timeout(wait, stored).await.is_ok()))
         });
         join_all(calls).await.into_iter().flatten().collect()
     }
