@@ -36,6 +36,11 @@ fn membership_changes_survive_faults_at_their_steps() {
 }
 
 #[test]
+fn a_learner_that_loses_power_before_it_syncs_is_not_promoted() {
+    passes("remove", "582..583");
+}
+
+#[test]
 fn the_wal_survives_crashes_and_disk_faults() {
     passes("wal", "1..6");
 }
