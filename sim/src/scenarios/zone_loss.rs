@@ -18,6 +18,9 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     if grows {
         script.join();
         script.operate(Rebalance { replicas: None });
+        // If a fault hid the new node, the plan warns that it gets no replicas and asks for another rebalance.
+        script.push(Action::Command(Rebalance { replicas: None }));
+        script.push(Action::Converge);
     } else if script.chance(0.6) {
         script.begin(Drain(name(0)));
     }
