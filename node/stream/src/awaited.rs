@@ -76,7 +76,7 @@ impl Machine {
             return Ready::Nothing;
         }
         let slot = key_slot(key);
-        if !self.owned.owns(slot) {
+        if !self.owned.contains(slot) {
             return Ready::Gone(Reply::Error(Refusal::NotOwned(slot)));
         }
         let count = match awaited {

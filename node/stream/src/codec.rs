@@ -3,7 +3,7 @@
 //! Positions of variants and fields are permanent within a version. A node refuses a version that it does not
 //! know; a new one is written only after every node can read it.
 
-use crate::Batch;
+use crate::{Batch, Command};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,6 +12,8 @@ use core::fmt;
 /// since 4 watched keys, since 5 copies and edits of strings, since 6 restored values, since 7 hashes, sets, sorted sets,
 /// lists and scripts.
 const VERSION: u8 = 7;
+/// Format level 3. Written only for a batch that moves data, so that a lower level never sees it.
+const VERSION_TRANSFER: u8 = 8;
 /// The oldest version read: what came later are variants behind the others.
 const VERSION_MIN: u8 = 1;
 
@@ -27,8 +29,10 @@ pub enum DecodeError {
 impl Batch {
     /// The form in which a batch goes into the log.
     pub fn encode(&self) -> Vec<u8> {
+        let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
         // Writing to memory has no way to fail; were there one, the empty batch is refused when read.
-        postcard::to_extend(self, vec![VERSION]).unwrap_or_default()
+        postcard::to_extend(self, vec![if transfers { VERSION_TRANSFER } else { VERSION }])
+            .unwrap_or_default()
     }
 
     /// Reads what [`Batch::encode`] wrote.
@@ -38,7 +42,7 @@ impl Batch {
     /// entry were empty.
     pub fn decode(bytes: &[u8]) -> Result<Batch, DecodeError> {
         match bytes.split_first() {
-            Some((VERSION_MIN..=VERSION, rest)) => match postcard::take_from_bytes(rest) {
+            Some((VERSION_MIN..=VERSION_TRANSFER, rest)) => match postcard::take_from_bytes(rest) {
                 Ok((batch, [])) => Ok(batch),
                 _ => Err(DecodeError::Malformed),
             },
@@ -52,7 +56,7 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DecodeError::Version(version) => {
-                write!(f, "log entry of format version {version}, this node reads version {VERSION}")
+                write!(f, "log entry of format version {version}, this node reads version {VERSION_TRANSFER}")
             }
             DecodeError::Malformed => f.write_str("log entry is not a batch of commands"),
         }

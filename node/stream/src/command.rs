@@ -18,6 +18,7 @@ pub use sorted_sets::{
     SortedSetEdit, SortedSetQuery, Span,
 };
 
+use crate::transfer::Transfer;
 use crate::{EntryId, Extended, SlotRange, Stamp};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -130,6 +131,8 @@ pub enum Command {
     Script { at_ms: u64, seen: Vec<(Key, u64)>, ops: Vec<Op> },
     /// XCFGSET with bounds: entries and seconds that the stream keeps, 0 = all. `idmp` as in [`Command::Xcfgset`].
     Retain { key: Key, idmp: (Option<u32>, Option<u32>), maxlen: Option<u64>, retain_s: Option<u32> },
+    /// A step of a slot migration, a restore or an import. Needs format level 3.
+    Transfer(Transfer),
 }
 
 /// A change of a string.
@@ -609,6 +612,10 @@ pub enum Query {
     Lcs { keys: (Key, Key), want: CommonPart },
     /// A draw, see [`Query::with_luck`].
     Draw { luck: u64, query: Box<Query> },
+    /// The first and last slot of each range that the shard serves, as a flat array. Needs format level 3.
+    OwnedSlots,
+    /// An array of the replies to [`Query::OwnedSlots`] and to a query without keys. Needs format level 3.
+    WithSlots(Box<Query>),
 }
 
 /// What LCS tells of the longest common subsequence.

@@ -4,6 +4,10 @@
 //! more than a few nodes of bounded size, however large the state is. It is a B-tree of shared nodes; a
 //! node that nobody else holds is changed in place.
 
+mod diff;
+
+pub(crate) use diff::{Pair, differences};
+
 use crate::EntryId;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -73,9 +77,13 @@ pub(crate) enum Start<'a, Q: ?Sized> {
     Beyond(&'a Q),
 }
 
+impl<K, V> CowMap<K, V> {
+    pub(crate) const EMPTY: Self = CowMap { root: None, len: 0 };
+}
+
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
-        CowMap { root: None, len: 0 }
+        Self::EMPTY
     }
 }
 

@@ -5,7 +5,7 @@ use crate::cow_map::{CowMap, Debris, Order};
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Producer, Producers, Record};
 use crate::item::{Item, Value};
-use crate::keyspace::{Keyspace, SlotKeys};
+use crate::keyspace::{Keyspace, SlotData};
 use crate::packed::{Run, Runs};
 use crate::pending::PendingDebris;
 use crate::stream::{Blocks, Stream};
@@ -22,7 +22,7 @@ pub struct Garbage {
 }
 
 enum Heap {
-    Slots(Debris<u16, SlotKeys>),
+    Slots(Debris<u16, SlotData>),
     Keys(Debris<Item, ()>),
     Deadlines(Debris<(u64, Bytes), ()>),
     Blocks(Debris<crate::EntryId, Arc<crate::block::Block>>),
@@ -98,19 +98,23 @@ impl Garbage {
 
     /// Everything.
     pub(crate) fn of_keyspace(keyspace: Keyspace) -> Garbage {
-        let (slots, deadlines) = keyspace.into_maps();
-        Garbage {
-            heaps: alloc::vec![Heap::Slots(slots.into_debris()), Heap::Deadlines(deadlines.into_debris())],
-        }
+        Garbage { heaps: alloc::vec![Heap::Slots(keyspace.into_slots().into_debris())] }
+    }
+
+    /// Both together.
+    pub(crate) fn and(mut self, mut other: Garbage) -> Garbage {
+        self.heaps.append(&mut other.heaps);
+        self
     }
 }
 
 impl Heap {
     fn drop_slice(&mut self, budget: &mut usize, found: &mut Vec<Heap>) -> bool {
         match self {
-            Heap::Slots(slots) => {
-                slots.drop_slice(budget, |(_, keys)| found.push(Heap::Keys(keys.into_debris())))
-            }
+            Heap::Slots(slots) => slots.drop_slice(budget, |(_, slot)| {
+                push_map(slot.keys, Heap::Keys, found);
+                push_map(slot.deadlines, Heap::Deadlines, found);
+            }),
             Heap::Keys(keys) => keys.drop_slice(budget, |(item, ())| match item.into_large() {
                 Some(Value::Stream(stream)) => shed_stream(stream, found),
                 Some(other) => shed_collection(other, found),

@@ -95,6 +95,15 @@ impl Hash {
         self.fields.iter().map(|(field, packed)| (field, Field::unpack(packed)))
     }
 
+    /// The fields that differ from those in `old`; `None` for one that is gone.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        old: Option<&'a Hash>,
+    ) -> impl Iterator<Item = (&'a [u8], Option<Field<'a>>)> + Send {
+        let fields = self.fields.differences(old.map(|old| &old.fields));
+        fields.map(|(name, packed)| (name, packed.map(Field::unpack)))
+    }
+
     /// The fields at these places in that order, which must not fall.
     pub(crate) fn at<'a>(
         &'a self,

@@ -54,7 +54,7 @@ pub(crate) struct Producer {
 }
 
 /// One add.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Record {
     pub(crate) iid: Bytes,
     pub(crate) id: EntryId,
@@ -171,16 +171,20 @@ impl Idempotence {
     /// many. Nothing of that name may be found.
     pub(crate) fn remember(&mut self, add: &Idempotent, id: EntryId, now_ms: u64) {
         // One that is too old may still be there.
-        let known = self.producers.get(&add.producer[..]);
-        if let Some(number) = known.and_then(|known| known.numbers.get(&add.iid[..])).copied() {
-            self.forget(&add.producer, number);
-        }
+        self.remove(&add.producer, &add.iid);
         let full = |known: &Arc<Producer>| known.records.len() >= self.maxsize as usize;
         if self.producers.get(&add.producer[..]).is_some_and(full) {
             self.forget_oldest(&add.producer);
         }
         self.insert(&add.producer, Record { iid: Bytes::copy_from_slice(&add.iid), id, at_ms: now_ms });
         self.added = self.added.saturating_add(1);
+    }
+
+    /// Removes one record, if it exists.
+    pub(crate) fn remove(&mut self, producer: &[u8], iid: &[u8]) {
+        if let Some(number) = self.producers.get(producer).and_then(|known| known.numbers.get(iid)).copied() {
+            self.forget(producer, number);
+        }
     }
 
     /// Adds a record behind the producer's others; false if it does not fit there.

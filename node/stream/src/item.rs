@@ -298,6 +298,23 @@ impl Item {
         }
     }
 
+    /// The value, unless it is stored inline.
+    pub(crate) fn large_value(&self) -> Option<&Value> {
+        match self {
+            Item::Small(_) => None,
+            Item::Large(large) => Some(&large.value),
+        }
+    }
+
+    /// Whether one is an unchanged clone of the other.
+    pub(crate) fn is_shared_with(&self, other: &Item) -> bool {
+        match (self, other) {
+            (Item::Small(one), Item::Small(other)) => Arc::ptr_eq(one, other),
+            (Item::Large(one), Item::Large(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+
     /// As [`Item::value`].
     pub(crate) fn into_value(self) -> Value {
         match self {

@@ -105,7 +105,9 @@ impl Command {
                 Inner::Watched(watched.iter(), ops.iter())
             }
             Command::Exec(ops) => Inner::Ops(ops.iter(), Box::new(Keys(Inner::None))),
-            Command::SetOwnedSlots { .. } | Command::Configure(_) | Command::Flush => Inner::None,
+            Command::SetOwnedSlots { .. } | Command::Configure(_) | Command::Flush | Command::Transfer(_) => {
+                Inner::None
+            }
         })
     }
 }
@@ -145,6 +147,8 @@ impl Query {
             Query::CountKeysInSlot { .. }
             | Query::GetKeysInSlot { .. }
             | Query::KeyCount
+            | Query::OwnedSlots
+            | Query::WithSlots(_)
             | Query::Scan { .. } => Inner::None,
         })
     }

@@ -1,11 +1,13 @@
 //! All keys of a shard: slot > key > value, so that a slot can be counted, listed and cut out whole.
 
 use crate::collection::Typed;
-use crate::cow_map::{CowMap, Start};
+use crate::cow_map::{CowMap, Pair, Start};
 use crate::item::{Head, Item, Value};
+use crate::slot_set::SlotSet;
 use crate::stream::Stream;
 use crate::{Key, Refusal, Slot, Stats, key_slot};
 use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
@@ -14,18 +16,73 @@ use core::convert::Infallible;
 pub(crate) type SlotKeys = CowMap<Item, ()>;
 
 // Memory of a slot with keys, as tests/estimates.rs counts it.
-const SLOT_BYTES: u64 = 62;
+const SLOT_BYTES: u64 = 160;
 
-/// Invariants: no slot without keys; `deadlines` holds exactly the next ends of the items; `stats` is the sum over all
-/// items.
+/// Everything about one slot, so that it moves between keyspaces in constant time.
+///
+/// Invariants: `deadlines` holds exactly the next ends of the items; `stats` is the sum over all items.
+#[derive(Clone, Default)]
+pub(crate) struct SlotData {
+    pub(crate) keys: SlotKeys,
+    /// (next end, key)
+    pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
+    stats: Stats,
+}
+
+/// Invariants: no slot without keys; `deadlines` holds the first deadline of each slot; `stats` is the sum over all
+/// slots.
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
-    slots: CowMap<u16, SlotKeys>,
-    /// (next end, key)
-    deadlines: CowMap<(u64, Bytes), ()>,
+    slots: CowMap<u16, SlotData>,
+    /// (next end, slot)
+    deadlines: CowMap<(u64, u16), ()>,
     stats: Stats,
     /// The last version given to a key.
     version: u64,
+}
+
+/// What the indexes hold about an item.
+#[derive(Default)]
+struct Indexed {
+    stats: Stats,
+    next_end_ms: Option<u64>,
+}
+
+impl Indexed {
+    fn of(item: &Item) -> Indexed {
+        Indexed { stats: item.stats(), next_end_ms: item.next_end_ms() }
+    }
+}
+
+impl SlotData {
+    fn next_end_ms(&self) -> Option<u64> {
+        self.deadlines.first().map(|((at, _), ())| *at)
+    }
+
+    /// Updates this slot's indexes and the keyspace's `deadlines` after a key has changed.
+    fn reindex(
+        &mut self,
+        (slot, key): (u16, &[u8]),
+        before: &Indexed,
+        after: &Indexed,
+        deadlines: &mut CowMap<(u64, u16), ()>,
+    ) {
+        self.stats.replace(&before.stats, &after.stats);
+        if before.next_end_ms == after.next_end_ms {
+            return;
+        }
+        let (first, key) = (self.next_end_ms(), Bytes::copy_from_slice(key));
+        if let Some(at) = before.next_end_ms {
+            self.deadlines.remove(&(at, key.clone()));
+        }
+        if let Some(at) = after.next_end_ms {
+            self.deadlines.insert((at, key), ());
+        }
+        if first != self.next_end_ms() {
+            first.map(|at| deadlines.remove(&(at, slot)));
+            self.next_end_ms().map(|at| deadlines.insert((at, slot), ()));
+        }
+    }
 }
 
 impl Keyspace {
@@ -35,7 +92,7 @@ impl Keyspace {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
-        self.slots.get(&key_slot(key).0)?.get_pair(key).map(|(item, ())| item)
+        self.slots.get(&key_slot(key).0)?.keys.get_pair(key).map(|(item, ())| item)
     }
 
     /// The stream at `key`, if there is one.
@@ -122,13 +179,15 @@ impl Keyspace {
         key: &[u8],
         change: impl FnOnce(&mut Item, u64) -> Option<(bool, R)>,
     ) -> Option<R> {
-        let (item, ()) = self.slots.get_mut(&key_slot(key).0)?.get_pair_mut(key)?;
-        let (before, old_end) = (item.stats(), item.next_end_ms());
+        let slot = key_slot(key).0;
+        let data = self.slots.get_mut(&slot)?;
+        let (item, ()) = data.keys.get_pair_mut(key)?;
+        let before = Indexed::of(item);
         let (changed, answer) = change(item, self.version + 1)?;
         self.version += u64::from(changed);
-        let (after, new_end) = (item.stats(), item.next_end_ms());
-        self.stats.replace(&before, &after);
-        self.move_end(key, old_end, new_end);
+        let after = Indexed::of(item);
+        data.reindex((slot, key), &before, &after, &mut self.deadlines);
+        self.stats.replace(&before.stats, &after.stats);
         Some(answer)
     }
 
@@ -146,55 +205,35 @@ impl Keyspace {
 
     /// Puts an item in as it is; answers what was there.
     pub(crate) fn put_item(&mut self, item: Item) -> Option<Item> {
-        let (after, new_end) = (item.stats(), item.next_end_ms());
-        let slot = key_slot(item.key()).0;
-        // Only an end asks for the key again, when the item has gone to its place.
-        let end_of = new_end.map(|_| Bytes::copy_from_slice(item.key()));
-        let old = match self.slots.get_mut(&slot) {
-            Some(keys) => keys.insert_pair(item, ()).map(|(old, ())| old),
+        let (after, slot) = (Indexed::of(&item), key_slot(item.key()).0);
+        let data = match self.slots.get_mut(&slot) {
+            Some(data) => data,
             None => {
-                let mut keys = SlotKeys::new();
-                keys.insert(item, ());
-                self.slots.insert(slot, keys);
-                None
+                self.slots.insert(slot, SlotData::default());
+                self.slots.get_mut(&slot)?
             }
         };
-        let before = old.as_ref().map_or_else(Stats::default, Item::stats);
-        self.stats.replace(&before, &after);
-        let old_end = old.as_ref().and_then(Item::next_end_ms);
-        if let Some(key) = end_of.as_deref().or_else(|| old.as_ref().map(Item::key)) {
-            self.move_end(key, old_end, new_end);
-        }
+        let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
+        let before = old.as_ref().map(Indexed::of).unwrap_or_default();
+        data.reindex((slot, item.key()), &before, &after, &mut self.deadlines);
+        self.stats.replace(&before.stats, &after.stats);
         old
-    }
-
-    fn move_end(&mut self, key: &[u8], from: Option<u64>, to: Option<u64>) {
-        if from == to {
-            return;
-        }
-        let key = Bytes::copy_from_slice(key);
-        if let Some(from) = from {
-            self.deadlines.remove(&(from, key.clone()));
-        }
-        if let Some(to) = to {
-            self.deadlines.insert((to, key), ());
-        }
     }
 
     /// Takes a key out.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let slot = key_slot(key).0;
-        let keys = self.slots.get(&slot)?;
-        if !keys.contains_key(key) {
+        if !self.slots.get(&slot)?.keys.contains_key(key) {
             return None;
         }
-        let last = keys.len() == 1;
-        let (item, ()) = self.slots.get_mut(&slot)?.remove_pair(key)?;
-        if last {
+        let data = self.slots.get_mut(&slot)?;
+        let (item, ()) = data.keys.remove_pair(key)?;
+        let before = Indexed::of(&item);
+        data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines);
+        if data.keys.is_empty() {
             self.slots.remove(&slot);
         }
-        self.move_end(key, item.next_end_ms(), None);
-        self.stats.replace(&item.stats(), &Stats::default());
+        self.stats.replace(&before.stats, &Stats::default());
         Some(item)
     }
 
@@ -208,7 +247,21 @@ impl Keyspace {
 
     /// Keys of which something is due at `now_ms`, the earliest first.
     pub(crate) fn due(&self, now_ms: u64) -> impl Iterator<Item = &Key> {
-        self.deadlines.iter().take_while(move |((at, _), ())| *at <= now_ms).map(|((_, key), ())| key)
+        let mut slots = self.deadlines.iter().map(|(first, ())| *first).peekable();
+        // The next key of each slot that has been opened, and the keys after it.
+        let mut open = BTreeMap::new();
+        core::iter::from_fn(move || {
+            let until = open.first_key_value().map_or(now_ms, |((at, _), _)| now_ms.min(*at));
+            if let Some((at, slot)) = slots.next_if(|(at, _)| *at <= until) {
+                open.insert((at, slot), self.slots.get(&slot)?.deadlines.iter().peekable());
+            }
+            let ((_, slot), mut keys) = open.pop_first().filter(|((at, _), _)| *at <= now_ms)?;
+            let ((_, key), ()) = keys.next()?;
+            if let Some(((at, _), ())) = keys.peek() {
+                open.insert((*at, slot), keys);
+            }
+            Some(key)
+        })
     }
 
     /// The earliest end of a key or a part of one.
@@ -217,12 +270,12 @@ impl Keyspace {
     }
 
     pub(crate) fn slot(&self, slot: Slot) -> Option<&SlotKeys> {
-        self.slots.get(&slot.0)
+        self.slots.get(&slot.0).map(|data| &data.keys)
     }
 
     /// All slots that hold keys from `first` on.
     pub(crate) fn slots_from(&self, first: u16) -> impl Iterator<Item = (u16, &SlotKeys)> {
-        self.slots.iter_from(Start::At(&first)).map(|(slot, keys)| (*slot, keys))
+        self.slots.iter_from(Start::At(&first)).map(|(slot, data)| (*slot, &data.keys))
     }
 
     /// Everything behind `after` in order of slot and key.
@@ -268,13 +321,71 @@ impl Keyspace {
         self.version = version;
     }
 
-    /// The maps themselves.
-    pub(crate) fn into_maps(self) -> (CowMap<u16, SlotKeys>, CowMap<(u64, Bytes), ()>) {
-        (self.slots, self.deadlines)
+    /// For dropping in slices.
+    pub(crate) fn into_slots(self) -> CowMap<u16, SlotData> {
+        self.slots
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
+    }
+}
+
+/// Whole slots. Each takes constant time, whatever it holds.
+impl Keyspace {
+    /// What each slot with keys holds.
+    pub(crate) fn slot_stats(&self) -> impl Iterator<Item = (Slot, Stats)> {
+        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.stats))
+    }
+
+    /// A copy with only these slots.
+    pub(crate) fn select(&self, slots: &SlotSet) -> Keyspace {
+        let mut selected = Keyspace::default();
+        for range in slots.ranges() {
+            let within = self
+                .slots
+                .iter_from(Start::At(&range.first.0))
+                .take_while(|(slot, _)| **slot <= range.last.0);
+            within.for_each(|(slot, data)| selected.put_slot(*slot, data.clone()));
+        }
+        selected
+    }
+
+    /// Takes these slots out.
+    pub(crate) fn cut(&mut self, slots: &SlotSet) -> Keyspace {
+        let cut = self.select(slots);
+        cut.slots.iter().for_each(|(slot, _)| self.remove_slot(*slot));
+        cut
+    }
+
+    /// Puts the slots of `other` in place of its own.
+    pub(crate) fn adopt(&mut self, other: &Keyspace) {
+        other.slots.iter().for_each(|(slot, data)| self.put_slot(*slot, data.clone()));
+    }
+
+    /// The items of `old` and of this keyspace in order of slot and key, without the tree nodes that they share.
+    pub(crate) fn diff<'a>(
+        &'a self,
+        old: Option<&'a Keyspace>,
+    ) -> impl Iterator<Item = Pair<&'a Item>> + Send {
+        static EMPTY: SlotKeys = SlotKeys::EMPTY;
+        let keys = |slot: &'a (u16, SlotData)| &slot.1.keys;
+        let slots = self.slots.diff(old.map(|old| &old.slots));
+        let items = slots.flat_map(move |(old, new)| new.map_or(&EMPTY, keys).diff(old.map(keys)));
+        items.map(|(old, new)| (old.map(|(item, ())| item), new.map(|(item, ())| item)))
+    }
+
+    fn put_slot(&mut self, slot: u16, data: SlotData) {
+        self.remove_slot(slot);
+        self.stats.replace(&Stats::default(), &data.stats);
+        data.next_end_ms().map(|at| self.deadlines.insert((at, slot), ()));
+        self.slots.insert(slot, data);
+    }
+
+    fn remove_slot(&mut self, slot: u16) {
+        let Some(data) = self.slots.remove(&slot) else { return };
+        self.stats.replace(&data.stats, &Stats::default());
+        data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
     }
 }
 

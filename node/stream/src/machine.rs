@@ -6,15 +6,17 @@ use crate::group::Group;
 use crate::hash::Hash;
 use crate::item::Item;
 use crate::keyspace::{Keyspace, owned_keys};
-use crate::ownership::Ownership;
+use crate::slot_set::SlotSet;
 use crate::snapshot::{Restore, Snapshot};
 use crate::stream::Stream;
+use crate::transfer::Transfers;
 use crate::unit::Unit;
 use crate::{
     Command, EntryId, EventClass, Key, Outcome, Query, ReadId, ReadLimits, ReadyAnswer, Refs, Refusal, Reply,
     ReplyLimit, ReplyMeter, Settings, Slot, SlotRange, Stamp, key_slot,
 };
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::slice;
 
@@ -24,9 +26,10 @@ use core::slice;
 #[derive(Clone, Default)]
 pub struct Machine {
     pub(crate) keyspace: Keyspace,
-    pub(crate) owned: Ownership,
+    pub(crate) owned: SlotSet,
     pub(crate) settings: Settings,
     pub(crate) last_stamp_ms: u64,
+    pub(crate) transfers: Arc<Transfers>,
 }
 
 /// Answer to a query.
@@ -97,7 +100,7 @@ impl Machine {
         limit: Option<ReplyLimit>,
         want_events: bool,
     ) -> Outcome {
-        self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms);
+        self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms).max(command.stamp_floor_ms());
         let in_exec =
             matches!(command, Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. });
         let mut unit = Unit::new(self.last_stamp_ms, limit, in_exec);
@@ -200,6 +203,7 @@ impl Machine {
             Command::XreadgroupWithin { read, claim_min_idle_ms, limits } => {
                 self.xreadgroup(unit, read, *claim_min_idle_ms, *limits)
             }
+            Command::Transfer(transfer) => self.transfer(unit, transfer),
         }
     }
 
@@ -290,6 +294,10 @@ impl Machine {
             Query::GetKeysInSlot { slot, count } => Ok(self.get_keys_in_slot(*slot, *count)),
             Query::HaveGroup { keys, group } => self.have_group(keys.iter(), group).map(|()| Reply::Ok),
             Query::KeyCount => Ok(int(self.keyspace.stats().keys)),
+            Query::OwnedSlots => Ok(self.owned.to_reply()),
+            Query::WithSlots(query) => {
+                Ok(Reply::Array(alloc::vec![self.owned.to_reply(), self.look(now_ms, query, meter)?]))
+            }
         }
     }
 
@@ -318,18 +326,21 @@ impl Machine {
 
     /// Keys that are due at `now_ms`, or a part of them, the earliest first, for [`Command::ExpireDue`].
     pub fn due_keys(&self, now_ms: u64, limit: usize) -> Vec<Key> {
+        if self.transfers.pauses_expiry() {
+            return Vec::new();
+        }
         let due = self.keyspace.due(now_ms.max(self.last_stamp_ms));
-        owned_keys(due.filter(|key| self.owned.owns(key_slot(key))).take(limit))
+        owned_keys(due.filter(|key| self.owned.contains(key_slot(key))).take(limit))
     }
 
     /// The earliest deadline of a key or a part of one, Unix milliseconds.
     pub fn next_due_ms(&self) -> Option<u64> {
-        self.keyspace.next_deadline_ms()
+        self.keyspace.next_deadline_ms().filter(|_| !self.transfers.pauses_expiry())
     }
 
     /// Whether this shard serves the slot.
     pub fn owns(&self, slot: Slot) -> bool {
-        self.owned.owns(slot)
+        self.owned.contains(slot)
     }
 
     /// The slots that this shard serves.
@@ -342,9 +353,11 @@ impl Machine {
         self.settings
     }
 
-    /// What the shard holds. O(1).
+    /// What the shard serves. The memory includes keys that are staged or frozen. O(1).
     pub fn stats(&self) -> Stats {
-        self.keyspace.stats()
+        let stats = self.keyspace.stats();
+        let moving: u64 = self.transfers.slices().map(|slice| slice.stats().memory_bytes).sum();
+        Stats { memory_bytes: stats.memory_bytes + moving, ..stats }
     }
 
     /// Keys of all slots behind `after`, in order of slot and key: up to `limit` of them, with whether each
@@ -369,7 +382,8 @@ impl Machine {
 
     /// Gives the whole state up, to be freed in slices.
     pub fn discard(self) -> crate::Garbage {
-        crate::Garbage::of_keyspace(self.keyspace)
+        let moving = self.transfers.slices().map(|slice| slice.clone().discard());
+        moving.fold(crate::Garbage::of_keyspace(self.keyspace), crate::Garbage::and)
     }
 
     /// Builds a machine from the chunks of a snapshot.
@@ -383,22 +397,23 @@ impl Machine {
         self.snapshot().hash()
     }
 
-    fn foreign_slot<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Option<Slot> {
-        if self.owned.owns_all() {
+    pub(crate) fn foreign_slot<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Option<Slot> {
+        if self.owned.is_all() {
             return None;
         }
-        keys.map(|key| key_slot(key)).find(|slot| !self.owned.owns(*slot))
+        keys.map(|key| key_slot(key)).find(|slot| !self.owned.contains(*slot))
     }
 
     pub(crate) fn is_due(&self, key: &[u8], now_ms: u64) -> bool {
         // Most shards have no deadline that has passed; that is one look.
         self.keyspace.next_deadline_ms().is_some_and(|next| next <= now_ms)
+            && !self.transfers.pauses_expiry()
             && self.keyspace.get(key).and_then(Item::next_end_ms).is_some_and(|end| end <= now_ms)
     }
 
-    fn expire_due<'a>(&mut self, unit: &mut Unit, keys: impl Iterator<Item = &'a Key>) {
+    pub(crate) fn expire_due<'a>(&mut self, unit: &mut Unit, keys: impl Iterator<Item = &'a Key>) {
         for key in keys {
-            if self.is_due(key, unit.now_ms) && self.owned.owns(key_slot(key)) {
+            if self.is_due(key, unit.now_ms) && self.owned.contains(key_slot(key)) {
                 self.remove_due(unit, key);
             }
         }

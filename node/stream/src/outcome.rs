@@ -30,4 +30,6 @@ pub enum Effect {
     Event(Event),
     /// The shard stopped serving a slot: parked readers of its keys must be sent elsewhere.
     SlotMoved(Slot),
+    /// A migration froze slots: readers that are blocked on their keys must be sent elsewhere.
+    SlotsLeft,
 }

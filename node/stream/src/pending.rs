@@ -7,7 +7,7 @@
 //! release.
 
 use crate::EntryId;
-use crate::cow_map::{CowMap, Debris, Iter, Start};
+use crate::cow_map::{CowMap, Debris, Iter, Start, differences};
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -354,6 +354,27 @@ impl PendingList {
     /// The place of the next row to be given back: behind all others.
     pub(crate) fn next_release(&self) -> u64 {
         self.released.last().map_or(1, |(last, _)| last.saturating_add(1))
+    }
+
+    /// The released row at this place.
+    pub(crate) fn released_at(&self, place: u64) -> Option<EntryId> {
+        self.released.get(&place).copied()
+    }
+
+    /// The rows that differ from those in `old`; `None` for one that is gone.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        old: Option<&'a PendingList>,
+    ) -> impl Iterator<Item = (EntryId, Option<Nack>)> + Send {
+        differences(old.into_iter().flat_map(|old| old.unshared_rows(Some(self))), self.unshared_rows(old))
+    }
+
+    /// The rows of the chunks that `other` does not have.
+    fn unshared_rows<'a>(&'a self, other: Option<&'a PendingList>) -> impl Iterator<Item = (EntryId, Nack)> {
+        let chunks = self.chunks.diff(other.map(|other| &other.chunks)).filter_map(|(other, own)| {
+            own.filter(|(_, own)| other.is_none_or(|(_, other)| !Arc::ptr_eq(own, other)))
+        });
+        chunks.flat_map(|(_, chunk)| chunk.rows.iter())
     }
 
     /// Rows that were given back.

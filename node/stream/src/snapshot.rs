@@ -21,10 +21,13 @@
 //! | 10 | idempotent ids | producer, number, then idempotent id, entry id, time of each; oldest first |
 //! | 11 | collection | key, deadline?, version, type (1 hash, 2 set, 3 sorted set, 4 list); its runs follow |
 //! | 12 | run | bound, number of items, their bytes (layout in `packed/`) |
+//! | 13 | transfers | the state of migrations and loads, in postcard (`transfer/state.rs`); after the shard record |
+//! | 14 | section | as the end record, for the keys so far; the keys of the next staged or frozen slice follow |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
 //! versions of whole streams, version 6 places instead of members in large sorted sets. All versions are read.
+//! Version 7 adds the records 13 and 14, and is written only for a shard that has moved data (format level 3).
 
 use crate::block::Block;
 use crate::collection::Collection;
@@ -32,11 +35,12 @@ use crate::cow_map::Start;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Producer, Record};
 use crate::item::{Head, Item, Value};
+use crate::keyspace::Keyspace;
 use crate::machine::Machine;
-use crate::ownership::Ownership;
 use crate::packed::Run;
 use crate::pending::Nack;
 use crate::retention::Retention;
+use crate::slot_set::SlotSet;
 use crate::stream::{EntryStore, Stream};
 use crate::varint::{self, put_str, put_u64};
 use crate::{EntryId, Key, Settings, Slot, SlotRange};
@@ -47,6 +51,7 @@ use core::fmt;
 
 const MAGIC: &[u8] = b"WEIRSHRD";
 const VERSION: u8 = 6;
+const VERSION_TRANSFER: u8 = 7;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
@@ -66,10 +71,15 @@ const IDEMPOTENCE: u8 = 9;
 const IIDS: u8 = 10;
 const COLLECTION: u8 = 11;
 const RUN: u8 = 12;
+const TRANSFERS: u8 = 13;
+const SECTION: u8 = 14;
 
 /// A frozen view of a machine that turns into bytes bit by bit, while the machine goes on.
 pub struct Snapshot {
+    /// Its keyspace is the section that is being written.
     machine: Machine,
+    /// The keyspaces of the sections before it.
+    written: Vec<Keyspace>,
     at: At,
     scratch: Vec<u8>,
 }
@@ -77,6 +87,7 @@ pub struct Snapshot {
 /// The record to come. Positions are names, looked up anew, so that nothing borrows between two chunks.
 enum At {
     Head,
+    Transfers,
     Key {
         after: Option<Key>,
     },
@@ -117,7 +128,7 @@ enum At {
 
 impl Snapshot {
     pub(crate) fn of(machine: Machine) -> Snapshot {
-        Snapshot { machine, at: At::Head, scratch: Vec::new() }
+        Snapshot { machine, written: Vec::new(), at: At::Head, scratch: Vec::new() }
     }
 
     /// Appends about `budget` bytes to `out`: more by at most one record, which is a block or a string, and less where records
@@ -140,9 +151,14 @@ impl Snapshot {
         let (tag, next) = match core::mem::replace(&mut self.at, At::Done) {
             At::Head => {
                 out.extend_from_slice(MAGIC);
-                out.push(VERSION);
+                out.push(if machine.transfers.is_unused() { VERSION } else { VERSION_TRANSFER });
                 put_shard(payload, machine);
-                (Some(SHARD), At::Key { after: None })
+                (Some(SHARD), At::Transfers)
+            }
+            At::Transfers if machine.transfers.is_unused() => (None, At::Key { after: None }),
+            At::Transfers => {
+                payload.extend(postcard::to_allocvec(&*machine.transfers).unwrap_or_default());
+                (Some(TRANSFERS), At::Key { after: None })
             }
             At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
                 None => (None, At::End),
@@ -248,9 +264,16 @@ impl Snapshot {
                 }
             },
             At::End => {
-                let stats = machine.stats();
+                let stats = machine.keyspace.stats();
                 [stats.keys, stats.entries, stats.pending].iter().for_each(|n| put_u64(payload, *n));
-                (Some(END), At::Done)
+                let next = machine.transfers.slices().nth(self.written.len()).cloned();
+                match next {
+                    Some(slice) => {
+                        self.written.push(core::mem::replace(&mut self.machine.keyspace, slice.0));
+                        (Some(SECTION), At::Key { after: None })
+                    }
+                    None => (Some(END), At::Done),
+                }
             }
             At::Done => (None, At::Done),
         };
@@ -402,7 +425,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION}")
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_TRANSFER}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -417,6 +440,8 @@ pub struct Restore {
     /// Bytes of a record that is not complete yet.
     rest: Vec<u8>,
     machine: Machine,
+    /// The keyspaces of the finished sections.
+    sections: Vec<Keyspace>,
     /// The stream that blocks and groups belong to, and the key that it goes to.
     stream: Option<Stream>,
     item: Option<Begun>,
@@ -488,8 +513,16 @@ impl<'a> Payload<'a> {
 
 impl Restore {
     pub(crate) fn new() -> Restore {
-        let machine = Machine::new();
-        Restore { rest: Vec::new(), machine, stream: None, item: None, group: None, progress: Progress::Head }
+        let (machine, sections) = (Machine::new(), Vec::new());
+        Restore {
+            rest: Vec::new(),
+            machine,
+            sections,
+            stream: None,
+            item: None,
+            group: None,
+            progress: Progress::Head,
+        }
     }
 
     /// Takes the next bytes, cut anywhere.
@@ -510,7 +543,7 @@ impl Restore {
                     self.rest = bytes;
                     return Ok(());
                 }
-                Some(VERSION_MIN..=VERSION) => left = &left[MAGIC.len() + 1..],
+                Some(VERSION_MIN..=VERSION_TRANSFER) => left = &left[MAGIC.len() + 1..],
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             self.progress = Progress::Records;
@@ -552,6 +585,13 @@ impl Restore {
             CONSUMER => self.consumer(Payload(payload, "consumer")),
             ROWS => self.rows(Payload(payload, "pending rows")),
             END => self.end(Payload(payload, "end")),
+            SECTION => self.section(Payload(payload, "section")),
+            TRANSFERS => {
+                let transfers =
+                    postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("transfers"))?;
+                self.machine.transfers = Arc::new(transfers);
+                Ok(())
+            }
             COLLECTION => self.collection(Payload(payload, "collection")),
             RUN => self.run(Payload(payload, "run")),
             IDEMPOTENCE => self.idempotence(Payload(payload, "idempotence")),
@@ -568,7 +608,7 @@ impl Restore {
         for _ in 0..from.number::<u16>()? {
             ranges.push(SlotRange { first: Slot(from.number()?), last: Slot(from.number()?) });
         }
-        self.machine.owned = Ownership::new(ranges);
+        self.machine.owned = SlotSet::new(ranges);
         self.machine.keyspace.set_version(from.version()?);
         from.end()
     }
@@ -693,14 +733,27 @@ impl Restore {
         from.end()
     }
 
-    fn end(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+    fn section(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
         self.close_value();
-        let stats = self.machine.stats();
+        let stats = self.machine.keyspace.stats();
         if [from.u64()?, from.u64()?, from.u64()?] != [stats.keys, stats.entries, stats.pending] {
             return Err(from.damaged());
         }
-        self.progress = Progress::Ended;
+        self.sections.push(core::mem::take(&mut self.machine.keyspace));
         from.end()
+    }
+
+    fn end(&mut self, from: Payload<'_>) -> Result<(), RestoreError> {
+        self.section(from)?;
+        if self.sections.len() != self.machine.transfers.slices().count() + 1 {
+            return Err(RestoreError::Damaged("end"));
+        }
+        let mut sections = self.sections.drain(..);
+        self.machine.keyspace = sections.next().unwrap_or_default();
+        let slices = Arc::make_mut(&mut self.machine.transfers).slices_mut();
+        slices.zip(sections).for_each(|(slice, keyspace)| slice.0 = keyspace);
+        self.progress = Progress::Ended;
+        Ok(())
     }
 
     fn close_group(&mut self) {

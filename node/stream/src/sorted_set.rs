@@ -38,6 +38,9 @@ impl Default for Form {
     }
 }
 
+/// See [`SortedSet::differences`].
+pub(crate) type Differences<'a> = Box<dyn Iterator<Item = (&'a [u8], Option<f64>)> + Send + 'a>;
+
 /// Few members take up to so many bytes, about what a small item holds, see `item.rs`.
 const FEW_BYTES: u64 = if cfg!(test) { 64 } else { 1008 };
 
@@ -169,6 +172,29 @@ impl SortedSet {
         match &self.form {
             Form::Few(members) => Box::new(in_order(members).into_iter()),
             Form::Many(members) => Box::new(members.order.iter().map(|(place, _)| member_at(place))),
+        }
+    }
+
+    /// The members whose scores differ from those in `old`; `None` for one that is gone. Returns `None` if the two
+    /// sets have different forms.
+    pub(crate) fn differences<'a>(&'a self, old: Option<&'a SortedSet>) -> Option<Differences<'a>> {
+        let few = |members: &'a PackedMap, old| -> Differences<'a> {
+            Box::new(members.differences(old).map(|(member, score)| (member, score.map(ShortScore::read))))
+        };
+        let many = |members: &'a Many, old| -> Differences<'a> {
+            Box::new(members.order.differences(old).filter_map(|(place, present)| {
+                let (member, score) = member_at(place);
+                // A member with a new score leaves its old place.
+                (present.is_some() || members.score(member).is_none())
+                    .then_some((member, present.map(|_| score)))
+            }))
+        };
+        match (&self.form, old.map(|old| &old.form)) {
+            (Form::Few(members), None) => Some(few(members, None)),
+            (Form::Few(members), Some(Form::Few(old))) => Some(few(members, Some(old))),
+            (Form::Many(members), None) => Some(many(members, None)),
+            (Form::Many(members), Some(Form::Many(old))) => Some(many(members, Some(&old.order))),
+            _ => None,
         }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::machine::{Machine, ready};
 use crate::unit::Unit;
-use crate::{Command, Key, Op, Query, Reply, SetEdit, Stamp};
+use crate::{Command, Key, Op, Query, Reply, SetEdit, Slot, Stamp};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -29,6 +29,8 @@ pub struct Tried {
     writes: Vec<Op>,
     /// Touched keys that were due, and whose end is not in the log yet.
     due: Vec<Key>,
+    /// The slot of a touched key that the shard did not serve.
+    foreign: Option<Slot>,
 }
 
 impl Trial {
@@ -103,6 +105,7 @@ impl Trial {
                 self.tried.due.push(key.clone());
                 self.apply(&Command::ExpireDue { keys: vec![key.clone()] });
             }
+            self.tried.foreign = self.tried.foreign.or_else(|| self.machine.foreign_slot([key].into_iter()));
             self.key_bytes += key.len();
             self.tried.seen.insert(key.clone(), self.machine.keyspace.state_of(key));
         }
@@ -125,6 +128,11 @@ impl Tried {
     /// Whether something was written.
     pub fn has_written(&self) -> bool {
         !self.writes.is_empty()
+    }
+
+    /// The slot of a key that had left the shard. The replies that the trial got are then meaningless.
+    pub fn foreign_slot(&self) -> Option<Slot> {
+        self.foreign
     }
 
     /// Keys that were taken for gone since they are due. Nobody may be told so before that is in the log.

@@ -290,7 +290,7 @@ impl PackedList {
     }
 
     /// One run does without a map.
-    fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         if let Form::Many(runs) = &self.form
             && runs.len() == 1
         {
@@ -402,6 +402,39 @@ impl PackedList {
             }
         }
         true
+    }
+
+    /// The runs by number, if there are several.
+    pub(crate) fn runs(&self) -> Option<&CowMap<i64, Run>> {
+        if let Form::Many(runs) = &self.form { Some(runs) } else { None }
+    }
+
+    /// Adds or replaces a run. Returns `false` if it is malformed, or the list has a run without a number.
+    ///
+    /// This and [`PackedList::remove_run`] keep the number of a single run, until [`PackedList::settle`].
+    pub(crate) fn put_run(&mut self, number: i64, run: Run) -> bool {
+        if !run.is_sound(1) || !(-NUMBER_MAX..=NUMBER_MAX).contains(&number) {
+            return false;
+        }
+        self.remove_run(number);
+        if self.len == 0 {
+            self.form = Form::Many(CowMap::new());
+        }
+        let Form::Many(runs) = &mut self.form else { return false };
+        self.len += u64::from(run.count);
+        self.bytes += run.bytes().len() as u64;
+        runs.insert(number, run);
+        true
+    }
+
+    pub(crate) fn remove_run(&mut self, number: i64) {
+        let Form::Many(runs) = &mut self.form else { return };
+        let Some(run) = runs.remove(&number) else { return };
+        self.len -= u64::from(run.count);
+        self.bytes -= run.bytes().len() as u64;
+        if runs.is_empty() {
+            self.form = Form::default();
+        }
     }
 
     /// The runs themselves, for dropping in slices.

@@ -2,7 +2,7 @@
 
 use super::run::{Pairs, Run};
 use super::{Filling, Runs, merge};
-use crate::cow_map::{CowMap, Iter, IterBack, Start};
+use crate::cow_map::{CowMap, Iter, IterBack, Start, differences};
 use crate::varint;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -383,6 +383,29 @@ impl PackedMap {
             Form::One(run) => Some(run),
             Form::Many(_) => None,
         }
+    }
+
+    /// The keys whose values differ from those in `old`, each with its new value, if any.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        old: Option<&'a PackedMap>,
+    ) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Send {
+        let before = old.into_iter().flat_map(|old| old.unshared_pairs(Some(self)));
+        differences(before, self.unshared_pairs(old))
+    }
+
+    /// The pairs of the runs that `other` does not have.
+    fn unshared_pairs<'a>(
+        &'a self,
+        other: Option<&'a PackedMap>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        let many = |map: &'a PackedMap| if let Form::Many(runs) = &map.form { Some(runs) } else { None };
+        let one = if let Form::One(run) = &self.form { Some(run) } else { None };
+        let runs = many(self).into_iter().flat_map(move |runs| runs.diff(other.and_then(many)));
+        let unshared = runs.filter_map(|(other, own)| {
+            own.map(|(_, run)| run).filter(|run| other.is_none_or(|(_, other)| !other.is_shared_with(run)))
+        });
+        one.into_iter().chain(unshared).flat_map(Run::pairs)
     }
 
     /// The run behind the one of `after`, with its bound.

@@ -47,6 +47,11 @@ impl Run {
         self.all.as_deref().map_or(&[], |all| &all[self.head as usize..])
     }
 
+    /// Whether one is an unchanged clone of the other.
+    pub(crate) fn is_shared_with(&self, other: &Run) -> bool {
+        core::ptr::eq(self.bytes(), other.bytes())
+    }
+
     /// Puts `new` in the place of a range of bytes.
     pub(crate) fn splice(&mut self, at: Range<usize>, new: &[u8]) {
         let head = self.head as usize;

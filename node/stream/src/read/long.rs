@@ -68,6 +68,7 @@ impl Machine {
                 names.len() as u64
             }
             Query::Sort { key, sort } => self.value_steps(key).saturating_mul(1 + sort.get.len() as u64),
+            Query::WithSlots(query) => self.steps(query),
             query if looks_at_places(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),
         }

@@ -2,6 +2,7 @@
 
 use crate::machine::Machine;
 use crate::read::long::STEP_BYTES;
+use crate::transfer::Transfer;
 use crate::{Command, GroupChange, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit};
 
 /// Changing more elements than this takes several milliseconds.
@@ -68,6 +69,7 @@ impl Machine {
             Command::Del { .. } | Command::SetMany { .. } | Command::SetManyIf(_) => {
                 command.keys().count() as u64
             }
+            Command::Transfer(Transfer::Load { .. }) => MANY + 1,
             _ => 1,
         }
     }

@@ -2,7 +2,7 @@
 //! out of reach, and whoever takes the slot over may still copy them.
 
 use crate::machine::Machine;
-use crate::ownership::Ownership;
+use crate::slot_set::SlotSet;
 use crate::unit::Unit;
 use crate::{Effect, Refusal, Reply, SLOT_COUNT, Slot, SlotRange};
 
@@ -12,8 +12,9 @@ impl Machine {
         unit: &mut Unit,
         ranges: &[SlotRange],
     ) -> Result<Reply, Refusal> {
-        let before = core::mem::replace(&mut self.owned, Ownership::new(ranges.to_vec()));
-        let moved = (0..SLOT_COUNT).map(Slot).filter(|slot| before.owns(*slot) && !self.owned.owns(*slot));
+        let before = core::mem::replace(&mut self.owned, SlotSet::new(ranges.to_vec()));
+        let moved =
+            (0..SLOT_COUNT).map(Slot).filter(|slot| before.contains(*slot) && !self.owned.contains(*slot));
         moved.for_each(|slot| unit.effect(Effect::SlotMoved(slot)));
         Ok(Reply::Ok)
     }

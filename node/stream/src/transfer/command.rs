@@ -1,0 +1,77 @@
+//! The log entries that move data. The order of fields and variants is part of format level 3.
+
+use super::Fragment;
+use crate::{Command, SlotRange};
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// A step of a slot migration or a load.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum Transfer {
+    /// The first entry of a shard that is created without slots.
+    Found,
+    /// At the source: starts a new attempt of a migration, and returns the attempt's number.
+    Offer { migration: u64, ranges: Vec<SlotRange> },
+    /// At the destination: applies fragments to invisible staging. `sequence` counts from 0, and a repeat does nothing.
+    Stage { attempt: Attempt, sequence: u64, fragments: Vec<Fragment> },
+    /// At the source: stops serving the offered slots.
+    Freeze { attempt: u64 },
+    /// At the destination: serves the staged slots. This commits the migration. Returns a [`Decision`](super::Decision).
+    Activate { attempt: Attempt, sequence: u64, handover: Handover },
+    /// At the destination: discards the attempt, unless it was activated first. Returns a [`Decision`](super::Decision).
+    Abort { attempt: Attempt },
+    /// At the source: serves the slots again. Only for an attempt that the destination has aborted.
+    Thaw { attempt: u64 },
+    /// At the source: ends a migration for good. With `activated_ms`, the destination's timestamp of the activation,
+    /// the frozen data is deleted. Without it, the entry is refused while the slots are frozen.
+    Close { migration: u64, activated_ms: Option<u64> },
+    /// A step of a restore or an import. `sequence` counts from 0, and a repeat does nothing.
+    Load { id: u64, sequence: u64, step: LoadStep },
+    /// Ends a load and discards what it has not merged.
+    EndLoad { id: u64 },
+    /// [`Command::Flush`], but it returns the slots that it emptied as [`Query::OwnedSlots`](crate::Query::OwnedSlots) does.
+    Flush,
+}
+
+/// Identifies an attempt of a migration. Each source numbers its attempts in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The source shard.
+    pub source: u32,
+    /// From [`Transfer::Offer`].
+    pub number: u64,
+}
+
+/// What the destination takes over besides the keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The slots.
+    pub ranges: Vec<SlotRange>,
+    /// The source's last key version.
+    pub version: u64,
+    /// The source's last timestamp.
+    pub stamp_ms: u64,
+    /// The numbers of keys, entries, groups, consumers, pending entries and expiring keys, which the staging must match.
+    pub totals: [u64; 6],
+}
+
+/// A step of a load. A step that is refused changes nothing, and does not use up its sequence number.
+///
+/// Slots cannot leave a shard while it has a load. The leader ends a load that has been idle for
+/// [`LOAD_IDLE_MS_MAX`](super::LOAD_IDLE_MS_MAX); an empty `Stage` keeps it alive.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum LoadStep {
+    /// Step 0. Returns the shard's slots as [`Query::OwnedSlots`](crate::Query::OwnedSlots) does. With `pause_expiry`,
+    /// nothing in the shard expires by itself until the load ends.
+    Open { pause_expiry: bool },
+    /// Applies fragments to invisible staging.
+    Stage(Vec<Fragment>),
+    /// Makes all staged keys visible, in time proportional to their number. Without `replace`, an existing key refuses
+    /// the step with `BUSYKEY`. Replacing a stream never lowers its last ID.
+    Merge { replace: bool },
+    /// Applies writes to the visible keys, each at its own time in Unix milliseconds or else at the batch's. Returns
+    /// the position and text of each error as a flat array.
+    Run(Vec<(Option<u64>, Command)>),
+}

@@ -1,0 +1,297 @@
+//! Turns keys, or the difference between two versions of them, into [`Change`]s.
+
+use super::fragment::ELEMENT_WEIGHT;
+use super::{
+    AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, HashField, Header, Initial, ListRun,
+    PendingEntry, StreamInfo,
+};
+use crate::block::Block;
+use crate::cow_map::Pair;
+use crate::group::Group;
+use crate::idempotence::{Idempotence, Producer, Record};
+use crate::item::{Item, Value};
+use crate::keyspace::Keyspace;
+use crate::list::List;
+use crate::stream::{EntryStore, Stream};
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::iter::{empty, from_fn, once};
+
+/// The weight at which a change with many elements is cut.
+const CHANGE_WEIGHT: usize = if cfg!(test) { 512 } else { 32 << 10 };
+
+pub(super) type Changes<'a> = Box<dyn Iterator<Item = Change> + Send + 'a>;
+
+/// The keys that differ, in order of slot and key.
+pub(super) fn keyspace<'a>(
+    old: Option<&'a Keyspace>,
+    new: &'a Keyspace,
+) -> impl Iterator<Item = (&'a [u8], Changes<'a>)> + Send + 'a {
+    new.diff(old).filter_map(|pair| match pair {
+        (Some(old), Some(new)) if old.is_shared_with(new) => None,
+        (old, Some(new)) => Some((new.key(), item(old, new))),
+        (old, None) => Some((old?.key(), Box::new(once(Change::Delete)) as Changes<'a>)),
+    })
+}
+
+fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
+    let header = Header { deadline_ms: new.deadline_ms(), version: new.version() };
+    let Some(value) = new.large_value() else {
+        return Box::new(whole(header, &new.value()).collect::<Vec<_>>().into_iter());
+    };
+    match old.and_then(Item::large_value).and_then(|old| contents(Some(old), value)) {
+        Some(changes) => Box::new(once(Change::Header(header)).chain(changes)),
+        None => whole(header, value),
+    }
+}
+
+fn whole(header: Header, value: &Value) -> Changes<'_> {
+    let initial = match value {
+        Value::String(string) => Initial::String(string.clone()),
+        Value::Stream(_) => Initial::Stream,
+        Value::Hash(_) => Initial::Hash,
+        Value::Set(_) => Initial::Set,
+        Value::SortedSet(_) => Initial::SortedSet,
+        Value::List(_) => Initial::List,
+    };
+    Box::new(once(Change::Create(header, initial)).chain(contents(None, value).into_iter().flatten()))
+}
+
+/// The changes from `old`, or from an empty value. `None` if the value has to be sent whole.
+fn contents<'a>(old: Option<&'a Value>, new: &'a Value) -> Option<Changes<'a>> {
+    macro_rules! same_type {
+        ($variant:path) => {
+            match old {
+                Some($variant(old)) => Some(&**old),
+                Some(_) => return None,
+                None => None,
+            }
+        };
+    }
+    let copy = Bytes::copy_from_slice;
+    Some(match new {
+        Value::String(new) if core::ptr::eq(same_type!(Value::String)?, &**new) => Box::new(empty()),
+        Value::String(_) => return None,
+        Value::Stream(new) => stream(same_type!(Value::Stream), new),
+        Value::List(new) => list(same_type!(Value::List), new)?,
+        Value::Hash(new) => {
+            let edits = new.differences(same_type!(Value::Hash)).map(move |(name, field)| match field {
+                Some(field) => {
+                    let put =
+                        HashField { name: copy(name), value: copy(field.value), deadline_ms: field.end_ms };
+                    Edit::Put(put, name.len() + field.value.len())
+                }
+                None => Edit::Remove(copy(name), name.len()),
+            });
+            batched(edits, Change::Remove, Change::Fields)
+        }
+        Value::Set(new) => {
+            let old = same_type!(Value::Set).map(|old| &old.members);
+            let edits = new.members.differences(old).map(move |(member, value)| match value {
+                Some(_) => Edit::Put(copy(member), member.len()),
+                None => Edit::Remove(copy(member), member.len()),
+            });
+            batched(edits, Change::Remove, Change::Members)
+        }
+        Value::SortedSet(new) => {
+            let edits =
+                new.differences(same_type!(Value::SortedSet))?.map(move |(member, score)| match score {
+                    Some(score) => Edit::Put((copy(member), score), member.len()),
+                    None => Edit::Remove(copy(member), member.len()),
+                });
+            batched(edits, Change::Remove, Change::Scores)
+        }
+    })
+}
+
+fn list<'a>(old: Option<&'a List>, new: &'a List) -> Option<Changes<'a>> {
+    let Some(runs) = new.elements.runs() else {
+        let elements = new.elements.iter_from(0).map(Bytes::copy_from_slice);
+        return old.is_none().then(|| Box::new(once(Change::Elements(elements.collect()))) as Changes<'a>);
+    };
+    let old = match old {
+        Some(old) => Some(old.elements.runs()?),
+        None => None,
+    };
+    let put = runs.diff(old).filter_map(|(old, new)| {
+        let (position, run) = new.filter(|(_, new)| old.is_none_or(|(_, old)| !old.is_shared_with(new)))?;
+        let bytes = Bytes::copy_from_slice(run.bytes());
+        Some(Change::ListRun(ListRun { position: *position, count: run.count, bytes }))
+    });
+    // Last, so that the list is never empty in between.
+    let removed = grouped(removed_keys(runs.diff(old)).copied(), |_| 0, Change::RemoveListRuns);
+    Some(Box::new(put.chain(removed)))
+}
+
+fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
+    let info = StreamInfo {
+        last_id: new.entries.last_id,
+        max_deleted_id: new.entries.max_deleted_id,
+        entries_added: new.entries.entries_added,
+        retain_entries: new.retention.maxlen,
+        retain_s: new.retention.duration_s,
+        version: new.version,
+    };
+    let groups = new.groups.diff(old.map(|old| &old.groups)).filter(is_changed).flat_map(|pair| match pair {
+        (old, Some((name, new))) => group(name, old.map(|(_, old)| &**old), new),
+        (old, None) => Box::new(old.map(|(name, _)| Change::RemoveGroup(name.clone())).into_iter()),
+    });
+    let deduplication =
+        deduplication(old.and_then(|old| old.idempotence.as_deref()), new.idempotence.as_deref());
+    let blocks = blocks(old.map(|old| &old.entries), &new.entries);
+    Box::new(blocks.chain([Change::Stream(info)]).chain(deduplication).chain(groups))
+}
+
+fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator<Item = Change> + Send + 'a {
+    let (old_open, new_open) = match (old.and_then(|old| old.open.as_ref()), new.open.as_ref()) {
+        (Some(old), Some(new)) if Arc::ptr_eq(old, new) => (None, None),
+        changed => changed,
+    };
+    let sealed = move || new.sealed.diff(old.map(|old| &old.sealed));
+    let removed = removed_keys(sealed()).copied().chain(old_open.map(|block| block.first));
+    let put = |block: &Block, open| Change::Block(EntryBlock::of(block, open));
+    grouped(removed, |_| 0, Change::RemoveBlocks)
+        .chain(sealed().filter(is_changed).filter_map(move |(_, new)| Some(put(&new?.1, false))))
+        .chain(new_open.into_iter().map(move |block| put(block, true)))
+}
+
+fn deduplication<'a>(old: Option<&'a Idempotence>, new: Option<&'a Idempotence>) -> Changes<'a> {
+    let Some(new) = new else { return Box::new(old.map(|_| Change::Deduplication(None)).into_iter()) };
+    let Idempotence { duration_s, maxsize, added, duplicates, .. } = *new;
+    let producers =
+        new.producers.diff(old.map(|old| &old.producers)).filter(is_changed).flat_map(|(old, new)| {
+            let name = old.or(new).map(|(name, _)| name.clone()).unwrap_or_default();
+            producer(name, old.map(|(_, old)| &**old), new.map(|(_, new)| &**new))
+        });
+    let settings = Change::Deduplication(Some(Deduplication { duration_s, maxsize, added, duplicates }));
+    Box::new(once(settings).chain(producers))
+}
+
+fn producer(name: Bytes, old: Option<&Producer>, new: Option<&Producer>) -> Vec<Change> {
+    let none = Producer::default();
+    let (old, new) = (&old.unwrap_or(&none).records, &new.unwrap_or(&none).records);
+    let changed: Vec<_> = new.diff(Some(old)).filter(|(old, new)| old != new).collect();
+    // Records can only be appended. A producer that expired and came back numbers them from 0 again.
+    let last = old.last().map(|(number, _)| *number);
+    let (forget, remember): (Vec<&Record>, Vec<&Record>) =
+        if changed.iter().all(|(_, new)| new.is_none_or(|(number, _)| Some(*number) > last)) {
+            let old = changed.iter().filter_map(|(old, _)| old.map(|(_, record)| record));
+            (old.collect(), changed.iter().filter_map(|(_, new)| new.map(|(_, record)| record)).collect())
+        } else {
+            (old.iter().map(|(_, record)| record).collect(), new.iter().map(|(_, record)| record).collect())
+        };
+    let iids = forget.into_iter().map(|record| record.iid.clone());
+    let records =
+        remember.into_iter().cloned().map(|Record { iid, id, at_ms }| AppendRecord { iid, id, at_ms });
+    grouped(iids, Bytes::len, |iids| Change::Forget { producer: name.clone(), iids })
+        .chain(grouped(
+            records,
+            |record| record.iid.len(),
+            |records| Change::Remember { producer: name.clone(), records },
+        ))
+        .collect()
+}
+
+fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes<'a> {
+    // Pending entries name their owner by number, and a group that was created again reuses the numbers.
+    let recreated = old.is_some_and(|old| {
+        let renamed = |pair: Pair<&(u32, Bytes)>| matches!(pair, (Some(old), Some(new)) if old != new);
+        new.next_number < old.next_number || new.names.diff(Some(&old.names)).any(renamed)
+    });
+    let old = old.filter(|_| !recreated);
+    let consumers = move || new.consumers.diff(old.map(|old| &old.consumers));
+    let removed = consumers().filter_map(|(old, new)| {
+        let (name, old) = old?;
+        new.is_none_or(|(_, new)| new.number != old.number).then(|| name.clone())
+    });
+    let put = consumers().filter(|(old, new)| old != new).filter_map(|(_, new)| {
+        let (name, one) = new?;
+        Some(ConsumerInfo {
+            name: name.clone(),
+            number: one.number,
+            seen_ms: one.seen_ms,
+            active_ms: one.active_ms,
+        })
+    });
+    let pending = new.pending.differences(old.map(|old| &old.pending)).map(|(id, row)| match row {
+        Some(row) => {
+            let owner = (!row.is_released()).then_some(row.owner);
+            Edit::Put(
+                PendingEntry { id, owner, delivered_ms: row.delivered_ms, deliveries: row.deliveries },
+                0,
+            )
+        }
+        None => Edit::Remove(id, 0),
+    });
+    let Group { last_delivered_id, entries_read, next_number, .. } = *new;
+    let changes = (recreated.then(|| Change::RemoveGroup(name.clone())).into_iter())
+        .chain([Change::Group { name: name.clone(), last_delivered_id, entries_read, next_number }])
+        .chain(grouped(removed, Bytes::len, |names| Change::RemoveConsumers { group: name.clone(), names }))
+        .chain(grouped(
+            put,
+            |one| one.name.len(),
+            |consumers| Change::Consumers { group: name.clone(), consumers },
+        ))
+        .chain(batched(
+            pending,
+            |ids| Change::RemovePending { group: name.clone(), ids },
+            |entries| Change::Pending { group: name.clone(), entries },
+        ));
+    Box::new(changes)
+}
+
+fn is_changed<K, V>(pair: &Pair<&(K, Arc<V>)>) -> bool {
+    !matches!(pair, (Some((_, old)), Some((_, new))) if Arc::ptr_eq(old, new))
+}
+
+fn removed_keys<'a, K: 'a, V: 'a>(
+    diff: impl Iterator<Item = Pair<&'a (K, V)>>,
+) -> impl Iterator<Item = &'a K> {
+    diff.filter_map(|(old, new)| old.filter(|_| new.is_none()).map(|(key, _)| key))
+}
+
+/// An element to set or remove, and its size.
+enum Edit<P, R> {
+    Put(P, usize),
+    Remove(R, usize),
+}
+
+/// Collects edits of distinct elements into changes of bounded weight.
+fn batched<'a, P, R>(
+    mut edits: impl Iterator<Item = Edit<P, R>> + Send + 'a,
+    remove: impl Fn(Vec<R>) -> Change + Send + 'a,
+    put: impl Fn(Vec<P>) -> Change + Send + 'a,
+) -> Changes<'a> {
+    let batches = from_fn(move || {
+        let (mut removed, mut added, mut weight) = (Vec::new(), Vec::new(), 0);
+        while weight < CHANGE_WEIGHT
+            && let Some(edit) = edits.next()
+        {
+            let (Edit::Put(_, bytes) | Edit::Remove(_, bytes)) = edit;
+            weight += ELEMENT_WEIGHT + bytes;
+            match edit {
+                Edit::Put(element, _) => added.push(element),
+                Edit::Remove(element, _) => removed.push(element),
+            }
+        }
+        let changes =
+            [(!removed.is_empty()).then(|| remove(removed)), (!added.is_empty()).then(|| put(added))];
+        (weight > 0).then_some(changes)
+    });
+    Box::new(batches.flatten().flatten())
+}
+
+/// [`batched`] for one kind of change.
+fn grouped<'a, T>(
+    elements: impl Iterator<Item = T> + Send + 'a,
+    bytes: impl Fn(&T) -> usize + Send + 'a,
+    change: impl Fn(Vec<T>) -> Change + Send + Copy + 'a,
+) -> Changes<'a> {
+    let edits = elements.map(move |element| {
+        let bytes = bytes(&element);
+        Edit::Put(element, bytes)
+    });
+    batched(edits, change, change)
+}

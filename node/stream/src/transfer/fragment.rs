@@ -1,0 +1,320 @@
+//! The portable form of keys and of changes to them.
+//!
+//! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
+
+use crate::block::Block;
+use crate::packed::Run;
+use crate::{EntryId, Key};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Changes to one key, in order.
+///
+/// A whole key is a fragment that starts with [`Change::Create`], followed by any number of fragments that add to it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Fragment {
+    /// The key.
+    pub key: Key,
+    /// Applied in order.
+    pub changes: Vec<Change>,
+}
+
+/// One step in building or updating a key. The key is valid after every step.
+///
+/// A whole stream is `Create`, its blocks in ascending order, `Stream`, `Deduplication` and `Remember` if it has any,
+/// and then for each group `Group`, `Consumers` and `Pending`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum Change {
+    /// Replaces the key with a string or an empty value.
+    Create(Header, Initial),
+    /// Replaces the header and keeps the value.
+    Header(Header),
+    /// Deletes the key.
+    Delete,
+    /// Sets fields of a hash.
+    Fields(Vec<HashField>),
+    /// Adds members to a set.
+    Members(Vec<Bytes>),
+    /// Sets scores in a sorted set.
+    Scores(Vec<(Bytes, f64)>),
+    /// Removes fields of a hash, or members of a set or sorted set.
+    Remove(Vec<Bytes>),
+    /// Appends to a list.
+    Elements(Vec<Bytes>),
+    /// Adds or replaces a run of a list.
+    ListRun(ListRun),
+    /// Removes the runs of a list at these positions.
+    RemoveListRuns(Vec<i64>),
+    /// Adds a block to a stream, in place of those that it overlaps.
+    Block(EntryBlock),
+    /// Removes the blocks that start with these IDs.
+    RemoveBlocks(Vec<EntryId>),
+    /// Sets the counters and retention of a stream.
+    Stream(StreamInfo),
+    /// Sets the settings and counters of idempotent appends. `None` also removes all records.
+    Deduplication(Option<Deduplication>),
+    /// Appends records of a producer, oldest first.
+    Remember { producer: Bytes, records: Vec<AppendRecord> },
+    /// Removes records of a producer.
+    Forget { producer: Bytes, iids: Vec<Bytes> },
+    /// Creates a consumer group or moves its cursor. Consumer numbers stay below `next_number`.
+    Group { name: Bytes, last_delivered_id: EntryId, entries_read: Option<u64>, next_number: u32 },
+    /// Removes a consumer group.
+    RemoveGroup(Bytes),
+    /// Adds or updates consumers.
+    Consumers { group: Bytes, consumers: Vec<ConsumerInfo> },
+    /// Removes consumers with their pending entries.
+    RemoveConsumers { group: Bytes, names: Vec<Bytes> },
+    /// Adds or replaces pending entries. Their owners must exist.
+    Pending { group: Bytes, entries: Vec<PendingEntry> },
+    /// Removes pending entries.
+    RemovePending { group: Bytes, ids: Vec<EntryId> },
+}
+
+/// What every key has besides its value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    /// When the key expires, in Unix milliseconds.
+    pub deadline_ms: Option<u64>,
+    /// The version that WATCH compares. A slot migration keeps it; a load assigns a new one.
+    pub version: u64,
+}
+
+/// The value that [`Change::Create`] starts with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the types of Redis")]
+pub enum Initial {
+    String(Bytes),
+    Stream,
+    Hash,
+    Set,
+    SortedSet,
+    List,
+}
+
+/// A field of a hash.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashField {
+    /// Its name.
+    pub name: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// When it expires, in Unix milliseconds.
+    pub deadline_ms: Option<u64>,
+}
+
+/// Consecutive elements of a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListRun {
+    /// Orders the runs of a list.
+    pub position: i64,
+    /// The number of elements.
+    pub count: u32,
+    /// Each element after its length.
+    pub(crate) bytes: Bytes,
+}
+
+impl ListRun {
+    /// The elements, or `None` if the run is malformed.
+    pub fn elements(&self) -> Option<Vec<Bytes>> {
+        let run = Run::new(self.count, &self.bytes);
+        run.is_sound(1).then(|| run.strings().map(Bytes::copy_from_slice).collect())
+    }
+}
+
+/// Consecutive entries of a stream, in the layout of `block.rs`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryBlock {
+    /// The ID of the first entry, deleted or not.
+    pub first: EntryId,
+    /// The ID of the last entry, deleted or not.
+    pub last: EntryId,
+    /// The number of entries that are not deleted.
+    pub live: u32,
+    pub(crate) count: u32,
+    /// Whether the stream appends to this block.
+    pub(crate) open: bool,
+    pub(crate) bytes: Bytes,
+}
+
+impl EntryBlock {
+    /// Packs entries, each an ID and its alternating names and values.
+    ///
+    /// Returns `None` if there are no entries, their IDs do not increase, or one has no complete fields.
+    pub fn pack<F: AsRef<[u8]>>(entries: &[(EntryId, Vec<F>)]) -> Option<EntryBlock> {
+        let complete = entries.iter().all(|(_, fields)| !fields.is_empty() && fields.len() % 2 == 0);
+        let ((id, fields), rest) = entries.split_first()?;
+        if !complete || !entries.is_sorted_by(|a, b| a.0 < b.0) {
+            return None;
+        }
+        let mut block = Block::new(*id, fields, 0);
+        rest.iter().for_each(|(id, fields)| block.append(*id, fields));
+        let Block { first, last, count, live, bytes } = block;
+        Some(EntryBlock { first, last, live, count, open: false, bytes: bytes.into() })
+    }
+
+    /// The entries that are not deleted, or `None` if the block is malformed.
+    pub fn entries(&self) -> Option<Vec<(EntryId, Vec<Bytes>)>> {
+        let block = self.unpack()?;
+        let live = block.iter().filter(|entry| !entry.deleted);
+        Some(live.map(|entry| (entry.id, entry.strings().map(Bytes::copy_from_slice).collect())).collect())
+    }
+
+    pub(crate) fn of(block: &Block, open: bool) -> EntryBlock {
+        let Block { first, last, count, live, .. } = *block;
+        EntryBlock { first, last, live, count, open, bytes: Bytes::copy_from_slice(&block.bytes) }
+    }
+
+    pub(crate) fn unpack(&self) -> Option<Block> {
+        let EntryBlock { first, last, live, count, .. } = *self;
+        Some(Block { first, last, count, live, bytes: self.bytes.to_vec() }).filter(Block::is_sound)
+    }
+}
+
+/// The counters and retention of a stream.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamInfo {
+    /// The highest ID ever assigned. At least that of the last block.
+    pub last_id: EntryId,
+    /// The highest ID that XDEL removed.
+    pub max_deleted_id: EntryId,
+    /// The number of entries ever added.
+    pub entries_added: u64,
+    /// The retention by length, or 0.
+    pub retain_entries: u64,
+    /// The retention by age, or 0.
+    pub retain_s: u32,
+    /// Like [`Header::version`], but it also covers the groups.
+    pub version: u64,
+}
+
+/// The settings and counters of a stream's idempotent appends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deduplication {
+    /// IDMP-DURATION.
+    pub duration_s: u32,
+    /// IDMP-MAXSIZE.
+    pub maxsize: u32,
+    /// Records ever made.
+    pub added: u64,
+    /// Appends that were recognized as duplicates.
+    pub duplicates: u64,
+}
+
+/// An idempotent append.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendRecord {
+    /// The producer's ID for it.
+    pub iid: Bytes,
+    /// The entry that it created.
+    pub id: EntryId,
+    /// When, in Unix milliseconds. It never decreases within a producer.
+    pub at_ms: u64,
+}
+
+/// A consumer of a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerInfo {
+    /// Its name.
+    pub name: Bytes,
+    /// Identifies it in [`PendingEntry::owner`]. Unique within the group.
+    pub number: u32,
+    /// Its last attempt to read or claim, in Unix milliseconds.
+    pub seen_ms: u64,
+    /// Its last delivery or claim, in Unix milliseconds.
+    pub active_ms: Option<u64>,
+}
+
+/// An entry of a group's pending list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingEntry {
+    /// The stream entry.
+    pub id: EntryId,
+    /// The consumer's number. `None` if XNACK released the entry.
+    pub owner: Option<u32>,
+    /// The last delivery in Unix milliseconds or, without an owner, a unique position in the order of release.
+    pub delivered_ms: u64,
+    /// The number of deliveries.
+    pub deliveries: u64,
+}
+
+impl Fragment {
+    /// Its approximate size in bytes, plus an allowance for the work of applying each element.
+    pub fn weight(&self) -> usize {
+        self.key.len() + self.changes.iter().map(Change::weight).sum::<usize>()
+    }
+
+    /// Its approximate size in bytes.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.changes.iter().map(|change| change.measure(ELEMENT_BYTES)).sum::<usize>()
+    }
+}
+
+/// What one element weighs besides its bytes. A megabyte of weight then takes a few milliseconds to apply.
+pub(super) const ELEMENT_WEIGHT: usize = 128;
+const ELEMENT_BYTES: usize = 24;
+
+impl Change {
+    /// See [`Fragment::weight`].
+    pub fn weight(&self) -> usize {
+        self.measure(ELEMENT_WEIGHT)
+    }
+
+    /// Its bytes, plus `each` for itself and for every element.
+    fn measure(&self, each: usize) -> usize {
+        fn sum<T>(items: &[T], bytes: impl Fn(&T) -> usize) -> (usize, usize) {
+            (items.len(), items.iter().map(bytes).sum())
+        }
+        let (elements, bytes) = match self {
+            Change::Create(_, Initial::String(bytes))
+            | Change::ListRun(ListRun { bytes, .. })
+            | Change::Block(EntryBlock { bytes, .. })
+            | Change::Group { name: bytes, .. }
+            | Change::RemoveGroup(bytes) => (0, bytes.len()),
+            Change::Create(..)
+            | Change::Header(_)
+            | Change::Delete
+            | Change::Stream(_)
+            | Change::Deduplication(_) => (0, 0),
+            Change::Fields(fields) => sum(fields, |field| field.name.len() + field.value.len()),
+            Change::Members(items) | Change::Remove(items) | Change::Elements(items) => {
+                sum(items, Bytes::len)
+            }
+            Change::Scores(scores) => sum(scores, |(member, _)| member.len() + each),
+            Change::RemoveListRuns(positions) => sum(positions, |_| 0),
+            Change::RemoveBlocks(ids) => sum(ids, |_| 0),
+            Change::Remember { records, .. } => sum(records, |record| record.iid.len()),
+            Change::Forget { iids: items, .. } | Change::RemoveConsumers { names: items, .. } => {
+                sum(items, Bytes::len)
+            }
+            Change::Consumers { consumers, .. } => sum(consumers, |one| one.name.len()),
+            Change::Pending { entries, .. } => sum(entries, |_| 0),
+            Change::RemovePending { ids, .. } => sum(ids, |_| 0),
+        };
+        (1 + elements) * each + bytes
+    }
+}
+
+/// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
+pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
+    postcard::to_extend(fragments, alloc::vec![VERSION]).unwrap_or_default()
+}
+
+/// Reads the result of [`encode`]. The contents are checked when they are applied.
+///
+/// # Errors
+/// The bytes are malformed or from a newer version.
+pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
+    match bytes.split_first() {
+        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
+            Ok((fragments, [])) => Ok(fragments),
+            _ => Err("the fragments are malformed"),
+        },
+        Some(_) => Err("the fragments have an unknown format version: use a newer version of weir"),
+        None => Err("the fragments are missing"),
+    }
+}
+
+const VERSION: u8 = 1;

@@ -1,0 +1,166 @@
+//! The steps of a restore or an import: numbered, so that a client can repeat them safely after a failover.
+
+use super::state::{Load, discard, refused};
+use super::{LoadStep, Slice};
+use crate::item::{Item, Value};
+use crate::machine::{Machine, int};
+use crate::unit::Unit;
+use crate::{Command, EventClass, Key, Refusal, Reply, ReplyLimit, ReplyMeter};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::replace;
+
+/// The leader ends a load after this long without a step.
+pub const LOAD_IDLE_MS_MAX: u64 = 60_000;
+/// The most loads that a shard has at once.
+pub const LOADS_MAX: usize = 64;
+/// The most errors that one `Run` step reports.
+const ERRORS_MAX: usize = 16;
+/// The most bytes of a key that an error shows.
+const KEY_SHOWN_MAX: usize = 128;
+
+impl Machine {
+    /// The loads whose clients have gone, for [`Transfer::EndLoad`](super::Transfer::EndLoad).
+    pub fn idle_loads(&self, now_ms: u64) -> Vec<u64> {
+        let idle = |load: &Load| now_ms.saturating_sub(load.active_ms) > LOAD_IDLE_MS_MAX;
+        self.transfers.loads.iter().filter(|(_, load)| idle(load)).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn load(
+        &mut self,
+        unit: &mut Unit,
+        id: u64,
+        sequence: u64,
+        step: &LoadStep,
+    ) -> Result<Reply, Refusal> {
+        let mut load = match (self.transfers.loads.get(&id), step) {
+            (Some(load), _) => load.clone(),
+            (None, LoadStep::Open { .. }) if self.is_migrating() => {
+                return Err(refused(
+                    "slots are being migrated: try again when `weir status` shows no migration",
+                ));
+            }
+            (None, LoadStep::Open { .. }) if self.transfers.loads.len() >= LOADS_MAX => {
+                return Err(refused("too many restores and imports are running: try again in a minute"));
+            }
+            (None, LoadStep::Open { .. }) => Load::default(),
+            (None, _) => {
+                return Err(refused("the load has ended or was idle for too long: run the command again"));
+            }
+        };
+        if sequence > load.next {
+            return Err(refused("an earlier step of the load is missing"));
+        }
+        if sequence == load.next {
+            match step {
+                LoadStep::Open { pause_expiry } => load.pause_expiry = *pause_expiry,
+                LoadStep::Stage(fragments) => load.keys.apply(fragments).map_err(refused)?,
+                LoadStep::Merge { replace } => {
+                    self.merge(unit, &core::mem::take(&mut load.keys), *replace)?
+                }
+                LoadStep::Run(commands) => {
+                    let errors = self.run(unit, commands)?;
+                    if !errors.is_empty() {
+                        load.errors = (sequence, errors);
+                    }
+                }
+            }
+            load.next += 1;
+        }
+        let reply = match step {
+            LoadStep::Open { .. } => self.owned.to_reply(),
+            LoadStep::Stage(_) | LoadStep::Merge { .. } => Reply::Ok,
+            LoadStep::Run(_) => {
+                let errors = load.errors.1.iter().filter(|_| load.errors.0 == sequence);
+                let row = |(at, text): &(u32, String)| [int((*at).into()), Reply::Bulk(text.clone().into())];
+                Reply::Array(errors.flat_map(row).collect())
+            }
+        };
+        load.active_ms = unit.now_ms;
+        if let Some(before) = self.transfers_mut().loads.insert(id, load) {
+            discard(unit, before.keys);
+        }
+        Ok(reply)
+    }
+
+    fn merge(&mut self, unit: &mut Unit, staged: &Slice, replace: bool) -> Result<(), Refusal> {
+        for key in staged.0.items_after(None).map(Item::key) {
+            let slot = crate::key_slot(key);
+            if !self.owned.contains(slot) {
+                return Err(Refusal::NotOwned(slot));
+            }
+            if !replace && self.keyspace.get(key).is_some() && !self.is_due(key, unit.now_ms) {
+                let shown = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
+                return Err(Refusal::Text(format!("BUSYKEY the key \"{shown}\" already exists")));
+            }
+        }
+        for item in staged.0.items_after(None) {
+            let (key, mut value) = (Key::copy_from_slice(item.key()), item.value());
+            match &mut value {
+                Value::Stream(stream) => {
+                    let stream = Arc::make_mut(stream);
+                    let entries = &mut stream.entries;
+                    if let Some(old) = self.keyspace.get(&key).and_then(Item::stream) {
+                        entries.last_id = entries.last_id.max(old.entries.last_id);
+                    }
+                    entries.entries_added = entries.entries_added.clamp(entries.len, i64::MAX as u64);
+                    // A version from another shard could hide later changes from scripts.
+                    stream.version = 0;
+                }
+                Value::List(list) => Arc::make_mut(list).elements.settle(),
+                _ => {}
+            }
+            if value.collection().is_some_and(|collection| collection.len() == 0) {
+                self.delete_key(unit, &key);
+                continue;
+            }
+            if value.is_awaited() {
+                unit.wake(&key);
+            }
+            if let Some(old) = self.keyspace.put(&key, value, item.deadline_ms()) {
+                unit.removed(&key, old);
+            }
+            unit.event(EventClass::Generic, "restore", &key);
+        }
+        Ok(())
+    }
+
+    fn run(
+        &mut self,
+        unit: &mut Unit,
+        commands: &[(Option<u64>, Command)],
+    ) -> Result<Vec<(u32, String)>, Refusal> {
+        if let Some(slot) = self.foreign_slot(commands.iter().flat_map(|(_, command)| command.keys())) {
+            return Err(Refusal::NotOwned(slot));
+        }
+        if !commands.iter().all(|(_, command)| is_plain_write(command)) {
+            return Err(refused("a load can run only plain writes"));
+        }
+        // The errors become state, so no replica may build more of a reply than another.
+        let (now_ms, want_reply) = (unit.now_ms, replace(&mut unit.want_reply, false));
+        let meter = unit.meter.clone();
+        unit.in_exec = true;
+        let mut errors = Vec::new();
+        for (at, (at_ms, command)) in (0..).zip(commands) {
+            (unit.now_ms, unit.meter) = (at_ms.unwrap_or(now_ms), ReplyMeter::new(ReplyLimit::strict(0)));
+            self.expire_due(unit, command.keys());
+            if let Err(refusal) = self.execute(unit, command)
+                && errors.len() < ERRORS_MAX
+            {
+                errors.push((at, refusal.to_string()));
+            }
+        }
+        (unit.now_ms, unit.want_reply, unit.meter) = (now_ms, want_reply, meter);
+        Ok(errors)
+    }
+}
+
+fn is_plain_write(command: &Command) -> bool {
+    match command {
+        Command::WithRefs { command, .. } => is_plain_write(command),
+        Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } => false,
+        command => matches!(command, Command::Flush) || command.keys().next().is_some(),
+    }
+}

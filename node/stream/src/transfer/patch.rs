@@ -1,0 +1,232 @@
+//! Applies [`Change`]s. They may come from a file, so nothing in them is trusted.
+
+use super::{Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
+use crate::EntryId;
+use crate::group::{Consumer, Group};
+use crate::hash::END_MS_MAX;
+use crate::idempotence::Record;
+use crate::item::{Head, Item, Value};
+use crate::keyspace::Keyspace;
+use crate::packed::Run;
+use crate::pending::{NOBODY, Nack};
+use crate::retention::Retention;
+use crate::stream::{EntryStore, Stream};
+use alloc::sync::Arc;
+
+type Applied = Result<(), &'static str>;
+
+/// Small items store their version in 48 bits.
+const VERSION_END: u64 = 1 << 48;
+const NO_KEY: &str = "a change precedes the creation of its key";
+const WRONG_TYPE: &str = "a change does not fit the type of its key";
+
+pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Applied {
+    let mut state = keyspace
+        .remove(&fragment.key)
+        .map(|item| (Header { deadline_ms: item.deadline_ms(), version: item.version() }, item.into_value()));
+    for change in &fragment.changes {
+        match change {
+            Change::Delete => state = None,
+            Change::Create(header, initial) => state = Some((*header, create(initial))),
+            Change::Header(header) => state.as_mut().ok_or(NO_KEY)?.0 = *header,
+            change => edit(&mut state.as_mut().ok_or(NO_KEY)?.1, change)?,
+        }
+    }
+    let Some((Header { deadline_ms, version }, mut value)) = state else { return Ok(()) };
+    check(
+        version < VERSION_END && deadline_ms <= Some(i64::MAX as u64),
+        "a key's deadline or version is too large",
+    )?;
+    if let Value::Stream(stream) = &mut value {
+        Arc::make_mut(stream).entries.find_first();
+    }
+    keyspace.put_item(Item::new(Head { key: &fragment.key, deadline_ms, version }, value));
+    Ok(())
+}
+
+fn check(holds: bool, problem: &'static str) -> Applied {
+    if holds { Ok(()) } else { Err(problem) }
+}
+
+fn create(initial: &Initial) -> Value {
+    match initial {
+        Initial::String(string) => Value::String(string.clone()),
+        Initial::Stream => Value::Stream(Arc::default()),
+        Initial::Hash => Value::Hash(Arc::default()),
+        Initial::Set => Value::Set(Arc::default()),
+        Initial::SortedSet => Value::SortedSet(Arc::default()),
+        Initial::List => Value::List(Arc::default()),
+    }
+}
+
+fn edit(value: &mut Value, change: &Change) -> Applied {
+    match (value, change) {
+        (Value::Stream(stream), change) => return edit_stream(Arc::make_mut(stream), change),
+        (Value::Hash(hash), Change::Fields(fields)) => {
+            let hash = Arc::make_mut(hash);
+            for field in fields {
+                check(field.deadline_ms <= Some(END_MS_MAX), "a hash field's deadline is too large")?;
+                hash.insert(&field.name, &field.value, field.deadline_ms.map(|ms| ms.max(1)));
+            }
+        }
+        (Value::Hash(hash), Change::Remove(names)) => {
+            names.iter().for_each(|name| _ = Arc::make_mut(hash).remove(name));
+        }
+        (Value::Set(set), Change::Members(members)) => {
+            members.iter().for_each(|member| _ = Arc::make_mut(set).members.insert(member, &[]));
+        }
+        (Value::Set(set), Change::Remove(members)) => {
+            members.iter().for_each(|member| _ = Arc::make_mut(set).members.remove(member));
+        }
+        (Value::SortedSet(set), Change::Scores(scores)) => {
+            check(scores.iter().all(|(_, score)| !score.is_nan()), "a score is not a number")?;
+            scores.iter().for_each(|(member, score)| _ = Arc::make_mut(set).insert(member, *score));
+        }
+        (Value::SortedSet(set), Change::Remove(members)) => {
+            members.iter().for_each(|member| _ = Arc::make_mut(set).remove(member));
+        }
+        (Value::List(list), Change::Elements(elements)) => {
+            elements.iter().for_each(|element| Arc::make_mut(list).elements.push_back(element));
+        }
+        (Value::List(list), Change::ListRun(run)) => {
+            let put = Arc::make_mut(list).elements.put_run(run.position, Run::new(run.count, &run.bytes));
+            check(put, "a list run is malformed")?;
+        }
+        (Value::List(list), Change::RemoveListRuns(positions)) => {
+            positions.iter().for_each(|position| Arc::make_mut(list).elements.remove_run(*position));
+        }
+        _ => return Err(WRONG_TYPE),
+    }
+    Ok(())
+}
+
+fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
+    let in_group = |stream: &mut Stream, name: &[u8], edit: &dyn Fn(&mut Group) -> Applied| {
+        stream
+            .change_group(name, |_, group| edit(group))
+            .unwrap_or(Err("a change precedes its consumer group"))
+    };
+    match change {
+        Change::Block(block) => return put_block(&mut stream.entries, block),
+        Change::RemoveBlocks(ids) => ids.iter().for_each(|first| remove_block(&mut stream.entries, *first)),
+        Change::Stream(info) => return set_info(stream, info),
+        Change::Deduplication(None) => stream.idempotence = None,
+        Change::Deduplication(Some(info)) => {
+            check(info.duration_s > 0 && info.maxsize > 0, "a deduplication setting is 0")?;
+            let known = stream.idempotence_mut();
+            (known.duration_s, known.maxsize) = (info.duration_s, info.maxsize);
+            (known.added, known.duplicates) = (info.added, info.duplicates);
+        }
+        Change::Remember { producer, records } => {
+            for record in records {
+                let record = Record { iid: record.iid.clone(), id: record.id, at_ms: record.at_ms };
+                let added = stream.idempotence_mut().insert(producer, record);
+                check(added, "a producer's records repeat or are out of order")?;
+            }
+        }
+        Change::Forget { producer, iids } => {
+            iids.iter().for_each(|iid| stream.idempotence_mut().remove(producer, iid));
+        }
+        Change::Group { name, last_delivered_id, entries_read, next_number } => {
+            if !stream.groups.contains_key(&name[..]) {
+                stream.add_group(name.clone(), Group::default());
+            }
+            return in_group(stream, name, &|group| {
+                (group.last_delivered_id, group.entries_read) = (*last_delivered_id, *entries_read);
+                group.next_number = group.next_number.max(*next_number);
+                Ok(())
+            });
+        }
+        Change::RemoveGroup(name) => drop(stream.remove_group(name)),
+        Change::Consumers { group, consumers } => {
+            return in_group(stream, group, &|group| {
+                consumers.iter().try_for_each(|one| put_consumer(group, one))
+            });
+        }
+        Change::RemoveConsumers { group, names } => {
+            stream.change_group(group, |_, group| {
+                names.iter().for_each(|name| _ = group.remove_consumer(name))
+            });
+        }
+        Change::Pending { group, entries } => {
+            return in_group(stream, group, &|group| {
+                entries.iter().try_for_each(|one| put_pending(group, one))
+            });
+        }
+        Change::RemovePending { group, ids } => {
+            stream.change_group(group, |_, group| ids.iter().for_each(|id| _ = group.remove_pending(*id)));
+        }
+        _ => return Err(WRONG_TYPE),
+    }
+    Ok(())
+}
+
+fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Applied {
+    let block = packed.unpack().ok_or("a block of stream entries is malformed")?;
+    if entries.open.as_ref().is_some_and(|open| open.first <= block.last) {
+        entries.seal();
+    }
+    while let Some((&first, _)) = entries.sealed.floor(&block.last).filter(|(_, old)| old.last >= block.first)
+    {
+        remove_block(entries, first);
+    }
+    let is_last = last_block_id(entries) < Some(block.first);
+    entries.len += u64::from(block.live);
+    entries.block_bytes += block.memory_bytes();
+    entries.last_id = entries.last_id.max(block.last);
+    if packed.open && is_last {
+        entries.open = Some(Arc::new(block));
+    } else {
+        entries.sealed.insert(block.first, Arc::new(block));
+    }
+    Ok(())
+}
+
+fn remove_block(entries: &mut EntryStore, first: EntryId) {
+    let open = entries.open.as_ref().filter(|open| open.first == first);
+    entries.len -= open.or_else(|| entries.sealed.get(&first)).map_or(0, |block| u64::from(block.live));
+    entries.drop_block(first);
+}
+
+fn last_block_id(entries: &EntryStore) -> Option<EntryId> {
+    entries.open.as_ref().or_else(|| entries.sealed.last().map(|(_, block)| block)).map(|block| block.last)
+}
+
+fn set_info(stream: &mut Stream, info: &StreamInfo) -> Applied {
+    check(
+        last_block_id(&stream.entries) <= Some(info.last_id),
+        "a stream's last ID is below its last entry",
+    )?;
+    check(info.version < VERSION_END, "a stream's version is too large")?;
+    stream.entries.last_id = info.last_id;
+    stream.entries.max_deleted_id = info.max_deleted_id;
+    stream.entries.entries_added = info.entries_added;
+    stream.retention = Retention { maxlen: info.retain_entries, duration_s: info.retain_s };
+    stream.version = info.version;
+    Ok(())
+}
+
+fn put_consumer(group: &mut Group, info: &ConsumerInfo) -> Applied {
+    let ConsumerInfo { number, seen_ms, active_ms, .. } = *info;
+    let pending = match group.consumers.get(&info.name[..]) {
+        Some(known) if known.number == number => known.pending,
+        None if number != NOBODY && !group.names.contains_key(&number) => 0,
+        _ => return Err("consumers share a name or a number"),
+    };
+    group.names.insert(number, info.name.clone());
+    group.consumers.insert(info.name.clone(), Consumer { number, seen_ms, active_ms, pending });
+    group.next_number = group.next_number.max(number + 1);
+    Ok(())
+}
+
+fn put_pending(group: &mut Group, entry: &PendingEntry) -> Applied {
+    let PendingEntry { id, owner, delivered_ms, deliveries } = *entry;
+    check(i64::try_from(delivered_ms).is_ok(), "a delivery time is too large")?;
+    match owner {
+        Some(owner) => check(group.names.contains_key(&owner), "a pending entry precedes its consumer")?,
+        // In a diff, the entry that had this position is still to be changed or removed.
+        None => _ = group.pending.released_at(delivered_ms).map(|other| group.remove_pending(other)),
+    }
+    group.set_pending(id, Nack { owner: owner.unwrap_or(NOBODY), delivered_ms, deliveries });
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! A shard's replicated state of migrations and loads. The order of fields and variants is part of format level 3.
+
+use super::{Slice, Transfer};
+use crate::machine::Machine;
+use crate::unit::Unit;
+use crate::{Command, Refusal, Reply, SlotRange};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// Snapshots store the slices after the served keys, in the order of [`Transfers::slices`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Transfers {
+    /// The shard counts as initialized even without slots.
+    pub(super) founded: bool,
+    /// The number of the last attempt that this shard offered.
+    pub(super) attempts: u64,
+    /// The last migration that this shard closed. Earlier ones can no longer be offered.
+    pub(super) closed: u64,
+    pub(super) outgoing: Option<Outgoing>,
+    /// The latest attempt of each source. It is kept for good, so that a late entry cannot revive it.
+    pub(super) incoming: BTreeMap<u32, Incoming>,
+    pub(super) loads: BTreeMap<u64, Load>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Outgoing {
+    pub(super) migration: u64,
+    pub(super) ranges: Vec<SlotRange>,
+    /// The slots are not served, and their keys are in `keys`.
+    pub(super) frozen: bool,
+    #[serde(skip)]
+    pub(super) keys: Slice,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Incoming {
+    pub(super) attempt: u64,
+    pub(super) stage: Stage,
+    #[serde(skip)]
+    pub(super) keys: Slice,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    Staging { next: u64 },
+    Activated { stamp_ms: u64 },
+    Aborted,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Load {
+    /// The sequence number of the next step.
+    pub(super) next: u64,
+    pub(super) pause_expiry: bool,
+    pub(super) active_ms: u64,
+    /// The latest `Run` step that had errors, and their positions and texts, for a repeat of that step.
+    pub(super) errors: (u64, Vec<(u32, String)>),
+    #[serde(skip)]
+    pub(super) keys: Slice,
+}
+
+impl Transfers {
+    /// Whether the shard's snapshot needs no more than format level 1.
+    pub(crate) fn is_unused(&self) -> bool {
+        !self.founded && self.incoming.is_empty() && self.loads.is_empty()
+    }
+
+    pub(crate) fn slices(&self) -> impl Iterator<Item = &Slice> {
+        (self.outgoing.iter().map(|outgoing| &outgoing.keys))
+            .chain(self.incoming.values().map(|incoming| &incoming.keys))
+            .chain(self.loads.values().map(|load| &load.keys))
+    }
+
+    pub(crate) fn slices_mut(&mut self) -> impl Iterator<Item = &mut Slice> {
+        (self.outgoing.iter_mut().map(|outgoing| &mut outgoing.keys))
+            .chain(self.incoming.values_mut().map(|incoming| &mut incoming.keys))
+            .chain(self.loads.values_mut().map(|load| &mut load.keys))
+    }
+
+    pub(crate) fn pauses_expiry(&self) -> bool {
+        self.loads.values().any(|load| load.pause_expiry)
+    }
+}
+
+impl Command {
+    /// The time to which this command raises the shard's clock, whatever the timestamp of its batch.
+    ///
+    /// A handover carries each shard's time to the other, so that its steps are in order at any point in time.
+    pub fn stamp_floor_ms(&self) -> u64 {
+        match self {
+            Command::Transfer(Transfer::Activate { handover, .. }) => handover.stamp_ms,
+            Command::Transfer(Transfer::Close { activated_ms, .. }) => activated_ms.unwrap_or(0),
+            _ => 0,
+        }
+    }
+}
+
+impl Machine {
+    /// Whether the shard has applied its first entries. It may still own no slots.
+    pub fn is_founded(&self) -> bool {
+        !self.owned.is_empty() || self.transfers.founded
+    }
+
+    pub(crate) fn transfer(&mut self, unit: &mut Unit, transfer: &Transfer) -> Result<Reply, Refusal> {
+        match transfer {
+            Transfer::Found => {
+                self.transfers_mut().founded = true;
+                Ok(Reply::Ok)
+            }
+            Transfer::Offer { migration, ranges } => self.offer(*migration, ranges),
+            Transfer::Stage { attempt, sequence, fragments } => {
+                self.stage(unit, *attempt, *sequence, fragments)
+            }
+            Transfer::Freeze { attempt } => self.freeze(unit, *attempt),
+            Transfer::Activate { attempt, sequence, handover } => {
+                self.activate(unit, *attempt, *sequence, handover)
+            }
+            Transfer::Abort { attempt } => self.abort(unit, *attempt),
+            Transfer::Thaw { attempt } => self.thaw(*attempt),
+            Transfer::Close { migration, activated_ms } => {
+                self.close(unit, *migration, activated_ms.is_some())
+            }
+            Transfer::Load { id, sequence, step } => self.load(unit, *id, *sequence, step),
+            Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
+            Transfer::EndLoad { id } => {
+                if let Some(load) = self.transfers_mut().loads.remove(id) {
+                    discard(unit, load.keys);
+                }
+                Ok(Reply::Ok)
+            }
+        }
+    }
+
+    pub(super) fn transfers_mut(&mut self) -> &mut Transfers {
+        Arc::make_mut(&mut self.transfers)
+    }
+}
+
+pub(super) fn discard(unit: &mut Unit, keys: Slice) {
+    unit.discard((!keys.0.is_empty()).then(|| keys.discard()));
+}
+
+pub(super) fn refused(why: &str) -> Refusal {
+    Refusal::Text(format!("ERR {why}"))
+}
