@@ -14,7 +14,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(2);
+    pub const NEWEST: Level = Level(3);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -59,6 +59,8 @@ pub enum Feature {
     PeerAuthentication,
     /// Replicas compare checksums of their state.
     Checksums,
+    /// Resharding, backup, restore, import and export.
+    DataMovement,
 }
 
 impl Feature {
@@ -66,6 +68,7 @@ impl Feature {
     pub const fn level(self) -> Level {
         match self {
             Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
+            Feature::DataMovement => Level(3),
         }
     }
 
@@ -74,6 +77,7 @@ impl Feature {
             Feature::Membership => "changing nodes, their addresses or their replicas",
             Feature::PeerAuthentication => "peer authentication",
             Feature::Checksums => "comparing replica checksums",
+            Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
         }
     }
 }

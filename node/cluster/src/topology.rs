@@ -138,7 +138,7 @@ impl View {
             |s: &ShardEntry| self.leadership(s.id).serving == Some(true) && self.live_leader(s.id).is_some();
         !self.map.shards.is_empty()
             && self.slots.iter().all(|at| *at != NO_SHARD)
-            && self.map.shards.iter().all(served)
+            && self.map.shards.iter().filter(|shard| !shard.slots.is_empty()).all(served)
     }
 }
 
@@ -198,6 +198,7 @@ impl Topology {
             view.unreachable.retain(|node| !map.is_removed(*node));
             view.space_low.retain(|node| !map.is_removed(*node));
             view.reports.retain(|node, _| !map.is_removed(*node));
+            view.leaders.retain(|shard, _| map.shard(*shard).is_some() || *shard >= map.next_shard());
             view.map = map;
             view.slots = Arc::new(slots);
         });

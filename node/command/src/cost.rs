@@ -1,5 +1,6 @@
 //! Estimates of the memory and disk space that a write needs, for admission control.
 
+use weir_stream::transfer::{Fragment, LoadStep, Transfer};
 use weir_stream::{AddId, Command, Op, SetEdit, SetMany, SortedSetEdit, StringEdit};
 
 /// What a command counts against the bounds, in bytes: its own size, roughly.
@@ -48,6 +49,12 @@ pub fn weight(command: &Command) -> usize {
             read.group.len() + read.consumer.len()
         }
         Command::Xgroup { group, .. } => group.len(),
+        Command::Transfer(
+            Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
+        ) => fragments.iter().map(Fragment::bytes).sum(),
+        Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
+            commands.iter().map(|(_, command)| weight(command)).sum()
+        }
         _ => 0,
     };
     FIXED + own + command.keys().map(|key| key.len() + 8).sum::<usize>()
@@ -83,6 +90,12 @@ pub fn command_grows(command: &Command) -> bool {
         Command::EditList { edit, .. } => edit.grows(),
         Command::WithRefs { command, .. } => command_grows(command),
         Command::Xnack(nack) => nack.force,
+        Command::Transfer(
+            Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
+        ) => !fragments.is_empty(),
+        Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
+            commands.iter().any(|(_, command)| command_grows(command))
+        }
         Command::Xgroup { change, .. } => {
             matches!(change, GroupChange::Create { .. } | GroupChange::CreateConsumer { .. })
         }

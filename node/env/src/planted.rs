@@ -73,6 +73,8 @@ bugs! {
     EarlyPromotion, "early-promotion", "A learner becomes a voter before it has caught up";
     AbandonedJoint, "abandoned-joint", "A new leader does not finish a joint configuration";
     NoFence, "no-fence", "A node keeps voting after it learns that its directory was rolled back";
+    TwoOwners, "two-owners", "The destination activates slots that the source has not frozen";
+    ThawOnTimeout, "thaw-on-timeout", "The source thaws its slots when the destination does not reply";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

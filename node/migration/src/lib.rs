@@ -1,1 +1,17 @@
-//! Slot migration between the shards of Weir.
+//! Slot migration (`docs/adr/0029-slot-migration.md`).
+//!
+//! ```text
+//! cluster map -> driver (the source's leader): copy, catch up, hand over -> the destination's log -> cluster map
+//! ```
+//!
+//! All state is in the map and in the two shards' logs, so a new leader can always finish or restart the work.
+
+mod attempt;
+mod driver;
+mod janitor;
+mod link;
+mod progress;
+
+pub use driver::Migrations;
+pub use link::Link;
+pub use progress::{Phase, Progress};

@@ -73,6 +73,11 @@ impl Reach {
             || self == Reach::Shard
             || other == Reach::Shard
     }
+
+    /// Whether it may touch a key in `slots`.
+    pub fn meets_any(self, slots: &weir_stream::transfer::SlotSet) -> bool {
+        if let Reach::Slot(slot) = self { slots.contains(Slot(slot)) } else { true }
+    }
 }
 
 impl From<Slot> for Reach {

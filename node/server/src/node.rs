@@ -54,6 +54,8 @@ pub struct Node {
     pub membership: Arc<weir_membership::Service>,
     /// Compares the replicas of each shard.
     pub checksums: Arc<weir_integrity::Checksums>,
+    /// Moves slots out of the shards that it leads.
+    pub migrations: Arc<weir_migration::Migrations>,
     /// Its log.
     pub wal: Wal,
     /// The group that holds the cluster map.

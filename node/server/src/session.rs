@@ -8,6 +8,8 @@ use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_cluster::acl::check::Checked;
 use weir_cluster::acl::directory::Directory;
+use weir_cluster::map::ClusterMap;
+use weir_cluster::map::migration::HISTORY_MAX;
 use weir_command::late::Late;
 use weir_command::request::client::ReplyMode;
 use weir_command::request::import::Fieldsets;
@@ -200,14 +202,63 @@ impl Session {
 
 /// What this connection wrote, a shard: the highest log index, or `None` while the last write's index is not known.
 #[derive(Debug, Clone, Default)]
-pub struct Written(Vec<(ShardId, Option<u64>)>);
+pub struct Written {
+    shards: Vec<(ShardId, Option<u64>)>,
+    /// The last migration that is accounted for.
+    migration: u64,
+    /// Some writes have moved to another shard, which another node may lead.
+    migrated: bool,
+}
+
+/// Stands for a shard's whole log, because a migration brought writes there.
+const WHOLE_LOG: u64 = u64::MAX;
+
+fn last_migration(map: &ClusterMap) -> u64 {
+    map.resharding.history.iter().rfind(|(_, end)| end.moved).map_or(0, |(migration, _)| migration.id)
+}
 
 impl Written {
+    /// For a connection that opens now.
+    pub(crate) fn since(map: &ClusterMap) -> Written {
+        Written { migration: last_migration(map), ..Written::default() }
+    }
+
+    /// Adds the shards to which migrations may have taken the writes, and drops those that no longer exist.
+    pub(crate) fn follow_migrations(&mut self, map: &ClusterMap) {
+        let (history, seen) = (&map.resharding.history, self.migration);
+        self.migration = seen.max(last_migration(map));
+        let mut targets = Vec::new();
+        if history.len() == HISTORY_MAX && history.iter().all(|(migration, _)| migration.id > seen) {
+            // The history no longer reaches back far enough.
+            self.migration = map.migration().map_or(map.resharding.last_id, |running| running.id - 1);
+            targets.extend(map.shards.iter().filter(|_| !self.is_empty()).map(|shard| shard.id));
+        }
+        for (migration, _) in history.iter().filter(|(migration, end)| end.moved && migration.id > seen) {
+            if targets.contains(&migration.from) || self.iter().any(|(shard, _)| shard == migration.from) {
+                targets.push(migration.to);
+            }
+        }
+        for target in targets {
+            *self.entry(target) = Some(WHOLE_LOG);
+            self.migrated = true;
+        }
+        self.shards.retain(|(shard, _)| map.shard(*shard).is_some());
+    }
+
+    /// The shards whose index [`Written::follow_migrations`] has left open.
+    pub(crate) fn unresolved(&self) -> Vec<ShardId> {
+        self.iter().filter(|(_, index)| *index == Some(WHOLE_LOG)).map(|(shard, _)| shard).collect()
+    }
+
+    pub(crate) fn has_migrated(&self) -> bool {
+        self.migrated
+    }
+
     /// Remembers a write that was answered. It stands above all that this connection sent before, so it covers a
     /// write of unknown fate too.
     pub fn note(&mut self, shard: ShardId, index: u64) {
         let entry = self.entry(shard);
-        *entry = Some(index.max(entry.unwrap_or(0)));
+        *entry = Some(index.max(entry.filter(|known| *known != WHOLE_LOG).unwrap_or(0)));
     }
 
     /// Remembers a write that may or may not be in the log: nobody can be said to hold it until a later one is
@@ -227,21 +278,21 @@ impl Written {
     }
 
     fn entry(&mut self, shard: ShardId) -> &mut Option<u64> {
-        let at = self.0.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
-            self.0.push((shard, Some(0)));
-            self.0.len() - 1
+        let at = self.shards.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
+            self.shards.push((shard, Some(0)));
+            self.shards.len() - 1
         });
-        &mut self.0[at].1
+        &mut self.shards[at].1
     }
 
     /// All shards written to; `None` for an index that is not known.
     pub fn iter(&self) -> impl Iterator<Item = (ShardId, Option<u64>)> + '_ {
-        self.0.iter().copied()
+        self.shards.iter().copied()
     }
 
     /// Whether nothing was written.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.shards.is_empty()
     }
 }
 

@@ -14,6 +14,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout};
 use weir_raft::{Group, GroupStatus};
 use weir_stream::Command;
+use weir_stream::transfer::Transfer;
 
 /// How often the other replicas' disks are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -50,8 +51,12 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
 /// Refuses the matching commands, except those that bootstrap the shard. Returns whether there were any.
 fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Command) -> bool) -> bool {
     let before = batch.len();
-    let bootstraps =
-        |command: &Command| matches!(command, Command::Configure(_) | Command::SetOwnedSlots { .. });
+    let bootstraps = |command: &Command| {
+        matches!(
+            command,
+            Command::Configure(_) | Command::SetOwnedSlots { .. } | Command::Transfer(Transfer::Found)
+        )
+    };
     let refused = batch.extract_if(.., |one| matching(&one.command) && !bootstraps(&one.command));
     for sender in refused.filter_map(|one| one.sender) {
         sender.send(Answer::OutOfSpace);

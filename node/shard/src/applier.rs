@@ -92,7 +92,9 @@ impl StateMachine for Applier {
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.capture.advance(at.index);
         // Everything may have changed: whoever waits here looks again.
-        let keys = state.waiters.keys();
+        let State { machine, waiters } = &mut *state;
+        waiters.end_unowned(machine);
+        let keys = waiters.keys();
         drop(state);
         let _ = self.core.garbage.send(replaced.discard());
         self.core.applied.send_replace(at.index);
@@ -163,9 +165,13 @@ impl Applier {
                     }
                     Effect::Event(event) => events.iter().for_each(|sink| sink.clone().notify(&event)),
                     Effect::SlotMoved(slot) => state.waiters.end_slot(slot),
+                    Effect::SlotsLeft => {
+                        let State { machine, waiters } = &mut *state;
+                        waiters.end_unowned(machine);
+                    }
                 }
             }
-            if matches!(command, Command::SetOwnedSlots { .. }) {
+            if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
                 self.core.note_founded(&state.machine);
             }
             if client.as_ref().is_some_and(|client| client.woken) {

@@ -13,6 +13,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{self, Instant};
 use weir_env::{Spawn, in_place};
 use weir_raft::GroupStatus;
+use weir_stream::transfer::Transfer;
 use weir_stream::{Command, Garbage, Settings, SlotRange};
 
 /// How often deadlines are looked at when nothing earlier is due.
@@ -143,9 +144,12 @@ pub(crate) async fn follow_leadership(
             core.proposal_ended();
         }
         led = leads;
-        if leads && core.lock().machine.owned_ranges().is_empty() {
+        if leads && !core.lock().machine.is_founded() {
             let settle = Command::Configure(settings);
-            let own = Command::SetOwnedSlots { ranges: slots.clone() };
+            let own = match slots.is_empty() {
+                true => Command::Transfer(Transfer::Found),
+                false => Command::SetOwnedSlots { ranges: slots.clone() },
+            };
             if submit(&writes, settle).await.is_none() || submit(&writes, own).await.is_none() {
                 return;
             }

@@ -105,7 +105,8 @@ impl ShardHandle {
     /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
     pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let sender = AnswerSender::new(sender, backlog.clone());
+        let pass = self.0.core.gate.pass(|slots| park.is_none() && slots.has_any(command.keys()));
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
         let bytes = weir_command::cost::weight(&command);
@@ -152,7 +153,8 @@ impl ShardHandle {
         backlog: Option<Arc<Backlog>>,
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let sender = AnswerSender::new(sender, backlog.clone());
+        let pass = self.0.core.gate.pass(|slots| park.is_none() && slots.has_any(query.keys()));
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
         let query = query.with_luck(ticket);
@@ -166,7 +168,8 @@ impl ShardHandle {
     /// Submits a script. Those of one slot run one after another, in the order of calls.
     pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let sender = AnswerSender::new(sender, backlog.clone());
+        let pass = self.0.core.gate.pass(|slots| call.reach().meets_any(slots));
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let queues = self.0.queues.read();
         let Some(queues) = queues.as_ref().filter(|_| self.serving()) else {
             sender.send(Answer::Moved);
@@ -216,6 +219,11 @@ impl ShardHandle {
     /// A short look at the applied state. Holds up apply, so no long walks.
     pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
         look(&self.0.core.lock().machine)
+    }
+
+    /// Frees a clone of the state, or a part of one, off the runtime's threads.
+    pub fn free(&self, garbage: weir_stream::Garbage) {
+        self.0.core.garbage.send(garbage);
     }
 
     /// Index up to which this replica has applied.

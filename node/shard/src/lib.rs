@@ -19,6 +19,7 @@ mod checksum;
 pub mod chunked;
 mod chunked_read;
 mod coalesce;
+mod gate;
 mod handle;
 mod holds;
 mod in_flight;
@@ -41,6 +42,7 @@ mod types;
 mod waiters;
 
 pub use checksum::Checkpoint;
+pub use gate::GateControl;
 pub use handle::{Pending, ShardHandle};
 pub use limits::{Limits, Unanswered};
 pub use metrics::ShardMetrics;

@@ -15,7 +15,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_env::{Spawn, in_place};
 use weir_raft::Group;
-use weir_stream::{Answer as Looked, Command, Machine, Query, Reply, ReplyLimit};
+use weir_stream::{Answer as Looked, Command, Machine, Query, Refusal, Reply, ReplyLimit};
 
 /// A read on its way.
 pub(crate) struct ReadRequest {
@@ -257,6 +257,9 @@ fn hand_back(request: ReadRequest) -> Option<ReadRequest> {
 fn finish(core: &Core, state: &mut State, request: ReadRequest, reply: Reply) {
     let (park, keys) = match (&reply, request.park, request.query.stream_read()) {
         (Reply::NilArray, Some(park), Some(keys)) => (park, keys),
+        (Reply::Error(Refusal::NotOwned(_)), Some(_), Some(_)) => {
+            return request.sender.send(Answer::Resume(Box::new(request.query)));
+        }
         _ => {
             request.sender.send(Answer::Reply { reply, index: 0 });
             return;

@@ -2,6 +2,7 @@
 
 use crate::backlog::Backlog;
 use crate::chunked_read::Reading;
+use crate::gate::Pass;
 use crate::limits::Charge;
 use crate::types::{Answer, Park};
 use std::ops::ControlFlow;
@@ -97,11 +98,17 @@ pub(crate) struct AnswerSender {
     backlog: Option<Arc<Backlog>>,
     /// The first part of a read is to be answered: who does the others, if it has them.
     reading: Option<Box<(Reading, mpsc::WeakUnboundedSender<Long>)>>,
+    /// Delays the handover of the command's slot.
+    _pass: Option<Pass>,
 }
 
 impl AnswerSender {
     pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
-        Self { sender, backlog, reading: None }
+        Self { sender, backlog, reading: None, _pass: None }
+    }
+
+    pub(crate) fn with_pass(self, pass: Option<Pass>) -> Self {
+        Self { _pass: pass, ..self }
     }
 
     /// The next answer is that to the first part of `reading`.

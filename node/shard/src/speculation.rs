@@ -272,9 +272,10 @@ impl Trials {
         if ran.is_empty() {
             return Vec::new();
         }
-        let answer = match tried.has_written() {
-            true => self.log(tried.into_command(now_ms)).await,
-            false => self.prove(&tried, term).await,
+        let answer = match tried.foreign_slot() {
+            Some(slot) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
+            None if tried.has_written() => self.log(tried.into_command(now_ms)).await,
+            None => self.prove(&tried, term).await,
         };
         match answer {
             Some(Answer::Reply { reply: Reply::Ok, index }) => {
@@ -356,7 +357,7 @@ fn same(answer: &Option<Answer>) -> Answer {
             Answer::Reply { reply: Reply::Error(Refusal::NotOwned(*slot)), index: *index }
         }
         Some(Answer::Moved) => Answer::Moved,
-        Some(Answer::Busy | Answer::Later(_)) => Answer::Busy,
+        Some(Answer::Busy | Answer::Later(_) | Answer::Resume(_)) => Answer::Busy,
         Some(Answer::OutOfSpace) => Answer::OutOfSpace,
         Some(Answer::TooLarge) => Answer::TooLarge,
         Some(Answer::Unknown | Answer::Reply { .. }) | None => Answer::Unknown,

@@ -1,6 +1,7 @@
 //! The state that a replica's tasks share.
 
 use crate::capture::Capture;
+use crate::gate::Gate;
 use crate::holds::Holds;
 use crate::in_flight::InFlight;
 use crate::memory::reply_limit;
@@ -30,6 +31,7 @@ pub(crate) struct Core {
     state: Mutex<State>,
     pub(crate) in_flight: Mutex<InFlight>,
     pub(crate) holds: Holds,
+    pub(crate) gate: Gate,
     pub(crate) capture: Capture,
     /// Rung when a proposal ended, so that the next batch may leave.
     proposal_ended: Notify,
@@ -48,7 +50,7 @@ pub(crate) struct Core {
     pub(crate) woken: Notify,
     /// Set once the node has started.
     pub(crate) services: OnceLock<Services>,
-    /// The shard has slots (its first entry is applied).
+    /// The shard has applied its first entries.
     founded: AtomicBool,
     stopped: AtomicBool,
     pub(crate) metrics: Arc<ShardMetrics>,
@@ -108,6 +110,7 @@ impl Core {
             state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
             in_flight: Mutex::default(),
             holds: Holds::default(),
+            gate: Gate::default(),
             capture: Capture::default(),
             proposal_ended: Notify::new(),
             answered: AtomicUsize::new(0),
@@ -173,7 +176,7 @@ impl Core {
         self.status.get().map_or(0, |status| status.borrow().term)
     }
 
-    /// May propose, and the shard has its slots.
+    /// May propose, and the shard is initialized.
     pub(crate) fn serving(&self) -> bool {
         self.founded.load(Ordering::Acquire) && self.may_propose()
     }
@@ -243,6 +246,6 @@ impl Core {
     }
 
     pub(crate) fn note_founded(&self, machine: &Machine) {
-        self.founded.store(!machine.owned_ranges().is_empty(), Ordering::Release);
+        self.founded.store(machine.is_founded(), Ordering::Release);
     }
 }

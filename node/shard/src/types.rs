@@ -25,6 +25,8 @@ pub enum Answer {
     OutOfSpace,
     /// Not done, and not to be tried again: it is larger than a log entry can be.
     TooLarge,
+    /// A blocking XREAD whose slot is moving. This query continues it at the slot's owner without missing an entry.
+    Resume(Box<Query>),
 }
 
 /// What a command does when there is nothing to answer yet (XREAD, XREADGROUP with BLOCK, BLPOP and its like).

@@ -245,6 +245,23 @@ impl Waiters {
         }
     }
 
+    /// Sends away the clients whose slots have left the shard. An XREAD takes its resolved IDs along.
+    pub(crate) fn end_unowned(&mut self, machine: &Machine) {
+        let foreign =
+            |waiter: &Waiter| waiter.kind.keys().map(|key| key_slot(key)).find(|slot| !machine.owns(*slot));
+        let gone: Vec<_> =
+            self.by_ticket.values().filter_map(|waiter| Some((waiter.ticket, foreign(waiter)?))).collect();
+        for (ticket, slot) in gone {
+            match self.remove(ticket) {
+                Some(Waiter { kind: WaiterKind::Plain { query, .. }, sender, .. }) => {
+                    sender.send(Answer::Resume(Box::new(query)));
+                }
+                Some(waiter) => end(waiter, Reply::Error(Refusal::NotOwned(slot))),
+                None => {}
+            }
+        }
+    }
+
     fn send_elsewhere(&mut self, ticket: u64) {
         if let Some(waiter) = self.remove(ticket) {
             waiter.sender.send(Answer::Moved);

@@ -43,6 +43,7 @@ impl Bug {
             ServerBug::ReusedRaftId => Scenario::Replace,
             ServerBug::RivalGroup | ServerBug::EarlyPromotion | ServerBug::AbandonedJoint => Scenario::Join,
             ServerBug::NoFence => Scenario::StaleCopy,
+            ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Smoke,
         }
     }
 
@@ -108,6 +109,7 @@ impl Bug {
             ServerBug::HalfExec => &["surface", "equal_state_at_equal_index", "transactions_are_whole"],
             ServerBug::ExpiryByClock => &["ends_in_time"],
             ServerBug::ForgetAGroup => &["surface"],
+            ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
             ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
             ServerBug::ForwardAgain => &["nothing_invented", "surface", "pipelines_keep_order"],
             ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],

@@ -4,7 +4,8 @@
 //! apply only executes [`Edit`]s, so planning can improve without a format change. The order of fields and variants is
 //! part of format level 2.
 
-use super::{ClusterMap, NodeEntry};
+use super::migration::Migration;
+use super::{ClusterMap, NodeEntry, ShardEntry};
 use crate::ids::{META, ShardId};
 use crate::key::Key;
 use crate::level::Level;
@@ -124,6 +125,16 @@ pub enum Edit {
     Move(u32, Vec<NodeId>),
     /// Ends a group's move: its goal is its committed membership.
     Settle(u32, Floor),
+    /// Adds a shard without slots, under [`ClusterMap::next_shard`]. This and the following edits need level 3.
+    AddShard(ShardEntry),
+    /// Removes a shard, if it [is idle](ClusterMap::is_idle).
+    RemoveShard(ShardId),
+    /// Sets whether a shard is to be removed once it is idle.
+    Retire(ShardId, bool),
+    /// Enqueues a slot migration.
+    Migrate(Migration),
+    /// Cancels the migration with this ID, at this time in Unix milliseconds.
+    CancelMigration(u64, u64),
 }
 
 impl Edit {
@@ -131,6 +142,11 @@ impl Edit {
     pub fn put(node: NodeEntry) -> Edit {
         let details = node.details.clone();
         Edit::PutNode(Box::new(node), details)
+    }
+
+    pub(super) fn reshards(&self) -> bool {
+        use Edit::{AddShard, CancelMigration, Migrate, RemoveShard, Retire};
+        matches!(self, AddShard(_) | RemoveShard(_) | Retire(..) | Migrate(_) | CancelMigration(..))
     }
 }
 
@@ -242,6 +258,12 @@ impl ClusterMap {
                     shard.replicas = goal;
                 }
             }
+            Edit::AddShard(shard) => self.add_shard(shard),
+            Edit::RemoveShard(id) => self.remove_shard(id),
+            Edit::Retire(id, true) => self.resharding.retiring.extend(self.shard(id).map(|shard| shard.id)),
+            Edit::Retire(id, false) => _ = self.resharding.retiring.remove(&id),
+            Edit::Migrate(migration) => self.enqueue(migration),
+            Edit::CancelMigration(id, now_ms) => self.cancel(id, now_ms),
         }
     }
 

@@ -5,13 +5,15 @@
 #[cfg(test)]
 mod frozen;
 pub mod membership;
+pub mod migration;
 
 use crate::acl::directory::{UserChange, Users};
 use crate::functions::{Functions, FunctionsChange};
 use crate::ids::ShardId;
 use crate::level::Feature;
 use crate::scripts::{Library, LibraryChange};
-use membership::{Change, Membership, NodeDetails};
+use membership::{Change, Edit, Membership, NodeDetails};
+use migration::{End, Resharding};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -31,6 +33,8 @@ const VERSION_SCRIPTS: u8 = 3;
 const VERSION_FUNCTIONS: u8 = 4;
 /// Format level 2. Adds [`Membership`] and [`NodeDetails`], and ends a map with a CRC-32C.
 const VERSION_MEMBERSHIP: u8 = 5;
+/// Format level 3. Adds [`Resharding`].
+const VERSION_DATA_MOVEMENT: u8 = 6;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +64,9 @@ pub struct ClusterMap {
     /// The format level, and changes of placement.
     #[serde(skip)]
     pub membership: Membership,
+    /// Slot migrations, and shards that come and go.
+    #[serde(skip)]
+    pub resharding: Resharding,
 }
 
 /// What version 2 added to the map. Fields are written in this order.
@@ -223,6 +230,8 @@ pub enum MetaCommand {
     Create(Vec<u8>),
     /// Changes nodes, placement or the format level.
     ChangeMembership(Change),
+    /// Ends the running migration, if it has this ID.
+    EndMigration(u64, End),
 }
 
 impl MetaCommand {
@@ -233,7 +242,11 @@ impl MetaCommand {
             MetaCommand::SetTlsPort { .. } | MetaCommand::ChangeUsers(_) => VERSION_MORE,
             MetaCommand::ChangeScripts(_) => VERSION_SCRIPTS,
             MetaCommand::ChangeFunctions(_) => VERSION_FUNCTIONS,
+            MetaCommand::ChangeMembership(change) if change.edits.iter().any(Edit::reshards) => {
+                VERSION_DATA_MOVEMENT
+            }
             MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
+            MetaCommand::EndMigration(..) => VERSION_DATA_MOVEMENT,
         };
         encode(version, self)
     }
@@ -254,7 +267,10 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
     if map.level().has(Feature::Membership) {
         let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
         let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
-        let mut bytes = encode(VERSION_MEMBERSHIP, &parts);
+        let mut bytes = match map.level().has(Feature::DataMovement) {
+            true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding)),
+            false => encode(VERSION_MEMBERSHIP, &parts),
+        };
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         return bytes;
     }
@@ -303,6 +319,9 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
             node.details = details;
         }
     }
+    if version >= VERSION_DATA_MOVEMENT {
+        map.resharding = take(&mut rest)?;
+    }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
     }
@@ -320,9 +339,9 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
     match bytes.split_first() {
-        Some((&version @ VERSION..=VERSION_MEMBERSHIP, body)) => Ok((version, body)),
+        Some((&version @ VERSION..=VERSION_DATA_MOVEMENT, body)) => Ok((version, body)),
         Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_MEMBERSHIP}: upgrade this node"
+            "cluster map has format version {other}, this build reads {VERSION_DATA_MOVEMENT}: upgrade this node"
         )),
         None => Err("cluster map is empty".to_owned()),
     }
@@ -358,6 +377,12 @@ impl MetaMachine {
             },
             MetaCommand::ChangeMembership(change) => {
                 if !map.change_membership(change) {
+                    return;
+                }
+                map.epoch += 1;
+            }
+            MetaCommand::EndMigration(id, end) => {
+                if !map.end_migration(id, end) {
                     return;
                 }
                 map.epoch += 1;
@@ -595,6 +620,6 @@ mod tests {
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
         bytes[0] = 9;
-        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 5"));
+        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 6"));
     }
 }

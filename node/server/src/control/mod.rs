@@ -5,5 +5,6 @@ pub mod announce;
 pub(crate) mod balance;
 pub(crate) mod map;
 pub(crate) mod metadata;
+pub(crate) mod migration;
 pub(crate) mod scripts;
 pub mod users;

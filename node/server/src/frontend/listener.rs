@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::client::Kind;
 use crate::node::Node;
-use crate::session::Session;
+use crate::session::{Session, Written};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +86,9 @@ fn admit(
     match node.clients.register(node.settings.maxclients.size(), addr, local_addr, kind, now, backlog) {
         Some(client) => {
             node.metrics.connections_accepted.inc();
-            let connection = Connection::new(node.clone(), stream, Session::new(client, &node.acl));
+            let mut session = Session::new(client, &node.acl);
+            session.written = Written::since(&node.topology.map());
+            let connection = Connection::new(node.clone(), stream, session);
             node.env.spawn.spawn("client", Box::pin(connection.serve()));
             Ok(())
         }

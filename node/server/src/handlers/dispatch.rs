@@ -115,8 +115,18 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, call: Control) -> Res
 
 /// Answers the rest, and tells what it wrote itself. Called once all answers before are known; `written` is what
 /// this connection wrote.
-pub(crate) async fn later(node: Arc<Node>, call: Control, written: Written, kind: Kind) -> (Reply, Written) {
+pub(crate) async fn later(
+    node: Arc<Node>,
+    call: Control,
+    mut written: Written,
+    kind: Kind,
+) -> (Reply, Written) {
     let is_whole = kind == Kind::Whole;
+    let mut resolved = Written::default();
+    if let Control::Wait { timeout, .. } | Control::WaitAof { timeout, .. } = &call {
+        resolved = plain_port::log_ends(&node, written.unresolved(), deadline(*timeout)).await;
+        written.append(&resolved);
+    }
     let reply = match call {
         Control::Info(sections) => bulk(info::info(&node, &sections, is_whole)),
         Control::Cluster(args) => cluster::execute(&node, &args, kind == Kind::Tls).await,
@@ -136,7 +146,7 @@ pub(crate) async fn later(node: Arc<Node>, call: Control, written: Written, kind
         }
         Control::Flush if is_whole => return plain_port::flush(&node).await,
         Control::Flush => return flush(&node).await,
-        Control::Wait { replicas, timeout } if is_whole => {
+        Control::Wait { replicas, timeout } if is_whole || written.has_migrated() => {
             plain_port::wait(&node, &written, replicas, deadline(timeout)).await
         }
         Control::WaitAof { .. } if is_whole => {
@@ -151,7 +161,7 @@ pub(crate) async fn later(node: Arc<Node>, call: Control, written: Written, kind
         }
         other => error(format!("ERR {other:?} cannot be answered here")),
     };
-    (reply, Written::default())
+    (reply, resolved)
 }
 
 /// Changes the user of the connection, or refuses.

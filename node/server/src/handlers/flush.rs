@@ -28,7 +28,7 @@ pub(super) async fn flush(node: &Node) -> (Reply, Written) {
         match answer {
             Answer::Reply { index, .. } => written.note(shard.id(), *index),
             Answer::Unknown => written.note_unknown(shard.id()),
-            Answer::Moved | Answer::Busy | Answer::Later(_) | Answer::OutOfSpace | Answer::TooLarge => {}
+            _ => {}
         }
     }
     let refusal = match flush_end(&answers) {
@@ -65,7 +65,12 @@ fn is_leader(shard: &ShardHandle) -> bool {
 /// Empties one shard; asks again while it is led here and cannot serve.
 async fn flush_shard(shard: &ShardHandle, until: Instant) -> Answer {
     loop {
-        match shard.write(Command::Flush, None, None).await {
+        let answer = match shard.write(Command::Flush, None, None).await {
+            // A migration is handing slots over.
+            Answer::Reply { reply: Reply::Error(_), .. } => Answer::Moved,
+            answer => answer,
+        };
+        match answer {
             Answer::Moved if is_leader(shard) && Instant::now() < until => {
                 weir_env::time::sleep(FLUSH_AGAIN_PAUSE).await;
             }

@@ -8,10 +8,15 @@ use crate::session::Written;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
 use weir_command::error;
-use weir_env::time::Instant;
+use weir_env::time::{Duration, Instant, sleep, timeout_at};
 use weir_shard::{Answer, ReadMode, Unblock};
-use weir_stream::{Command, Query, Reply};
+use weir_stream::transfer::{SlotSet, Transfer};
+use weir_stream::{Command, Query, Reply, SLOT_COUNT};
+
+/// The pause before a command on all shards is repeated because slots were moving.
+const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Answered to clients that know no cluster, as by a Redis that is none.
 pub(super) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
@@ -22,10 +27,15 @@ pub(super) const NO_CLUSTER: &str = "ERR This instance has cluster support disab
 /// # Errors
 /// At `whole`: what to answer when a shard has no leader. A part would look like all.
 pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, whole: bool) -> Result<Vec<Reply>, Reply> {
-    let mut replies = Vec::new();
+    let until = Instant::now() + node.router.hold_max();
     if !whole {
+        let mut replies = Vec::new();
         let led = node.shards.led();
-        let read = led.iter().map(|shard| shard.read(query.clone(), ReadMode::Leader, None, None));
+        let read = led.iter().map(|shard| async {
+            // Frozen slots are hidden, but may come back.
+            let _ = timeout_at(until, shard.unpaused(|_| true)).await;
+            shard.read(query.clone(), ReadMode::Leader, None, None).await
+        });
         for answer in join_all(read).await {
             if let Answer::Reply { reply, .. } = answer {
                 replies.push(reply);
@@ -33,19 +43,39 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, whole: bool) ->
         }
         return Ok(replies);
     }
-    let until = Instant::now() + node.router.hold_max();
-    let map = node.topology.map();
-    let read = map
-        .shards
-        .iter()
-        .map(|shard| node.forwarder.insist(shard.id, Work::Read(query.clone(), None), until));
-    for answer in join_all(read).await {
-        match answer {
-            Ok(Answer::Reply { reply, .. }) => replies.push(reply),
-            _ => return Err(error(NO_LEADER.to_string())),
-        }
+    if !node.topology.map().level().has(Feature::DataMovement) {
+        return read_owners(node, query, until).await;
     }
-    Ok(replies)
+    let query = Query::WithSlots(Box::new(query.clone()));
+    while Instant::now() < until {
+        let (mut replies, mut covered, mut count) = (Vec::new(), SlotSet::default(), 0);
+        for reply in read_owners(node, &query, until).await? {
+            let Reply::Array(mut pair) = reply else { return Err(reply) };
+            let slots = pair.first().and_then(SlotSet::from_reply).unwrap_or_default();
+            (covered, count) = (covered.with(&slots), count + slots.len());
+            replies.extend(pair.pop());
+        }
+        // The shards replied at different times, so a moving slot may be missing or counted twice.
+        if covered.is_all() && count == usize::from(SLOT_COUNT) {
+            return Ok(replies);
+        }
+        sleep(AGAIN_PAUSE).await;
+    }
+    Err(error(no_leader(node)))
+}
+
+async fn read_owners(node: &Node, query: &Query, until: Instant) -> Result<Vec<Reply>, Reply> {
+    let read = |shard| node.forwarder.insist(shard, Work::Read(query.clone(), None), until);
+    let reply = |answer| match answer {
+        Ok(Answer::Reply { reply, .. }) => Ok(reply),
+        _ => Err(error(NO_LEADER.to_string())),
+    };
+    join_all(owners(node).into_iter().map(read)).await.into_iter().map(reply).collect()
+}
+
+/// The shards that have slots.
+fn owners(node: &Node) -> Vec<ShardId> {
+    node.topology.map().shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.id).collect()
 }
 
 /// DBSIZE: keys of the shards led here, or of all.
@@ -58,29 +88,63 @@ pub(super) async fn db_size(node: &Arc<Node>, whole: bool) -> Reply {
     Reply::Int(counts.iter().map(count).sum())
 }
 
-/// FLUSHALL: one log entry for each shard of the cluster.
+/// FLUSHALL: one log entry for each shard of the cluster, and more if slots move meanwhile.
 pub(super) async fn flush(node: &Arc<Node>) -> (Reply, Written) {
     let until = Instant::now() + node.router.hold_max();
-    let map = node.topology.map();
-    let flushed = map
-        .shards
-        .iter()
-        .map(|shard| node.forwarder.insist(shard.id, Work::Write(Command::Flush, None), until));
-    let answers: Vec<Answer> =
-        join_all(flushed).await.into_iter().map(|answer| answer.unwrap_or(Answer::Moved)).collect();
-    let mut written = Written::default();
-    for (shard, answer) in map.shards.iter().zip(&answers) {
-        match answer {
-            Answer::Reply { index, .. } => written.note(shard.id, *index),
-            Answer::Unknown => written.note_unknown(shard.id),
-            _ => {}
+    let reports_slots = node.topology.map().level().has(Feature::DataMovement);
+    let command = if reports_slots { Command::Transfer(Transfer::Flush) } else { Command::Flush };
+    let (mut answers, mut written, mut left) = (Vec::new(), Written::default(), SlotSet::all());
+    loop {
+        let map = node.topology.map();
+        let shards = map.shards.iter().filter(|shard| left.overlaps(&SlotSet::new(shard.slots.clone())));
+        let flush = async |shard| {
+            (shard, node.forwarder.insist(shard, Work::Write(command.clone(), None), until).await)
+        };
+        let flushed: Vec<_> = shards.map(|shard| flush(shard.id)).collect();
+        for (shard, answer) in join_all(flushed).await {
+            let answer = answer.unwrap_or(Answer::Moved);
+            match &answer {
+                // A migration is handing slots over.
+                Answer::Reply { reply: Reply::Error(_), .. } => continue,
+                Answer::Reply { reply, index } => {
+                    left = left.without(&SlotSet::from_reply(reply).unwrap_or_else(SlotSet::all));
+                    written.note(shard, *index);
+                }
+                Answer::Unknown => written.note_unknown(shard),
+                _ => {}
+            }
+            answers.push(answer);
         }
+        if left.is_empty() || flush_end(&answers).is_err() {
+            break;
+        }
+        if Instant::now() >= until {
+            answers.push(Answer::Moved);
+            break;
+        }
+        sleep(AGAIN_PAUSE).await;
     }
     let reply = match flush_end(&answers) {
         Ok(()) => Reply::Ok,
         Err(refusal) => error(refusal.map_or_else(|| no_leader(node), str::to_owned)),
     };
     (reply, written)
+}
+
+/// The current end of each shard's log, found by a write that changes nothing.
+pub(super) async fn log_ends(node: &Node, shards: Vec<ShardId>, until: Option<Instant>) -> Written {
+    let hold = Instant::now() + node.router.hold_max();
+    let until = until.map_or(hold, |until| until.min(hold));
+    let barrier = Work::Write(Command::ExpireDue { keys: Vec::new() }, None);
+    let ends = shards.iter().map(|shard| node.forwarder.insist(*shard, barrier.clone(), until));
+    let mut written = Written::default();
+    for (shard, answer) in shards.iter().zip(join_all(ends).await) {
+        match answer {
+            Ok(Answer::Reply { index: index @ 1.., .. }) => written.note(*shard, index),
+            _ => written.note_unknown(*shard),
+        }
+    }
+    written
 }
 
 /// WAIT for writes that any node led: the minimum over their shards.
@@ -91,7 +155,7 @@ pub(super) async fn wait(
     until: Option<Instant>,
 ) -> Reply {
     let all: Vec<(ShardId, Option<u64>)> = match written.is_empty() {
-        true => node.topology.map().shards.iter().map(|shard| (shard.id, Some(0))).collect(),
+        true => owners(node).into_iter().map(|shard| (shard, Some(0))).collect(),
         false => written.iter().collect(),
     };
     let each = all.into_iter().map(|(shard, index)| async move {

@@ -1,6 +1,6 @@
 //! From a slot to whoever may answer for it: a local shard, or a redirect.
 //!
-//! While a shard has no live leader (a leader that no quorum answers is none) its commands are held, unproposed,
+//! While a migration hands a slot over, or a shard has no live leader (a leader that no quorum answers is none) its commands are held, unproposed,
 //! for up to two elections, four of the longest election timeouts. How many may be held, and how many bytes of them, is bounded.
 
 use super::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
@@ -87,7 +87,12 @@ impl Router {
         if let Some(local) = self.shards.get(shard.id)
             && (local.serving() || access == Access::FollowerRead && shard.replicas.contains(&view.me))
         {
-            return Some(Ok(local));
+            return (!local.is_paused(|slots| slots.contains(slot))).then_some(Ok(local));
+        }
+        // The slot has arrived here before the new map. A redirect would only come back.
+        let arrived = view.map.migration().and_then(|migration| self.shards.get(migration.to));
+        if arrived.is_some_and(|local| local.serving() && local.machine(|machine| machine.owns(slot))) {
+            return None;
         }
         let leader = view.live_leader(shard.id).filter(|leader| leader.number != view.me)?;
         Some(Err(Redirect::Moved {

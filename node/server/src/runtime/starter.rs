@@ -173,7 +173,10 @@ impl Starter {
     /// nothing has been heard for a while. Where it was done before it does nothing.
     pub(super) fn initialize(&self, stop: &Stop, group: &Group, replicas: &[NodeId]) {
         // The first log entry must be the same on every founder, so it has their original addresses.
-        let addr = |number: &NodeId| self.founders.get(number).cloned().unwrap_or_default();
+        // A shard that was added later may start on nodes that do not know them, and has none.
+        let is_original = group.id().0 <= self.config.shards;
+        let addr =
+            |number: &NodeId| self.founders.get(number).filter(|_| is_original).cloned().unwrap_or_default();
         let members: BTreeMap<NodeId, String> =
             replicas.iter().map(|number| (*number, addr(number))).collect();
         if !members.contains_key(&self.me) {

@@ -58,7 +58,7 @@ pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
             term = now;
             metrics.elections.inc();
         }
-        let serves = leads && shard.serving() && shard.machine(|m| !m.owned_ranges().is_empty());
+        let serves = leads && shard.serving();
         if (leads, serves) != (led, served) {
             let state = match (leads, serves) {
                 (true, true) => "serving as leader",

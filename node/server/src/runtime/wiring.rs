@@ -4,6 +4,7 @@ use crate::client::Clients;
 use crate::client::pause::Pause;
 use crate::control::announce::Announcer;
 use crate::control::metadata::MetadataClient;
+use crate::control::migration::MigrationLink;
 use crate::messaging::Publisher;
 use crate::messaging::hub::Hub;
 use crate::net::tls::Tls;
@@ -78,8 +79,15 @@ pub(super) fn assemble(parts: Parts) -> Node {
         metrics: metrics.clone(),
     });
     let write_timeout = Duration::from_millis(config.write_timeout_ms);
-    let metadata =
-        MetadataClient::new(env.clone(), topology.clone(), peers.clone(), meta.clone(), write_timeout);
+    let metadata = Arc::new(MetadataClient::new(
+        env.clone(),
+        topology.clone(),
+        peers.clone(),
+        meta.clone(),
+        write_timeout,
+    ));
+    let link = Arc::new(MigrationLink { forwarder: forwarder.clone(), metadata: metadata.clone() });
+    let migrations = weir_migration::Migrations::new(topology.clone(), shards.clone(), link);
     let interval = Duration::from_millis(config.checksum_interval_ms);
     let checksums = Checksums::new(env.clone(), peers.clone(), topology.clone(), shards.clone(), interval);
     scripts.attach(&publisher);
@@ -98,7 +106,8 @@ pub(super) fn assemble(parts: Parts) -> Node {
         pause: Pause::default(),
         observe: Observe::default(),
         acl_log: AclLog::new(config.acllog_max_len),
-        metadata: Arc::new(metadata),
+        metadata,
+        migrations,
         env,
         config,
         topology,

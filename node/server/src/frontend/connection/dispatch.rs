@@ -391,6 +391,9 @@ impl Connection {
                         self.session.closing = true;
                         self.session.client.update(|state| state.leaving = true);
                     }
+                    if matches!(call, Control::Wait { .. } | Control::WaitAof { .. }) {
+                        self.session.written.follow_migrations(&self.node.topology.map());
+                    }
                     let kind = self.session.client.kind;
                     let task = dispatch::later(self.node.clone(), call, self.session.written.clone(), kind);
                     let stage = Stage::Task(Box::pin(async move {
@@ -548,13 +551,13 @@ impl Connection {
                 );
             }
             Some(Ok(shard)) => {
-                let access = job.access();
+                let (access, park) = (job.access(), job.park());
                 // A copy is cheap beside the log, but only the last call can use it, and EXEC may be long.
                 let may_again = job.waits_the_same_later() && finish.is_none() && self.in_flight.is_empty();
                 let again = may_again.then(|| Box::new(job.clone()));
                 let backlog = self.session.client.backlog.clone();
                 let pending = job.submit(&shard, &self.session.client, Some(backlog));
-                let stage = Stage::Shard { pending, shard: shard.id(), slot, access, again };
+                let stage = Stage::Shard { pending, shard: shard.id(), slot, access, again, park };
                 self.push(row.name, stage, class, waits, finish);
             }
             None => {

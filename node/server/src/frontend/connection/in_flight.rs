@@ -4,7 +4,7 @@ use super::cross_slot::Crossed;
 use super::subscriptions::take_messages;
 use crate::client::{Client, Kind};
 use crate::node::Node;
-use crate::routing::forward::lane::Ended;
+use crate::routing::forward::lane::{Ended, Lane};
 use crate::routing::forward::{Wait, Work};
 use crate::routing::redirect::{NO_LEADER, Redirect};
 use crate::routing::router::Access;
@@ -107,6 +107,8 @@ pub(super) enum Stage {
         access: Access,
         /// How to send it once more if it was not done and nothing followed it.
         again: Option<Box<Job>>,
+        /// How it blocks, if it does.
+        park: Option<Park>,
     },
     /// In the lane of a client that knows no cluster; `writes`: it is a write.
     Lane { ended: oneshot::Receiver<Ended>, slot: Slot, writes: bool },
@@ -205,7 +207,7 @@ pub(super) async fn send(
     until: Instant,
 ) -> Done {
     if client.kind == Kind::Whole {
-        return wherever(&node, slot, job, until).await;
+        return wherever(node, slot, job, bytes).await;
     }
     loop {
         let shard = match node.router.route(slot, job.access(), bytes, until).await {
@@ -217,6 +219,9 @@ pub(super) async fn send(
         match settle(job.clone().submit(&shard, &client, None).await, shard.id(), slot, writes) {
             Ok(done) => return done,
             Err(Unsettled::Later(_)) => unreachable!("only a backlog puts reads off"),
+            Err(Unsettled::Resume(query)) => {
+                return Box::pin(resume(node, client, slot, *query, job.park())).await;
+            }
             Err(Unsettled::Moved(slot)) if !job.waits_the_same_later() || Instant::now() >= until => {
                 return elsewhere(node, client, slot, until).await;
             }
@@ -234,14 +239,25 @@ pub(super) async fn send(
 }
 
 /// As [`send`], for a client that knows no cluster.
-async fn wherever(node: &Arc<Node>, slot: Slot, job: Job, until: Instant) -> Done {
-    let no_leader = || Done::reply(error(NO_LEADER.to_string()));
-    let Some(shard) = node.topology.view().shard_of(slot).map(|shard| shard.id) else { return no_leader() };
+async fn wherever(node: Arc<Node>, slot: Slot, job: Job, bytes: usize) -> Done {
     let writes = job.access() == Access::Write;
-    match node.forwarder.insist(shard, job.into_work(node), until).await {
-        Ok(answer) => settle(answer, shard, slot, writes).unwrap_or_else(|_| no_leader()),
-        Err(_) => no_leader(),
-    }
+    let lane = Lane::open(&node.forwarder);
+    lane_ended(lane.send(job.into_work(&node), slot, bytes).await.ok(), slot, writes)
+}
+
+/// Continues a blocking XREAD at the new owner of its slot. After a redirect, the client would repeat `$` and miss the
+/// entries added in between.
+async fn resume(node: Arc<Node>, client: Arc<Client>, slot: Slot, query: Query, park: Option<Park>) -> Done {
+    client.update(|state| (state.blocked_at, state.forwarded) = (None, Some(slot)));
+    let done = wherever(node, slot, Job::Read(query, Access::Read, park), 0).await;
+    client.update(|state| state.forwarded = None);
+    done
+}
+
+/// `None`: the lane stopped while it had the command.
+fn lane_ended(ended: Option<Ended>, slot: Slot, writes: bool) -> Done {
+    let Some(Ended { shard, answer, .. }) = ended else { return Done::reply(error(UNKNOWN)) };
+    settle(answer, shard, slot, writes).unwrap_or_else(|_| Done::reply(error(NO_LEADER.to_string())))
 }
 
 /// Not done here, and not to be tried here again: where to.
@@ -261,6 +277,8 @@ enum Unsettled {
     Moved(Slot),
     /// A read whose turn had not come.
     Later(Box<Query>),
+    /// A blocking read whose slot is moving.
+    Resume(Box<Query>),
 }
 
 /// The end that a shard's answer means, or what is left to do. `writes`: it answers a write.
@@ -268,6 +286,7 @@ fn settle(answer: Answer, shard: ShardId, slot: Slot, writes: bool) -> Result<Do
     match answer {
         Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. } => Err(Unsettled::Moved(slot)),
         Answer::Later(query) => Err(Unsettled::Later(query)),
+        Answer::Resume(query) => Err(Unsettled::Resume(query)),
         Answer::Reply { reply, index } => {
             Ok(Done { written: (index > 0).then_some((shard, Some(index))), ..Done::reply(reply) })
         }
@@ -310,37 +329,40 @@ impl InFlight {
                 },
                 Stage::Lane { ended, slot, writes } => match Pin::new(ended).poll(cx) {
                     Poll::Pending => return Poll::Pending,
-                    Poll::Ready(Ok(Ended { shard, answer, .. })) => {
-                        match settle(answer, shard, *slot, *writes) {
-                            Ok(done) => break done,
-                            Err(_) => break Done::reply(error(NO_LEADER.to_string())),
+                    Poll::Ready(ended) => break lane_ended(ended.ok(), *slot, *writes),
+                },
+                Stage::Shard { pending, shard, slot, access, again, park } => {
+                    match Pin::new(pending).poll(cx) {
+                        Poll::Pending => return Poll::Pending,
+                        Poll::Ready(answer) => {
+                            match settle(answer, *shard, *slot, *access == Access::Write) {
+                                Ok(done) => break done,
+                                Err(Unsettled::Later(query)) => {
+                                    // All before it are sent: its turn has come. Those behind it are still put off.
+                                    let job = Job::Read(*query, *access, None);
+                                    let until = Instant::now() + node.router.hold_max();
+                                    let again = send(node.clone(), client.clone(), *slot, job, 0, until);
+                                    self.stage = Stage::Task(Box::pin(again));
+                                }
+                                Err(Unsettled::Resume(query)) => {
+                                    let resumed = resume(node.clone(), client.clone(), *slot, *query, *park);
+                                    self.stage = Stage::Task(Box::pin(resumed));
+                                }
+                                Err(Unsettled::Moved(slot)) => {
+                                    let until = Instant::now() + node.router.hold_max();
+                                    self.stage = Stage::Task(match again.take().filter(|_| alone) {
+                                        Some(job) => {
+                                            Box::pin(send(node.clone(), client.clone(), slot, *job, 0, until))
+                                        }
+                                        None => {
+                                            Box::pin(elsewhere(node.clone(), client.clone(), slot, until))
+                                        }
+                                    });
+                                }
+                            }
                         }
                     }
-                    // The lane is gone with the command in hand.
-                    Poll::Ready(Err(_)) => break Done::reply(error(UNKNOWN)),
-                },
-                Stage::Shard { pending, shard, slot, access, again } => match Pin::new(pending).poll(cx) {
-                    Poll::Pending => return Poll::Pending,
-                    Poll::Ready(answer) => match settle(answer, *shard, *slot, *access == Access::Write) {
-                        Ok(done) => break done,
-                        Err(Unsettled::Later(query)) => {
-                            // All before it are sent: its turn has come. Those behind it are still put off.
-                            let job = Job::Read(*query, *access, None);
-                            let until = Instant::now() + node.router.hold_max();
-                            let again = send(node.clone(), client.clone(), *slot, job, 0, until);
-                            self.stage = Stage::Task(Box::pin(again));
-                        }
-                        Err(Unsettled::Moved(slot)) => {
-                            let until = Instant::now() + node.router.hold_max();
-                            self.stage = Stage::Task(match again.take().filter(|_| alone) {
-                                Some(job) => {
-                                    Box::pin(send(node.clone(), client.clone(), slot, *job, 0, until))
-                                }
-                                None => Box::pin(elsewhere(node.clone(), client.clone(), slot, until)),
-                            });
-                        }
-                    },
-                },
+                }
             }
         };
         match done.written {

@@ -12,7 +12,7 @@ use weir_cluster::ShardId;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
-use weir_stream::{Refusal, Reply, Slot};
+use weir_stream::{Query, Refusal, Reply, Slot, key_slot};
 
 /// Most commands of one call.
 const TOGETHER_MAX: usize = 256;
@@ -228,14 +228,39 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     };
     let ends = tried.into_iter().map(End::of).collect::<Vec<_>>();
     let writes = items.first().is_some_and(|item| !item.work.is_read());
-    let begun = ends.iter().any(|end| matches!(end, End::Moved));
+    let begun = ends.iter().any(|end| matches!(end, End::Moved | End::NotOwned(_) | End::Resume(_)));
     let known: Vec<bool> = ends.iter().map(|end| matches!(end, End::Known(_))).collect();
     let mut round = Round { left: Vec::new(), answered: false, begun };
-    for ((item, end), next) in items.into_iter().zip(ends).zip(in_order(writes, &known)) {
+    let mut order = in_order(writes, &known);
+    // Writes to a slot that has left the shard need no order with those to other slots.
+    for (at, end) in ends.iter().enumerate().filter(|(_, end)| writes && matches!(end, End::NotOwned(_))) {
+        let passed = |later: usize| known[later] && items[later].slot == items[at].slot;
+        if matches!(end, End::NotOwned(slot) if *slot == items[at].slot) && !(at..items.len()).any(passed) {
+            order[at] = Next::Again;
+        }
+    }
+    let spans_shards = |one: Slot, other: Slot| {
+        let view = forwarder.router.topology.view();
+        view.shard_of(one).map(|shard| shard.id) != view.shard_of(other).map(|shard| shard.id)
+    };
+    for ((mut item, end), next) in items.into_iter().zip(ends).zip(order) {
         match (next, end) {
             (Next::Tell, End::Known(answer)) => {
                 round.answered = true;
                 item.end(shard, answer);
+            }
+            // It was accepted while the cluster had one shard.
+            (_, End::NotOwned(slot)) if spans_shards(slot, item.slot) => {
+                item.refuse(&Redirect::CrossSlot.to_string())
+            }
+            (_, End::Resume(query)) if query.keys().any(|key| spans_shards(key_slot(key), item.slot)) => {
+                item.refuse(&Redirect::CrossSlot.to_string());
+            }
+            (_, End::Resume(resolved)) => {
+                if let Work::Read(query, _) = &mut item.work {
+                    *query = *resolved;
+                }
+                round.left.push(item);
             }
             (Next::Overtaken, _) => item.refuse(&Redirect::TryAgain.to_string()),
             (_, End::Moved) if item.work.begins_at_the_end() => item.refuse(UNBLOCKED),
@@ -250,13 +275,18 @@ enum End {
     Known(Answer),
     Moved,
     NotBegun,
+    NotOwned(Slot),
+    Resume(Box<Query>),
 }
 
 impl End {
     fn of(tried: Tried) -> End {
         match tried {
-            Tried::Moved
-            | Tried::Answered(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(_)), .. }) => End::Moved,
+            Tried::Moved => End::Moved,
+            Tried::Answered(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. }) => {
+                End::NotOwned(slot)
+            }
+            Tried::Answered(Answer::Resume(query)) => End::Resume(query),
             Tried::NotReached => End::NotBegun,
             Tried::Answered(answer) => End::Known(answer),
         }

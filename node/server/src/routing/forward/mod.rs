@@ -23,13 +23,14 @@ use weir_command::cost::command_grows;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_config::settings::Settings;
 use weir_env::planted::{Bug, planted};
-use weir_env::time::{Instant, sleep, sleep_until, timeout_at};
+use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
 use weir_script::{Call, Host};
 use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Unblock};
+use weir_stream::transfer::SlotSet;
 use weir_stream::{Command, Query, ReadId, Refusal, Reply};
 use wire::{Request, Told};
 
@@ -37,6 +38,8 @@ use wire::{Request, Told};
 const MARGIN: Duration = Duration::from_secs(1);
 /// Longest wait of one call: for ever, as timers understand it. A peer that is gone is noticed long before.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// How long a call waits at the leader for a migration's handover, before the caller routes it again.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Pause before a leader that said it does not lead is asked again.
 const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
@@ -92,6 +95,16 @@ impl Work {
         match self {
             Work::Read(Query::Xread { keys, .. } | Query::XreadWithin { keys, .. }, Some(_)) => last(keys),
             _ => false,
+        }
+    }
+
+    /// Whether it may touch a key in `slots`.
+    fn touches(&self, slots: &SlotSet) -> bool {
+        match self {
+            Work::Write(command, _) => slots.has_any(command.keys()),
+            Work::Read(query, _) => slots.has_any(query.keys()),
+            Work::Script(call) => call.reach().meets_any(slots),
+            Work::Replicas { .. } | Work::Unblock { .. } => false,
         }
     }
 
@@ -176,7 +189,9 @@ impl Forwarder {
 
     /// All is submitted before the first answer is waited for: the order of submission is the order in the log.
     async fn here(&self, shard: &ShardHandle, work: Vec<Work>) -> Vec<Tried> {
-        if !shard.serving() {
+        let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
+        let stuck = shard.is_paused(touches) && timeout(PAUSE_MAX, shard.unpaused(touches)).await.is_err();
+        if stuck || !shard.serving() {
             return work.iter().map(|_| Tried::NotReached).collect();
         }
         // Reads past the backlog's threshold are left for the next call. Replies to writes cannot be: past the limit they

@@ -212,6 +212,7 @@ pub(super) enum Told {
     OutOfSpace,
     TooLarge,
     NotLed,
+    Resume(Box<Query>),
 }
 
 /// A reply on its way between nodes.
@@ -265,6 +266,7 @@ impl From<Tried> for Told {
             Tried::Answered(Answer::Unknown) => Told::Unknown,
             Tried::Answered(Answer::OutOfSpace) => Told::OutOfSpace,
             Tried::Answered(Answer::TooLarge) => Told::TooLarge,
+            Tried::Answered(Answer::Resume(query)) => Told::Resume(query),
         }
     }
 }
@@ -279,6 +281,7 @@ impl From<Told> for Tried {
             Told::Unknown => Answer::Unknown,
             Told::OutOfSpace => Answer::OutOfSpace,
             Told::TooLarge => Answer::TooLarge,
+            Told::Resume(query) => Answer::Resume(query),
         })
     }
 }

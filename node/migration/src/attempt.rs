@@ -1,0 +1,270 @@
+//! One attempt of a migration: copy the slots, catch up with their writes, and hand them over.
+
+use crate::link::{Failure, Link, commit, reply};
+use crate::progress::{Phase, Progress};
+use parking_lot::Mutex;
+use std::time::Duration;
+use weir_cluster::map::migration::Migration;
+use weir_cluster::topology::Topology;
+use weir_env::in_place;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Instant, sleep, timeout_at};
+use weir_shard::{GateControl, ShardHandle};
+use weir_stream::transfer::{Attempt, Decision, Fragment, Slice, SlotSet, Transfer};
+use weir_stream::{Machine, Reply};
+
+/// The weight of one log entry. The destination's clients wait behind it.
+const CHUNK_WEIGHT: usize = 1 << 20;
+/// Each multiple of this in the round-trip time adds a chunk to every call, up to the maximum.
+const ROUND_TRIP_PER_CHUNK: Duration = Duration::from_millis(10);
+const CALL_CHUNKS_MAX: usize = 16;
+/// With a rate limit, a chunk takes about this fraction of a second.
+const CHUNKS_PER_SECOND: u64 = 10;
+/// After this many rounds of catching up, the slots are handed over however much is left.
+const ROUNDS_MAX: u32 = 16;
+/// While catching up does not converge, writers alternate between a pause that doubles and a short opening.
+const THROTTLE_MIN: Duration = Duration::from_millis(20);
+const THROTTLE_MAX: Duration = Duration::from_millis(320);
+const THROTTLE_OPEN: Duration = Duration::from_millis(2);
+/// How long new commands wait for those in flight. The last round waits longer, and goes ahead regardless.
+const DRAIN: Duration = Duration::from_millis(50);
+const DRAIN_LAST: Duration = Duration::from_secs(1);
+const DRAIN_POLL: Duration = Duration::from_millis(1);
+/// A copy survives this long without a leader at the destination.
+const RESEND_MAX: Duration = Duration::from_secs(30);
+const RESEND_PAUSE: Duration = Duration::from_millis(50);
+
+/// The running migration, on the leader of its source.
+pub(crate) struct Run<'a> {
+    pub(crate) migration: &'a Migration,
+    pub(crate) source: &'a ShardHandle,
+    pub(crate) topology: &'a Topology,
+    pub(crate) link: &'a dyn Link,
+    pub(crate) progress: &'a Mutex<Option<Progress>>,
+    pub(crate) gate: GateControl,
+    /// Since when the slots have been paused for a handover.
+    pub(crate) paused: Option<Instant>,
+}
+
+/// What the destination has staged.
+struct Staged {
+    attempt: Attempt,
+    /// The sequence number of the next chunk.
+    next: u64,
+    keys: Pinned,
+}
+
+/// A slice that may be the last owner of deleted data, which takes long to free.
+struct Pinned(Slice, ShardHandle);
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        self.1.free(std::mem::take(&mut self.0).discard());
+    }
+}
+
+impl Run<'_> {
+    /// Whether the migration is still running, and this node still drives it.
+    pub(crate) fn is_current(&self) -> bool {
+        self.source.serving()
+            && self.topology.map().migration().is_some_and(|now| now.id == self.migration.id)
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.topology.map().migration().is_some_and(|now| now.id == self.migration.id && now.cancelled)
+    }
+
+    pub(crate) fn pause(&mut self) {
+        self.gate.close();
+        self.paused.get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.gate.open();
+        self.paused = None;
+    }
+
+    pub(crate) fn report(&self, update: impl FnOnce(&mut Progress)) {
+        self.progress.lock().as_mut().map(update);
+    }
+
+    /// Submits steps to the destination, of which the last asks for its decision.
+    pub(crate) async fn decide(&self, steps: Vec<Transfer>) -> Result<Decision, Failure> {
+        let to = self.migration.to;
+        let answer = self.link.submit(to, steps).await.pop().ok_or("the destination did not reply")?;
+        Decision::from_reply(&reply(to, answer)?).ok_or_else(|| "the destination's reply is malformed".into())
+    }
+
+    /// Runs an attempt. Unless it ends with an activation, the slots may be left frozen.
+    pub(crate) async fn attempt(&mut self) -> Result<Decision, Failure> {
+        let offer = Transfer::Offer { migration: self.migration.id, ranges: self.migration.ranges.clone() };
+        let Reply::Int(number) = commit(self.source, offer).await? else {
+            return Err("malformed reply".into());
+        };
+        let attempt = Attempt { source: self.source.id().0, number: number.unsigned_abs() };
+        let mut staged = Staged { attempt, next: 0, keys: self.pin(Slice::default()) };
+        // Nothing is frozen before the destination is known to work.
+        self.stage(attempt, &mut staged.next, vec![Vec::new()]).await?;
+
+        let keys = self.served();
+        let (started_ms, total_bytes) = (self.source.now_ms(), keys.0.stats().memory_bytes);
+        self.report(|progress| {
+            let Progress { migration, retries, .. } = *progress;
+            let phase = Phase::Copying;
+            *progress =
+                Progress { migration, phase, started_ms, total_bytes, retries, ..Progress::default() };
+        });
+        self.send(&mut staged, keys, self.migration.rate).await?;
+        self.report(|progress| progress.phase = Phase::CatchingUp);
+        self.catch_up(&mut staged).await?;
+        self.report(|progress| progress.phase = Phase::HandingOver);
+        self.hand_over(staged).await
+    }
+
+    /// Sends changes until few are left. Returns with the slots paused.
+    async fn catch_up(&mut self, staged: &mut Staged) -> Result<(), Failure> {
+        let (mut before, mut throttle) = (usize::MAX, Duration::ZERO);
+        for round in 1..=ROUNDS_MAX {
+            let weight = tokio::select! {
+                biased;
+                weight = self.send(staged, self.served(), 0) => weight?,
+                never = self.throttle(throttle) => match never {},
+            };
+            let last = round == ROUNDS_MAX;
+            if weight <= CHUNK_WEIGHT || last {
+                self.pause();
+                let drained = async {
+                    while !self.gate.is_drained() {
+                        sleep(DRAIN_POLL).await;
+                    }
+                };
+                let patience = if last { DRAIN_LAST } else { DRAIN * round };
+                if timeout_at(Instant::now() + patience, drained).await.is_ok() || last {
+                    break;
+                }
+            } else if weight > before / 4 * 3 {
+                throttle = (throttle * 2).clamp(THROTTLE_MIN, THROTTLE_MAX);
+            }
+            self.resume();
+            before = weight;
+        }
+        Ok(())
+    }
+
+    async fn throttle(&self, pause: Duration) -> std::convert::Infallible {
+        while !pause.is_zero() {
+            sleep(THROTTLE_OPEN).await;
+            self.gate.close();
+            sleep(pause).await;
+            self.gate.open();
+        }
+        std::future::pending().await
+    }
+
+    async fn hand_over(&mut self, mut staged: Staged) -> Result<Decision, Failure> {
+        let attempt = staged.attempt;
+        self.check_wanted()?;
+        let frozen = |machine: &Machine| {
+            machine.offered().filter(|offered| offered.attempt == attempt.number)?;
+            Some((machine.frozen()?.1, machine.handover()?))
+        };
+        let (keys, handover) = if planted(Bug::TwoOwners) {
+            let keys = self.served().0.clone();
+            (keys.clone(), self.source.machine(|machine| machine.handover_of(&self.migration.ranges, &keys)))
+        } else {
+            commit(self.source, Transfer::Freeze { attempt: attempt.number }).await?;
+            self.source.machine(frozen).ok_or("another leader has taken over the migration")?
+        };
+        let keys = self.pin(keys);
+        let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
+        let mut steps = Vec::new();
+        while let Some(fragments) = in_place(|| chunks.next()) {
+            if chunks.peek().is_some() {
+                self.stage(attempt, &mut staged.next, vec![fragments]).await?;
+            } else {
+                // The last chunk shares its round trip with the activation.
+                steps.push(Transfer::Stage { attempt, sequence: staged.next, fragments });
+                staged.next += 1;
+            }
+        }
+        steps.push(Transfer::Activate { attempt, sequence: staged.next, handover });
+        self.decide(steps).await
+    }
+
+    /// Brings the staging up to `keys`, at `rate` bytes per second unless that is 0. Returns the weight sent.
+    async fn send(&self, staged: &mut Staged, keys: Pinned, rate: u64) -> Result<usize, Failure> {
+        let (chunk_weight, per_call) = match usize::try_from(rate.div_ceil(CHUNKS_PER_SECOND)) {
+            Ok(limit @ 1..CHUNK_WEIGHT) => (limit, 1),
+            _ => {
+                let trips = self.link.round_trip(self.migration.to).div_duration_f32(ROUND_TRIP_PER_CHUNK);
+                (CHUNK_WEIGHT, (1 + trips as usize).min(CALL_CHUNKS_MAX))
+            }
+        };
+        let mut chunks = keys.0.changes_since(&staged.keys.0, chunk_weight);
+        let mut take = || in_place(|| chunks.by_ref().take(per_call).collect::<Vec<_>>());
+        let (mut call, mut weight) = (take(), 0);
+        while !call.is_empty() {
+            let bytes: usize = call.iter().flatten().map(Fragment::bytes).sum();
+            weight += call.iter().flatten().map(Fragment::weight).sum::<usize>();
+            let began = Instant::now();
+            let (sent, next) =
+                tokio::join!(biased; self.stage(staged.attempt, &mut staged.next, call), async { take() });
+            sent?;
+            call = next;
+            self.report(|progress| progress.sent_bytes += bytes as u64);
+            if rate > 0 {
+                let due = began + Duration::from_secs_f64(bytes as f64 / rate as f64);
+                let mut changed = self.topology.changed();
+                let _ = timeout_at(due, changed.wait_for(|_| self.check_wanted().is_err())).await;
+            }
+        }
+        drop(chunks);
+        staged.keys = keys;
+        Ok(weight)
+    }
+
+    /// Stages chunks from sequence number `next` on, through changes of the destination's leader.
+    async fn stage(
+        &self,
+        attempt: Attempt,
+        next: &mut u64,
+        chunks: Vec<Vec<Fragment>>,
+    ) -> Result<(), Failure> {
+        let step = |(sequence, fragments)| Transfer::Stage { attempt, sequence, fragments };
+        let steps: Vec<_> = (*next..).zip(chunks).map(step).collect();
+        let (to, until) = (self.migration.to, Instant::now() + RESEND_MAX);
+        loop {
+            self.check_wanted()?;
+            let answers = self.link.submit(to, steps.clone()).await;
+            match answers.into_iter().try_for_each(|answer| reply(to, answer).map(drop)) {
+                Ok(()) => break,
+                Err(failure) if failure.transient && Instant::now() < until => {
+                    self.report(|progress| progress.last_error = Some(failure.reason));
+                    sleep(RESEND_PAUSE).await;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        self.report(|progress| progress.last_error = None);
+        *next += steps.len() as u64;
+        Ok(())
+    }
+
+    fn check_wanted(&self) -> Result<(), Failure> {
+        if self.is_current() && !self.is_cancelled() {
+            Ok(())
+        } else {
+            Err("the migration was stopped".into())
+        }
+    }
+
+    /// The slots as the source serves them now.
+    fn served(&self) -> Pinned {
+        let machine = self.source.machine(Machine::clone);
+        self.pin(machine.slice(&SlotSet::new(self.migration.ranges.clone())))
+    }
+
+    fn pin(&self, keys: Slice) -> Pinned {
+        Pinned(keys, self.source.clone())
+    }
+}

@@ -1,0 +1,154 @@
+//! Takes the running migration to its end, on the node that leads its source.
+
+use crate::attempt::Run;
+use crate::janitor::Janitor;
+use crate::link::{Failure, Link, commit};
+use crate::progress::{Phase, Progress};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use weir_cluster::map::migration::{End, Migration};
+use weir_cluster::topology::Topology;
+use weir_env::BoxFuture;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{sleep, timeout};
+use weir_shard::{ShardHandle, Shards};
+use weir_stream::transfer::{Attempt, Decision, SlotSet, Transfer};
+
+/// A replica can start to serve without a change of the topology.
+const RECHECK: Duration = Duration::from_millis(250);
+/// The pause after a failed attempt doubles between these bounds.
+const RETRY_MIN: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// A node's part in slot migrations.
+pub struct Migrations {
+    topology: Topology,
+    shards: Shards,
+    link: Arc<dyn Link>,
+    progress: Mutex<Option<Progress>>,
+}
+
+impl Migrations {
+    /// Starts nothing: see [`Migrations::run`].
+    pub fn new(topology: Topology, shards: Shards, link: Arc<dyn Link>) -> Arc<Migrations> {
+        Arc::new(Migrations { topology, shards, link, progress: Mutex::default() })
+    }
+
+    /// The running migration, if this node drives it.
+    pub fn progress(&self) -> Option<Progress> {
+        self.progress.lock().clone()
+    }
+
+    /// Does the background work until the future is dropped.
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let janitor = Janitor::default().run(&self.topology, &self.shards);
+            tokio::join!(biased; self.follow_map(), janitor);
+        })
+    }
+
+    async fn follow_map(&self) {
+        let mut changed = self.topology.changed();
+        loop {
+            changed.borrow_and_update();
+            let map = self.topology.map();
+            let source =
+                map.migration().and_then(|migration| Some((migration, self.shards.get(migration.from)?)));
+            if let Some((migration, source)) = source.filter(|(_, source)| source.serving()) {
+                let progress = Progress { migration: migration.id, ..Progress::default() };
+                *self.progress.lock() = Some(progress);
+                self.drive(migration, &source).await;
+                *self.progress.lock() = None;
+            }
+            let _ = timeout(RECHECK, changed.changed()).await;
+        }
+    }
+
+    /// Returns when the migration has ended or this node no longer leads its source.
+    async fn drive(&self, migration: &Migration, source: &ShardHandle) {
+        let gate = source.gate(SlotSet::new(migration.ranges.clone()));
+        let (topology, link, progress) = (&self.topology, &*self.link, &self.progress);
+        let mut run = Run { migration, source, topology, link, progress, gate, paused: None };
+        let mut pause = RETRY_MIN;
+        while run.is_current() {
+            let Err(Failure { reason, .. }) = advance(&mut run).await else { continue };
+            // A frozen shard has to learn the decision as soon as possible.
+            let frozen = source.machine(|machine| machine.offered()).is_some_and(|offered| offered.frozen);
+            if !frozen {
+                run.resume();
+            }
+            if run.is_current() && !run.is_cancelled() {
+                run.report(|progress| {
+                    if progress.last_error.as_ref() != Some(&reason) {
+                        tracing::warn!(
+                            migration = migration.id,
+                            reason,
+                            "slot migration is interrupted; retrying"
+                        );
+                    }
+                    progress.retries = progress.retries.saturating_add(1);
+                    (progress.phase, progress.last_error) = (Phase::Waiting, Some(reason));
+                });
+            }
+            sleep(RETRY_MIN).await;
+            if !frozen {
+                let mut changed = topology.changed();
+                let _ = timeout(pause, changed.wait_for(|_| !run.is_current() || run.is_cancelled())).await;
+                pause = (pause * 2).min(RETRY_MAX);
+            }
+        }
+    }
+}
+
+/// Takes the next step that the source's state calls for.
+async fn advance(run: &mut Run<'_>) -> Result<(), Failure> {
+    let (id, source) = (run.migration.id, run.source);
+    let (offered, closed) = source.machine(|machine| (machine.offered(), machine.last_closed()));
+    let offered = offered.filter(|offered| offered.migration == id);
+    let attempt = offered.as_ref().map(|offered| Attempt { source: source.id().0, number: offered.attempt });
+    match attempt.filter(|_| offered.is_some_and(|offered| offered.frozen)) {
+        Some(attempt) => {
+            run.pause();
+            match run.decide(vec![Transfer::Abort { attempt }]).await {
+                Ok(Decision::Activated(stamp_ms)) => finish(run, stamp_ms).await,
+                Err(failure) if !planted(Bug::ThawOnTimeout) => Err(failure),
+                _ => commit(source, Transfer::Thaw { attempt: attempt.number }).await.map(|_| run.resume()),
+            }
+        }
+        None if run.is_cancelled() => {
+            // First, so that a leader with an older map cannot start it again.
+            commit(source, Transfer::Close { migration: id, activated_ms: None }).await?;
+            end(run, End { ended_ms: source.now_ms(), ..End::default() }).await?;
+            tracing::info!(migration = id, "slot migration was cancelled");
+            if let Some(attempt) = attempt {
+                // If this fails, the destination frees its staging by itself.
+                run.link.submit(run.migration.to, vec![Transfer::Abort { attempt }]).await;
+            }
+            Ok(())
+        }
+        None if id <= closed => Err("this node's cluster map is outdated".into()),
+        None => match run.attempt().await? {
+            Decision::Activated(stamp_ms) => finish(run, stamp_ms).await,
+            Decision::Aborted => Err("the destination aborted the attempt".into()),
+        },
+    }
+}
+
+/// The destination serves the slots: updates the map, and deletes the source's copy.
+async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Failure> {
+    let Migration { id, from, to, ranges, .. } = run.migration;
+    let pause_ms = run.paused.map_or(0, |since| since.elapsed().as_millis() as u64);
+    let ended_ms = run.source.now_ms().max(activated_ms);
+    end(run, End { moved: true, ended_ms, pause_ms, ..End::default() }).await?;
+    run.resume();
+    let slots = SlotSet::new(ranges.clone());
+    tracing::info!(migration = id, from = from.0, to = to.0, %slots, pause_ms, "slots have moved");
+    commit(run.source, Transfer::Close { migration: *id, activated_ms: Some(activated_ms) }).await.map(drop)
+}
+
+async fn end(run: &Run<'_>, end: End) -> Result<(), Failure> {
+    let Progress { started_ms, retries, .. } = run.progress.lock().clone().unwrap_or_default();
+    let recorded = run.link.end(run.migration.id, End { started_ms, retries, ..end }).await;
+    recorded.map_err(|_| "the metadata group has no reachable leader: start its stopped nodes".into())
+}
