@@ -173,13 +173,15 @@ impl SoleVoter {
         self.commit(last).await
     }
 
-    /// Creates the group from a snapshot of `state` at `at`.
+    /// Creates the group from the chunks of a snapshot at `at`.
     ///
     /// # Errors
     /// A write failed.
-    pub async fn create(self, at: LogPosition, state: Bytes) -> Result<(), Error> {
+    pub async fn create(self, at: LogPosition, state: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
         let mut writer = self.begin_snapshot(at).await?;
-        writer.push(&state).await?;
+        for chunk in state {
+            writer.push(&chunk).await?;
+        }
         writer.finish().await?;
         self.commit(at).await
     }

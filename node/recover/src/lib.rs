@@ -1,9 +1,11 @@
 //! Turns the data directories of stopped nodes into a new cluster of one node.
 //!
-//! [`Recovery::prepare`] locks and reads the directories (`source.rs`) and chooses a copy of each shard (`plan.rs`).
+//! [`Recovery::prepare`] locks and reads the directories (`source.rs`) and chooses a copy of each shard (`plan.rs`)
+//! and an owner for each slot (`ownership.rs`).
 //! [`Recovery::run`] builds a complete data directory inside the first one (`stage.rs`), then swaps it with the old
 //! files (`swap.rs`). Old files are moved, never changed or deleted, and further directories are only read.
 
+mod ownership;
 mod plan;
 mod report;
 mod source;
@@ -54,7 +56,10 @@ impl Recovery {
                 locks.push(lock);
                 sources.push(Source::read(env, dir, stored).await?);
             }
-            let (report, plan) = plan::make(env, &swap, sources)?;
+            let (mut report, mut plan) = plan::make(env, &swap, sources)?;
+            if let Some(plan) = &mut plan {
+                ownership::resolve(plan, &mut report).await?;
+            }
             Ok(Recovery { env: env.clone(), swap, report, plan, _locks: locks })
         })
     }
@@ -69,7 +74,11 @@ impl Recovery {
     /// # Errors
     /// Names the slots, and the nodes that held them.
     pub fn check_loss(&self, accept_lost_slots: bool) -> Result<(), Error> {
-        let lost = self.report.shards.iter().filter(|shard| shard.condition != Condition::Complete);
+        let lost = self
+            .report
+            .shards
+            .iter()
+            .filter(|shard| shard.condition != Condition::Complete && !shard.slots.is_empty());
         let describe = |shard: &ShardReport| {
             format!("shard {} (slots {}, on {})", shard.shard, shard.slots_text(), shard.replicas.join(", "))
         };

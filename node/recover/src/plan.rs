@@ -11,6 +11,7 @@ use weir_cluster::{Error, ShardId};
 use weir_env::Env;
 use weir_raft::offline::Replica;
 use weir_store::LogPosition;
+use weir_stream::Machine;
 
 const POSSIBLE_LOSS: &str = "acknowledged writes that only other nodes had stored are lost, and acknowledged stream \
     entries may be delivered again. Writes that were never acknowledged may take effect";
@@ -25,6 +26,8 @@ pub(crate) struct Plan {
     /// Kept, because the survivor keeps its command line.
     pub(crate) origin: Option<Origin>,
     pub(crate) shards: BTreeMap<ShardId, Replica>,
+    /// The corrected states that replace the logs of these shards.
+    pub(crate) states: BTreeMap<ShardId, Machine>,
 }
 
 /// Plans the recovery of the first source. There is no plan if it has been recovered already.
@@ -55,7 +58,14 @@ pub(crate) fn make(
     let chosen = |shard: &ShardEntry| Some((shard.id, choose(shard, &map, &mut sources, &mut report)?));
     let shards = map.shards.iter().filter_map(chosen).collect();
     report.warnings.push(POSSIBLE_LOSS.to_owned());
-    let plan = Plan { cluster_id: report.cluster_id.clone(), map, node, origin: identity.origin, shards };
+    let plan = Plan {
+        cluster_id: report.cluster_id.clone(),
+        map,
+        node,
+        origin: identity.origin,
+        shards,
+        states: BTreeMap::new(),
+    };
     Ok((report, Some(plan)))
 }
 

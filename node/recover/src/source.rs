@@ -96,12 +96,14 @@ impl Source {
         if let Some(meta) = source.unless_damaged(open(META, META).await)? {
             source.logged_map = meta.last.zip(replay_map(&meta, dir).await?);
         }
-        for shard in (0..identity.founding.as_ref().map_or(0, |founding| founding.shards)).map(ShardId) {
-            let (log, floor) = match local.replicas.get(&shard.0) {
-                Some(replica) => (GroupId(replica.log), replica.floor.map(LogPosition::from)),
-                None if local.version.is_none() => (shard.group(), None),
-                None => continue,
-            };
+        // Until the node has stored a list of its replicas, it may have any of the first shards.
+        let founded = identity.founding.as_ref().filter(|_| local.version.is_none());
+        let unlisted = (0..founded.map_or(0, |founding| founding.shards)).map(ShardId);
+        let listed = local.replicas.iter().map(|(shard, replica)| {
+            (ShardId(*shard), GroupId(replica.log), replica.floor.map(LogPosition::from))
+        });
+        let held: Vec<_> = listed.chain(unlisted.map(|shard| (shard, shard.group(), None))).collect();
+        for (shard, log, floor) in held {
             let Some(replica) = source.unless_damaged(open(shard.group(), log).await)? else { continue };
             // Entry 0 is only the initial membership.
             if replica.last.is_some_and(|last| last.index > 0) {

@@ -1,5 +1,6 @@
 //! Writes the data directory of the new cluster.
 
+use crate::ownership;
 use crate::plan::Plan;
 use crate::swap::Swap;
 use weir_cluster::Error;
@@ -81,9 +82,16 @@ async fn write_groups(
     };
     let written = async {
         for (shard, replica) in &plan.shards {
-            voter(shard.group()).await?.copy(replica, copied).await?;
+            let voter = voter(shard.group()).await?;
+            match plan.states.get(shard).zip(replica.last) {
+                Some((state, last)) => {
+                    voter.create(last, ownership::encode(state)).await?;
+                    copied(replica.bytes);
+                }
+                None => voter.copy(replica, copied).await?,
+            }
         }
-        voter(META).await?.create(META_START, encode_map(map).into()).await
+        voter(META).await?.create(META_START, [encode_map(map).into()]).await
     };
     // A clean close also keeps the first start from suspecting a power loss.
     written.await.and(wal.close().await)

@@ -12,6 +12,7 @@ mod fragment;
 mod load;
 mod migrate;
 mod patch;
+mod reset;
 mod slice;
 mod state;
 
