@@ -160,6 +160,14 @@ membership-load *args: build
 replace-bench *args: build
     ops/replace-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
 
+# Go from 3 to 6 to 2 shards under three client libraries (--preload-mb N, --json)
+reshard-load *args: build
+    ops/reshard-load --weir {{target}}/weir --writers {{target}}/writers {{args}}
+
+# Time a slot migration against that of Redis 8.8 (--mb N, --one-stream, --json)
+migrate-bench *args: build
+    ops/migrate-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
+
 # Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
 bench *args:
     ops/setup bench

@@ -32,9 +32,9 @@ def encode(*words: bytes) -> bytes:
 class Dataset:
     """Each stream repeats one pipeline of entries, which is far longer than the blocks that Redis compresses."""
 
-    def __init__(self, megabytes: int, entry_bytes: int = 1000) -> None:
-        self.keys = spread_keys("data", STREAMS)
-        self.length = math.ceil(megabytes * 1_000_000 / entry_bytes / STREAMS)
+    def __init__(self, megabytes: int, entry_bytes: int = 1000, keys: list[str] | None = None) -> None:
+        self.keys = keys or spread_keys("data", STREAMS)
+        self.length = math.ceil(megabytes * 1_000_000 / entry_bytes / len(self.keys))
         rng = random.Random(0)
         self.values = [rng.randbytes(entry_bytes) for _ in range(math.ceil(PIPELINE_BYTES / entry_bytes))]
 

@@ -1,4 +1,4 @@
-"""Shared by membership-load and replace-bench: a local cluster whose members change, and command-line helpers."""
+"""Shared by the load tests and benchmarks beside this file: a local cluster whose members change, and command-line helpers."""
 
 import argparse
 import contextlib

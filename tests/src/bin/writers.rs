@@ -1,4 +1,4 @@
-//! The Rust load generators of `ops/membership-load` and `ops/replace-bench`. They run until standard input closes.
+//! The Rust load generators of `ops/client_load.py` and `ops/saturation.py`. They run until standard input closes.
 
 use anyhow::{Result, anyhow};
 use clap::Parser;
@@ -24,6 +24,9 @@ enum Mode {
     },
     /// Append to Weir or Redis without pauses, and reply to each input line with the number of acknowledgements
     Saturate {
+        /// Let the streams grow
+        #[arg(long)]
+        no_trim: bool,
         /// Client port on 127.0.0.1
         port: u16,
         /// Stream keys
@@ -49,9 +52,9 @@ async fn main() -> Result<()> {
                 writers.spawn(paced(producer, key, Duration::from_millis(interval_ms), progress.clone()));
             }
         }
-        Mode::Saturate { port, keys } => {
+        Mode::Saturate { no_trim, port, keys } => {
             for key in keys {
-                writers.spawn(saturate(port, key, progress.clone()));
+                writers.spawn(saturate(port, key, !no_trim, progress.clone()));
             }
         }
     }
@@ -78,12 +81,13 @@ async fn paced(producer: Producer, key: String, interval: Duration, progress: Ar
     Ok(())
 }
 
-async fn saturate(port: u16, key: String, progress: Arc<Progress>) -> Result<()> {
+async fn saturate(port: u16, key: String, trim: bool, progress: Arc<Progress>) -> Result<()> {
     let timeout = Duration::from_secs(60);
     let mut client = ClusterClient::new(&[format!("127.0.0.1:{port}")], timeout);
     let value = "x".repeat(100);
     // Trimming keeps the size of the data independent of the server's speed.
-    let command = ["XADD", &key, "MAXLEN", "~", "1000", "*", "v", &value];
+    let limit: &[&str] = if trim { &["MAXLEN", "~", "1000"] } else { &[] };
+    let command = [&["XADD", &key], limit, &["*", "v", &value]].concat();
     while !progress.stopping.load(Ordering::Relaxed) {
         client.insist(&key, &command, timeout).await.map_err(|error| anyhow!(error))?;
         progress.acknowledged.fetch_add(1, Ordering::Relaxed);
