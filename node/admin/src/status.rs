@@ -23,7 +23,7 @@ pub struct Status {
     pub metadata: GroupStatus,
     /// The Raft groups that hold the data.
     pub shards: Vec<GroupStatus>,
-    /// Empty when no replicas are moving and no node is being removed or replaced.
+    /// Empty when no replicas or slots are moving, and no node or shard is being removed or replaced.
     pub operations: Vec<Progress>,
     /// Most urgent first.
     pub warnings: Vec<Warning>,
@@ -189,6 +189,13 @@ pub enum Task {
     Remove {
         /// Its name.
         node: String,
+    },
+    /// Slots change their shard.
+    Migrate(crate::SlotMove),
+    /// A shard is removed once it is empty.
+    Retire {
+        /// Its number.
+        shard: u32,
     },
 }
 

@@ -46,6 +46,8 @@ calls! {
     Witness = 11,
     /// Compares the checksums of replicas.
     Checksum = 12,
+    /// Returns the sizes of the slots that a node leads, and its room for more.
+    Usage = 13,
 }
 
 impl Rpc {

@@ -10,10 +10,11 @@ use std::sync::LazyLock;
 const RECORDED: &str = include_str!("redis-8.10.tsv");
 
 /// Weir's own commands in `@admin`, `@slow` and `@dangerous`.
-pub const OPERATOR_COMMANDS: [&str; 8] = [
+pub const OPERATOR_COMMANDS: [&str; 9] = [
     "weir|drain",
     "weir|finalize",
     "weir|init",
+    "weir|moveslots",
     "weir|rebalance",
     "weir|remove",
     "weir|status",

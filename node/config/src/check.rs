@@ -62,7 +62,7 @@ impl Config {
                 self.replicas
             ));
         }
-        if self.shards > 1024 {
+        if self.shards > crate::SHARDS_MAX {
             return fail(format!(
                 "shards = {} is too many: each shard is a Raft group; choose at most 1024",
                 self.shards

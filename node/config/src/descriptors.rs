@@ -38,7 +38,7 @@ impl Budget {
         // Below the admin server's own limit, at which it would stop accepting.
         let admin = (total / 32).clamp(4, 60);
         let (peer, refusals) = (links + admin, admin / 4);
-        let files = (total / 16).clamp(16, 256) + PER_SHARD * config.shard_count() as usize;
+        let files = (total / 16).clamp(16, 256) + PER_SHARD * replicas_reserved(config);
         let reserved = files + LISTENERS + links + peer + admin + CLIENT_PORTS * refusals;
         // The reserve covers the worst case. Under a tiny limit, serving a few clients matters more.
         let clients = total.saturating_sub(reserved).max(total / 8).max(1);
@@ -51,6 +51,18 @@ fn peers(config: &Config, total: usize) -> usize {
     let listed = config.cluster.len().checked_sub(1).unwrap_or(PEERS_UNLISTED);
     let spare = total.saturating_sub(config.maxclients).saturating_sub(OTHER_USES);
     listed.max((spare / (2 * PER_PEER)).min(PEERS_MAX))
+}
+
+/// The number of replicas that a running node can hold. Those that it did not start with use the descriptors that clients
+/// cannot, and a small part of the reserve, which is never needed all at once.
+pub fn replicas_max(config: &Config) -> usize {
+    let unused = Budget::of(config).clients.saturating_sub(config.maxclients);
+    let borrowed = config.descriptors_max.unwrap_or(0) / 16;
+    replicas_reserved(config) + unused.saturating_add(borrowed) / PER_SHARD
+}
+
+fn replicas_reserved(config: &Config) -> usize {
+    config.replicas_stored.max(config.shard_count() as usize)
 }
 
 /// Logs a warning if `maxclients` does not fit.

@@ -27,3 +27,7 @@ pub use members::{Member, Seed, parse_members};
 pub use ports::{ADMIN_PORT_OFFSET, PEER_PORT_OFFSET, PORT_MAX};
 pub use schema::{Config, ConfigError, DebugCommand, Durability, Secret, TlsAuthClients};
 pub use sources::Sources;
+pub use units::parse_bytes;
+
+/// The most shards that a cluster can have.
+pub const SHARDS_MAX: u32 = 1024;

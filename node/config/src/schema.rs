@@ -197,6 +197,9 @@ pub struct Config {
     /// The number of file descriptors that this node may open. `None` = no limit.
     #[serde(skip)]
     pub descriptors_max: Option<usize>,
+    /// The number of replicas in the data directory at start. Resharding can raise it above `shards`.
+    #[serde(skip)]
+    pub replicas_stored: usize,
     /// Whether `advertise` was given, rather than taken from `cluster`.
     #[serde(skip)]
     pub advertise_is_set: bool,

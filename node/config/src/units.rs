@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// Parses a size as settings do, such as `64mb`.
+pub fn parse_bytes(text: &str) -> Option<u64> {
+    Unit::Bytes.parse(text)?.try_into().ok()
+}
+
 /// What a numeric setting measures. A number without a suffix is in this unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {

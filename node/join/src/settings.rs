@@ -21,9 +21,11 @@ pub async fn adapt_settings(env: &Env, config: &Config, stored: &Stored) -> Conf
         config.durability = founding.durability;
     }
     if ![0, founding.shards].contains(&config.shards) {
-        tracing::warn!("ignoring --shards {}: the cluster has {}", config.shards, founding.shards);
+        tracing::warn!(
+            "--shards applies only to a new cluster: change the number with `weir rebalance --shards N`"
+        );
     }
-    config.shards = founding.shards;
+    (config.shards, config.replicas_stored) = (founding.shards, stored.local.replicas.len());
     if let Err(remedy) = identity.level().require(Feature::Membership) {
         if !config.zone.is_empty() {
             tracing::warn!("--zone has no effect yet, because {remedy}");

@@ -3,13 +3,16 @@
 use crate::context::{Cluster, no_meta_leader};
 use crate::draft::Draft;
 use crate::placement::group_name;
+use crate::resharding::{self, Planner};
 use crate::survey::Survey;
+use crate::usage::Usage;
 use crate::{operations, upgrade};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use weir_admin::{Operation, Plan};
 use weir_cluster::admission::{Admission, JoinReply, JoinRequest, Location, Refusal};
+use weir_cluster::identity::draw_hex;
 use weir_cluster::level::Feature;
 use weir_cluster::map::membership::{Change, Edit, Floor, NodeState};
 use weir_cluster::map::{ClusterMap, MetaCommand, encode_map};
@@ -42,22 +45,40 @@ impl Coordinator {
         Ok(map)
     }
 
-    pub(crate) async fn operate(&self, operation: Operation, dry_run: bool) -> Result<Plan, Refusal> {
+    pub(crate) async fn operate(
+        &self,
+        operation: Operation,
+        dry_run: bool,
+        usage: &Usage,
+    ) -> Result<Plan, Refusal> {
         let _turn = self.turn.lock().await;
         let finalizes = matches!(operation, Operation::Finalize { .. });
         let map = if finalizes { self.current().await? } else { self.changeable().await? };
+        if resharding::handles(&operation) {
+            map.level().require(Feature::DataMovement).map_err(Refusal::Invalid)?;
+        }
         let survey = Survey::take(&self.cluster, &map, None).await;
+        let env = &self.cluster.env;
+        let draw_hex = &|| draw_hex(&*env.rng);
+        let planner = Planner { map: &map, survey: &survey, usage, now_ms: env.clock.wall_ms(), draw_hex };
         let mut draft = weir_env::in_place(|| match &operation {
             Operation::Drain(name) => operations::evacuate(&map, &survey, name, NodeState::Draining),
             Operation::Remove(name) => operations::evacuate(&map, &survey, name, NodeState::Removing),
             Operation::Undrain(name) => operations::undrain(&map, &survey, name),
             Operation::Rebalance { replicas } => operations::rebalance(&map, &survey, *replicas),
             Operation::Finalize { without } => upgrade::plan(&map, &survey, without),
+            Operation::Reshard { shards, replicas, options } => planner.reshard(*shards, *replicas, options),
+            Operation::MoveSlots { slots, to, options } => planner.move_slots(slots, *to, options),
+            Operation::CancelMigrations { task } => Ok(planner.cancel(task.as_deref())),
         })?;
-        let plan = draft.plan();
+        let mut plan = draft.plan();
+        if resharding::handles(&operation) {
+            planner.describe(&draft, &mut plan);
+        }
         if dry_run || !plan.changes {
             return Ok(plan);
         }
+        resharding::check_consent(&operation, &plan)?;
         if finalizes {
             upgrade::prepare_all(&self.cluster, &survey, &mut draft).await?;
         }

@@ -1,6 +1,6 @@
 //! A change of the cluster map while it is being planned.
 
-use crate::placement::{Effort, goals, zone_warnings};
+use crate::placement::{Effort, goals, lasting, zone_warnings};
 use std::collections::BTreeSet;
 use weir_admin::{Plan, Step};
 use weir_cluster::ShardId;
@@ -52,9 +52,9 @@ impl Draft {
             .filter_map(|edit| if let Edit::Move(group, _) = edit { Some(GroupId(*group)) } else { None })
     }
 
-    /// The shards whose goal has too few replicas.
+    /// The lasting shards whose goal has too few replicas.
     pub(crate) fn short(&self) -> Vec<GroupId> {
-        let shards = self.map.shards.iter().map(|shard| shard.id.group());
+        let shards = lasting(&self.map).map(|shard| shard.id.group());
         shards.filter(|group| self.map.goal(*group).len() < self.map.replication()).collect()
     }
 
@@ -71,6 +71,7 @@ impl Draft {
             steps: steps.collect(),
             warnings: self.warnings.iter().cloned().chain(zone_warnings(&self.map)).collect(),
             epoch: self.map.epoch,
+            ..Plan::default()
         }
     }
 }

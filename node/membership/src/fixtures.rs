@@ -1,5 +1,6 @@
 //! Cluster maps for unit tests.
 
+use crate::survey::{Answer, Survey};
 use std::collections::BTreeMap;
 use weir_cluster::level::Level;
 use weir_cluster::map::membership::{Change, Edit, Floor, NodeDetails};
@@ -38,4 +39,15 @@ pub(crate) fn settle(map: &mut ClusterMap, goals: &BTreeMap<GroupId, Vec<NodeId>
         .iter()
         .flat_map(|(group, goal)| [Edit::Move(group.0, goal.clone()), Edit::Settle(group.0, floor)]);
     assert!(map.change_membership(Change { id: 0, base, edits: edits.collect() }));
+}
+
+/// Every node but the `dead` ones replies, and every group with a live majority has a leader.
+pub(crate) fn survey(map: &ClusterMap, dead: &[NodeId]) -> Survey {
+    let has_majority =
+        |voters: Vec<NodeId>| voters.iter().filter(|n| !dead.contains(n)).count() * 2 > voters.len();
+    let leads = map.groups().filter(|group| has_majority(map.voters(*group))).map(|group| group.0).collect();
+    let answer =
+        Answer { newest: Level::NEWEST, leads, dead: dead.iter().copied().collect(), starting: false };
+    let live = map.nodes.iter().filter(|node| !dead.contains(&node.number));
+    Survey(live.map(|node| (node.number, Ok(answer.clone()))).collect())
 }

@@ -1,4 +1,4 @@
-//! Replica placement and membership changes (`docs/adr/0027-membership-by-reconciliation.md`).
+//! Replica placement, membership changes and the planning of slot migrations (`docs/adr/0027-membership-by-reconciliation.md`).
 //!
 //! ```text
 //! operator or joining node -> service -> coordinator (meta leader): survey, operations, placement -> cluster map
@@ -22,10 +22,12 @@ mod messages;
 mod operations;
 pub mod placement;
 mod reconcile;
+mod resharding;
 mod service;
 pub mod status;
 mod survey;
 mod upgrade;
+mod usage;
 
 pub use context::Context;
 pub use service::Service;

@@ -1,5 +1,6 @@
 //! The requests of `Rpc::Membership`. Requests and replies are JSON, so a later version can add fields.
 
+use crate::usage::Usage;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,13 @@ use weir_raft::NodeId;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// To the meta leader. Returns a `Plan`.
-    Operate { operation: Operation, dry_run: bool },
+    Operate {
+        operation: Operation,
+        dry_run: bool,
+        /// Only for an operation that moves slots.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        usage: Option<Usage>,
+    },
     /// To the meta leader. Returns an `Admission`.
     Join(JoinRequest),
     /// To the meta leader: a node has new addresses or a new zone.

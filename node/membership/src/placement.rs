@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
-use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::META_VOTERS_MAX;
+use weir_cluster::map::{ClusterMap, ShardEntry};
 use weir_raft::NodeId;
 use weir_store::GroupId;
 
@@ -29,7 +29,8 @@ pub(crate) fn goals(
     let eligible = map.nodes.iter().filter(|node| node.details.state.takes_replicas());
     let mut placer = Placer { map, live, load: eligible.map(|node| (node.number, 0)).collect() };
     let meta = placer.meta_voters();
-    let mut sets: Vec<_> = map.shards.iter().map(|shard| placer.keep(shard.id.group())).collect();
+    let groups: Vec<_> = lasting(map).map(|shard| shard.id.group()).collect();
+    let mut sets: Vec<_> = groups.iter().map(|group| placer.keep(*group)).collect();
     for set in &mut sets {
         placer.resize(set, map.replication());
     }
@@ -39,8 +40,29 @@ pub(crate) fn goals(
             improved |= placer.improve(set);
         }
     }
+    // Choosing the leader of a new shard is free, whereas changing that of another interrupts its clients.
+    for new in (0..sets.len()).filter(|at| map.goal(groups[*at]).is_empty()) {
+        let leads = |node: &NodeId| sets[..new].iter().filter(|set| set.first() == Some(node)).count();
+        if let Some(best) = (0..sets[new].len()).min_by_key(|at| leads(&sets[new][*at])) {
+            sets[new].swap(0, best);
+        }
+    }
     while shift_leader(&mut sets, live) {}
-    map.groups().zip([meta].into_iter().chain(sets)).collect()
+    let mut goals: BTreeMap<_, _> = groups.into_iter().zip(sets).chain([(META, meta)]).collect();
+    // A retiring shard is not worth balancing, but it must not hold up a node that leaves.
+    for group in
+        map.resharding.retiring.iter().map(|shard| shard.group()).filter(|_| effort == Effort::Repair)
+    {
+        let mut set = placer.keep(group);
+        placer.resize(&mut set, map.replication());
+        goals.insert(group, set);
+    }
+    goals
+}
+
+/// The shards that are not being removed.
+pub(crate) fn lasting(map: &ClusterMap) -> impl Iterator<Item = &ShardEntry> {
+    map.shards.iter().filter(|shard| !map.resharding.retiring.contains(&shard.id))
 }
 
 #[derive(Clone)]

@@ -4,12 +4,15 @@ use crate::context::{Cluster, Context, Handler};
 use crate::coordinator::Coordinator;
 use crate::intake::Intake;
 use crate::messages::{Request, decode, encode};
-use crate::{gossip, operations, reconcile, survey, upgrade};
+use crate::status::Reporter;
+use crate::usage::Usage;
+use crate::{gossip, operations, reconcile, resharding, survey, upgrade};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use weir_admin::{Operation, Plan};
 use weir_cluster::admission::{JoinReply, Location, Refusal};
+use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::Edit;
 use weir_cluster::rpc::Rpc;
@@ -19,7 +22,7 @@ use weir_raft::CallFrom;
 use weir_store::GroupId;
 
 const RETRY: Duration = Duration::from_millis(200);
-/// A drained node stays this long before it is removed, so that busy clients get `MOVED` and not a closed connection.
+/// A drained node or an emptied shard stays this long before it is removed, so that busy clients get `MOVED` and not a closed connection.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// A node's part in membership changes.
@@ -44,13 +47,26 @@ impl Service {
     ///
     /// # Errors
     /// Why it is unsafe or impossible at the moment.
-    pub fn operate(&self, operation: Operation, dry_run: bool) -> BoxFuture<'_, Result<Plan, Refusal>> {
+    pub fn operate<'a>(
+        &'a self,
+        operation: Operation,
+        dry_run: bool,
+        local: Reporter<'a>,
+    ) -> BoxFuture<'a, Result<Plan, Refusal>> {
         Box::pin(async move {
+            // A meta leader with an older binary could not even decode the request.
+            if resharding::handles(&operation) {
+                self.cluster.map().level().require(Feature::DataMovement).map_err(Refusal::Invalid)?;
+            }
             let until = Instant::now() + self.cluster.config.hold_max();
             let plan: Plan = loop {
+                let usage = match operation.move_options() {
+                    Some(_) => Some(Usage::collect(&local).await),
+                    None => None,
+                };
                 match self
                     .cluster
-                    .call_leader(Request::Operate { operation: operation.clone(), dry_run })
+                    .call_leader(Request::Operate { operation: operation.clone(), dry_run, usage })
                     .await
                 {
                     // Finalize closes the unauthenticated connection that its own request came on.
@@ -130,10 +146,11 @@ impl Service {
             let map = maps.borrow_and_update().clone();
             let edits = operations::conclude(&map).edits;
             if edits.is_empty() {
-                let _ = maps.wait_for(|next| next.membership.version != map.membership.version).await;
+                let stage = |map: &ClusterMap| (map.membership.version, map.resharding.queue.len());
+                let _ = maps.wait_for(|next| stage(next) != stage(&map)).await;
                 continue;
             }
-            if edits.iter().any(|edit| matches!(edit, Edit::RemoveNode(_))) {
+            if edits.iter().any(|edit| matches!(edit, Edit::RemoveNode(_) | Edit::RemoveShard(_))) {
                 sleep(LINGER).await;
             }
             // Fails on every node but the meta leader.
@@ -149,7 +166,9 @@ impl Handler for Service {
         let (context, leader) = (&self.cluster.context, &self.coordinator);
         Box::pin(async move {
             match request {
-                Request::Operate { operation, dry_run } => encode(&leader.operate(operation, dry_run).await),
+                Request::Operate { operation, dry_run, usage } => {
+                    encode(&leader.operate(operation, dry_run, &usage.unwrap_or_default()).await)
+                }
                 Request::Join(request) => encode(&leader.join(request).await),
                 Request::Relocate(node, location) => encode(&leader.relocate(node, location).await),
                 Request::Settle { group, version, floor } => {

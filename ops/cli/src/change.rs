@@ -1,8 +1,8 @@
 //! The steps of every change: show the plan, confirm, submit, follow.
 
 use crate::flags::within_timeout;
-use crate::operations;
 use crate::progress::Meter;
+use crate::resharding;
 use crate::session::{POLL, Session};
 use crate::table::Table;
 use crate::terminal::{confirm, note, print, print_json, printable};
@@ -32,7 +32,7 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     let mut session = Session::new(matches)?;
     // This also finds the other nodes, in case this one fails or is the one to be removed.
     session.status().await?;
-    let command = operations::encode(&operation);
+    let command = operation.command();
     let command: Vec<&str> = command.iter().map(String::as_str).collect();
     let mut plan = review(&mut session, &command, matches).await?;
     if matches.get_flag("dry-run") {
@@ -41,7 +41,7 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     if plan.changes {
         match session.request::<Plan>(&command).await {
             Ok(recorded) if recorded.changes => plan = recorded,
-            Ok(repeated) => plan.epoch = repeated.epoch,
+            Ok(repeated) => (plan.epoch, plan.migrations) = (repeated.epoch, repeated.migrations),
             Err(failure) if !session.in_doubt => return Err(failure.into()),
             // An earlier attempt may have removed the node, so that the last one did not find it.
             Err(failure) => match (&operation, session.status().await) {
@@ -57,7 +57,7 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     }
     let followed = within_timeout(matches, follow(&mut session, &operation, &plan)).await;
     let status = followed.with_context(|| format!("timed out. {CONTINUES}"))??;
-    finish(&plan, Some(&conclusion(&operation, &status)?), matches)
+    finish(&plan, Some(&conclusion(&operation, &plan, &status)?), matches)
 }
 
 /// Shows what `command` would do. Unless this is a dry run, returns only if the operator agrees.
@@ -72,6 +72,7 @@ pub(crate) async fn review(
         (true, false) => print(&describe(&plan))?,
         (false, _) => {
             note(&describe(&plan));
+            resharding::check_consent(&plan, matches)?;
             confirm("Proceed?", matches.get_flag("yes") || !plan.changes)?;
         }
     }
@@ -90,18 +91,37 @@ pub(crate) fn finish(plan: &Plan, conclusion: Option<&str>, matches: &ArgMatches
 }
 
 fn describe(plan: &Plan) -> String {
-    let heading = match (plan.changes, plan.steps.is_empty()) {
+    let heading = match (
+        plan.changes,
+        plan.steps.is_empty() && plan.migrations.is_empty() && plan.removed_shards.is_empty(),
+    ) {
         (true, _) => "Plan",
         (false, false) => "In progress",
         (false, true) => "Nothing to change",
     };
     let mut text = format!("{heading}: {}", printable(plan.summary.as_bytes()));
-    if !plan.steps.is_empty() {
+    let mut tables = Vec::new();
+    if !(plan.steps.is_empty() && plan.added_shards.is_empty() && plan.removed_shards.is_empty()) {
         let mut table = Table::new(&["GROUP", "FROM", "TO", "CHANGE"]);
         for step in &plan.steps {
             table.row([group_name(step.shard), step.from.join(", "), step.to.join(", "), difference(step)]);
         }
-        text += &format!("\n\n{table}\n");
+        for added in &plan.added_shards {
+            table.row([
+                group_name(Some(added.shard)),
+                "-".into(),
+                added.nodes.join(", "),
+                "new shard".into(),
+            ]);
+        }
+        for shard in &plan.removed_shards {
+            table.row([group_name(Some(*shard)), "-".into(), "-".into(), "remove once empty".into()]);
+        }
+        tables.push(table.to_string());
+    }
+    tables.extend(resharding::migration_table(plan));
+    if !tables.is_empty() {
+        text += &format!("\n\n{}\n", tables.join("\n\n"));
     }
     for warning in &plan.warnings {
         text += &format!("\nWarning: {}", printable(warning.as_bytes()));
@@ -118,7 +138,7 @@ fn difference(Step { shard, from, to }: &Step) -> String {
 
 /// Polls until the work is done and the running nodes know it, and returns the last status.
 async fn follow(session: &mut Session, operation: &Operation, plan: &Plan) -> anyhow::Result<Status> {
-    let mut meter = Meter::new(plan.steps.len());
+    let mut meter = Meter::new(plan.steps.len() + plan.migrations.len());
     let moves_replicas = !matches!(operation, Operation::Finalize { .. });
     let (mut heard, mut done_since) = (Instant::now(), None);
     loop {
@@ -152,7 +172,7 @@ fn has_propagated(status: &Status) -> bool {
 }
 
 /// Checks that the operation reached its goal, since another operator may have reversed it.
-fn conclusion(operation: &Operation, status: &Status) -> anyhow::Result<String> {
+fn conclusion(operation: &Operation, plan: &Plan, status: &Status) -> anyhow::Result<String> {
     let state = |name| status.node(name).map(|node| node.state);
     Ok(match operation {
         Operation::Remove(name) | Operation::Drain(name) if state(name).is_none() => {
@@ -164,6 +184,17 @@ fn conclusion(operation: &Operation, status: &Status) -> anyhow::Result<String> 
             format!("the replicas are in place, with a replication factor of {}", status.replication)
         }
         Operation::Finalize { .. } => format!("the cluster is at format level {}", status.level),
+        Operation::Reshard { shards, .. }
+            if *shards as usize == status.shards.len() && resharding::have_moved(plan, status) =>
+        {
+            format!("the cluster has {}", resharding::shard_count(status))
+        }
+        Operation::MoveSlots { slots, .. } if resharding::have_moved(plan, status) => {
+            resharding::describe_owner(slots, status)
+        }
+        Operation::CancelMigrations { .. } => {
+            format!("no slots are moving, and the cluster has {}", resharding::shard_count(status))
+        }
         _ => bail!("a later change cancelled this one: see `weir status`"),
     })
 }

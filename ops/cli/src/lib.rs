@@ -12,6 +12,7 @@ mod init;
 mod operations;
 mod progress;
 mod recover;
+mod resharding;
 mod session;
 mod status;
 mod table;
@@ -30,6 +31,7 @@ pub fn commands() -> Vec<Command> {
         status::command(),
         operations::node(),
         operations::rebalance(),
+        resharding::slots(),
         operations::upgrade(),
         verify::command(),
         recover::command(),

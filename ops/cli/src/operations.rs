@@ -1,6 +1,6 @@
-//! The syntax of `weir node`, `weir rebalance` and `weir upgrade`, on the command line and in RESP.
+//! The syntax of `weir node`, `weir rebalance` and `weir upgrade`.
 
-use crate::{endpoint, flags};
+use crate::{endpoint, flags, resharding};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use weir_admin::Operation;
 
@@ -27,6 +27,8 @@ const REBALANCE_HELP: &str = "Examples:
   weir rebalance --dry-run      # show what would move
   weir rebalance                # give new nodes their share
   weir rebalance --replicas 5   # tolerate two failed nodes
+  weir rebalance --shards 6 --rate 50mb   # add or remove shards, and balance their data
+  weir rebalance --cancel       # stop moving slots
 
 The work continues if this command is interrupted. Run it again to follow the progress.";
 
@@ -50,8 +52,9 @@ pub(crate) fn node() -> Command {
 
 pub(crate) fn rebalance() -> Command {
     let replicas = flags::option("replicas", "N", "Also change the number of replicas per shard");
-    change("rebalance", "Spread replicas and leaders evenly over nodes and zones", REBALANCE_HELP)
+    change("rebalance", "Spread replicas and leaders evenly, or change the number of shards", REBALANCE_HELP)
         .arg(replicas.value_parser(value_parser!(u32)).display_order(0))
+        .args(resharding::rebalance_flags())
 }
 
 pub(crate) fn upgrade() -> Command {
@@ -62,11 +65,11 @@ pub(crate) fn upgrade() -> Command {
     container("upgrade", "Finish a rolling upgrade").subcommand(finalize)
 }
 
-fn container(name: &'static str, about: &'static str) -> Command {
+pub(crate) fn container(name: &'static str, about: &'static str) -> Command {
     Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
 }
 
-fn change(name: &'static str, about: &'static str, help: &'static str) -> Command {
+pub(crate) fn change(name: &'static str, about: &'static str, help: &'static str) -> Command {
     Command::new(name).about(about).args(flags::of_change()).args(endpoint::flags()).after_help(help)
 }
 
@@ -85,26 +88,11 @@ pub(crate) fn parse(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<Op
         "drain" => Operation::Drain(name()),
         "undrain" => Operation::Undrain(name()),
         "remove" => Operation::Remove(name()),
-        "rebalance" => Operation::Rebalance { replicas: matches.get_one("replicas").copied() },
+        "rebalance" => resharding::parse_rebalance(matches),
+        "move" => resharding::parse_move(matches),
         "finalize" => Operation::Finalize {
             without: matches.get_many::<String>("without").unwrap_or_default().cloned().collect(),
         },
         other => anyhow::bail!("unknown command {other}: see `weir --help`"),
     })
-}
-
-/// The RESP command that requests `operation`.
-pub(crate) fn encode(operation: &Operation) -> Vec<String> {
-    let command = |words: &[&str]| ["WEIR"].iter().chain(words).map(|word| word.to_string()).collect();
-    match operation {
-        Operation::Drain(name) => command(&["DRAIN", name]),
-        Operation::Undrain(name) => command(&["UNDRAIN", name]),
-        Operation::Remove(name) => command(&["REMOVE", name]),
-        Operation::Rebalance { replicas: None } => command(&["REBALANCE"]),
-        Operation::Rebalance { replicas: Some(n) } => command(&["REBALANCE", "REPLICAS", &n.to_string()]),
-        Operation::Finalize { without } => {
-            let options = without.iter().flat_map(|name| ["WITHOUT", name.as_str()]);
-            command(&["FINALIZE"].into_iter().chain(options).collect::<Vec<_>>())
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use crate::terminal::{note, printable};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::time::Duration;
-use weir_admin::{Progress, Task, group_name};
+use weir_admin::{Progress, SlotMove, Task, abbreviate_slots, group_name};
 use weir_env::time::Instant;
 
 const SPINNER: &str = "{spinner} {elapsed} {msg}";
@@ -31,7 +31,7 @@ impl Meter {
 
     /// Shows the overall progress, and what a blocked or else the most advanced move is waiting for.
     pub(crate) fn show(&mut self, operations: &[Progress]) {
-        let is_move = |operation: &&Progress| matches!(operation.task, Task::Move(_));
+        let is_move = |operation: &&Progress| matches!(operation.task, Task::Move(_) | Task::Migrate(_));
         let Some(current) = operations.iter().rev().max_by_key(|o| (is_move(o), o.blocked, o.percent)) else {
             return;
         };
@@ -63,6 +63,10 @@ pub(crate) fn task_name(task: &Task) -> String {
         Task::Move(step) => format!("move {} to {}", group_name(step.shard), step.to.join(", ")),
         Task::Replace { node } => format!("replace {node}"),
         Task::Remove { node } => format!("remove {node}"),
+        Task::Migrate(SlotMove { slots, source, destination, .. }) => {
+            format!("move slots {} from shard {source} to {destination}", abbreviate_slots(slots))
+        }
+        Task::Retire { shard } => format!("remove shard {shard}"),
     }
 }
 

@@ -29,16 +29,7 @@ pub(crate) struct Console {
 
 impl Console {
     pub(super) fn operate(&self, operation: &Operation) {
-        self.send(&match operation {
-            Operation::Drain(name) => format!("WEIR DRAIN {name}"),
-            Operation::Undrain(name) => format!("WEIR UNDRAIN {name}"),
-            Operation::Remove(name) => format!("WEIR REMOVE {name}"),
-            Operation::Rebalance { replicas: None } => "WEIR REBALANCE".to_owned(),
-            Operation::Rebalance { replicas: Some(count) } => format!("WEIR REBALANCE REPLICAS {count}"),
-            Operation::Finalize { without } => {
-                without.iter().fold("WEIR FINALIZE".to_owned(), |line, name| line + " WITHOUT " + name)
-            }
-        });
+        self.send(&operation.command().join(" "));
     }
 
     pub(super) fn increment(&self, key: &str) {

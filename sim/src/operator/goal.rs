@@ -38,7 +38,7 @@ impl Goal {
                 }
             }
             Operation::Rebalance { replicas: Some(count) } => self.replicas = *count as usize,
-            Operation::Rebalance { replicas: None } | Operation::Finalize { .. } => {}
+            _ => {}
         }
     }
 

@@ -30,6 +30,7 @@ mod pubsub;
 mod recovery;
 mod reference;
 mod replication;
+mod resharding;
 mod scan;
 mod script_limits;
 mod settings;

@@ -1,6 +1,6 @@
 //! Growing, shrinking and repairing a cluster while a client writes to it.
 
-mod writer;
+pub(crate) mod writer;
 
 use anyhow::Result;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use super::{NOT_AN_INTEGER, Parsed, SYNTAX, int, is};
 use crate::request::weir::WeirCall;
 use crate::request::{Control, Request};
 use bytes::Bytes;
-use weir_admin::Operation;
+use weir_admin::{MoveOptions, Operation, parse_slots};
 
 /// Bounds what is forwarded to the metadata leader and repeated in errors.
 const NAME_BYTES_MAX: usize = 1024;
@@ -23,13 +23,67 @@ pub(crate) fn node(args: &[Bytes], operation: fn(String) -> Operation) -> Parsed
 }
 
 pub(crate) fn rebalance(args: &[Bytes]) -> Parsed {
-    let (dry_run, values) = options(&args[2..], Some("REPLICAS"))?;
-    let replicas = match values[..] {
-        [] => None,
-        [count] => Some(u32::try_from(int(count)?).map_err(|_| NOT_AN_INTEGER)?),
+    let mut given = Keywords::parse(&args[2..])?;
+    let (dry_run, replicas) = (given.dry_run, given.replicas.take());
+    let operation = match (given.cancel, given.shards, given.task) {
+        (false, Some(shards), None) => Operation::Reshard { shards, replicas, options: given.options },
+        _ if given.options != MoveOptions::default() => return Err(SYNTAX.into()),
+        (false, None, None) => Operation::Rebalance { replicas },
+        (true, None, task) if replicas.is_none() => Operation::CancelMigrations { task },
         _ => return Err(SYNTAX.into()),
     };
-    call(WeirCall::Operate { operation: Operation::Rebalance { replicas }, dry_run })
+    call(WeirCall::Operate { operation, dry_run })
+}
+
+pub(crate) fn move_slots(args: &[Bytes]) -> Parsed {
+    let slots = parse_slots(&String::from_utf8_lossy(&args[2])).map_err(|why| format!("ERR {why}"))?;
+    let to = if is(&args[3], "NEW") { None } else { Some(unsigned(&args[3])?) };
+    match Keywords::parse(&args[4..])? {
+        Keywords { dry_run, options, cancel: false, replicas: None, shards: None, task: None } => {
+            call(WeirCall::Operate { operation: Operation::MoveSlots { slots, to, options }, dry_run })
+        }
+        _ => Err(SYNTAX.into()),
+    }
+}
+
+/// The options of REBALANCE and MOVESLOTS.
+#[derive(Default)]
+struct Keywords {
+    dry_run: bool,
+    cancel: bool,
+    task: Option<String>,
+    replicas: Option<u32>,
+    shards: Option<u32>,
+    options: MoveOptions,
+}
+
+impl Keywords {
+    fn parse(args: &[Bytes]) -> Parsed<Keywords> {
+        let (mut given, mut rate, mut args) = (Keywords::default(), None, args.iter());
+        while let Some(word) = args.next() {
+            let mut value = || args.next().ok_or(SYNTAX);
+            match word {
+                _ if is(word, "DRYRUN") => given.dry_run = true,
+                _ if is(word, "CANCEL") => given.cancel = true,
+                _ if is(word, "ACCEPT-CROSSSLOT-ERRORS") => given.options.accept_crossslot_errors = true,
+                _ if is(word, "REPLICAS") && given.replicas.is_none() => {
+                    given.replicas = Some(unsigned(value()?)?)
+                }
+                _ if is(word, "SHARDS") && given.shards.is_none() => given.shards = Some(unsigned(value()?)?),
+                _ if is(word, "RATE") && rate.is_none() => rate = Some(unsigned(value()?)?),
+                _ if is(word, "ID") && given.task.is_none() => {
+                    given.task = Some(name(value()?).or(Err(SYNTAX))?)
+                }
+                _ => return Err(SYNTAX.into()),
+            }
+        }
+        given.options.rate = rate.unwrap_or(0);
+        Ok(given)
+    }
+}
+
+fn unsigned<T: TryFrom<i64>>(arg: &[u8]) -> Parsed<T> {
+    Ok(T::try_from(int(arg)?).map_err(|_| NOT_AN_INTEGER)?)
 }
 
 pub(crate) fn finalize(args: &[Bytes]) -> Parsed {
@@ -52,6 +106,12 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Start to drain and remove a node.",
             "REBALANCE [REPLICAS <count>] [DRYRUN]",
             "    Start to spread replicas and leaders over nodes and zones.",
+            "REBALANCE SHARDS <count> [REPLICAS <count>] [RATE <bytes>] [ACCEPT-CROSSSLOT-ERRORS] [DRYRUN]",
+            "    Also add or remove shards, and balance their data. RATE is per second.",
+            "REBALANCE CANCEL [ID <task-id>] [DRYRUN]",
+            "    Cancel slot migrations.",
+            "MOVESLOTS <ranges> <shard>|NEW [RATE <bytes>] [ACCEPT-CROSSSLOT-ERRORS] [DRYRUN]",
+            "    Start to move slots, such as 0-99,200, to a shard.",
             "FINALIZE [WITHOUT <name> [WITHOUT <name> ...]] [DRYRUN]",
             "    Raise the format level after an upgrade.",
             "INIT [DRYRUN]",

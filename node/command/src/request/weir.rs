@@ -7,7 +7,7 @@ use weir_admin::Operation;
 pub enum WeirCall {
     /// STATUS.
     Status,
-    /// DRAIN, UNDRAIN, REMOVE, REBALANCE and FINALIZE.
+    /// DRAIN, UNDRAIN, REMOVE, REBALANCE, MOVESLOTS and FINALIZE.
     Operate {
         /// The change.
         operation: Operation,

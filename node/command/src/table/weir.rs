@@ -2,7 +2,7 @@
 
 use super::{ADMIN, Flags, LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, Parse, Row, STALE, container, plain};
 use crate::facts::REDIS_VERSION;
-use crate::parse::weir::{call, finalize, help, init, node, rebalance};
+use crate::parse::weir::{call, finalize, help, init, move_slots, node, rebalance};
 use crate::request::weir::WeirCall;
 use weir_admin::Operation;
 
@@ -40,6 +40,13 @@ const WEIR: &[Row] = &[
         "",
     ),
     admin("weir|init", -2, init, "Creates a cluster from nodes started with --replace.", "[DRYRUN]"),
+    admin(
+        "weir|moveslots",
+        -4,
+        move_slots,
+        "Moves slots to another shard.",
+        "ranges shard|NEW [RATE bytes] [ACCEPT-CROSSSLOT-ERRORS] [DRYRUN]",
+    ),
     plain("weir|peerport", 2, STANDALONE | LOADING | NO_AUTH, |_| call(WeirCall::PeerPort)).doc(
         SERVER,
         REDIS_VERSION,
@@ -51,8 +58,8 @@ const WEIR: &[Row] = &[
         "weir|rebalance",
         -2,
         rebalance,
-        "Spreads replicas and leaders evenly.",
-        "[REPLICAS count] [DRYRUN]",
+        "Spreads replicas and leaders evenly, and changes the number of shards.",
+        "[REPLICAS count] [SHARDS count] [RATE bytes] [ACCEPT-CROSSSLOT-ERRORS] [CANCEL [ID task-id]] [DRYRUN]",
     ),
     admin(
         "weir|remove",

@@ -3,10 +3,10 @@
 use crate::request::weir::WeirCall;
 use crate::{Control, Request, facts, table};
 use bytes::Bytes;
-use weir_admin::Operation;
+use weir_admin::{MoveOptions, Operation};
 
-fn parse(line: &'static str) -> Option<WeirCall> {
-    match table::parse(&line.split(' ').map(Bytes::from).collect::<Vec<_>>()) {
+fn parse(line: &str) -> Option<WeirCall> {
+    match table::parse(&line.split(' ').map(|word| Bytes::from(word.to_owned())).collect::<Vec<_>>()) {
         Ok((_, Request::Control(Control::Weir(call)))) => Some(call),
         _ => None,
     }
@@ -26,6 +26,21 @@ fn options_come_in_any_order_and_names_are_not_keywords() {
 }
 
 #[test]
+fn an_operation_parses_from_its_own_command() {
+    let options = MoveOptions { rate: 1 << 40, accept_crossslot_errors: true, task: None };
+    for operation in [
+        Operation::Reshard { shards: 6, replicas: Some(5), options: options.clone() },
+        Operation::MoveSlots { slots: vec![(0, 9), (20, 20)], to: None, options },
+        Operation::MoveSlots { slots: vec![(7, 7)], to: Some(0), options: MoveOptions::default() },
+        Operation::CancelMigrations { task: None },
+        Operation::CancelMigrations { task: Some("dryrun".into()) },
+    ] {
+        let line = operation.command().join(" ");
+        assert_eq!(parse(&line), Some(WeirCall::Operate { operation, dry_run: false }));
+    }
+}
+
+#[test]
 fn a_mistyped_command_changes_nothing() {
     for line in [
         "WEIR REMOVE n1 DRY-RUN",
@@ -34,6 +49,13 @@ fn a_mistyped_command_changes_nothing() {
         "WEIR REBALANCE REPLICAS",
         "WEIR REBALANCE REPLICAS 4294967297",
         "WEIR REBALANCE REPLICAS 3 REPLICAS 1",
+        "WEIR REBALANCE RATE 5",
+        "WEIR REBALANCE SHARDS 2 CANCEL",
+        "WEIR REBALANCE SHARDS 2 RATE -1",
+        "WEIR REBALANCE ID x",
+        "WEIR MOVESLOTS 5-4 1",
+        "WEIR MOVESLOTS 5 first",
+        "WEIR MOVESLOTS 5 1 SHARDS 2",
         "WEIR INIT NOW",
     ] {
         assert_eq!(parse(line), None, "{line}");

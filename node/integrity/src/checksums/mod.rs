@@ -127,7 +127,9 @@ impl Checksums {
                     patience = deadline.saturating_duration_since(Instant::now());
                     result = self.ask_leader(shard.id).await;
                 }
-                verdicts.push(self.verdict(shard.id, result));
+                if self.topology.map().shard(shard.id).is_some() {
+                    verdicts.push(self.verdict(shard.id, result));
+                }
             }
             Ok(verdicts)
         })
@@ -221,6 +223,7 @@ impl Checksums {
     fn accept(&self, shard: ShardId, report: Report) {
         self.comparisons.fetch_add(1, Ordering::Relaxed);
         let (map, mut reports) = (self.topology.map(), self.reports.lock());
+        reports.retain(|id, _| map.shard(*id).is_some() || *id >= map.next_shard());
         let known = reports.get(&shard).map(|(known, _)| known);
         if known.is_some_and(|known| known.index > report.index) {
             return;

@@ -33,6 +33,8 @@ use weir_raft::{NodeId, Peers, Registry};
 use weir_store::{GroupId, LogPosition, Wal};
 
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
+/// Beyond this many groups per peer, most are removed shards, and the evidence of those that do not run here is dropped.
+const GROUPS_MAX: usize = 4096;
 /// Also bounds how long a silent peer delays a start.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Evidence is written at most this often, and only if it has changed.
@@ -168,6 +170,9 @@ impl Witness {
     fn collect(&self, peer: NodeId) -> Evidence {
         let (incarnations, mut record) = (self.incarnations.lock(), self.record.lock());
         let evidence = record.peers.entry(peer).or_default();
+        if evidence.acknowledged.len() > GROUPS_MAX {
+            evidence.acknowledged.retain(|id, _| self.groups.get(GroupId(*id)).is_some());
+        }
         for group in self.groups.all() {
             let Some(entry) = group.acknowledged_by(peer) else { continue };
             let id = group.id().0;

@@ -8,6 +8,7 @@ pub(crate) use join::admit;
 
 use crate::draft::Draft;
 use crate::placement::{Effort, group_list, group_name};
+use crate::resharding;
 use crate::survey::Survey;
 use weir_cluster::admission::Refusal;
 use weir_cluster::map::membership::{Edit, NodeState};
@@ -79,20 +80,30 @@ pub(crate) fn undrain(map: &ClusterMap, survey: &Survey, name: &str) -> Result<D
 }
 
 pub(crate) fn rebalance(map: &ClusterMap, survey: &Survey, replicas: Option<u32>) -> Result<Draft, Refusal> {
-    let (live, wanted) = (survey.live(), replicas.map_or_else(|| map.replication(), |count| count as usize));
+    let mut draft = Draft::new(map, String::new());
+    set_replication(&mut draft, replicas)?;
+    draft.summary = format!("rebalance with a replication factor of {}", draft.map.replication());
+    draft.place(&survey.live(), Effort::Balance);
+    check_placement(&mut draft, survey)?;
+    Ok(draft)
+}
+
+pub(crate) fn set_replication(draft: &mut Draft, replicas: Option<u32>) -> Result<(), Refusal> {
+    let wanted = replicas.map_or_else(|| draft.map.replication(), |count| count as usize);
     if ![1, 3, 5].contains(&wanted) {
         return Err(Refusal::Invalid(format!("{wanted} replicas are not supported: choose 1, 3 or 5")));
     }
-    let (up, down): (Vec<_>, Vec<_>) = map
-        .nodes
-        .iter()
-        .filter(|node| node.details.state.takes_replicas())
-        .partition(|node| live.contains(&node.number));
-    let mut draft = Draft::new(map, format!("rebalance with a replication factor of {wanted}"));
-    if wanted != map.replication() {
+    if wanted != draft.map.replication() {
         draft.edit(Edit::SetReplication(wanted as u32));
     }
-    draft.place(&live, Effort::Balance);
+    Ok(())
+}
+
+/// Checks that every shard gets all its replicas, and that every group can move.
+pub(crate) fn check_placement(draft: &mut Draft, survey: &Survey) -> Result<(), Refusal> {
+    let (live, wanted) = (survey.live(), draft.map.replication());
+    let active = draft.map.nodes.iter().filter(|node| node.details.state.takes_replicas());
+    let (up, down): (Vec<_>, Vec<_>) = active.partition(|node| live.contains(&node.number));
     if !draft.short().is_empty() {
         return Err(Refusal::Invalid(format!(
             "{wanted} replicas need {wanted} active nodes that are up, but the cluster has {}: add nodes with \
@@ -100,7 +111,7 @@ pub(crate) fn rebalance(map: &ClusterMap, survey: &Survey, replicas: Option<u32>
             up.len()
         )));
     }
-    check_majorities(&draft, survey)?;
+    check_majorities(draft, survey)?;
     if wanted == 1 {
         draft.warnings.push(
             "with one replica, a lost disk loses data: use `weir rebalance --replicas 3` on three or more nodes".to_owned(),
@@ -109,10 +120,10 @@ pub(crate) fn rebalance(map: &ClusterMap, survey: &Survey, replicas: Option<u32>
     draft.warnings.extend(down.iter().map(|NodeEntry { name, .. }| {
         format!("{name} is down and gets no new replicas: start it, or run `weir node remove {name}`")
     }));
-    Ok(draft)
+    Ok(())
 }
 
-/// Ends the replacements and removals whose moves are done.
+/// Ends the replacements and removals whose moves and migrations are done.
 pub(crate) fn conclude(map: &ClusterMap) -> Draft {
     let (mut draft, mut done) = (Draft::new(map, String::new()), Vec::new());
     for node in &map.nodes {
@@ -129,6 +140,7 @@ pub(crate) fn conclude(map: &ClusterMap) -> Draft {
             _ => {}
         }
     }
+    done.extend(resharding::conclude(&mut draft));
     Draft { summary: done.join(", "), ..draft }
 }
 

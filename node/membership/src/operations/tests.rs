@@ -1,24 +1,9 @@
 use super::*;
-use crate::fixtures::{cluster, settle};
+use crate::fixtures::{cluster, settle, survey};
 use crate::survey::Answer;
 use weir_cluster::admission::{JoinMode, JoinRequest, Location};
 use weir_cluster::key::Key;
 use weir_cluster::level::Level;
-
-fn survey(map: &ClusterMap, dead: &[NodeId]) -> Survey {
-    let has_majority =
-        |voters: Vec<NodeId>| voters.iter().filter(|n| !dead.contains(n)).count() * 2 > voters.len();
-    let leads = map.groups().filter(|group| has_majority(map.voters(*group))).map(|group| group.0).collect();
-    let answer =
-        Answer { newest: Level::NEWEST, leads, dead: dead.iter().copied().collect(), starting: false };
-    Survey(
-        map.nodes
-            .iter()
-            .filter(|n| !dead.contains(&n.number))
-            .map(|n| (n.number, Ok(answer.clone())))
-            .collect(),
-    )
-}
 
 fn remove(map: &ClusterMap, dead: &[NodeId], name: &str) -> Result<Draft, Refusal> {
     evacuate(map, &survey(map, dead), name, NodeState::Removing)

@@ -1,8 +1,9 @@
 //! Asks all nodes for their reports.
 
-use super::report::{Replica, Report, Reporter};
+use super::report::{MigrationProgress, Replica, Report, Reporter};
 use super::summary::summarize;
 use super::survey::Survey;
+use crate::context::QUICK;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -32,6 +33,17 @@ pub fn collect(local: Reporter<'_>) -> BoxFuture<'_, Status> {
             poll(&local, &mut survey, patience).await;
         }
         summarize(&survey)
+    })
+}
+
+/// Asks the source's leader about the running migration. `None` if there is none, or no quick reply.
+pub fn migration_progress(local: Reporter<'_>) -> BoxFuture<'_, Option<MigrationProgress>> {
+    Box::pin(async move {
+        let view = local.topology.view();
+        let migration = view.map.migration()?;
+        let report =
+            timeout(QUICK, ask(&local, view.live_leader(migration.from)?.number)).await.ok()?.ok()?;
+        report.vitals.migration.filter(|progress| progress.id == migration.id)
     })
 }
 

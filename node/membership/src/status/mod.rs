@@ -4,6 +4,7 @@
 //! node's reply, and `collect` gathers the replies into a `survey`. The other modules are pure functions of that.
 
 mod collect;
+mod migrations;
 mod operations;
 mod report;
 mod summary;
@@ -12,5 +13,5 @@ mod survey;
 mod tests;
 mod warnings;
 
-pub use collect::collect;
-pub use report::{Reporter, Vitals};
+pub use collect::{collect, migration_progress};
+pub use report::{MigrationProgress, Reporter, Vitals};

@@ -1,5 +1,6 @@
 //! The progress of running operations, and what each is waiting for.
 
+use super::migrations;
 use super::survey::Survey;
 use weir_admin::{Progress, Step, Task};
 use weir_cluster::ShardId;
@@ -24,6 +25,7 @@ pub(super) fn running(survey: &Survey) -> Vec<Progress> {
         .collect();
     let mut all: Vec<_> = survey.map.nodes.iter().filter_map(|node| of_node(survey, node, &moves)).collect();
     all.extend(moves.into_iter().map(|(_, progress)| progress));
+    all.extend(migrations::running(survey));
     all
 }
 
@@ -65,18 +67,9 @@ fn of_move(survey: &Survey, group: GroupId) -> Progress {
 
 fn obstacle(survey: &Survey, group: GroupId) -> Option<String> {
     let map = &survey.map;
-    for (needed, whose) in [(group, "its"), (META, "the metadata")] {
-        if survey.leader(needed).is_none() {
-            let down =
-                map.nodes.iter().filter(|node| map.holds(node.number, needed) && !survey.is_up(node.number));
-            let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
-            let remedy = if down.is_empty() {
-                "check the network".to_owned()
-            } else {
-                format!("start {}", down.join(", "))
-            };
-            return Some(format!("{whose} voters to elect a leader: {remedy}"));
-        }
+    if let Some(election) = election(survey, group, "its").or_else(|| election(survey, META, "the metadata"))
+    {
+        return Some(election);
     }
     survey.joining(group).into_iter().find_map(|node| {
         let name = map.name_of(node);
@@ -87,6 +80,19 @@ fn obstacle(survey: &Survey, group: GroupId) -> Option<String> {
             .is_disk_full(node)
             .then(|| format!("disk space on {name}: enlarge its volume, or run `weir node drain {name}`"))
     })
+}
+
+/// The obstacle that a group without a leader is.
+pub(super) fn election(survey: &Survey, group: GroupId, whose: &str) -> Option<String> {
+    if survey.leader(group).is_some() {
+        return None;
+    }
+    let map = &survey.map;
+    let down = map.nodes.iter().filter(|node| map.holds(node.number, group) && !survey.is_up(node.number));
+    let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
+    let remedy =
+        if down.is_empty() { "check the network".to_owned() } else { format!("start {}", down.join(", ")) };
+    Some(format!("{whose} voters to elect a leader: {remedy}"))
 }
 
 fn copy_stage(survey: &Survey, group: GroupId, node: NodeId) -> (u8, String) {

@@ -26,6 +26,30 @@ pub struct Vitals {
     pub credential_warning: Option<String>,
     /// The messages of its checksum alarms, by shard.
     pub alarms: BTreeMap<u32, String>,
+    /// The number of replicas that its open file limit allows.
+    pub replicas_max: Option<usize>,
+    /// The slot migration that it is running, as the leader of the source.
+    pub migration: Option<MigrationProgress>,
+}
+
+/// The progress of a slot migration's current attempt.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MigrationProgress {
+    /// The migration's ID in the cluster map.
+    pub id: u64,
+    /// Whether the initial copy is complete, so that only recent changes and the handover are left.
+    pub copied: bool,
+    /// When the attempt started, in Unix milliseconds.
+    pub started_ms: u64,
+    /// The bytes that it has sent.
+    pub sent_bytes: u64,
+    /// The size of the slots.
+    pub total_bytes: u64,
+    /// The number of failed attempts.
+    pub retries: u32,
+    /// Why the last one failed.
+    pub last_error: String,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Warnings, most urgent first. Each names the next step. The codes are listed in `docs/operations.md`.
 
 use super::survey::Survey;
-use crate::placement::zone_warnings;
+use crate::placement::{lasting, zone_warnings};
 use std::collections::BTreeMap;
 use weir_admin::{GroupStatus, NodeState, NodeStatus, Status, Warning};
 use weir_cluster::ShardId;
@@ -18,6 +18,7 @@ pub(super) fn all(survey: &Survey, status: &Status) -> Vec<Warning> {
     status.nodes.iter().for_each(|node| list.liveness(node));
     list.redundancy();
     status.nodes.iter().for_each(|node| list.usage(node));
+    list.empty_shards();
     list.upgrade();
     list.credentials();
     list.warnings
@@ -163,6 +164,19 @@ impl List<'_> {
                 self.add("drained-node", message);
             }
             _ => {}
+        }
+    }
+
+    fn empty_shards(&mut self) {
+        let map = &self.survey.map;
+        let unused = |shard: ShardId| map.is_idle(shard) && !map.resharding.retiring.contains(&shard);
+        if let Some(groups) = self.groups(|id, _| ShardId::of(id).is_some_and(unused)) {
+            let all = lasting(map).count();
+            let used = lasting(map).filter(|shard| !unused(shard.id)).count();
+            let message = format!(
+                "no slots in {groups}: run `weir rebalance --shards {all}` to fill, or `--shards {used}` to remove"
+            );
+            self.add("empty-shard", message);
         }
     }
 

@@ -4,6 +4,7 @@
 mod data;
 mod disk;
 mod membership;
+mod migration;
 mod page;
 pub(crate) mod probes;
 
@@ -136,6 +137,7 @@ fn metrics(node: &Node) -> String {
     let mut page = build_info();
     process(node, &mut page);
     membership::metrics(node, &mut page);
+    migration::metrics(node, &mut page);
     commands(node, &mut page);
     log(node, &mut page);
     disk::metrics(node, &mut page);

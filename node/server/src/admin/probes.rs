@@ -15,11 +15,13 @@ pub(super) fn ready(node: &Node) -> Result<(), String> {
     serving(node)
 }
 
-/// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count.
+/// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count,
+/// nor do shards without slots.
 pub(crate) fn serving(node: &Node) -> Result<(), String> {
     let view = node.topology.view();
     if !view.all_served() {
-        let missing = view.map.shards.iter().filter(|s| view.live_leader(s.id).is_none());
+        let missing =
+            view.map.shards.iter().filter(|s| !s.slots.is_empty() && view.live_leader(s.id).is_none());
         none_of("no live leader for shard", missing.map(|s| s.id.0.to_string()))?;
         return Err("leaders are not serving yet".to_owned());
     }
@@ -31,7 +33,8 @@ pub(crate) fn serving(node: &Node) -> Result<(), String> {
         Some(_) => {}
     }
     let lags = |group: &Group| !group.is_caught_up() && !planted(Bug::NoLogPin);
-    let settled = view.map.shards.iter().filter(|shard| shard.replicas.contains(&view.me));
+    let settled =
+        view.map.shards.iter().filter(|shard| !shard.slots.is_empty() && shard.replicas.contains(&view.me));
     let staying = settled.filter(|shard| view.map.goal(shard.id.group()).contains(&view.me));
     let behind =
         staying.filter(|shard| node.shards.get(shard.id).is_none_or(|replica| lags(replica.group())));

@@ -36,7 +36,10 @@ fn synced(durability: Durability) -> &'static str {
 
 /// CONFIG GET.
 pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
-    let shown = |(key, value): (&'static str, String)| (key, node.settings.show(key).unwrap_or(value));
+    let shown = |(key, value): (&'static str, String)| match key {
+        "shards" => (key, node.topology.map().shards.len().to_string()),
+        _ => (key, node.settings.show(key).unwrap_or(value)),
+    };
     let fixed = FIXED.map(|(key, value, _)| match key {
         // At the plain port.
         "cluster-enabled" if whole => (key, "no".to_owned()),

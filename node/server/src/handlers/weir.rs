@@ -4,12 +4,13 @@ use super::{bulk, info};
 use crate::node::Node;
 use std::path::Path;
 use std::time::Duration;
-use weir_admin::{Plan, Resources};
+use weir_admin::{Operation, Plan, Resources};
 use weir_cluster::admission::Refusal;
 use weir_cluster::credentials;
 use weir_command::error;
 use weir_command::request::weir::WeirCall;
-use weir_membership::status::{self, Reporter, Vitals};
+use weir_membership::status::{self, MigrationProgress, Reporter, Vitals};
+use weir_migration::Phase;
 use weir_stream::Reply;
 
 /// A container's memory limit, in cgroup v2 and v1.
@@ -18,11 +19,9 @@ const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/m
 pub(super) async fn execute(node: &Node, call: WeirCall) -> Reply {
     match call {
         WeirCall::Status => json(&status::collect(reporter(node)).await),
-        WeirCall::Operate { operation, dry_run } => match node.membership.operate(operation, dry_run).await {
+        WeirCall::Operate { operation, dry_run } => match operate(node, operation, dry_run).await {
             Ok(plan) => json(&plan),
-            Err(Refusal::Unavailable(why)) => error(format!("TRYAGAIN {why}")),
-            Err(Refusal::Unknown(why)) => error(format!("UNKNOWN {why}")),
-            Err(refusal) => error(format!("ERR {refusal}")),
+            Err(reply) => reply,
         },
         WeirCall::Init { .. } => {
             let summary = "the cluster already exists".to_owned();
@@ -34,6 +33,15 @@ pub(super) async fn execute(node: &Node, call: WeirCall) -> Reply {
         },
         WeirCall::PeerPort => Reply::Int(node.config.effective_peer_port().into()),
     }
+}
+
+/// Plans an operation and, unless `dry_run`, starts it. The error is the reply to the client.
+pub(super) async fn operate(node: &Node, operation: Operation, dry_run: bool) -> Result<Plan, Reply> {
+    node.membership.operate(operation, dry_run, reporter(node)).await.map_err(|refusal| match refusal {
+        Refusal::Unavailable(why) => error(format!("TRYAGAIN {why}")),
+        Refusal::Unknown(why) => error(format!("UNKNOWN {why}")),
+        refusal => error(format!("ERR {refusal}")),
+    })
 }
 
 /// This node's part of the status.
@@ -59,8 +67,23 @@ pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
             resources: Some(resources),
             credential_warning: credentials::warning(&node.config, &node.acl, protected).map(str::to_owned),
             alarms: node.checksums.alarms().into_iter().map(|alarm| (alarm.shard, alarm.message)).collect(),
+            replicas_max: Some(weir_config::descriptors::replicas_max(&node.config)),
+            migration: migration_progress(node),
         },
     }
+}
+
+fn migration_progress(node: &Node) -> Option<MigrationProgress> {
+    let progress = node.migrations.progress()?;
+    Some(MigrationProgress {
+        id: progress.migration,
+        copied: matches!(progress.phase, Phase::CatchingUp | Phase::HandingOver),
+        started_ms: progress.started_ms,
+        sent_bytes: progress.sent_bytes,
+        total_bytes: progress.total_bytes,
+        retries: progress.retries,
+        last_error: progress.last_error.unwrap_or_default(),
+    })
 }
 
 fn memory_limit(node: &Node) -> Option<u64> {

@@ -136,8 +136,8 @@ pub struct Subscriptions {
     names: [BTreeSet<Bytes>; 3],
     /// Of the directory of users, when the rights to all of these were last looked at.
     pub generation: u64,
-    /// The membership version against which the shard channels were last checked.
-    pub(crate) membership: u64,
+    /// The epoch of the cluster map against which the shard channels were last checked.
+    pub(crate) epoch: u64,
 }
 
 impl Subscriptions {

@@ -50,12 +50,12 @@ impl Publisher {
         here
     }
 
-    /// After each membership change, forgets removed nodes and has shard subscribers check their channels.
+    /// After each change of the map, forgets removed nodes and has shard subscribers check their channels.
     pub(crate) async fn follow_map(self: Arc<Self>) {
         let (mut changed, mut seen) = (self.topology.changed(), 0);
         loop {
             let map = self.topology.map();
-            if std::mem::replace(&mut seen, map.membership.version) != map.membership.version {
+            if std::mem::replace(&mut seen, map.epoch) != map.epoch {
                 self.metrics.pubsub_dropped.add(self.hub.forget_peers(|node| map.is_removed(node)));
                 self.hub.wake_shard_subscribers();
             }

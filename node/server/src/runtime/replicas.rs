@@ -83,10 +83,11 @@ impl Replicas {
             self.running.remove(&id);
             self.registry.remove(ShardId(id).group());
             if let Some(shard) = self.node.shards.remove(ShardId(id)) {
-                tracing::info!(shard = id, "deleting a replica that has moved to another node");
+                tracing::info!(shard = id, "deleting a replica that has moved, or whose shard was removed");
                 shard.stop().await;
             }
         }
+        self.node.metrics.retain_shards(|id| map.shard(id).is_some());
         self.delete_unlisted().await?;
         self.start_missing(map, &local.replicas).await
     }

@@ -67,6 +67,8 @@ pub struct Metrics {
     commands: RwLock<BTreeMap<&'static str, Arc<CommandMetrics>>>,
     errors: RwLock<BTreeMap<String, u64>>,
     shards: RwLock<BTreeMap<ShardId, Arc<ShardMetrics>>>,
+    /// Keys that expired in shards that have been removed.
+    expired_in_removed: Counter,
 }
 
 /// Most error prefixes told apart; the rest is counted as `other`.
@@ -103,7 +105,15 @@ impl Metrics {
 
     /// Keys expired by this node, including those of replicas that have since moved away.
     pub(crate) fn expired_keys(&self) -> u64 {
-        self.shards.read().values().map(|shard| shard.expired.get()).sum()
+        let shards = self.shards.read();
+        shards.values().map(|shard| shard.expired.get()).sum::<u64>() + self.expired_in_removed.get()
+    }
+
+    /// Drops the metrics of the shards that no longer exist.
+    pub(crate) fn retain_shards(&self, exists: impl Fn(ShardId) -> bool) {
+        for (_, shard) in self.shards.write().extract_if(.., |id, _| !exists(*id)) {
+            self.expired_in_removed.add(shard.expired.get());
+        }
     }
 
     /// Counts an error reply by the first word of its text.

@@ -308,7 +308,7 @@ async fn what_the_cluster_or_a_client_cannot_be_told_is_answered_clearly() {
         CLUSTER SAVECONFIG => OK
         CLUSTER COUNT-FAILURE-REPORTS abc => -ERR Unknown node abc
         CLUSTER ADDSLOTS => -ERR wrong number of arguments for 'cluster|addslots' command
-        CLUSTER ADDSLOTS 1 => -ERR CLUSTER ADDSLOTS is not supported: slots are given to shards when the cluster is founded
+        CLUSTER ADDSLOTS 1 => -ERR CLUSTER ADDSLOTS is not supported: move slots with CLUSTER MIGRATION IMPORT, `weir slots move` or `weir rebalance --shards N`
         CLUSTER FAILOVER => -ERR CLUSTER FAILOVER is not supported: leadership is per shard*
         CLUSTER MEET 127.0.0.1 7000 => -ERR CLUSTER MEET is not supported: the nodes of a cluster are those of --cluster*
         CLUSTER NOSUCH => -ERR unknown subcommand 'NOSUCH'. Try CLUSTER HELP.

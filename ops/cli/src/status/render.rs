@@ -5,7 +5,7 @@ use crate::table::Table;
 use crate::terminal::printable;
 use console::style;
 use indicatif::HumanBytes;
-use weir_admin::{GroupStatus, NodeState, NodeStatus, ReplicaStatus, Status};
+use weir_admin::{GroupStatus, NodeState, NodeStatus, ReplicaStatus, Status, abbreviate_slots};
 
 pub(super) fn page(status: &Status) -> String {
     let mut sections = vec![summary(status), nodes(status), resources(status), groups(status)];
@@ -103,7 +103,6 @@ fn resources(status: &Status) -> String {
 fn groups(status: &Status) -> String {
     let mut table = Table::new(&["SHARD", "SLOTS", "STATE", "LEADER", ">KEYS", ">DATA", ">LAG", "REPLICAS"]);
     for group in status.groups() {
-        let slots: Vec<_> = group.slots.iter().map(|(first, last)| format!("{first}-{last}")).collect();
         let replicas: Vec<_> = group.replicas.iter().map(|one| replica(status, group, one)).collect();
         let state = match group.leader {
             None => "no leader",
@@ -113,7 +112,7 @@ fn groups(status: &Status) -> String {
         };
         table.row([
             group.shard.map_or_else(|| "metadata".to_owned(), |shard| shard.to_string()),
-            cell((!slots.is_empty()).then(|| slots.join(","))),
+            cell((!group.slots.is_empty()).then(|| abbreviate_slots(&group.slots))),
             state.to_owned(),
             cell(group.leader.as_ref()),
             cell(group.keys),

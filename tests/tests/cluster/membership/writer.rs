@@ -11,7 +11,7 @@ use weir_harness::slots::{SLOTS, slot_of};
 const STREAMS: u16 = 10;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Writer {
+pub(crate) struct Writer {
     /// How often it has written to all streams. Dropping the receiver stops it.
     rounds: watch::Receiver<u64>,
     task: JoinHandle<()>,
@@ -19,7 +19,7 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Returns once every shard has data. Nodes that join later must already be part of `cluster`.
-    pub(super) async fn start(cluster: &Cluster) -> Self {
+    pub(crate) async fn start(cluster: &Cluster) -> Self {
         let client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(10));
         let (progress, rounds) = watch::channel(0);
         let mut writer = Self { rounds, task: tokio::spawn(write(client, progress)) };
@@ -28,13 +28,13 @@ impl Writer {
     }
 
     /// Waits until every shard has acknowledged a write that was sent after this call.
-    pub(super) async fn reaches_every_shard(&mut self) {
+    pub(crate) async fn reaches_every_shard(&mut self) {
         let goal = *self.rounds.borrow() + 2;
         self.rounds.wait_for(|rounds| *rounds >= goal).await.expect("the writer is running");
     }
 
     /// Asserts that every shard accepts writes and holds exactly the acknowledged entries.
-    pub(super) async fn assert_nothing_lost(mut self) {
+    pub(crate) async fn assert_nothing_lost(mut self) {
         self.reaches_every_shard().await;
         drop(self.rounds);
         self.task.await.expect("the streams are complete");

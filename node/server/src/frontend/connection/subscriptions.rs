@@ -102,15 +102,14 @@ impl Connection {
         any || self.leave_moved_channels()
     }
 
-    /// Unsubscribes from the channels of shards that have left this node, as Redis does when a slot moves.
+    /// Unsubscribes from the channels whose slot or shard has left this node, as Redis does when a slot moves.
     fn leave_moved_channels(&mut self) -> bool {
         let (kind, subscriptions) = (SubscriptionKind::ShardChannel, &mut self.session.subscriptions);
         if subscriptions.of(kind).is_empty() || self.session.client.inbox.bytes() > 0 {
             return false;
         }
         let view = self.node.topology.view();
-        let version = view.map.membership.version;
-        if std::mem::replace(&mut subscriptions.membership, version) == version {
+        if std::mem::replace(&mut subscriptions.epoch, view.map.epoch) == view.map.epoch {
             return false;
         }
         let moved = subscriptions.of(kind).iter().filter(|name| !holds(&view, key_slot(name)));

@@ -1,12 +1,14 @@
 //! CLUSTER, in the shapes that Redis' clients read.
 //!
 //! * [`lines`]: one line a node: NODES, REPLICAS, and the role that INFO, ROLE and HELLO tell.
+//! * `migration`: MIGRATION.
 //! * [`slots`]: SLOTS and SHARDS.
 //!
 //! Everything but the key counts is computed from one [`crate::topology::View`], so nodes that have heard the
 //! same answer the same.
 
 pub mod lines;
+mod migration;
 mod slot_stats;
 pub mod slots;
 
@@ -39,6 +41,7 @@ pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
         "keyslot" => Reply::Int(i64::from(key_slot(&rest[0]).0)),
         "countkeysinslot" => count_keys(node, &rest[0]).await,
         "getkeysinslot" => get_keys(node, &rest[0], &rest[1]).await,
+        "migration" => migration::execute(node, rest).await,
         "slot-stats" => slot_stats::answer(node, rest),
         // Every node has what was agreed on disk, and an epoch that others cannot have.
         "bumpepoch" => Reply::Line(format!("STILL {}", lines::config_epoch(&view, view.me)).into()),
@@ -119,7 +122,7 @@ fn why_not(name: &str) -> String {
         "reset" => "remove this node with `weir node remove NAME`, or rebuild it with `weir start --replace`",
         "replicate" => "replicas are placed by `weir rebalance [--replicas N]`",
         "set-config-epoch" => "epochs are terms of Raft",
-        _ => "slots are given to shards when the cluster is founded",
+        _ => "move slots with CLUSTER MIGRATION IMPORT, `weir slots move` or `weir rebalance --shards N`",
     };
     format!("ERR CLUSTER {} is not supported: {why}", name.to_ascii_uppercase())
 }
@@ -141,7 +144,8 @@ fn info(view: &View) -> String {
     let assigned = view.map.shards.iter().flat_map(|s| &s.slots).map(slots::len).sum::<u32>();
     let live = view.map.shards.iter().filter(|s| view.live_leader(s.id).is_some());
     let ok = live.flat_map(|s| &s.slots).map(slots::len).sum::<u32>();
-    let masters = view.map.nodes.iter().filter(|n| view.led_by(n.number).next().is_some()).count();
+    let masters =
+        view.map.nodes.iter().filter(|n| view.led_by(n.number).any(|s| !s.slots.is_empty())).count();
     let epoch = view.map.shards.iter().map(|s| view.leadership(s.id).term).max().unwrap_or(0);
     let my_epoch = lines::config_epoch(view, view.me);
     let state = if ok == u32::from(SLOT_COUNT) { "ok" } else { "fail" };
@@ -158,6 +162,7 @@ fn info(view: &View) -> String {
         "cluster_stats_messages_sent:0".to_owned(),
         "cluster_stats_messages_received:0".to_owned(),
         "total_cluster_links_buffer_limit_exceeded:0".to_owned(),
+        format!("cluster_slot_migration_active_tasks:{}", migration::active_tasks(&view.map)),
         String::new(),
     ]
     .join("\r\n")
@@ -181,7 +186,7 @@ fn links(node: &Node, view: &View) -> Reply {
 }
 
 fn help() -> Reply {
-    let lines: [&'static str; 35] = [
+    let lines: [&'static str; 37] = [
         "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "BUMPEPOCH",
         "    Answers the epoch, which is always agreed on.",
@@ -197,6 +202,8 @@ fn help() -> Reply {
         "    The hash slot of <key>.",
         "LINKS",
         "    Connections between this node and the others.",
+        "MIGRATION IMPORT <first> <last> [<first> <last> ...] | STATUS ID <id>|ALL | CANCEL ID <id>|ALL",
+        "    Start, list or cancel slot migrations.",
         "MYID",
         "    Identity of this node.",
         "MYSHARDID",

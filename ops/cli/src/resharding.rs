@@ -1,0 +1,136 @@
+//! The syntax and output of `weir slots` and of `weir rebalance --shards`.
+
+use crate::flags;
+use crate::operations::{change, container};
+use crate::table::Table;
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
+use indicatif::HumanBytes;
+use std::ffi::OsString;
+use weir_admin::{GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, parse_slots};
+
+const CONSENT: &str = "accept-crossslot-errors";
+
+const MOVE_HELP: &str = "Examples:
+  weir slots move --key orders --to new     # give a hot stream a shard of its own
+  weir slots move 0-99,200 --to 2 --dry-run
+  weir slots move 5000-5460 --to 1 --rate 20mb
+
+The work continues if this command is interrupted. Run it again to follow the progress,
+or stop it with `weir rebalance --cancel`.";
+
+pub(crate) fn slots() -> Command {
+    let range = Arg::new("range").value_name("RANGE").help("Slots, such as 866 or 0-99,200-299");
+    let key = flags::option("key", "KEY", "Move the slot of this key, instead of RANGE");
+    let to = flags::option("to", "SHARD", "The destination: a number from `weir status`, or `new`");
+    let command = change("move", "Move slots to another shard", MOVE_HELP)
+        .arg(range.value_parser(parse_slots))
+        .arg(key.value_parser(value_parser!(OsString)).display_order(0))
+        .group(ArgGroup::new("slots").args(["range", "key"]).required(true))
+        .arg(to.required(true).value_parser(destination).display_order(0))
+        .args(move_flags());
+    container("slots", "Move slots between shards").subcommand(command)
+}
+
+/// The flags that `weir rebalance` has for slots and shards.
+pub(crate) fn rebalance_flags() -> Vec<Arg> {
+    let shards = flags::option("shards", "N", "Also add or remove shards to reach N, and balance their data");
+    let cancel =
+        flags::switch("cancel", "Cancel all slot migrations; slots that have moved stay where they are");
+    let mut all = vec![shards.value_parser(value_parser!(u32)).display_order(0)];
+    all.extend(move_flags().map(|flag| flag.requires("shards")));
+    all.push(cancel.conflicts_with_all(["shards", "replicas", "rate", CONSENT]).display_order(1));
+    all
+}
+
+fn move_flags() -> [Arg; 2] {
+    let rate = flags::option("rate", "BYTES", "Copy slots at most this fast per second, such as 50mb");
+    let consent =
+        flags::switch(CONSENT, "Allow going from one shard to several, which ends cross-slot commands");
+    [rate.value_parser(bytes_per_second).display_order(1), consent.display_order(1)]
+}
+
+fn bytes_per_second(text: &str) -> Result<u64, &'static str> {
+    let rate = weir_config::parse_bytes(text.strip_suffix("/s").unwrap_or(text));
+    rate.filter(|rate| *rate > 0).ok_or("expected a size above 0, such as 50mb")
+}
+
+/// `None` is a new shard.
+fn destination(text: &str) -> Result<Option<u32>, &'static str> {
+    match text.eq_ignore_ascii_case("new") {
+        true => Ok(None),
+        false => text.parse().map(Some).or(Err("expected a shard number from `weir status`, or `new`")),
+    }
+}
+
+pub(crate) fn parse_rebalance(matches: &ArgMatches) -> Operation {
+    let replicas = matches.get_one("replicas").copied();
+    match matches.get_one("shards").copied() {
+        Some(shards) => Operation::Reshard { shards, replicas, options: options(matches) },
+        None if matches.get_flag("cancel") => Operation::CancelMigrations { task: None },
+        None => Operation::Rebalance { replicas },
+    }
+}
+
+pub(crate) fn parse_move(matches: &ArgMatches) -> Operation {
+    let slot = matches.get_one::<OsString>("key").map(|key| weir_client::key_slot(key.as_encoded_bytes()));
+    let slots = slot.map(|slot| vec![(slot, slot)]).or_else(|| matches.get_one("range").cloned());
+    let to = matches.get_one::<Option<u32>>("to").copied().flatten();
+    Operation::MoveSlots { slots: slots.unwrap_or_default(), to, options: options(matches) }
+}
+
+fn options(matches: &ArgMatches) -> MoveOptions {
+    let rate = matches.get_one("rate").copied().unwrap_or(0);
+    MoveOptions { rate, accept_crossslot_errors: matches.get_flag(CONSENT), task: None }
+}
+
+/// The server checks this too, but only after the operator has confirmed the plan.
+pub(crate) fn check_consent(plan: &Plan, matches: &ArgMatches) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !plan.ends_cross_slot_commands || matches.get_flag(CONSENT),
+        "nothing was changed: a second shard ends cross-slot commands in database 0. If no client needs them, pass \
+         --{CONSENT}"
+    );
+    Ok(())
+}
+
+pub(crate) fn migration_table(plan: &Plan) -> Option<String> {
+    let mut table = Table::new(&["FROM", "TO", ">SLOTS", ">DATA", "RANGES"]);
+    for migration in &plan.migrations {
+        table.row([
+            format!("shard {}", migration.source),
+            format!("shard {}", migration.destination),
+            migration.slots.iter().map(|(first, last)| u32::from(last - first) + 1).sum::<u32>().to_string(),
+            migration.bytes.map_or_else(|| "-".to_owned(), |bytes| HumanBytes(bytes).to_string()),
+            abbreviate_slots(&migration.slots),
+        ]);
+    }
+    (!plan.migrations.is_empty()).then(|| table.to_string())
+}
+
+/// Whether the slots of every planned migration are at their destination.
+pub(crate) fn have_moved(plan: &Plan, status: &Status) -> bool {
+    plan.migrations.iter().all(|migration| {
+        owner(&migration.slots, status).is_some_and(|owner| owner.shard == Some(migration.destination))
+    })
+}
+
+pub(crate) fn describe_owner(slots: &[(u16, u16)], status: &Status) -> String {
+    match owner(slots, status) {
+        Some(GroupStatus { shard: Some(shard), leader: Some(leader), .. }) => {
+            format!("shard {shard}, led by {leader}, has slots {}", abbreviate_slots(slots))
+        }
+        _ => "the slots have moved".to_owned(),
+    }
+}
+
+pub(crate) fn shard_count(status: &Status) -> String {
+    format!("{} {}", status.shards.len(), if status.shards.len() == 1 { "shard" } else { "shards" })
+}
+
+/// The shard that has all of `slots`.
+fn owner<'a>(slots: &[(u16, u16)], status: &'a Status) -> Option<&'a GroupStatus> {
+    let has = |shard: &GroupStatus, (first, last): (u16, u16)| {
+        shard.slots.iter().any(|owned| owned.0 <= first && last <= owned.1)
+    };
+    status.shards.iter().find(|shard| slots.iter().all(|range| has(shard, *range)))
+}
