@@ -26,7 +26,7 @@ mod collection;
 mod command;
 mod cow_map;
 mod draw;
-mod dump;
+pub mod dump;
 mod event;
 mod figures;
 mod garbage;

@@ -1,6 +1,6 @@
 //! What FUNCTION DUMP answers: the texts of libraries, each behind a byte that says so, and the footer of any payload.
 
-use super::rdb::{Reader, put_string};
+use super::rdb::{Input, Reader, put_string};
 use super::{DumpError, put_footer, sound};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ pub fn load_functions(payload: &[u8]) -> Result<Vec<Bytes>, DumpError> {
     let mut texts = Vec::new();
     while !rest.is_empty() {
         match rest.take(1)? {
-            [LIBRARY] => texts.push(Bytes::from(rest.string()?.into_owned())),
+            [LIBRARY] => texts.push(Bytes::from(rest.string()?)),
             [other] => return Err(DumpError::Type(*other)),
             _ => return Err(DumpError::Value),
         }

@@ -97,7 +97,9 @@ impl<'a> Elements<'a> {
             0xf4 => self.int(8)?,
             _ => return Err(DumpError::Value),
         };
-        let back = BackLen::of(before - self.rest.len());
+        // The padded form starts with a zero, which the minimal one never does.
+        let style = if self.rest.first() == Some(&0) { BackLengths::Padded } else { BackLengths::Minimal };
+        let back = BackLen::of(before - self.rest.len(), style);
         if self.take(back.len)? != back.as_slice() {
             return Err(DumpError::Value);
         }
@@ -127,7 +129,7 @@ pub(super) fn signed(bytes: &[u8]) -> i64 {
 
 /// Whether a listpack of these strings has at most `max` bytes.
 pub(crate) fn fit_listpack<'a>(mut strings: impl Iterator<Item = &'a [u8]>, max: usize) -> bool {
-    let mut list = Listpack::new(0);
+    let mut list = Listpack::new(0, BackLengths::Padded);
     strings.all(|string| {
         match canonical_int(string) {
             Some(number) => list.push_int(number),
@@ -143,13 +145,16 @@ pub(crate) fn fit_listpack<'a>(mut strings: impl Iterator<Item = &'a [u8]>, max:
 pub(super) struct Listpack {
     bytes: Vec<u8>,
     elements: usize,
+    style: BackLengths,
+    /// Whether an element has a size at which the styles differ.
+    pub(super) depends_on_style: bool,
 }
 
 impl Listpack {
-    pub(super) fn new(capacity: usize) -> Listpack {
+    pub(super) fn new(capacity: usize, style: BackLengths) -> Listpack {
         let mut bytes = Vec::with_capacity(capacity + HEAD + 1);
         bytes.extend_from_slice(&[0; HEAD]);
-        Listpack { bytes, elements: 0 }
+        Listpack { bytes, elements: 0, style, depends_on_style: false }
     }
 
     pub(super) fn push_int(&mut self, value: i64) {
@@ -186,7 +191,9 @@ impl Listpack {
     }
 
     fn end_element(&mut self, from: usize) {
-        let back = BackLen::of(self.bytes.len() - from);
+        let size = self.bytes.len() - from;
+        self.depends_on_style |= BOUNDARIES.contains(&size);
+        let back = BackLen::of(size, self.style);
         self.bytes.extend_from_slice(back.as_slice());
         self.elements += 1;
     }
@@ -201,6 +208,19 @@ impl Listpack {
     }
 }
 
+/// How a server encodes the length after a listpack element of exactly 16,383, 2,097,151 or 268,435,455 bytes.
+///
+/// The change came without a new RDB version, and each kind of server misreads the other's form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackLengths {
+    /// With a leading zero byte, as Redis 7.0 writes it.
+    Padded,
+    /// Without it, as Redis 8.8 and Valkey 9.1 write it.
+    Minimal,
+}
+
+const BOUNDARIES: [usize; 3] = [0x3fff, 0x1f_ffff, 0xfff_ffff];
+
 /// The length of an element for walking back: seven bits a byte, highest first, all but the first marked.
 struct BackLen {
     bytes: [u8; 5],
@@ -208,15 +228,15 @@ struct BackLen {
 }
 
 impl BackLen {
-    fn of(element: usize) -> BackLen {
-        // The upper bounds, each one short, are those of Redis.
-        let len = match element {
-            0..128 => 1,
-            128..16_383 => 2,
-            16_383..2_097_151 => 3,
-            2_097_151..268_435_455 => 4,
+    fn of(element: usize, style: BackLengths) -> BackLen {
+        let minimal = match element {
+            0..0x80 => 1,
+            0x80..0x4000 => 2,
+            0x4000..0x20_0000 => 3,
+            0x20_0000..0x1000_0000 => 4,
             _ => 5,
         };
+        let len = minimal + usize::from(style == BackLengths::Padded && BOUNDARIES.contains(&element));
         let mut bytes = [0; 5];
         for (at, byte) in bytes[..len].iter_mut().enumerate() {
             let bits = (element >> (7 * (len - 1 - at))) as u8 & 0x7f;
@@ -237,6 +257,11 @@ mod tests {
 
     #[test]
     fn elements_of_every_size_come_back() {
+        round_trip(BackLengths::Padded);
+        round_trip(BackLengths::Minimal);
+    }
+
+    fn round_trip(style: BackLengths) {
         let ints: Vec<i64> = (0..63)
             .flat_map(|bit| {
                 let power = 1i64 << bit;
@@ -249,7 +274,7 @@ mod tests {
                 .iter()
                 .map(|len| vec![b'x'; *len])
                 .collect();
-        let mut list = Listpack::new(0);
+        let mut list = Listpack::new(0, style);
         ints.iter().for_each(|int| list.push_int(*int));
         strings.iter().for_each(|string| list.push_str(string));
         let bytes = list.finish();

@@ -2,8 +2,8 @@
 //!
 //! A payload is a type byte, the value as Redis' database files have it, the version of that format (two bytes) and
 //! the CRC64 of all before it (eight bytes), lowest byte first. `rdb.rs` knows numbers and strings, `listpack.rs` the
-//! runs in which streams and small values lie, `ziplist.rs` what they were before; `save.rs`, `load.rs` and
-//! `collections.rs` put values together.
+//! runs in which streams and small values lie, `ziplist.rs` what they were before; `save.rs` writes values.
+//! [`decode`] streams a value as [`Part`]s, from which `load.rs` builds it for RESTORE and `weir-rdb` makes fragments.
 //!
 //! Written is the oldest form that holds the value, so that every server that could hold it reads it:
 //!
@@ -22,76 +22,41 @@
 //! goes into the log: what it holds does, as the snapshot of a shard with that one value.
 
 mod collections;
+mod decode;
 mod functions;
 mod hashes;
 mod listpack;
 mod load;
 mod rdb;
 mod save;
+mod streams;
+pub mod types;
 mod ziplist;
 
+pub use decode::{Dialect, Part, Visitor, decode};
 pub use functions::{dump_functions, load_functions};
+pub use listpack::BackLengths;
 pub(crate) use listpack::fit_listpack;
 pub use load::load;
+pub use rdb::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
+pub use save::put_node;
+pub use streams::default_deduplication;
 
 use crate::collection::Collection;
 use crate::item::Value;
 use alloc::vec::Vec;
 use core::fmt;
 use crc::{CRC_64_REDIS, Crc, Table};
+use types::{VALKEY_VERSION, VERSION_MAX};
 
-static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+/// The latest deadline that a hash field can have, in Unix milliseconds.
+pub const FIELD_DEADLINE_MS_MAX: u64 = crate::hash::END_MS_MAX;
+
+/// The checksum of payloads and files.
+pub static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// Bytes behind the value: version and checksum.
 const FOOTER: usize = 10;
-/// The newest version of Redis' format that is read, that of Redis 8.10. Later ones may mean other things.
-const VERSION_MAX: u16 = 15;
-/// The version that Valkey 9 writes, which has its own.
-const VALKEY_VERSION: u16 = 80;
-
-const STRING: u8 = 0;
-const LIST: u8 = 1;
-const SET: u8 = 2;
-const HASH: u8 = 4;
-const SORTED_SET: u8 = 5;
-const HASH_ZIPMAP: u8 = 9;
-const HASH_ZIPLIST: u8 = 13;
-const HASH_LISTPACK: u8 = 16;
-/// Of the release candidates of Redis 7.4. Valkey 9 has another form under this number.
-const HASH_ENDING_RC: u8 = 22;
-const HASH_ENDING_LISTPACK_RC: u8 = 23;
-const HASH_ENDING: u8 = 24;
-const HASH_ENDING_LISTPACK: u8 = 25;
-const HASH_TEMPLATE_LISTPACK: u8 = 29;
-const HASH_TEMPLATE: u8 = 31;
-const TEXT_SORTED_SET: u8 = 3;
-const ZIPLIST: u8 = 10;
-const INTSET: u8 = 11;
-const ZIPLIST_SORTED_SET: u8 = 12;
-const ZIPLISTS: u8 = 14;
-const LISTPACK_SORTED_SET: u8 = 17;
-const LISTPACKS: u8 = 18;
-const LISTPACK_SET: u8 = 20;
-const STREAM_1: u8 = 15;
-const STREAM_2: u8 = 19;
-const STREAM_3: u8 = 21;
-const STREAM_4: u8 = 26;
-const STREAM_5: u8 = 27;
-
-/// The stream types, oldest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum StreamForm {
-    /// Redis 5.
-    First,
-    /// Redis 7.0: counters.
-    Counters,
-    /// Redis 7.2: when consumers were active.
-    Activity,
-    /// Redis 8.6: what producers added.
-    Producers,
-    /// Redis 8.8: entries that were given back.
-    Released,
-}
 
 /// A value on its way to a client, as it was when it was asked for. Turning it into bytes takes long for a large one,
 /// so that is left to whoever sends it.
@@ -152,9 +117,14 @@ impl fmt::Display for DumpError {
 
 impl core::error::Error for DumpError {}
 
-/// The value's bytes, without type and footer, and its type.
-fn checked(payload: &[u8]) -> Result<(u8, &[u8]), DumpError> {
-    sound(payload)?.split_first().map(|(kind, value)| (*kind, value)).ok_or(DumpError::Value)
+/// Checks the footer of a payload. Returns its dialect and the bytes before the footer, which start with the type.
+///
+/// # Errors
+/// [`DumpError::Footer`].
+pub fn open_payload(payload: &[u8]) -> Result<(Dialect, &[u8]), DumpError> {
+    let body = sound(payload)?;
+    let valkey = payload[body.len()..].starts_with(&VALKEY_VERSION.to_le_bytes());
+    Ok((Dialect { valkey, ..Dialect::default() }, body))
 }
 
 /// All in front of the footer, if that is right.
@@ -172,12 +142,6 @@ fn sound(payload: &[u8]) -> Result<&[u8], DumpError> {
         return Err(DumpError::Footer);
     }
     Ok(value)
-}
-
-/// Whether Valkey wrote a payload that is sound.
-fn is_of_valkey(payload: &[u8]) -> bool {
-    let version = payload.len().checked_sub(FOOTER).and_then(|at| payload.get(at..at + 2));
-    version == Some(&VALKEY_VERSION.to_le_bytes()[..])
 }
 
 fn put_footer(out: &mut Vec<u8>, version: u16) {

@@ -4,29 +4,110 @@
 //! front of a string means that a number or packed bytes follow instead of a length.
 
 use super::DumpError;
+use super::listpack::signed;
 use crate::EntryId;
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 /// Most bytes that a payload may become: packed bytes may stand for ninety times as many.
 pub(super) const UNPACKED_MAX: usize = 512 << 20;
 
-/// What of a payload is still to be read. Every mistake in it is [`DumpError::Value`].
-pub(super) struct Reader<'a> {
-    rest: &'a [u8],
-    /// Bytes that may still be unpacked.
-    unpacked_left: usize,
+/// A source of RDB bytes: a payload in memory or a file.
+///
+/// Every failure is [`DumpError::Value`]. An implementation that has more to say keeps it for its caller.
+pub trait Input {
+    /// Fills `buffer`.
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), DumpError>;
+
+    /// Reads `len` bytes. The length is untrusted: allocate only for bytes that have arrived.
+    fn bytes(&mut self, len: u64) -> Result<Vec<u8>, DumpError>;
+
+    /// Decides whether a compressed string may expand to `len` bytes. With `false` it is read as an empty string.
+    fn allow_expansion(&mut self, len: u64) -> Result<bool, DumpError>;
+
+    /// Reads a fixed number of bytes.
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Reads a length, or any other number that is stored as one.
+    fn number(&mut self) -> Result<u64, DumpError> {
+        match length(self)? {
+            Length::Bytes(number) => Ok(number),
+            Length::Int(_) | Length::Packed => Err(DumpError::Value),
+        }
+    }
+
+    /// Reads a stream ID that is stored as two numbers.
+    fn id(&mut self) -> Result<EntryId, DumpError> {
+        Ok(EntryId::new(self.number()?, self.number()?))
+    }
+
+    /// Reads a stream ID that is stored as 16 big-endian bytes.
+    fn raw_id(&mut self) -> Result<EntryId, DumpError> {
+        Ok(EntryId::new(u64::from_be_bytes(self.array()?), u64::from_be_bytes(self.array()?)))
+    }
+
+    /// Reads a Unix time in milliseconds. A negative time is `None`.
+    fn time_ms(&mut self) -> Result<Option<u64>, DumpError> {
+        Ok(u64::try_from(i64::from_le_bytes(self.array()?)).ok())
+    }
+
+    /// Reads a string in any of its encodings.
+    fn string(&mut self) -> Result<Vec<u8>, DumpError> {
+        match length(self)? {
+            Length::Bytes(len) => self.bytes(len),
+            Length::Int(len) => {
+                let bytes = &mut [0; 4][..len];
+                self.fill(bytes)?;
+                Ok(alloc::format!("{}", signed(bytes)).into_bytes())
+            }
+            Length::Packed => {
+                let (packed, len) = (self.number()?, self.number()?);
+                let packed = self.bytes(packed)?;
+                if !self.allow_expansion(len)? {
+                    return Ok(Vec::new());
+                }
+                let len = usize::try_from(len).map_err(|_| DumpError::Value)?;
+                unpack(&packed, len).ok_or(DumpError::Value)
+            }
+        }
+    }
 }
 
 enum Length {
     Bytes(u64),
-    Int(u8),
+    Int(usize),
     Packed,
+}
+
+fn length(from: &mut (impl Input + ?Sized)) -> Result<Length, DumpError> {
+    let [first] = from.array()?;
+    Ok(match (first >> 6, first) {
+        (0, _) => Length::Bytes(first.into()),
+        (1, _) => {
+            let [second] = from.array()?;
+            Length::Bytes(u64::from(first & 0x3f) << 8 | u64::from(second))
+        }
+        (_, 0x80) => Length::Bytes(u32::from_be_bytes(from.array()?).into()),
+        (_, 0x81) => Length::Bytes(u64::from_be_bytes(from.array()?)),
+        (_, 0xc0..=0xc2) => Length::Int(1 << (first & 3)),
+        (_, 0xc3) => Length::Packed,
+        _ => return Err(DumpError::Value),
+    })
+}
+
+/// The unread part of a payload.
+pub(super) struct Reader<'a> {
+    rest: &'a [u8],
+    /// Bytes that may still be unpacked.
+    unpacked_left: u64,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { rest: bytes, unpacked_left: UNPACKED_MAX }
+        Reader { rest: bytes, unpacked_left: UNPACKED_MAX as u64 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -38,73 +119,21 @@ impl<'a> Reader<'a> {
         self.rest = rest;
         Ok(taken)
     }
+}
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
-        self.take(N)?.try_into().map_err(|_| DumpError::Value)
+impl Input for Reader<'_> {
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), DumpError> {
+        buffer.copy_from_slice(self.take(buffer.len())?);
+        Ok(())
     }
 
-    fn any_length(&mut self) -> Result<Length, DumpError> {
-        let [first] = self.array()?;
-        Ok(match (first >> 6, first) {
-            (0, _) => Length::Bytes(first.into()),
-            (1, _) => {
-                let [second] = self.array()?;
-                Length::Bytes(u64::from(first & 0x3f) << 8 | u64::from(second))
-            }
-            (_, 0x80) => Length::Bytes(u32::from_be_bytes(self.array()?).into()),
-            (_, 0x81) => Length::Bytes(u64::from_be_bytes(self.array()?)),
-            (_, 0xc0..=0xc2) => Length::Int(1 << (first & 3)),
-            (_, 0xc3) => Length::Packed,
-            _ => return Err(DumpError::Value),
-        })
+    fn bytes(&mut self, len: u64) -> Result<Vec<u8>, DumpError> {
+        Ok(self.take(usize::try_from(len).map_err(|_| DumpError::Value)?)?.to_vec())
     }
 
-    /// A length, or any other number that is stored as one.
-    pub(super) fn number(&mut self) -> Result<u64, DumpError> {
-        match self.any_length()? {
-            Length::Bytes(number) => Ok(number),
-            Length::Int(_) | Length::Packed => Err(DumpError::Value),
-        }
-    }
-
-    pub(super) fn id(&mut self) -> Result<EntryId, DumpError> {
-        Ok(EntryId::new(self.number()?, self.number()?))
-    }
-
-    /// An id as the keys of Redis' trees have it.
-    pub(super) fn raw_id(&mut self) -> Result<EntryId, DumpError> {
-        Ok(EntryId::new(u64::from_be_bytes(self.array()?), u64::from_be_bytes(self.array()?)))
-    }
-
-    /// A Unix time in milliseconds; what lies before 1970 is `None`.
-    pub(super) fn time_ms(&mut self) -> Result<Option<u64>, DumpError> {
-        Ok(u64::try_from(i64::from_le_bytes(self.array()?)).ok())
-    }
-
-    pub(super) fn double(&mut self) -> Result<f64, DumpError> {
-        Ok(f64::from_le_bytes(self.array()?))
-    }
-
-    pub(super) fn string(&mut self) -> Result<Cow<'a, [u8]>, DumpError> {
-        match self.any_length()? {
-            Length::Bytes(len) => {
-                Ok(Cow::Borrowed(self.take(usize::try_from(len).map_err(|_| DumpError::Value)?)?))
-            }
-            Length::Int(len) => {
-                let mut bytes = self.take(len.into())?.to_vec();
-                let negative = bytes.last().is_some_and(|high| high & 0x80 != 0);
-                bytes.resize(4, if negative { 0xff } else { 0 });
-                let number = i32::from_le_bytes(bytes.try_into().map_err(|_| DumpError::Value)?);
-                Ok(Cow::Owned(alloc::format!("{number}").into_bytes()))
-            }
-            Length::Packed => {
-                let (packed, len) = (self.number()?, self.number()?);
-                let len = usize::try_from(len).map_err(|_| DumpError::Value)?;
-                self.unpacked_left = self.unpacked_left.checked_sub(len).ok_or(DumpError::Value)?;
-                let packed = self.take(usize::try_from(packed).map_err(|_| DumpError::Value)?)?;
-                Ok(Cow::Owned(unpack(packed, len).ok_or(DumpError::Value)?))
-            }
-        }
+    fn allow_expansion(&mut self, len: u64) -> Result<bool, DumpError> {
+        self.unpacked_left = self.unpacked_left.checked_sub(len).ok_or(DumpError::Value)?;
+        Ok(true)
     }
 }
 
@@ -136,7 +165,8 @@ fn unpack(packed: &[u8], len: usize) -> Option<Vec<u8>> {
     (out.len() == len).then_some(out)
 }
 
-pub(super) fn put_number(out: &mut Vec<u8>, number: u64) {
+/// Appends a length, or any other number that is stored as one.
+pub fn put_number(out: &mut Vec<u8>, number: u64) {
     if let Ok(small) = u8::try_from(number)
         && small < 64
     {
@@ -152,23 +182,26 @@ pub(super) fn put_number(out: &mut Vec<u8>, number: u64) {
     }
 }
 
-pub(super) fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+/// Appends a string, uncompressed.
+pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
     put_number(out, string.len() as u64);
     out.extend_from_slice(string);
 }
 
-pub(super) fn put_id(out: &mut Vec<u8>, id: EntryId) {
+/// Appends a stream ID as two numbers.
+pub fn put_id(out: &mut Vec<u8>, id: EntryId) {
     put_number(out, id.ms);
     put_number(out, id.seq);
 }
 
-pub(super) fn put_raw_id(out: &mut Vec<u8>, id: EntryId) {
+/// Appends a stream ID as 16 big-endian bytes.
+pub fn put_raw_id(out: &mut Vec<u8>, id: EntryId) {
     out.extend_from_slice(&id.ms.to_be_bytes());
     out.extend_from_slice(&id.seq.to_be_bytes());
 }
 
-/// `None` is -1.
-pub(super) fn put_time_ms(out: &mut Vec<u8>, ms: Option<u64>) {
+/// Appends a Unix time in milliseconds. `None` is -1.
+pub fn put_time_ms(out: &mut Vec<u8>, ms: Option<u64>) {
     let ms = ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
     out.extend_from_slice(&ms.to_le_bytes());
 }

@@ -1,9 +1,11 @@
 //! Values to payloads.
 
-use super::listpack::Listpack;
+use super::listpack::{BackLengths, Listpack};
+use super::put_footer;
 use super::rdb::{put_id, put_number, put_raw_id, put_string, put_time_ms};
-use super::{
-    HASH, HASH_ENDING, LIST, SET, SORTED_SET, STREAM_2, STREAM_4, STREAM_5, STRING, StreamForm, put_footer,
+use super::streams::MASTER_FIELDS;
+use super::types::{
+    HASH, HASH_ENDING, LIST, SET, SORTED_SET, STREAM_2, STREAM_4, STREAM_5, STRING, StreamForm,
 };
 use crate::EntryId;
 use crate::block::{Block, EntryView};
@@ -12,10 +14,8 @@ use crate::group::Group;
 use crate::idempotence::Idempotence;
 use crate::item::Value;
 use crate::stream::Stream;
+use crate::transfer::EntryBlock;
 use alloc::vec::Vec;
-
-/// Flags of an entry in a listpack. (1 is "deleted".)
-pub(super) const MASTER_FIELDS: i64 = 2;
 
 /// Number of entries read that is not known.
 const NOT_KNOWN: u64 = u64::MAX;
@@ -96,7 +96,7 @@ fn put_stream(out: &mut Vec<u8>, stream: &Stream, form: StreamForm) {
     let entries = &stream.entries;
     put_number(out, entries.blocks());
     for block in entries.sealed.iter().map(|(_, block)| block).chain(&entries.open) {
-        put_block(out, block);
+        put_block(out, block, BackLengths::Padded);
     }
     put_number(out, entries.len);
     put_id(out, entries.last_id);
@@ -117,10 +117,15 @@ fn put_stream(out: &mut Vec<u8>, stream: &Stream, form: StreamForm) {
     }
 }
 
+/// Appends a block as one node of a stream. Returns whether its bytes depend on `style`, or `None` if it is malformed.
+pub fn put_node(out: &mut Vec<u8>, block: &EntryBlock, style: BackLengths) -> Option<bool> {
+    Some(put_block(out, &block.unpack()?, style))
+}
+
 /// What is deleted is left out.
-fn put_block(out: &mut Vec<u8>, block: &Block) {
+fn put_block(out: &mut Vec<u8>, block: &Block, style: BackLengths) -> bool {
     let master = block.first_live().unwrap_or(block.first);
-    let mut list = Listpack::new(block.bytes.len() * 2);
+    let mut list = Listpack::new(block.bytes.len() * 2, style);
     list.push_int(block.live.into());
     list.push_int(0);
     let names = block.names();
@@ -133,7 +138,9 @@ fn put_block(out: &mut Vec<u8>, block: &Block) {
     let mut key = Vec::with_capacity(16);
     put_raw_id(&mut key, master);
     put_string(out, &key);
+    let depends_on_style = list.depends_on_style;
     put_string(out, &list.finish());
+    depends_on_style
 }
 
 fn put_entry(list: &mut Listpack, master: EntryId, entry: &EntryView<'_>) {
