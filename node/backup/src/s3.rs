@@ -1,0 +1,109 @@
+//! Configures the S3 client from environment variables.
+
+use crate::Error;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::{BackoffConfig, ClientConfigKey, RetryConfig};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The AWS SDKs use the instance metadata service unless this is `true`. Weir uses it only if this is `false`.
+const METADATA_DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
+const RETRIES_MAX: usize = 4;
+const RETRY_FOR: Duration = Duration::from_secs(15);
+/// Long enough for the largest object on a slow link.
+const REQUEST_TIMEOUT: &str = "10m";
+
+/// The `AWS_*` variables of this process that are not empty.
+pub(crate) fn variables() -> BTreeMap<String, String> {
+    let all = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect()
+}
+
+/// The values that must not appear in errors. S3 repeats the key ID and the session token in some replies.
+pub(crate) fn secrets(variables: &BTreeMap<String, String>) -> Vec<String> {
+    let secret = |name: &str| name.contains("KEY") && !name.ends_with("_ENABLED") || name.ends_with("TOKEN");
+    variables.iter().filter(|(name, _)| secret(name)).map(|(_, value)| value.clone()).collect()
+}
+
+/// Builds a client. Sends nothing.
+pub(crate) fn client(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3, Error> {
+    let option = |key| Key::Client(key);
+    let mut builder = AmazonS3Builder::new().with_config(option(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+    for (name, value) in variables {
+        if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_credentials = has(Key::AccessKeyId) && has(Key::SecretAccessKey)
+        || has(Key::WebIdentityTokenFile) && has(Key::RoleArn)
+        || has(Key::ContainerCredentialsRelativeUri)
+        || has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile);
+    if !has_credentials
+        && !variables.get(METADATA_DISABLED).is_some_and(|value| value.eq_ignore_ascii_case("false"))
+    {
+        return Err(Error::Refused(format!(
+            "no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or {METADATA_DISABLED}=false to use \
+             the role of this EC2 instance"
+        )));
+    }
+    let endpoint =
+        builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint));
+    if let Some(endpoint) = endpoint {
+        let url = reqwest::Url::parse(&endpoint).ok().filter(|_| !endpoint.contains(['@', '?', '#', ' ']));
+        match url.as_ref().map(reqwest::Url::scheme) {
+            Some("https") => {}
+            Some("http") => builder = builder.with_allow_http(true),
+            _ => {
+                let why =
+                    "AWS_ENDPOINT_URL must look like https://HOST or http://HOST:PORT, without credentials";
+                return Err(Error::Refused(why.to_owned()));
+            }
+        }
+    }
+    // The client panics on a value that cannot be sent in a header or a host name.
+    for (key, name) in [
+        (Key::AccessKeyId, "AWS_ACCESS_KEY_ID"),
+        (Key::Token, "AWS_SESSION_TOKEN"),
+        (Key::Region, "AWS_REGION"),
+    ] {
+        if builder.get_config_value(&key).is_some_and(|value| !value.chars().all(|c| c.is_ascii_graphic())) {
+            return Err(Error::Refused(format!(
+                "{name} contains a space, a line break or a non-ASCII character"
+            )));
+        }
+    }
+    // Fails only if a provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let retry =
+        RetryConfig { backoff: BackoffConfig::default(), max_retries: RETRIES_MAX, retry_timeout: RETRY_FOR };
+    let client = builder.with_bucket_name(bucket).with_retry(retry).build();
+    client.map_err(|error| {
+        Error::Refused(format!("cannot set up the S3 client: {error}; check the AWS_* variables"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(variables: &[(&str, &str)]) -> String {
+        let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        client("bucket", &variables).map(drop).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn no_client_is_built_from_missing_or_malformed_settings() {
+        let (id, secret) = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret"));
+        for variables in [&[][..], &[id], &[(METADATA_DISABLED, "true")], &[("AWS_ROLE_ARN", "role")]] {
+            assert!(refusal(variables).starts_with("no S3 credentials"), "{variables:?}");
+        }
+        for endpoint in ["localhost:9000", "http://user:password@localhost"] {
+            assert!(
+                refusal(&[id, secret, ("AWS_ENDPOINT_URL", endpoint)]).starts_with("AWS_ENDPOINT_URL must")
+            );
+        }
+        assert!(refusal(&[("AWS_ACCESS_KEY_ID", "id\n"), secret]).contains("line break"));
+    }
+}
