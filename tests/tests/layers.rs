@@ -5,13 +5,15 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [&str; 13] = [
+const CRATES: [&str; 15] = [
     "node/server",
     "node/shard",
     "node/membership",
     "node/join",
     "node/recover",
     "node/integrity",
+    "node/backup",
+    "node/archiver",
     "node/auth",
     "node/script",
     "node/cluster",

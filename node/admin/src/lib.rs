@@ -1,10 +1,12 @@
 //! Requests and replies of Weir's operator commands.
 
+mod archive;
 mod operation;
 mod slots;
 mod status;
 mod verification;
 
+pub use archive::{ArchiveStatus, ShardArchive};
 pub use operation::{MoveOptions, NewShard, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};
 pub use status::{

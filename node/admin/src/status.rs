@@ -27,6 +27,8 @@ pub struct Status {
     pub operations: Vec<Progress>,
     /// Most urgent first.
     pub warnings: Vec<Warning>,
+    /// The continuous archive, if one is running.
+    pub archive: Option<crate::ArchiveStatus>,
 }
 
 impl Status {

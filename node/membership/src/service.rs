@@ -146,7 +146,9 @@ impl Service {
             let map = maps.borrow_and_update().clone();
             let edits = operations::conclude(&map).edits;
             if edits.is_empty() {
-                let stage = |map: &ClusterMap| (map.membership.version, map.resharding.queue.len());
+                let stage = |map: &ClusterMap| {
+                    (map.membership.version, map.resharding.queue.len(), map.archive.clone())
+                };
                 let _ = maps.wait_for(|next| stage(next) != stage(&map)).await;
                 continue;
             }

@@ -2,7 +2,8 @@
 //!
 //! A snapshot is due when the log behind it outgrows both the configured threshold and the previous snapshot, which
 //! keeps the bytes written linear; when most of the state was deleted; when the disk budget asks; and on request.
-//! Purging spares a tail for followers that lag a little, and the entries that followers have pinned (`log_pins.rs`).
+//! Purging spares a tail for followers that lag a little, and the entries that followers have pinned (`log_pins.rs`)
+//! or that the archive has yet to upload.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,6 +93,8 @@ pub(crate) struct Compaction {
     pub(crate) space: GroupSpace,
     /// Bytes of snapshots decoded so far; shows that an installation makes progress.
     pub(crate) restored_bytes: AtomicU64,
+    /// The archive needs the entries after this index.
+    pub(crate) retained: Mutex<Option<u64>>,
     sizes: Mutex<Sizes>,
     stats: watch::Sender<SnapshotStats>,
     /// `None` once the compactor has stopped.
@@ -104,6 +107,7 @@ impl Compaction {
         Self {
             space: log.register_space(),
             restored_bytes: AtomicU64::new(0),
+            retained: Mutex::default(),
             sizes: Mutex::new(Sizes { threshold_min: snapshot_log_bytes.max(1), ..Sizes::default() }),
             stats: watch::Sender::default(),
             requests: Mutex::new(Some(Vec::new())),
@@ -258,7 +262,8 @@ impl Compactor {
         }
         if let Some(target) = *target {
             let pin = if urgent { self.affordable_pin().await } else { self.pin() };
-            self.purge(pin.map_or(target, |pin| pin.min(target))).await?;
+            let pins = pin.into_iter().chain(self.archive_pin(pressure.is_some()));
+            self.purge(pins.fold(target, u64::min)).await?;
         }
         if pressure.is_some() {
             self.log.sync().await.ok()?;
@@ -293,9 +298,21 @@ impl Compactor {
 
     /// The index after which followers need the log, unless the log has outgrown the ceiling for pins.
     fn pin(&self) -> Option<u64> {
-        let ceiling = self.shared.sizes.lock().threshold().saturating_mul(PIN_THRESHOLDS).max(PIN_BYTES);
-        let honored = self.status.borrow().is_leader && self.log.live_bytes() <= ceiling;
+        let honored = self.status.borrow().is_leader && self.is_below_ceiling();
         self.pins.lowest(self.purged_index()).filter(|_| honored)
+    }
+
+    fn is_below_ceiling(&self) -> bool {
+        let ceiling = self.shared.sizes.lock().threshold().saturating_mul(PIN_THRESHOLDS).max(PIN_BYTES);
+        self.log.live_bytes() <= ceiling
+    }
+
+    /// The index after which the archive needs the log, unless that is lost already or takes too much space.
+    fn archive_pin(&self, pressure: bool) -> Option<u64> {
+        let pin = (*self.shared.retained.lock())?;
+        let affordable =
+            || self.purge_point(self.shared.space.retention_bytes()).is_none_or(|floor| pin >= floor);
+        (pin >= self.purged_index() && self.is_below_ceiling() && (!pressure || affordable())).then_some(pin)
     }
 
     /// Gives followers a moment to catch up, then returns the lowest pin that a nearly full disk can afford.

@@ -3,6 +3,7 @@
 //! A group runs until [`Group::shutdown`] or until its storage fails; then [`GroupStatus::stopped`] says
 //! why, reads and proposals are refused, and every proposal that still waited is settled.
 
+mod committed;
 pub(crate) mod inspect;
 mod probes;
 pub(crate) mod roster;

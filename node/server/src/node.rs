@@ -56,6 +56,8 @@ pub struct Node {
     pub checksums: Arc<weir_integrity::Checksums>,
     /// Moves slots out of the shards that it leads.
     pub migrations: Arc<weir_migration::Migrations>,
+    /// Uploads to the continuous archive.
+    pub archiver: Arc<weir_archiver::Archiver>,
     /// Its log.
     pub wal: Wal,
     /// The group that holds the cluster map.

@@ -48,7 +48,7 @@ impl Capture {
         (self.clone_state(machine), receiver)
     }
 
-    fn clone_state(&self, machine: &Machine) -> Captured {
+    pub(crate) fn clone_state(&self, machine: &Machine) -> Captured {
         Captured { index: self.index.load(Ordering::Relaxed), machine: machine.clone() }
     }
 }

@@ -21,6 +21,11 @@ impl Checkpoint {
         self.current.index
     }
 
+    /// The timestamp of the last command in the clone.
+    pub fn last_stamp_ms(&self) -> u64 {
+        self.current.machine.last_stamp_ms()
+    }
+
     /// Waits for the next marker and moves there. Returns `false` if a newer checkpoint of the replica exists.
     pub async fn advance(&mut self) -> bool {
         let Some(next) = self.markers.recv().await else { return false };
@@ -57,6 +62,13 @@ impl ShardHandle {
         let core = &self.0.core;
         let (current, markers) = core.capture.subscribe(&core.lock().machine);
         (!core.is_stopped()).then(|| Checkpoint { current, markers, core: core.clone() })
+    }
+
+    /// As [`ShardHandle::checkpoint`], but the clone never advances and does not disturb other checkpoints.
+    pub fn clone_state(&self) -> Option<Checkpoint> {
+        let core = &self.0.core;
+        let current = core.capture.clone_state(&core.lock().machine);
+        (!core.is_stopped()).then(|| Checkpoint { current, markers: mpsc::channel(1).1, core: core.clone() })
     }
 
     /// Proposes a marker for [`Checkpoint::advance`]. `nonce` must be random.

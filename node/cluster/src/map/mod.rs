@@ -2,6 +2,7 @@
 //! every node. It holds what must be agreed: who the nodes are, which shards exist, where their replicas stand,
 //! and the settings of the whole cluster. Who leads a shard is not here: that is soft state (`topology.rs`).
 
+pub mod archive;
 #[cfg(test)]
 mod frozen;
 pub mod membership;
@@ -12,6 +13,7 @@ use crate::functions::{Functions, FunctionsChange};
 use crate::ids::ShardId;
 use crate::level::Feature;
 use crate::scripts::{Library, LibraryChange};
+use archive::{Archive, ArchiveChange};
 use membership::{Change, Edit, Membership, NodeDetails};
 use migration::{End, Resharding};
 use serde::{Deserialize, Serialize};
@@ -33,7 +35,7 @@ const VERSION_SCRIPTS: u8 = 3;
 const VERSION_FUNCTIONS: u8 = 4;
 /// Format level 2. Adds [`Membership`] and [`NodeDetails`], and ends a map with a CRC-32C.
 const VERSION_MEMBERSHIP: u8 = 5;
-/// Format level 3. Adds [`Resharding`].
+/// Format level 3. Adds [`Resharding`] and [`Archive`].
 const VERSION_DATA_MOVEMENT: u8 = 6;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
@@ -67,6 +69,9 @@ pub struct ClusterMap {
     /// Slot migrations, and shards that come and go.
     #[serde(skip)]
     pub resharding: Resharding,
+    /// The continuous archive, if one is running.
+    #[serde(skip)]
+    pub archive: Option<Archive>,
 }
 
 /// What version 2 added to the map. Fields are written in this order.
@@ -232,6 +237,8 @@ pub enum MetaCommand {
     ChangeMembership(Change),
     /// Ends the running migration, if it has this ID.
     EndMigration(u64, End),
+    /// Starts, changes or stops the archive.
+    ChangeArchive(ArchiveChange),
 }
 
 impl MetaCommand {
@@ -246,7 +253,7 @@ impl MetaCommand {
                 VERSION_DATA_MOVEMENT
             }
             MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
-            MetaCommand::EndMigration(..) => VERSION_DATA_MOVEMENT,
+            MetaCommand::EndMigration(..) | MetaCommand::ChangeArchive(_) => VERSION_DATA_MOVEMENT,
         };
         encode(version, self)
     }
@@ -268,7 +275,7 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
         let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
         let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
         let mut bytes = match map.level().has(Feature::DataMovement) {
-            true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding)),
+            true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding, &map.archive)),
             false => encode(VERSION_MEMBERSHIP, &parts),
         };
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
@@ -321,6 +328,7 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
     }
     if version >= VERSION_DATA_MOVEMENT {
         map.resharding = take(&mut rest)?;
+        map.archive = take(&mut rest)?;
     }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
@@ -383,6 +391,12 @@ impl MetaMachine {
             }
             MetaCommand::EndMigration(id, end) => {
                 if !map.end_migration(id, end) {
+                    return;
+                }
+                map.epoch += 1;
+            }
+            MetaCommand::ChangeArchive(change) => {
+                if !map.change_archive(change) {
                     return;
                 }
                 map.epoch += 1;

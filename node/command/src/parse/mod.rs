@@ -3,6 +3,7 @@
 //! Words are compared whatever their case. Errors have the texts of Redis, and come in its order.
 
 pub(crate) mod acl;
+pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod combinations;
 pub(crate) mod connection;

@@ -116,6 +116,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Raise the format level after an upgrade.",
             "INIT [DRYRUN]",
             "    Create a cluster from nodes that were started with --replace.",
+            "BACKUP START <url> [BASEINTERVAL <milliseconds>] | STOP | STATUS",
+            "    Control the continuous archive, and return its state as JSON.",
             "VERIFY",
             "    Compare the checksums of all replicas.",
             "PEERPORT",

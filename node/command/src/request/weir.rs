@@ -19,8 +19,26 @@ pub enum WeirCall {
         /// Only plan it.
         dry_run: bool,
     },
+    /// BACKUP.
+    Backup(BackupCall),
     /// VERIFY.
     Verify,
     /// PEERPORT.
     PeerPort,
+}
+
+/// A form of `WEIR BACKUP`.
+#[derive(Debug, PartialEq, Eq)]
+pub enum BackupCall {
+    /// START.
+    Start {
+        /// The destination, not yet checked.
+        url: String,
+        /// BASEINTERVAL.
+        base_interval_ms: Option<u64>,
+    },
+    /// STOP.
+    Stop,
+    /// STATUS.
+    Status,
 }

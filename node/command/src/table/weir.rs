@@ -19,6 +19,13 @@ pub(super) const ROWS: &[Row] = &[container("weir", WEIR).doc(
 
 const WEIR: &[Row] = &[
     admin(
+        "weir|backup",
+        -3,
+        crate::parse::backup::backup,
+        "Starts, stops or inspects the continuous archive.",
+        "START url [BASEINTERVAL milliseconds] | STOP | STATUS",
+    ),
+    admin(
         "weir|drain",
         -3,
         |args| node(args, Operation::Drain),

@@ -48,7 +48,9 @@ pub(crate) fn conclude(draft: &mut Draft) -> Vec<String> {
         true => (Edit::RemoveShard(*shard), format!("shard {} is removed", shard.0)),
         false => (Edit::Retire(*shard, false), format!("shard {} stays", shard.0)),
     };
-    let (edits, done): (Vec<_>, _) = map.resharding.retiring.difference(&busy).map(end).unzip();
+    let is_ready = |shard: &&ShardId| !(map.is_idle(**shard) && map.awaits_archive(**shard));
+    let (edits, done): (Vec<_>, _) =
+        map.resharding.retiring.difference(&busy).filter(is_ready).map(end).unzip();
     edits.into_iter().for_each(|edit| draft.edit(edit));
     done
 }

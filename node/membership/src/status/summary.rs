@@ -27,6 +27,7 @@ pub(super) fn summarize(survey: &Survey) -> Status {
         shards,
         operations: operations::running(survey),
         warnings: Vec::new(),
+        archive: None,
     };
     let replicated = status.groups().all(|group| group.healthy);
     let alarmed = survey.reports.values().flatten().any(|report| !report.vitals.alarms.is_empty());

@@ -1,6 +1,7 @@
 //! The admin port: is the process alive, does it serve, and its numbers for Prometheus. Plain HTTP, loopback unless
 //! `bind` says otherwise. Costs O(shards + listed streams), never a walk over data.
 
+mod archive;
 mod data;
 mod disk;
 mod membership;
@@ -138,6 +139,7 @@ fn metrics(node: &Node) -> String {
     process(node, &mut page);
     membership::metrics(node, &mut page);
     migration::metrics(node, &mut page);
+    archive::metrics(node, &mut page);
     commands(node, &mut page);
     log(node, &mut page);
     disk::metrics(node, &mut page);

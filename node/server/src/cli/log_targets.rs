@@ -3,7 +3,8 @@
 use tracing_subscriber::filter::{ParseError, Targets};
 
 /// These libraries log every message, and Weir reports what matters itself. Naming one in `--log` overrides this.
-const QUIET: &str = "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tower=warn,tonic=warn";
+const QUIET: &str =
+    "openraft=error,h2=warn,hyper=warn,hyper_util=warn,object_store=warn,tower=warn,tonic=warn";
 
 /// A module's former path below `weir_server`, and its current path.
 const MOVED: [(&str, &str); 20] = [

@@ -1,6 +1,7 @@
 //! Commands that a node executes itself, instead of in one shard's state machine.
 
 mod acl;
+mod backup;
 mod client;
 pub mod cluster;
 mod config;

@@ -1,6 +1,6 @@
 //! The `WEIR` container, which the operator commands call.
 
-use super::{bulk, info};
+use super::{backup, bulk, info};
 use crate::node::Node;
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,10 @@ const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/m
 
 pub(super) async fn execute(node: &Node, call: WeirCall) -> Reply {
     match call {
-        WeirCall::Status => json(&status::collect(reporter(node)).await),
+        WeirCall::Status => json(&backup::add_to_status(node, status::collect(reporter(node)).await)),
+        WeirCall::Backup(call) => {
+            backup::execute(node, call).await.map_or_else(error, |status| json(&status))
+        }
         WeirCall::Operate { operation, dry_run } => match operate(node, operation, dry_run).await {
             Ok(plan) => json(&plan),
             Err(reply) => reply,

@@ -199,6 +199,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let _ = rpc.checksums.set(node.checksums.clone());
     stop.run(&env, "checksums", node.checksums.clone().run());
     stop.run(&env, "migrations", node.migrations.clone().run());
+    stop.run(&env, "archiver", node.archiver.clone().run());
     stop.run(&env, "announce", wiring::announcer(&node).run());
     stop.run(&env, "subscriptions", node.publisher.clone().follow_map());
     stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));

@@ -90,6 +90,10 @@ impl PeerHandler for RpcHandler {
                 let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
                 Ok(reporter(&node).serve_usage())
             }
+            (Rpc::Archive, _) if from.verified => {
+                let node = self.node.get().and_then(Weak::upgrade).ok_or("this node is still starting")?;
+                node.archiver.serve(&payload).await
+            }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,
             (Rpc::Publish, _) if from.verified => match self.publisher.get() {

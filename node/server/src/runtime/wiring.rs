@@ -90,6 +90,20 @@ pub(super) fn assemble(parts: Parts) -> Node {
     let migrations = weir_migration::Migrations::new(topology.clone(), shards.clone(), link);
     let interval = Duration::from_millis(config.checksum_interval_ms);
     let checksums = Checksums::new(env.clone(), peers.clone(), topology.clone(), shards.clone(), interval);
+    let proposer = metadata.clone();
+    let archiver = weir_archiver::Archiver::new(weir_archiver::Context {
+        env: env.clone(),
+        peers: peers.clone(),
+        topology: topology.clone(),
+        shards: shards.clone(),
+        meta: meta.clone(),
+        clock: parts.stamp_clock.clone(),
+        users: acl.clone(),
+        propose: Box::new(move |command| {
+            let metadata = proposer.clone();
+            Box::pin(async move { _ = metadata.change_map(&command).await })
+        }),
+    });
     scripts.attach(&publisher);
     Node {
         identity: parts.identity,
@@ -108,6 +122,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         acl_log: AclLog::new(config.acllog_max_len),
         metadata,
         migrations,
+        archiver,
         env,
         config,
         topology,

@@ -55,6 +55,7 @@ pub fn without_secrets(row: &Row, args: &[Bytes]) -> Vec<Bytes> {
                 }
             }
         }
+        "weir|backup" => shown.iter_mut().skip(3).for_each(|url| *url = REDACTED),
         "migrate" => shown[1..].fill(REDACTED),
         _ => {}
     }
@@ -70,6 +71,7 @@ mod tests {
     fn passwords_are_not_shown() {
         for (line, wanted) in [
             ("AUTH secret", "AUTH (redacted)"),
+            ("WEIR BACKUP START s3://u:secret@b", "WEIR BACKUP START (redacted)"),
             ("AUTH u secret", "AUTH (redacted) (redacted)"),
             ("HELLO 3 SETNAME n AUTH u secret", "HELLO 3 SETNAME n AUTH (redacted) (redacted)"),
             ("HELLO 3 AUTH u secret SETNAME n", "HELLO 3 AUTH (redacted) (redacted) SETNAME n"),

@@ -12,6 +12,10 @@ pub(super) fn page(status: &Status) -> String {
     if !status.operations.is_empty() {
         sections.push(operations(status));
     }
+    if let Some(archive) = &status.archive {
+        let lag_s = archive.lag_ms() as f64 / 1000.0;
+        sections.push(format!("Archiving to {}, {lag_s:.1} s behind", printable(archive.url.as_bytes())));
+    }
     if !status.warnings.is_empty() {
         let lines =
             status.warnings.iter().map(|warning| format!("\n- {}", printable(warning.message.as_bytes())));

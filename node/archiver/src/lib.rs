@@ -1,0 +1,16 @@
+//! Keeps the continuous archive up to date, while the cluster map has one.
+//!
+//! Each shard's leader uploads its committed log and periodic bases (`uploader`), and the meta leader uploads users,
+//! functions and the list of shards (`metadata`). Leaders publish their progress to all nodes (`progress`), so that every
+//! replica retains the log that its successor would have to upload. Nothing here is on the request path, and no failure
+//! here affects writes. `weir-backup` has the formats.
+
+mod context;
+mod metadata;
+mod probe;
+mod progress;
+mod service;
+mod uploader;
+
+pub use context::{Context, Metrics};
+pub use service::Archiver;

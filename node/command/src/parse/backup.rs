@@ -1,0 +1,25 @@
+//! `WEIR BACKUP`.
+
+use super::weir::call;
+use super::{Parsed, SYNTAX, int, is};
+use crate::request::weir::{BackupCall, WeirCall};
+use bytes::Bytes;
+
+const BASE_INTERVAL_MS_MIN: u64 = 1000;
+
+pub(crate) fn backup(args: &[Bytes]) -> Parsed {
+    let start = |url: &[u8], base_interval_ms| match str::from_utf8(url) {
+        Ok(url) => Ok(BackupCall::Start { url: url.to_owned(), base_interval_ms }),
+        Err(_) => Err("ERR the URL is not UTF-8"),
+    };
+    call(WeirCall::Backup(match &args[2..] {
+        [word] if is(word, "STATUS") => BackupCall::Status,
+        [word] if is(word, "STOP") => BackupCall::Stop,
+        [word, url] if is(word, "START") => start(url, None)?,
+        [word, url, option, ms] if is(word, "START") && is(option, "BASEINTERVAL") => {
+            let ms = u64::try_from(int(ms)?).ok().filter(|ms| *ms >= BASE_INTERVAL_MS_MIN);
+            start(url, Some(ms.ok_or("ERR the base interval must be at least 1000 ms")?))?
+        }
+        _ => return Err(SYNTAX.into()),
+    }))
+}
