@@ -21,7 +21,34 @@ const ERRORS_MAX: usize = 16;
 /// The most bytes of a key that an error shows.
 const KEY_SHOWN_MAX: usize = 128;
 
+/// A load that has not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LoadState {
+    /// Its ID.
+    pub id: u64,
+    /// The sequence number of its next step.
+    pub next: u64,
+    /// The keys that it has staged and not merged.
+    pub staged_keys: u64,
+}
+
 impl Machine {
+    /// The loads of this shard.
+    pub fn loads(&self) -> impl Iterator<Item = LoadState> + '_ {
+        let loads = self.transfers.loads.iter();
+        loads.map(|(id, load)| LoadState { id: *id, next: load.next, staged_keys: load.keys.stats().keys })
+    }
+
+    pub(super) fn end_load(&mut self, unit: &mut Unit, id: u64) -> Reply {
+        let transfers = self.transfers_mut();
+        if let Some(load) = transfers.loads.remove(&id) {
+            discard(unit, load.keys);
+        }
+        transfers.ended_loads.push(id);
+        transfers.ended_loads.drain(..transfers.ended_loads.len().saturating_sub(LOADS_MAX));
+        Reply::Ok
+    }
+
     /// The loads whose clients have gone, for [`Transfer::EndLoad`](super::Transfer::EndLoad).
     pub fn idle_loads(&self, now_ms: u64) -> Vec<u64> {
         let idle = |load: &Load| now_ms.saturating_sub(load.active_ms) > LOAD_IDLE_MS_MAX;
@@ -45,7 +72,7 @@ impl Machine {
             (None, LoadStep::Open { .. }) if self.transfers.loads.len() >= LOADS_MAX => {
                 return Err(refused("too many restores and imports are running: try again in a minute"));
             }
-            (None, LoadStep::Open { .. }) => Load::default(),
+            (None, LoadStep::Open { .. }) if !self.transfers.ended_loads.contains(&id) => Load::default(),
             (None, _) => {
                 return Err(refused("the load has ended or was idle for too long: run the command again"));
             }

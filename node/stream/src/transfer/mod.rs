@@ -22,7 +22,7 @@ pub use fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, Fragment, HashField, Header, Initial,
     ListRun, PendingEntry, StreamInfo, decode, encode,
 };
-pub use load::{LOAD_IDLE_MS_MAX, LOADS_MAX};
+pub use load::{LOAD_IDLE_MS_MAX, LOADS_MAX, LoadState};
 pub use migrate::{Decision, Offered};
 pub use slice::Slice;
 pub(crate) use state::Transfers;

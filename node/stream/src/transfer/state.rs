@@ -24,6 +24,8 @@ pub(crate) struct Transfers {
     /// The latest attempt of each source. It is kept for good, so that a late entry cannot revive it.
     pub(super) incoming: BTreeMap<u32, Incoming>,
     pub(super) loads: BTreeMap<u64, Load>,
+    /// The latest loads that have ended, so that a late `Open` cannot revive them.
+    pub(super) ended_loads: Vec<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -66,7 +68,7 @@ pub(super) struct Load {
 impl Transfers {
     /// Whether the shard's snapshot needs no more than format level 1.
     pub(crate) fn is_unused(&self) -> bool {
-        !self.founded && self.incoming.is_empty() && self.loads.is_empty()
+        !self.founded && self.incoming.is_empty() && self.loads.is_empty() && self.ended_loads.is_empty()
     }
 
     pub(crate) fn slices(&self) -> impl Iterator<Item = &Slice> {
@@ -126,12 +128,7 @@ impl Machine {
             }
             Transfer::Load { id, sequence, step } => self.load(unit, *id, *sequence, step),
             Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
-            Transfer::EndLoad { id } => {
-                if let Some(load) = self.transfers_mut().loads.remove(id) {
-                    discard(unit, load.keys);
-                }
-                Ok(Reply::Ok)
-            }
+            Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
         }
     }
 

@@ -26,4 +26,5 @@ mod sort;
 mod sorted_sets;
 mod strings;
 mod support;
+mod transfer;
 mod watch;
