@@ -14,6 +14,7 @@ mod data_directory;
 mod documents;
 mod environment;
 mod functions;
+mod handover;
 mod handshakes;
 mod idempotence;
 mod imports;
