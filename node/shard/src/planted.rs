@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
+use weir_stream::transfer::Transfer;
 use weir_stream::{
     Batch, Command, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange, Query, Refs, Reply,
     Set, SetCondition, SetEdit, SetQuery, Stamp,
@@ -86,6 +87,10 @@ pub(crate) fn spoiled<'a>(
                 set.condition = SetCondition::Always;
             }
             Cow::Owned(command)
+        }
+        Command::Transfer(Transfer::Load { id, step, .. }) if planted(Bug::RepeatLoadStep) => {
+            let sequence = machine.loads().find(|load| load.id == *id).map_or(0, |load| load.next);
+            Cow::Owned(Command::Transfer(Transfer::Load { id: *id, sequence, step: step.clone() }))
         }
         _ => Cow::Borrowed(command),
     }

@@ -14,17 +14,21 @@ use weir_raft::{Group, NodeId};
 use weir_server::node::Node;
 use weir_store::GroupId;
 
-use super::{Cluster, groups_of};
+use super::{
+    Cluster, groups_of,
+    transfers::{self, Transfers},
+};
 use crate::invariants::{
     no_false_alarms,
     one_history_per_group::{self, Lineage},
     one_identity_per_raft_id::{self, Identities},
     one_leader_per_term::{self, Leaders},
+    one_owner_per_slot,
     voters_are_caught_up::{self, Targets},
 };
 
-/// An observable step of a membership change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// An observable step of a membership change, a slot migration or a load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// A node has stored a format level that the map does not have yet.
     Finalizing,
@@ -43,10 +47,23 @@ pub(crate) enum Step {
     Transferred,
     Settled,
     ReplicaDeleted,
+    ShardAdded,
+    /// The source has started an attempt. For the steps of a migration, the subject leads the destination.
+    Offered,
+    Staging,
+    Frozen,
+    Activated,
+    Aborted,
+    /// The map has the result.
+    MigrationEnded,
+    Closed,
+    LoadOpened,
+    LoadStaged,
+    LoadMerged,
 }
 
 impl Step {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 22] = [
         Self::Finalizing,
         Self::Starting,
         Self::Admitted,
@@ -58,7 +75,23 @@ impl Step {
         Self::Transferred,
         Self::Settled,
         Self::ReplicaDeleted,
+        Self::ShardAdded,
+        Self::Offered,
+        Self::Staging,
+        Self::Frozen,
+        Self::Activated,
+        Self::Aborted,
+        Self::MigrationEnded,
+        Self::Closed,
+        Self::LoadOpened,
+        Self::LoadStaged,
+        Self::LoadMerged,
     ];
+
+    /// Whether it belongs to a migration or a load.
+    pub(crate) fn moves_data(self) -> bool {
+        self >= Self::ShardAdded
+    }
 
     /// Its column in the coverage table.
     pub(crate) fn name(self) -> &'static str {
@@ -74,6 +107,17 @@ impl Step {
             Self::Transferred => "leadership transferred",
             Self::Settled => "settled",
             Self::ReplicaDeleted => "replica deleted",
+            Self::ShardAdded => "shard added",
+            Self::Offered => "slots offered",
+            Self::Staging => "staging",
+            Self::Frozen => "frozen",
+            Self::Activated => "activated",
+            Self::Aborted => "aborted",
+            Self::MigrationEnded => "migration ended",
+            Self::Closed => "source closed",
+            Self::LoadOpened => "load opened",
+            Self::LoadStaged => "load staged",
+            Self::LoadMerged => "load merged",
         }
     }
 }
@@ -113,6 +157,7 @@ pub(crate) struct Observer {
     finalizing: BTreeSet<usize>,
     identities: Identities,
     leaders: Leaders,
+    transfers: Transfers,
 }
 
 impl Observer {
@@ -132,7 +177,8 @@ impl Observer {
             self.watch_node(cluster, index, &node)?;
         }
         self.watch_snapshots(cluster);
-        Ok(())
+        let checked = self.transfers.check(cluster, &self.map, &mut self.events);
+        checked.map_err(|text| cluster.violation(one_owner_per_slot::NAME, text))
     }
 
     fn watch_map(&mut self, cluster: &Cluster, node: &Node) -> Result<(), String> {
@@ -142,6 +188,7 @@ impl Observer {
             return Ok(());
         }
         let old = std::mem::replace(&mut self.map, map.clone());
+        self.events.extend(transfers::map_steps(cluster, &old, &map));
         for entry in &map.nodes {
             self.identities.saw(entry.number, &entry.id)?;
             if old.epoch > 0 && old.node(entry.number).is_none() {

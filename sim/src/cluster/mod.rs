@@ -4,6 +4,7 @@ mod config;
 pub(crate) mod liveness;
 mod machine;
 pub(crate) mod membership;
+mod transfers;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
 

@@ -13,6 +13,7 @@ pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
 pub(crate) mod log_matching;
 pub(crate) mod membership_converges;
+pub(crate) mod migrations_leave_nothing;
 pub(crate) mod no_false_alarms;
 pub(crate) mod nothing_panics;
 pub(crate) mod one_history_per_group;
@@ -23,6 +24,7 @@ pub(crate) mod one_owner_per_slot;
 pub(crate) mod pending_is_settled;
 pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
+pub(crate) mod restores_are_exact;
 pub(crate) mod search;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
@@ -39,11 +41,19 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 32] = [
+pub(crate) const WORDS: [(&str, &str); 34] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
     (one_owner_per_slot::NAME, "each slot is owned by at most one shard"),
+    (
+        migrations_leave_nothing::NAME,
+        "after a migration, each shard holds exactly its slots in the cluster map",
+    ),
+    (
+        restores_are_exact::NAME,
+        "a restored key appears at once and equals the backup, and each step runs once",
+    ),
     (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),
     (surface::NAME, "transactions, entry deletions and XNACK are linearizable"),

@@ -40,7 +40,8 @@ impl Service {
         within: Duration,
     ) -> Result<(), String> {
         let at = shard as usize;
-        if self.took[at].is_some() {
+        // A shard that resharding added is not tracked.
+        if self.took.get(at).is_none_or(Option::is_some) {
             return Ok(());
         }
         let since = match (majority, self.since[at]) {

@@ -11,7 +11,10 @@ use weir_cluster::{
 
 use crate::{
     cluster::{Cluster, groups_of},
-    invariants::membership_converges::{check_redundancy, check_replica},
+    invariants::{
+        membership_converges::{check_redundancy, check_replica},
+        migrations_leave_nothing,
+    },
 };
 
 pub(super) struct Goal {
@@ -19,12 +22,15 @@ pub(super) struct Goal {
     pub(super) members: BTreeMap<String, usize>,
     drained: BTreeSet<String>,
     replicas: usize,
+    /// The number of shards, unless the operations leave it open.
+    shards: Option<u32>,
 }
 
 impl Goal {
     pub(super) fn new(cluster: &Cluster) -> Self {
         let members = (0..cluster.config.nodes).map(|index| (cluster.world.nodes[index].name.clone(), index));
-        Self { members: members.collect(), drained: BTreeSet::new(), replicas: cluster.config.replicas() }
+        let (replicas, shards) = (cluster.config.replicas(), Some(cluster.config.shards));
+        Self { members: members.collect(), drained: BTreeSet::new(), replicas, shards }
     }
 
     pub(super) fn apply(&mut self, operation: &Operation) {
@@ -38,6 +44,8 @@ impl Goal {
                 }
             }
             Operation::Rebalance { replicas: Some(count) } => self.replicas = *count as usize,
+            Operation::Reshard { shards, .. } => self.shards = Some(*shards),
+            Operation::CancelMigrations { .. } => self.shards = None,
             _ => {}
         }
     }
@@ -58,6 +66,18 @@ impl Goal {
     fn check_map(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), String> {
         if let Some((group, moving)) = map.membership.moves.first_key_value() {
             return Err(format!("group {group} is still moving to {:?}", moving.goal));
+        }
+        if let Some(migration) = map.migration() {
+            return Err(format!("{migration:?} is still running"));
+        }
+        if !map.resharding.retiring.is_empty()
+            || self.shards.is_some_and(|count| count as usize != map.shards.len())
+        {
+            return Err(format!(
+                "there are {} shards, and {:?} are retiring",
+                map.shards.len(),
+                map.resharding.retiring
+            ));
         }
         let found = (map.level(), map.nodes.len(), map.replication());
         let wanted = (Level::NEWEST, self.members.len(), self.replicas);
@@ -88,6 +108,12 @@ impl Goal {
         let node = cluster.node(index).filter(|node| node.has_been_ready()).ok_or("is not ready")?;
         if node.topology.view().map.epoch < map.epoch {
             return Err("has an old cluster map".to_owned());
+        }
+        for replica in node.shards.all() {
+            let shard = map.shard(replica.id()).ok_or("still has a replica of a removed shard")?;
+            replica
+                .machine(|machine| migrations_leave_nothing::check(machine, &shard.slots))
+                .map_err(|text| format!("{}: shard {} {text}", migrations_leave_nothing::NAME, shard.id.0))?;
         }
         let replicas = groups_of(&node);
         for group in map.groups() {

@@ -32,7 +32,8 @@ use crate::{
     faults::{Damage, injector::Injector, trigger::Trigger},
     invariants::{
         damaged_nodes_stop::{self, Excuse},
-        membership_converges, no_false_alarms, stale_copies_are_fenced, zone_loss_stops_no_shard,
+        membership_converges, migrations_leave_nothing, no_false_alarms, stale_copies_are_fenced,
+        zone_loss_stops_no_shard,
     },
     workload::keys_of_every_shard,
     world::{Loss, disk::SimDisk},
@@ -113,6 +114,9 @@ impl Operator {
                 Action::Sleep(_) => return Ok(()),
                 Action::Restore { .. } => (stale_copies_are_fenced::NAME, stale_copies_are_fenced::WITHIN),
                 Action::LoseZone { .. } => (zone_loss_stops_no_shard::NAME, zone_loss_stops_no_shard::WITHIN),
+                _ if text.contains(migrations_leave_nothing::NAME) => {
+                    (migrations_leave_nothing::NAME, membership_converges::WITHIN)
+                }
                 _ => (membership_converges::NAME, membership_converges::WITHIN),
             };
             if now < self.last_fault.max(*since) + limit {

@@ -251,7 +251,9 @@ impl Run {
             || self.monitor.as_ref().is_some_and(Monitor::awaits_catch_up)
         {
             self.step()?;
-            if self.cluster.world.now() >= owners_checked + Duration::from_secs(1) {
+            // An operator checks the owners after every tick, and allows for migrations.
+            if self.operator.is_none() && self.cluster.world.now() >= owners_checked + Duration::from_secs(1)
+            {
                 owners_checked = self.cluster.world.now();
                 self.cluster.check_owners()?;
             }

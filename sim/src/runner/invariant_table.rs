@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 48] = [
+const TOPICS: [(&str, &str); 50] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -33,6 +33,8 @@ const TOPICS: [(&str, &str); 48] = [
     ("waits_are_honest", "WAIT"),
     ("answers_are_in_time", "time"),
     ("one_owner_per_slot", "sharding"),
+    ("migrations_leave_nothing", "sharding"),
+    ("restores_are_exact", "durability"),
     ("heals_in_time", "recovery"),
     ("shards_serve_soon", "recovery"),
     ("replicas_converge", "recovery"),

@@ -43,7 +43,8 @@ impl Bug {
             ServerBug::ReusedRaftId => Scenario::Replace,
             ServerBug::RivalGroup | ServerBug::EarlyPromotion | ServerBug::AbandonedJoint => Scenario::Join,
             ServerBug::NoFence => Scenario::StaleCopy,
-            ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Smoke,
+            ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Reshard,
+            ServerBug::RepeatLoadStep => Scenario::Restore,
         }
     }
 
@@ -110,6 +111,7 @@ impl Bug {
             ServerBug::ExpiryByClock => &["ends_in_time"],
             ServerBug::ForgetAGroup => &["surface"],
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
+            ServerBug::RepeatLoadStep => &["restores_are_exact"],
             ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
             ServerBug::ForwardAgain => &["nothing_invented", "surface", "pipelines_keep_order"],
             ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],

@@ -112,11 +112,14 @@ impl<'a> Builder<'a> {
         let meta = match step {
             Step::Finalizing | Step::Starting | Step::Admitted => true,
             Step::Snapshot | Step::ReplicaDeleted => false,
+            _ if step.moves_data() => false,
             _ => self.chance(0.3),
         };
         let target = match self.rng.random_range(0..8u32) {
             0 => Target::Follower,
             1 => Target::MetaLeader,
+            // The source's leader, and the destination's as the subject, are equally likely.
+            5 if step.moves_data() => Target::Subject,
             2..6 if !matches!(step, Step::Starting | Step::Admitted | Step::ReplicaDeleted) => Target::Leader,
             _ => Target::Subject,
         };

@@ -27,6 +27,8 @@ mod power_loss;
 mod refs;
 mod remove;
 mod replace;
+mod reshard;
+mod restore;
 mod slow_cluster;
 mod slow_disk;
 mod small_disk;
@@ -125,6 +127,10 @@ pub(crate) enum Scenario {
     /// One of three zones fails, also during a membership change.
     #[value(alias = "zone-loss")]
     ZoneLoss,
+    /// Slots move and shards are added and removed, with faults at each step.
+    Reshard,
+    /// Backups are restored into a running cluster, with faults at each step.
+    Restore,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -202,6 +208,8 @@ impl Scenario {
             Self::Replace => replace::draw,
             Self::StaleCopy => stale_copy::draw,
             Self::ZoneLoss => zone_loss::draw,
+            Self::Reshard => reshard::draw,
+            Self::Restore => restore::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);

@@ -77,6 +77,7 @@ impl Plan {
                 timed: 0,
                 collections: 0,
                 leaseholders: 0,
+                restorers: 0,
                 plain: false,
                 pause_ms_max: 140,
             },

@@ -85,7 +85,7 @@ impl Client {
 
     /// One attempt at a command on `key`, at the node believed to lead it, now and then at another. A redirect is
     /// an attempt's end, but the next goes where it says.
-    pub(crate) async fn attempt(&mut self, key: &str, command: &[String]) -> Fate {
+    pub(crate) async fn attempt(&mut self, key: &str, command: &[impl AsRef<[u8]> + Clone]) -> Fate {
         let at = self.choose(key);
         let fate = self.attempt_at(&at, command).await;
         self.learn(key, &at, &fate);
@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// One attempt at a given node.
-    pub(crate) async fn attempt_at(&mut self, at: &str, command: &[String]) -> Fate {
+    pub(crate) async fn attempt_at(&mut self, at: &str, command: &[impl AsRef<[u8]> + Clone]) -> Fate {
         let sent = self.send(at, std::slice::from_ref(&command.to_vec())).await;
         let deadline = Instant::now() + self.patience;
         match sent {
@@ -233,7 +233,7 @@ impl Client {
         Ok(())
     }
 
-    async fn send(&mut self, at: &str, commands: &[Vec<String>]) -> Result<(), Fate> {
+    async fn send(&mut self, at: &str, commands: &[Vec<impl AsRef<[u8]>>]) -> Result<(), Fate> {
         if self.connect(at).await.is_err() {
             return Err(Fate::Unreachable);
         }
@@ -282,7 +282,7 @@ fn fate_of(answer: io::Result<Value>) -> Fate {
 }
 
 impl Connection {
-    async fn send(&mut self, commands: &[Vec<String>]) -> io::Result<()> {
+    async fn send(&mut self, commands: &[Vec<impl AsRef<[u8]>>]) -> io::Result<()> {
         let mut out = Vec::with_capacity(256);
         for command in commands {
             encode_command(command, &mut out);

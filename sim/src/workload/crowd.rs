@@ -37,6 +37,9 @@ pub(crate) struct Crowd {
     /// SET NX PX, SET IFEQ and DELEX IFEQ, as locks do.
     #[serde(default)]
     pub(crate) leaseholders: usize,
+    /// WEIR LOAD, on keys of its own. At most one.
+    #[serde(default)]
+    pub(crate) restorers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

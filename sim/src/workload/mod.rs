@@ -16,6 +16,7 @@ mod read_back;
 mod reader;
 pub(crate) mod recorder;
 mod repeater;
+mod restorer;
 mod scratcher;
 mod surface;
 mod taker;
@@ -182,6 +183,9 @@ impl Stage {
         }
         for _ in 0..crowd.leaseholders {
             workers.push(spawn_local(leaseholder::run(worker())));
+        }
+        if crowd.restorers > 0 {
+            workers.push(spawn_local(restorer::run(worker())));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

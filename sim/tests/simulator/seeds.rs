@@ -36,6 +36,12 @@ fn membership_changes_survive_faults_at_their_steps() {
 }
 
 #[test]
+fn migrations_and_restores_survive_faults_at_their_steps() {
+    passes("reshard", "1..3");
+    passes("restore", "1..2");
+}
+
+#[test]
 fn a_learner_that_loses_power_before_it_syncs_is_not_promoted() {
     passes("remove", "582..583");
 }
@@ -88,6 +94,15 @@ mod system {
     fn a_full_run_repeats_byte_for_byte() {
         expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn data_movement_bugs_are_detected() {
+        for bug in ["two-owners", "thaw-on-timeout", "repeat-load-step"] {
+            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+        }
     }
 
     #[test]

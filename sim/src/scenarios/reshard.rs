@@ -1,0 +1,79 @@
+//! Slots move and shards come and go under a mixed workload, with faults at each step of a migration.
+
+use rand::{Rng, rngs::StdRng};
+use weir_admin::{MoveOptions, Operation};
+use weir_stream::key_slot;
+
+use super::{builder::Builder, plan::Plan};
+use crate::{
+    cluster::membership::Step, operator::script::Action, workload::keys_of_every_shard, world::pick,
+};
+
+/// The handover is the most delicate part, so its steps count more.
+const MIGRATION: &[Step] = &[
+    Step::Offered,
+    Step::Staging,
+    Step::Frozen,
+    Step::Frozen,
+    Step::Frozen,
+    Step::Activated,
+    Step::Activated,
+    Step::Activated,
+    Step::MigrationEnded,
+    Step::Closed,
+];
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    let nodes = *pick(rng, &[3, 3, 3, 4]);
+    let mut script = Builder::new(plan, rng, nodes);
+    let crowd = &mut script.plan.crowd;
+    (crowd.pause_ms_max, crowd.plain) = (150, script.rng.random_bool(0.4));
+    match script.rng.random_range(0..5u32) {
+        0 => crowd.surface = 2,
+        1 => crowd.collections = 2,
+        2 => crowd.timed = 2,
+        3 => crowd.scratchers = 1,
+        _ => crowd.takers = 1,
+    }
+    if script.chance(0.4) {
+        move_slots(&mut script);
+        return script.push(Action::Converge);
+    }
+    let shards = if script.plan.shards == 2 && script.chance(0.5) { 1 } else { script.plan.shards + 1 };
+    if shards > script.plan.shards && script.chance(0.3) {
+        script.arm(&[Step::ShardAdded]);
+    }
+    let options = prepare(&mut script);
+    script.push(Action::Command(Operation::Reshard { shards, replicas: None, options }));
+    if script.chance(0.25) {
+        let step = *pick(script.rng, &[Step::Offered, Step::Staging, Step::Frozen]);
+        script.push(Action::Await(step));
+        script.push(Action::Command(Operation::CancelMigrations { task: None }));
+    }
+    script.push(Action::Converge);
+}
+
+/// Starts to move the slot of the first stream, or half of all slots.
+pub(super) fn move_slots(script: &mut Builder) {
+    script.plan.shards = 2;
+    let slot = key_slot(keys_of_every_shard("s", 2, 1)[0].as_bytes()).0;
+    let half = slot / 8192;
+    let slots = if script.chance(0.5) { (slot, slot) } else { (half * 8192, half * 8192 + 8191) };
+    let options = prepare(script);
+    script.push(Action::Command(Operation::MoveSlots {
+        slots: vec![slots],
+        to: Some((1 - half).into()),
+        options,
+    }));
+}
+
+/// Arms the faults. A rate limit makes the copy take several steps.
+fn prepare(script: &mut Builder) -> MoveOptions {
+    script.arm(MIGRATION);
+    script.arm(MIGRATION);
+    if script.chance(0.3) {
+        script.arm(&[Step::Aborted]);
+    }
+    let rate = if script.chance(0.4) { 30_000 } else { 0 };
+    MoveOptions { rate, accept_crossslot_errors: true, task: None }
+}
