@@ -48,6 +48,8 @@ calls! {
     Checksum = 12,
     /// Returns the sizes of the slots that a node leads, and its room for more.
     Usage = 13,
+    /// Makes and reads the clones of an export, and computes the digests of keys.
+    Export = 14,
     /// Publishes the archive's progress, and probes its destination.
     Archive = 15,
 }

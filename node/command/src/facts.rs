@@ -10,10 +10,12 @@ use std::sync::LazyLock;
 const RECORDED: &str = include_str!("redis-8.10.tsv");
 
 /// Weir's own commands in `@admin`, `@slow` and `@dangerous`.
-pub const OPERATOR_COMMANDS: [&str; 9] = [
+pub const OPERATOR_COMMANDS: [&str; 11] = [
     "weir|drain",
+    "weir|export",
     "weir|finalize",
     "weir|init",
+    "weir|load",
     "weir|moveslots",
     "weir|rebalance",
     "weir|remove",

@@ -7,9 +7,12 @@
 //! All state is in the map and in the two shards' logs, so a new leader can always finish or restart the work.
 
 mod attempt;
+pub mod digest;
 mod driver;
+pub mod export;
 mod janitor;
 mod link;
+pub mod load;
 mod progress;
 
 pub use driver::Migrations;

@@ -58,6 +58,8 @@ pub struct Node {
     pub migrations: Arc<weir_migration::Migrations>,
     /// Uploads to the continuous archive.
     pub archiver: Arc<weir_archiver::Archiver>,
+    /// Makes consistent cuts of all shards.
+    pub exports: weir_migration::export::Exports,
     /// Its log.
     pub wal: Wal,
     /// The group that holds the cluster map.

@@ -39,9 +39,10 @@ pub(crate) struct Batcher {
 impl Batcher {
     /// Runs until the queue is closed.
     pub(crate) async fn run(mut self) {
-        let mut gathered = Vec::new();
+        let (mut gathered, proposing) = (Vec::new(), self.core.proposing.clone());
         while let Some(bytes) = self.gather(&mut gathered).await {
             crate::admission::admit(&self.core, &self.group, &mut gathered).await;
+            let _not_paused = proposing.lock().await;
             self.propose(&mut gathered, bytes).await;
         }
         gathered.extend(std::iter::from_fn(|| self.held.next(&self.core.holds)));

@@ -32,6 +32,11 @@ impl Capture {
         self.index.store(index, Ordering::Relaxed);
     }
 
+    /// The last entry in the state.
+    pub(crate) fn index(&self) -> u64 {
+        self.index.load(Ordering::Relaxed)
+    }
+
     /// The last entry was a marker.
     pub(crate) fn mark(&self, machine: &Machine) {
         if let Some(subscriber) = &*self.subscriber.lock()

@@ -26,6 +26,7 @@ mod in_flight;
 mod limits;
 pub mod memory;
 pub mod metrics;
+mod pause;
 #[cfg(debug_assertions)]
 mod planted;
 mod progress;
@@ -46,6 +47,7 @@ pub use gate::GateControl;
 pub use handle::{Pending, ShardHandle};
 pub use limits::{Limits, Unanswered};
 pub use metrics::ShardMetrics;
+pub use pause::WritePause;
 pub use registry::Shards;
 pub use services::{EventSink, Services};
 pub use start::{ShardOptions, start, start_above};

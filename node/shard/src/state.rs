@@ -32,6 +32,8 @@ pub(crate) struct Core {
     pub(crate) in_flight: Mutex<InFlight>,
     pub(crate) holds: Holds,
     pub(crate) gate: Gate,
+    /// The batcher locks it to propose, and a [`WritePause`](crate::WritePause) to stop that.
+    pub(crate) proposing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) capture: Capture,
     /// Rung when a proposal ended, so that the next batch may leave.
     proposal_ended: Notify,
@@ -111,6 +113,7 @@ impl Core {
             in_flight: Mutex::default(),
             holds: Holds::default(),
             gate: Gate::default(),
+            proposing: Arc::default(),
             capture: Capture::default(),
             proposal_ended: Notify::new(),
             answered: AtomicUsize::new(0),

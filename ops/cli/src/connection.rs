@@ -14,7 +14,8 @@ use weir_resp::{Value, decode_value, encode_command};
 use weir_tls::{Dialer, Reason};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const REPLY_BYTES_MAX: usize = 64 << 20;
+/// An exported chunk can hold the largest string.
+const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// Why a request failed, with the message for the operator.
 #[derive(Debug)]
@@ -93,24 +94,31 @@ pub(crate) struct Connection {
 impl Connection {
     /// Runs a command whose reply is a string.
     pub(crate) async fn call(&mut self, command: &[&str], limit: Duration) -> Result<Bytes, Failure> {
-        let Ok(reply) = timeout(limit, self.exchange(command)).await else {
+        let mut request = Vec::new();
+        encode_command(command, &mut request);
+        match self.request(&request, limit).await? {
+            Value::Simple(text) | Value::Bulk(text) => Ok(text),
+            _ => Err(self.wrong_protocol()),
+        }
+    }
+
+    /// Sends one encoded command. An error reply is a failure.
+    pub(crate) async fn request(&mut self, request: &[u8], limit: Duration) -> Result<Value, Failure> {
+        let Ok(reply) = timeout(limit, self.exchange(request)).await else {
             let (address, seconds) = (&self.address, limit.as_secs());
             return Err(Failure::Unknown(format!(
                 "{address} did not reply within {seconds} s: try another node"
             )));
         };
         match reply? {
-            Value::Simple(text) | Value::Bulk(text) => Ok(text),
             Value::Error(text) => Err(self.error_reply(&String::from_utf8_lossy(&text))),
-            _ => Err(self.wrong_protocol()),
+            value => Ok(value),
         }
     }
 
-    async fn exchange(&mut self, command: &[&str]) -> Result<Value, Failure> {
-        let mut request = Vec::new();
-        encode_command(command, &mut request);
+    async fn exchange(&mut self, request: &[u8]) -> Result<Value, Failure> {
         // If the write fails, the read reports why: the server may have sent its reason before it closed.
-        if self.stream.write_all(&request).await.is_ok() {
+        if self.stream.write_all(request).await.is_ok() {
             let _ = self.stream.flush().await;
         }
         loop {
@@ -151,6 +159,11 @@ impl Connection {
                 "{address} rejected the user or password: the form is redis://USER:PASSWORD@HOST:PORT, with an \
                  empty USER for the default user and %25 for a percent sign; also check WEIR_PASSWORD"
             ),
+            "NOPERM" if text.contains("'weir|load'") || text.contains("'weir|export'") => {
+                format!(
+                    "{text}: use an administrator, or grant it and all keys with ACL SETUSER name +weir ~*"
+                )
+            }
             "NOPERM" => format!("{text}: use an administrator, or grant it with ACL SETUSER name +weir"),
             "DENIED" => {
                 format!("{address} is in protected mode: run this on its machine, or set requirepass")

@@ -149,6 +149,10 @@ impl Worked {
         if !row.is(NO_AUTH) && !self.may_run(row, args) {
             return Err(Denied::Command);
         }
+        // These read or write any key without naming it.
+        if !self.all_keys && matches!(row.name, "weir|export" | "weir|load") {
+            return Err(Denied::Command);
+        }
         if !self.all_keys && row.has_keys() {
             for (ordinal, at) in row.key_positions(args).enumerate() {
                 if !self.may_touch(&args[at], need(row, args, ordinal)) {

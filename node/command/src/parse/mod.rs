@@ -31,6 +31,7 @@ pub(crate) mod sort;
 pub(crate) mod sorted_sets;
 pub(crate) mod strings;
 pub(crate) mod transaction;
+pub(crate) mod transfer;
 pub(crate) mod trims;
 pub(crate) mod weir;
 pub(crate) mod xadd;

@@ -7,6 +7,7 @@ pub mod functions;
 pub mod import;
 pub mod pubsub;
 pub mod scripts;
+pub mod transfer;
 pub mod weir;
 
 use acl::AclCall;

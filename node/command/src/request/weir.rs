@@ -1,5 +1,6 @@
 //! Parsed `WEIR` commands.
 
+use super::transfer::{ExportCall, LoadCall};
 use weir_admin::Operation;
 
 /// A subcommand of `WEIR`.
@@ -14,6 +15,10 @@ pub enum WeirCall {
         /// Only plan it.
         dry_run: bool,
     },
+    /// LOAD, with the shard.
+    Load(u32, LoadCall),
+    /// EXPORT.
+    Export(ExportCall),
     /// INIT.
     Init {
         /// Only plan it.

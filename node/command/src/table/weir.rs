@@ -2,6 +2,7 @@
 
 use super::{ADMIN, Flags, LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, Parse, Row, STALE, container, plain};
 use crate::facts::REDIS_VERSION;
+use crate::parse::transfer;
 use crate::parse::weir::{call, finalize, help, init, move_slots, node, rebalance};
 use crate::request::weir::WeirCall;
 use weir_admin::Operation;
@@ -32,6 +33,13 @@ const WEIR: &[Row] = &[
         "Moves all replicas off a node.",
         "name [DRYRUN]",
     ),
+    plain("weir|export", -3, STANDALONE | ADMIN, transfer::export).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(1) for each chunk",
+        "Reads a consistent cut of all shards.",
+        "action [argument [argument ...]]",
+    ),
     admin(
         "weir|finalize",
         -2,
@@ -47,6 +55,13 @@ const WEIR: &[Row] = &[
         "",
     ),
     admin("weir|init", -2, init, "Creates a cluster from nodes started with --replace.", "[DRYRUN]"),
+    plain("weir|load", -4, STANDALONE | ADMIN, transfer::load).doc(
+        SERVER,
+        REDIS_VERSION,
+        "O(N) in the size of the keys",
+        "Compares and writes keys in bulk.",
+        "action shard [argument [argument ...]]",
+    ),
     admin(
         "weir|moveslots",
         -4,

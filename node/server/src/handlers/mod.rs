@@ -14,6 +14,7 @@ pub mod info;
 mod plain_port;
 mod scan;
 mod scripts;
+mod transfer;
 mod wait;
 pub(crate) mod weir;
 

@@ -1,6 +1,6 @@
 //! The `WEIR` container, which the operator commands call.
 
-use super::{backup, bulk, info};
+use super::{backup, bulk, info, transfer};
 use crate::node::Node;
 use std::path::Path;
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(super) async fn execute(node: &Node, call: WeirCall) -> Reply {
             Ok(plan) => json(&plan),
             Err(reply) => reply,
         },
+        WeirCall::Load(shard, call) => transfer::load(node, shard, call).await.unwrap_or_else(error),
+        WeirCall::Export(call) => transfer::export(node, call).await.unwrap_or_else(error),
         WeirCall::Init { .. } => {
             let summary = "the cluster already exists".to_owned();
             json(&Plan { summary, epoch: node.topology.map().epoch, ..Plan::default() })

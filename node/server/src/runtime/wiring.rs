@@ -25,6 +25,7 @@ use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
 use weir_integrity::Checksums;
+use weir_migration::export::Exports;
 use weir_raft::{Group, Peers};
 use weir_script::Host;
 use weir_shard::Shards;
@@ -107,6 +108,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
     scripts.attach(&publisher);
     Node {
         identity: parts.identity,
+        exports: Exports::new(env.clone(), peers.clone(), topology.clone(), shards.clone(), acl.clone()),
         wal: parts.wal,
         dir: parts.dir,
         membership: parts.membership,

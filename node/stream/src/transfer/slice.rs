@@ -84,6 +84,13 @@ impl Machine {
         Slice(self.keyspace.select(&slots.without(&slots.without(&self.owned))))
     }
 
+    /// One served key, if it exists.
+    pub fn slice_of_key(&self, key: &[u8]) -> Option<Slice> {
+        let mut slice = Slice::default();
+        slice.0.put_item(self.keyspace.get(key)?.clone());
+        Some(slice)
+    }
+
     /// The slots that this shard serves.
     pub fn owned_slots(&self) -> SlotSet {
         self.owned.clone()

@@ -53,7 +53,10 @@ impl Connection {
 
     /// Notes a call that took long. One that is meant to wait does not count, nor do the parts of a transaction.
     pub(super) fn note_slow(&self, about: &About, took: Duration) {
-        let Some(row) = about.row else { return };
+        // Bulk transfers are slow by design, and would push everything else out of the log.
+        let Some(row) = about.row.filter(|row| !matches!(row.name, "weir|export" | "weir|load")) else {
+            return;
+        };
         let (settings, observe) = (&self.node.settings, &self.node.observe);
         let slow_us = settings.slowlog_log_slower_than.get();
         let spike_ms = settings.latency_monitor_threshold.get();

@@ -1,0 +1,49 @@
+//! Parsed `WEIR LOAD` and `WEIR EXPORT` commands.
+
+use bytes::Bytes;
+
+/// `WEIR LOAD`, for one shard.
+#[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum LoadCall {
+    /// A step of the load `id`. `sequence` counts from 0, and a repeat does nothing.
+    Step { id: u64, sequence: u64, step: Step },
+    /// END.
+    End { id: u64 },
+    /// SLOTS: the slots that the shard serves.
+    Slots,
+    /// COUNT: the number of its keys.
+    Count,
+    /// EXISTS.
+    Exists(Vec<Bytes>),
+    /// DIGEST, ignoring what expires by `horizon_ms`.
+    Digest { horizon_ms: u64, keys: Vec<Bytes> },
+}
+
+/// A step of a load, with its payload still encoded.
+#[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the options of the command")]
+pub enum Step {
+    /// OPEN.
+    Open { pause_expiry: bool },
+    /// STAGE, with encoded fragments.
+    Stage(Bytes),
+    /// MERGE.
+    Merge { replace: bool },
+    /// RUN, with each command's time in Unix milliseconds and its arguments.
+    Run(Vec<(Option<u64>, Vec<Bytes>)>),
+}
+
+/// `WEIR EXPORT`.
+#[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the arguments of the command")]
+pub enum ExportCall {
+    /// OPEN.
+    Open,
+    /// READ, from the node that has the shard's clone.
+    Read { id: u64, shard: u32, node: u64, chunk: u64 },
+    /// TOUCH.
+    Touch { id: u64 },
+    /// END.
+    End { id: u64 },
+}

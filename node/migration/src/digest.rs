@@ -1,0 +1,355 @@
+//! A digest of a key's logical content, computed from its fragments.
+//!
+//! It does not depend on versions, on consumer numbers, on the order of fields and members, or on how the key is divided
+//! into fragments, blocks and runs. Each element is hashed on its own and the hashes are summed.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::{Hasher128, SipHasher13};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::Hasher as _;
+use weir_stream::EntryId;
+use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
+
+/// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
+const DEADLINE_TOLERANCE_MS: u64 = 1000;
+
+/// A part of a key that is compared separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Aspect {
+    /// As TYPE reports it.
+    Type,
+    /// The string, the elements, or a stream's entries, last ID and retention.
+    Value,
+    /// When the key or its hash fields expire.
+    Deadline,
+    /// A stream's `entries-added` and `max-deleted-entry-id`, and each group's `entries-read`.
+    Counters,
+    /// Consumer groups, their last delivered IDs and the names of their consumers.
+    Groups,
+    /// Pending entries, with their owners and delivery counts.
+    Pending,
+    /// When consumers were last seen and active, and when pending entries were delivered.
+    Times,
+    /// The settings and records of idempotent appends.
+    Idempotence,
+}
+
+impl Aspect {
+    /// The aspects that change without any write, or that Redis does not replicate.
+    pub const VOLATILE: &[Aspect] = &[Aspect::Times, Aspect::Idempotence];
+
+    const ALL: [Aspect; 8] = [
+        Aspect::Type,
+        Aspect::Value,
+        Aspect::Deadline,
+        Aspect::Counters,
+        Aspect::Groups,
+        Aspect::Pending,
+        Aspect::Times,
+        Aspect::Idempotence,
+    ];
+}
+
+impl fmt::Display for Aspect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// The content of one key. It is sent between nodes and to the CLI, and never stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    sums: [u128; Aspect::ALL.len()],
+    deadline_ms: Option<u64>,
+    expiring: bool,
+}
+
+impl Digest {
+    /// The aspects in which two keys differ. Keys that both expire by the horizon do not differ.
+    pub fn differences(&self, other: &Digest) -> Vec<Aspect> {
+        if self.expiring && other.expiring {
+            return Vec::new();
+        }
+        let same_deadline = match (self.deadline_ms, other.deadline_ms) {
+            (Some(one), Some(other)) => one.abs_diff(other) <= DEADLINE_TOLERANCE_MS,
+            (one, other) => one == other,
+        };
+        let differs = |aspect: &Aspect| {
+            self.sums[*aspect as usize] != other.sums[*aspect as usize]
+                || *aspect == Aspect::Deadline && !same_deadline
+        };
+        match differs(&Aspect::Type) {
+            true => vec![Aspect::Type],
+            false => Aspect::ALL.into_iter().filter(differs).collect(),
+        }
+    }
+}
+
+/// Finds out whether a key expires by a given time, without hashing it.
+#[derive(Debug, Default)]
+pub struct Lifetime {
+    horizon_ms: u64,
+    key_expires: bool,
+    no_field_survives: bool,
+}
+
+impl Lifetime {
+    /// `horizon_ms` is in Unix milliseconds.
+    pub fn new(horizon_ms: u64) -> Lifetime {
+        Lifetime { horizon_ms, ..Lifetime::default() }
+    }
+
+    /// Takes the key's next change.
+    pub fn add(&mut self, change: &Change) {
+        match change {
+            Change::Create(header, initial) => {
+                self.key_expires = self.expires(header.deadline_ms);
+                self.no_field_survives = *initial == Initial::Hash;
+            }
+            Change::Header(header) => self.key_expires = self.expires(header.deadline_ms),
+            Change::Fields(fields) if fields.iter().any(|field| !self.expires(field.deadline_ms)) => {
+                self.no_field_survives = false;
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether nothing of the key is left at the horizon.
+    pub fn is_over(&self) -> bool {
+        self.key_expires || self.no_field_survives
+    }
+
+    fn expires(&self, deadline_ms: Option<u64>) -> bool {
+        deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.horizon_ms)
+    }
+}
+
+/// Computes a [`Digest`] from the changes of one whole key, in which each element occurs once.
+#[derive(Debug, Default)]
+pub struct Hasher {
+    digest: Digest,
+    lifetime: Lifetime,
+    list_length: u64,
+    stream: Option<StreamInfo>,
+    deduplication: Option<Deduplication>,
+    /// By group and number.
+    consumers: BTreeMap<(Bytes, u32), Bytes>,
+}
+
+impl Hasher {
+    /// Hash fields that expire by `horizon_ms` are left out, because one side may have removed them already.
+    pub fn new(horizon_ms: u64) -> Hasher {
+        Hasher { lifetime: Lifetime::new(horizon_ms), ..Hasher::default() }
+    }
+
+    /// Takes the key's next change.
+    ///
+    /// # Errors
+    /// The change is malformed, or is not part of a whole key.
+    pub fn add(&mut self, change: &Change) -> Result<(), &'static str> {
+        self.lifetime.add(change);
+        match change {
+            Change::Create(header, initial) => {
+                self.digest.deadline_ms = header.deadline_ms;
+                self.create(initial);
+            }
+            Change::Header(header) => self.digest.deadline_ms = header.deadline_ms,
+            Change::Fields(fields) => {
+                for field in fields {
+                    if self.lifetime.expires(field.deadline_ms) {
+                        continue;
+                    }
+                    self.put(Aspect::Value, [&field.name[..], &field.value], &[]);
+                    if let Some(deadline_ms) = field.deadline_ms {
+                        self.put(Aspect::Deadline, [&field.name[..]], &[deadline_ms]);
+                    }
+                }
+            }
+            Change::Members(members) => {
+                members.iter().for_each(|one| self.put(Aspect::Value, [&one[..]], &[]))
+            }
+            Change::Scores(scores) => {
+                for (member, score) in scores {
+                    // Adding zero turns -0 into 0, as Redis does in small sorted sets.
+                    self.put(Aspect::Value, [&member[..]], &[(score + 0.0).to_bits()]);
+                }
+            }
+            Change::Elements(elements) => self.append(elements),
+            Change::ListRun(run) => self.append(&run.elements().ok_or("a list is malformed")?),
+            Change::Block(block) => {
+                for (id, fields) in block.entries().ok_or("a block of stream entries is malformed")? {
+                    self.put(Aspect::Value, fields.iter().map(|field| &field[..]), &[id.ms, id.seq]);
+                }
+            }
+            Change::Stream(info) => self.stream = Some(*info),
+            other => return self.add_to_stream(other),
+        }
+        Ok(())
+    }
+
+    /// Returns the digest of the changes so far.
+    pub fn finish(mut self) -> Digest {
+        if let Some(info) = self.stream {
+            let (EntryId { ms, seq }, deleted) = (info.last_id, info.max_deleted_id);
+            self.put(Aspect::Value, [], &[ms, seq, info.retain_entries, info.retain_s.into()]);
+            self.put(Aspect::Counters, [], &[info.entries_added, deleted.ms, deleted.seq]);
+        }
+        if let Some(settings) = self.deduplication {
+            self.put(Aspect::Idempotence, [], &[settings.duration_s.into(), settings.maxsize.into()]);
+        }
+        Digest { expiring: self.lifetime.is_over(), ..self.digest }
+    }
+
+    fn create(&mut self, initial: &Initial) {
+        let kind = match initial {
+            Initial::String(value) => {
+                self.put(Aspect::Value, [&value[..]], &[]);
+                0
+            }
+            Initial::Stream => {
+                self.stream = Some(StreamInfo::default());
+                1
+            }
+            Initial::Hash => 2,
+            Initial::Set => 3,
+            Initial::SortedSet => 4,
+            Initial::List => 5,
+        };
+        self.put(Aspect::Type, [], &[kind]);
+    }
+
+    fn append(&mut self, elements: &[Bytes]) {
+        for element in elements {
+            self.put(Aspect::Value, [&element[..]], &[self.list_length]);
+            self.list_length += 1;
+        }
+    }
+
+    fn add_to_stream(&mut self, change: &Change) -> Result<(), &'static str> {
+        match change {
+            Change::Deduplication(settings) => self.deduplication = *settings,
+            Change::Remember { producer, records } => {
+                for record in records {
+                    self.put(
+                        Aspect::Idempotence,
+                        [&producer[..], &record.iid],
+                        &[record.id.ms, record.id.seq],
+                    );
+                }
+            }
+            Change::Group { name, last_delivered_id, entries_read, .. } => {
+                self.put(Aspect::Groups, [&name[..]], &[last_delivered_id.ms, last_delivered_id.seq]);
+                self.put(Aspect::Counters, [&name[..]], entries_read.as_slice());
+            }
+            Change::Consumers { group, consumers } => {
+                for consumer in consumers {
+                    let names = [&group[..], &consumer.name];
+                    self.put(Aspect::Groups, names, &[]);
+                    self.put(
+                        Aspect::Times,
+                        names,
+                        &[consumer.seen_ms, consumer.active_ms.unwrap_or(u64::MAX)],
+                    );
+                    self.consumers.insert((group.clone(), consumer.number), consumer.name.clone());
+                }
+            }
+            Change::Pending { group, entries } => {
+                for entry in entries {
+                    let name = |number| self.consumers.get(&(group.clone(), number)).cloned();
+                    let owner = entry.owner.map(|number| name(number).ok_or("a pending entry has no owner"));
+                    let owner = owner.transpose()?;
+                    let names = std::iter::once(&group[..]).chain(owner.as_deref());
+                    self.put(Aspect::Pending, names, &[entry.id.ms, entry.id.seq, entry.deliveries]);
+                    if owner.is_some() {
+                        self.put(
+                            Aspect::Times,
+                            [&group[..]],
+                            &[entry.id.ms, entry.id.seq, entry.delivered_ms],
+                        );
+                    }
+                }
+            }
+            _ => return Err("a key's fragments remove something"),
+        }
+        Ok(())
+    }
+
+    fn put<'a>(&mut self, aspect: Aspect, strings: impl IntoIterator<Item = &'a [u8]>, numbers: &[u64]) {
+        let mut hasher = SipHasher13::new();
+        hasher.write(&[numbers.len() as u8]);
+        numbers.iter().for_each(|number| hasher.write(&number.to_le_bytes()));
+        for string in strings {
+            hasher.write(&(string.len() as u64).to_le_bytes());
+            hasher.write(string);
+        }
+        let sum = &mut self.digest.sums[aspect as usize];
+        *sum = sum.wrapping_add(hasher.finish128().as_u128());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use weir_stream::transfer::{ConsumerInfo, EntryBlock, HashField, Header, PendingEntry};
+
+    fn digest(initial: Initial, deadline_ms: Option<u64>, changes: &[Change]) -> Digest {
+        let mut hasher = Hasher::new(100);
+        hasher.add(&Change::Create(Header { deadline_ms, version: changes.len() as u64 }, initial)).unwrap();
+        changes.iter().for_each(|change| hasher.add(change).unwrap());
+        hasher.finish()
+    }
+
+    fn strings(text: &'static str) -> Vec<Bytes> {
+        text.split(' ').map(Bytes::from).collect()
+    }
+
+    #[test]
+    fn order_matters_in_a_list_but_not_in_a_set() {
+        let list = |parts: &[_]| {
+            digest(
+                Initial::List,
+                None,
+                &parts.iter().map(|p| Change::Elements(strings(*p))).collect::<Vec<_>>(),
+            )
+        };
+        assert_eq!(list(&["a b c"]), list(&["a", "b c"]));
+        assert_eq!(list(&["a b c"]).differences(&list(&["b a c"])), [Aspect::Value]);
+        let set = |text| digest(Initial::Set, None, &[Change::Members(strings(text))]);
+        assert_eq!(set("a b c"), set("c a b"));
+        assert_eq!(set("a b c").differences(&list(&["a b c"])), [Aspect::Type]);
+    }
+
+    #[test]
+    fn streams_are_compared_by_entries_and_consumer_names() {
+        let stream = |blocks: &[&[u64]], number, deliveries| {
+            let entry = |ms: &u64| (EntryId::new(*ms, 0), vec!["f", "v"]);
+            let block = |ids: &&[u64]| EntryBlock::pack(&ids.iter().map(entry).collect::<Vec<_>>()).unwrap();
+            let mut changes: Vec<_> = blocks.iter().map(block).map(Change::Block).collect();
+            let consumers = vec![ConsumerInfo { name: "c".into(), number, seen_ms: 1, active_ms: None }];
+            let pending =
+                PendingEntry { id: EntryId::new(1, 0), owner: Some(number), delivered_ms: 1, deliveries };
+            changes.push(Change::Consumers { group: "g".into(), consumers });
+            changes.push(Change::Pending { group: "g".into(), entries: vec![pending] });
+            digest(Initial::Stream, None, &changes)
+        };
+        let original = stream(&[&[1, 2, 3]], 0, 1);
+        assert_eq!(original, stream(&[&[1], &[2, 3]], 7, 1));
+        assert_eq!(original.differences(&stream(&[&[1, 3]], 0, 2)), [Aspect::Value, Aspect::Pending]);
+    }
+
+    #[test]
+    fn what_expires_by_the_horizon_is_not_compared() {
+        let field =
+            |name: &'static str, deadline_ms| HashField { name: name.into(), value: "v".into(), deadline_ms };
+        let hash = |fields| digest(Initial::Hash, None, &[Change::Fields(fields)]);
+        let plain = hash(vec![field("a", None)]);
+        assert_eq!(plain, hash(vec![field("b", Some(100)), field("a", None)]));
+        assert_eq!(plain.differences(&hash(vec![field("a", Some(101))])), [Aspect::Deadline]);
+        let string = |value: &'static str, at| digest(Initial::String(value.into()), Some(at), &[]);
+        assert_eq!(string("a", 50).differences(&string("b", 60)), []);
+        assert_eq!(string("a", 500).differences(&string("a", 5000)), [Aspect::Deadline]);
+    }
+}

@@ -1,0 +1,164 @@
+//! The clones that open exports keep on this node.
+
+use super::{CHUNK_WEIGHT, PAUSE_MAX, ShardCut, no_leader};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{mpsc, oneshot};
+use weir_cluster::ShardId;
+use weir_env::time::{Duration, Instant, sleep_until, timeout_at};
+use weir_env::{Env, in_place};
+use weir_shard::ShardHandle;
+use weir_stream::transfer::{self, Slice};
+
+/// A clone keeps overwritten and deleted data in memory, so their number and idle time are bounded.
+const EXPORTS_MAX: usize = 4;
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Items that are freed between two yields.
+const FREE_BUDGET: usize = 1000;
+
+pub(super) struct Holder {
+    env: Env,
+    exports: Mutex<BTreeMap<u64, Export>>,
+}
+
+struct Export {
+    used: Instant,
+    shards: BTreeMap<ShardId, mpsc::Sender<Call>>,
+}
+
+/// What a clone's task is asked. The task exits when its sender is dropped.
+enum Call {
+    Resume(oneshot::Sender<bool>),
+    Read(u64, oneshot::Sender<Result<Option<Bytes>, String>>),
+}
+
+impl Holder {
+    pub(super) fn new(env: Env) -> Arc<Holder> {
+        Arc::new(Holder { env, exports: Mutex::default() })
+    }
+
+    /// Pauses the shard's writes, for at most [`PAUSE_MAX`], and clones it.
+    pub(super) async fn pause(self: &Arc<Self>, id: u64, shard: ShardHandle) -> Result<ShardCut, String> {
+        let (number, until) = (shard.id(), Instant::now() + PAUSE_MAX);
+        let (sender, mut calls) = mpsc::channel(1);
+        self.register(id, number, sender)?;
+        let paused = timeout_at(until, shard.pause_writes()).await;
+        let paused = paused.map_err(|_| format!("TRYAGAIN the writes of shard {} are too slow", number.0))?;
+        let (pause, machine) = paused.ok_or_else(|| no_leader(number))?;
+        let slots = machine.owned_slots();
+        let slice = machine.slice(&slots);
+        let stats = slice.stats();
+        let cut = ShardCut {
+            shard: number.0,
+            slots: slots.ranges().to_vec(),
+            time_ms: shard.now_ms(),
+            keys: stats.keys,
+            bytes: stats.memory_bytes,
+        };
+        let task = async move {
+            // Every other path drops the pause, which also resumes the writes.
+            let resumed = async {
+                let Some(Call::Resume(reply)) = calls.recv().await else { return false };
+                let current = pause.end().await;
+                reply.send(current).is_ok() && current
+            };
+            if timeout_at(until, resumed).await == Ok(true) {
+                serve_chunks(&slice, &mut calls).await;
+            }
+            drop(calls);
+            let mut garbage = slice.discard();
+            while garbage.drop_slice(FREE_BUDGET) {
+                tokio::task::yield_now().await;
+            }
+        };
+        self.env.spawn.spawn("export", Box::pin(task));
+        Ok(cut)
+    }
+
+    pub(super) async fn resume(&self, id: u64, shard: ShardId) -> Result<(), String> {
+        match self.ask(id, shard, Call::Resume).await {
+            Some(true) => Ok(()),
+            _ => Err(format!("TRYAGAIN shard {} changed its leader, or the cut took too long", shard.0)),
+        }
+    }
+
+    pub(super) async fn read(&self, id: u64, shard: ShardId, chunk: u64) -> Result<Option<Bytes>, String> {
+        self.touch(id);
+        self.ask(id, shard, |reply| Call::Read(chunk, reply)).await.unwrap_or_else(|| {
+            Err(format!(
+                "ERR the export of shard {} is gone, because its node restarted or it was idle for {} s: start again",
+                shard.0,
+                IDLE_MAX.as_secs()
+            ))
+        })
+    }
+
+    pub(super) fn touch(&self, id: u64) {
+        if let Some(export) = self.exports.lock().get_mut(&id) {
+            export.used = Instant::now();
+        }
+    }
+
+    pub(super) fn end(&self, id: u64) {
+        self.exports.lock().remove(&id);
+    }
+
+    fn register(self: &Arc<Self>, id: u64, shard: ShardId, sender: mpsc::Sender<Call>) -> Result<(), String> {
+        let mut exports = self.exports.lock();
+        // A cut that failed may have registered here after its coordinator ended it.
+        exports.retain(|_, export| export.shards.values().any(|sender| !sender.is_closed()));
+        if !exports.contains_key(&id) && exports.len() >= EXPORTS_MAX {
+            return Err(format!(
+                "ERR {EXPORTS_MAX} exports or backups are already running: wait for one to finish; an abandoned one \
+                 ends after {} s",
+                IDLE_MAX.as_secs()
+            ));
+        }
+        let export = exports.entry(id).or_insert_with(|| {
+            self.env.spawn.spawn("export-idle", Box::pin(end_when_idle(Arc::downgrade(self), id)));
+            Export { used: Instant::now(), shards: BTreeMap::new() }
+        });
+        export.shards.insert(shard, sender);
+        Ok(())
+    }
+
+    async fn ask<T>(
+        &self,
+        id: u64,
+        shard: ShardId,
+        call: impl FnOnce(oneshot::Sender<T>) -> Call,
+    ) -> Option<T> {
+        let sender = self.exports.lock().get(&id)?.shards.get(&shard)?.clone();
+        let (reply, replied) = oneshot::channel();
+        sender.send(call(reply)).await.ok()?;
+        replied.await.ok()
+    }
+}
+
+async fn end_when_idle(holder: Weak<Holder>, id: u64) {
+    let deadline = || Some(holder.upgrade()?.exports.lock().get(&id)?.used + IDLE_MAX);
+    while let Some(deadline) = deadline().filter(|deadline| *deadline > Instant::now()) {
+        sleep_until(deadline).await;
+    }
+    if let Some(holder) = holder.upgrade() {
+        holder.end(id);
+    }
+}
+
+/// Keeps the latest chunk, in case its reply is lost.
+async fn serve_chunks(slice: &Slice, calls: &mut mpsc::Receiver<Call>) {
+    let mut chunks = slice.chunks(CHUNK_WEIGHT).fuse();
+    let (mut next, mut latest) = (0, None);
+    while let Some(Call::Read(number, reply)) = calls.recv().await {
+        if number == next {
+            latest = in_place(|| chunks.next().map(|chunk| Bytes::from(transfer::encode(&chunk))));
+            next += 1;
+        }
+        let _ = reply.send(match next.checked_sub(1) == Some(number) {
+            true => Ok(latest.clone()),
+            false => Err(format!("ERR chunks must be read in order, and the next is {next}")),
+        });
+    }
+}

@@ -1,0 +1,316 @@
+//! `WEIR EXPORT`: one consistent cut of all shards, read in chunks.
+//!
+//! Any node coordinates. It pauses the writes of every shard at its leader, which clones its state, and then resumes
+//! them. If no leader changed and no pause expired in between, all clones were current at one instant. Each clone stays
+//! on the node that made it until the export ends or goes idle.
+
+mod holder;
+
+use crate::digest::{Digest, Hasher};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use holder::Holder;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use weir_cluster::ShardId;
+use weir_cluster::acl::directory::Directory;
+use weir_cluster::acl::user::User;
+use weir_cluster::functions::Libraries;
+use weir_cluster::level::Feature;
+use weir_cluster::rpc::Rpc;
+use weir_cluster::topology::Topology;
+use weir_env::time::Duration;
+use weir_env::{BoxFuture, Env, in_place};
+use weir_raft::{NodeId, Peers};
+use weir_shard::Shards;
+use weir_stream::transfer::SlotSet;
+use weir_stream::{Machine, SlotRange};
+
+/// The weight of a chunk of fragments.
+pub const CHUNK_WEIGHT: usize = 1 << 20;
+/// The longest that a cut delays a shard's writes.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// For calls that encode or hash a key of any size. A dead peer's connection fails much earlier.
+const WORK_TIMEOUT: Duration = Duration::from_secs(600);
+/// The first byte of every message.
+const VERSION: u8 = 1;
+
+/// The cluster at one instant, apart from its keys.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Cut {
+    /// The cluster's ID.
+    pub cluster_id: String,
+    /// Their slots partition all slots.
+    pub shards: Vec<ShardCut>,
+    /// As ACL LIST shows them.
+    pub users: BTreeMap<Vec<u8>, User>,
+    /// The function libraries.
+    pub libraries: Libraries,
+}
+
+/// One shard of a [`Cut`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ShardCut {
+    /// Its number.
+    pub shard: u32,
+    /// The slots that it served.
+    pub slots: Vec<SlotRange>,
+    /// Its clock, in Unix milliseconds. Its chunks may hold keys with an earlier deadline.
+    pub time_ms: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The memory of its keys and values.
+    pub bytes: u64,
+}
+
+/// The reply to `WEIR EXPORT OPEN`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Opened {
+    /// Names the export in later calls.
+    pub id: u64,
+    /// What was exported.
+    pub cut: Cut,
+    /// For each shard, the number and name of the node that has its clone.
+    pub holders: BTreeMap<u32, (NodeId, String)>,
+}
+
+/// The messages of [`Rpc::Export`]. Errors are error replies for the client.
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// Returns a [`ShardCut`].
+    Pause {
+        id: u64,
+        shard: ShardId,
+    },
+    /// Fails unless the clone is still current.
+    Resume {
+        id: u64,
+        shard: ShardId,
+    },
+    /// Returns an encoded chunk, or `None` after the last.
+    Read {
+        id: u64,
+        shard: ShardId,
+        chunk: u64,
+    },
+    Touch {
+        id: u64,
+    },
+    End {
+        id: u64,
+    },
+    /// Returns an `Option<Digest>` for each key.
+    Digest {
+        shard: ShardId,
+        horizon_ms: u64,
+        keys: Vec<Bytes>,
+    },
+}
+
+/// Coordinates exports, and keeps the clones of the shards that this node led at their cuts.
+///
+/// All errors are complete error replies. Those that start with `TRYAGAIN` are transient.
+pub struct Exports {
+    env: Env,
+    peers: Peers,
+    topology: Topology,
+    shards: Shards,
+    acl: Arc<Directory>,
+    holder: Arc<Holder>,
+}
+
+impl Exports {
+    /// Starts no task: an export's tasks end with it.
+    pub fn new(env: Env, peers: Peers, topology: Topology, shards: Shards, acl: Arc<Directory>) -> Self {
+        Exports { holder: Holder::new(env.clone()), env, peers, topology, shards, acl }
+    }
+
+    /// Makes a cut.
+    ///
+    /// # Errors
+    /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open.
+    pub async fn open(&self) -> Result<Opened, String> {
+        let (id, map) = (self.env.rng.u64() >> 1, self.topology.map());
+        let leaders = map.shards.iter().map(|shard| Ok((shard.id, self.leader(shard.id)?)));
+        let leaders: Vec<(ShardId, NodeId)> = leaders.collect::<Result<_, String>>()?;
+        match self.cut(id, &leaders).await {
+            Ok(cut) => {
+                let name = |node| map.node(node).map(|node| node.name.clone()).unwrap_or_default();
+                let holders = leaders.iter().map(|(shard, node)| (shard.0, (*node, name(*node)))).collect();
+                Ok(Opened { id, cut, holders })
+            }
+            Err(error) => {
+                self.end(id).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns a chunk of a shard from the node that has its clone, or `None` after the last. Chunks are read in order,
+    /// from 0, and the latest can be read again.
+    ///
+    /// # Errors
+    /// The export has ended, the chunk is out of order, or the node cannot be reached.
+    pub async fn read(
+        &self,
+        id: u64,
+        shard: ShardId,
+        node: NodeId,
+        chunk: u64,
+    ) -> Result<Option<Bytes>, String> {
+        self.call(node, Request::Read { id, shard, chunk }).await
+    }
+
+    /// Restarts an export's idle timer.
+    pub async fn touch(&self, id: u64) {
+        self.broadcast(|| Request::Touch { id }).await;
+    }
+
+    /// Frees an export's clones.
+    pub async fn end(&self, id: u64) {
+        self.broadcast(|| Request::End { id }).await;
+    }
+
+    /// Returns the digest of each key that exists, from the shard's leader. See [`Hasher::new`] for `horizon_ms`.
+    ///
+    /// # Errors
+    /// The shard has no leader, or does not serve one of the keys.
+    pub async fn digests(
+        &self,
+        shard: ShardId,
+        horizon_ms: u64,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Option<Digest>>, String> {
+        self.call(self.leader(shard)?, Request::Digest { shard, horizon_ms, keys }).await
+    }
+
+    /// Handles [`Rpc::Export`] from a verified member.
+    ///
+    /// # Errors
+    /// The request is malformed or failed.
+    pub fn serve<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move {
+            self.topology
+                .map()
+                .level()
+                .require(Feature::DataMovement)
+                .map_err(|why| format!("TRYAGAIN {why}"))?;
+            let replica = |shard| self.shards.get(shard).ok_or_else(|| no_leader(shard));
+            Ok(match decode(payload)? {
+                Request::Pause { id, shard } => encode(&self.holder.pause(id, replica(shard)?).await?),
+                Request::Resume { id, shard } => encode(&self.holder.resume(id, shard).await?),
+                Request::Read { id, shard, chunk } => encode(&self.holder.read(id, shard, chunk).await?),
+                Request::Touch { id } => encode(&self.holder.touch(id)),
+                Request::End { id } => encode(&self.holder.end(id)),
+                Request::Digest { shard, horizon_ms, keys } => {
+                    let machine = replica(shard)?.clone_as_leader().await.ok_or_else(|| no_leader(shard))?;
+                    encode(&in_place(move || digests(&machine, horizon_ms, &keys))?)
+                }
+            })
+        })
+    }
+
+    async fn cut(&self, id: u64, leaders: &[(ShardId, NodeId)]) -> Result<Cut, String> {
+        let pauses = leaders.iter().map(|&(shard, node)| self.call(node, Request::Pause { id, shard }));
+        let shards: Vec<ShardCut> = futures_util::future::try_join_all(pauses).await?;
+        let map = self.topology.map();
+        let resumes =
+            leaders.iter().map(|&(shard, node)| self.call::<()>(node, Request::Resume { id, shard }));
+        join_all(resumes).await.into_iter().collect::<Result<(), String>>()?;
+        if !partition_all_slots(shards.iter().map(|shard| SlotSet::new(shard.slots.clone()))) {
+            return Err("TRYAGAIN slots were changing their owner during the cut".to_owned());
+        }
+        Ok(Cut {
+            cluster_id: map.cluster_id.clone(),
+            shards,
+            users: map.users.list(self.acl.required()),
+            libraries: map.functions.libraries().clone(),
+        })
+    }
+
+    fn leader(&self, shard: ShardId) -> Result<NodeId, String> {
+        self.topology.view().live_leader(shard).map(|node| node.number).ok_or_else(|| no_leader(shard))
+    }
+
+    async fn broadcast(&self, request: impl Fn() -> Request) {
+        let view = self.topology.view();
+        let nodes = view.map.nodes.iter().filter(|node| view.reachable(node.number));
+        join_all(nodes.map(|node| self.call::<()>(node.number, request()))).await;
+    }
+
+    async fn call<T: DeserializeOwned>(&self, node: NodeId, request: Request) -> Result<T, String> {
+        let (kind, payload) = (Rpc::Export.number(), encode(&request));
+        if node == self.topology.view().me {
+            return decode(&self.serve(&payload).await?);
+        }
+        let reply = match request {
+            Request::Read { .. } | Request::Digest { .. } => {
+                self.peers.call_work(node, kind, payload, WORK_TIMEOUT).await
+            }
+            _ => self.peers.call(node, kind, payload, CALL_TIMEOUT).await,
+        };
+        match reply {
+            Ok(reply) => decode(&reply),
+            Err(weir_raft::Error::Remote { reason, .. })
+                if reason.starts_with("ERR ") || reason.starts_with("TRYAGAIN ") =>
+            {
+                Err(reason)
+            }
+            Err(error) => {
+                let map = self.topology.map();
+                let name = map.node(node).map_or("a removed node", |node| &node.name);
+                Err(format!("TRYAGAIN no reply from {name}: {error}"))
+            }
+        }
+    }
+}
+
+/// Whether every slot is in exactly one of the sets.
+pub fn partition_all_slots(sets: impl IntoIterator<Item = SlotSet>) -> bool {
+    let mut seen = SlotSet::new(Vec::new());
+    for set in sets {
+        if seen.overlaps(&set) {
+            return false;
+        }
+        seen = seen.with(&set);
+    }
+    seen.covers(&SlotSet::all())
+}
+
+/// Encodes a message or a binary reply: a version byte, then postcard.
+pub fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_extend(value, vec![VERSION]).expect("plain data always encodes").into()
+}
+
+/// Reads the result of [`encode`].
+///
+/// # Errors
+/// The bytes are malformed or from another version.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let value = bytes.strip_prefix(&[VERSION]).and_then(|rest| postcard::from_bytes(rest).ok());
+    value.ok_or_else(|| "ERR unreadable message: use the same version of weir as the cluster".to_owned())
+}
+
+fn digests(machine: &Machine, horizon_ms: u64, keys: &[Bytes]) -> Result<Vec<Option<Digest>>, String> {
+    let digest = |key: &Bytes| {
+        if !machine.owns(weir_stream::key_slot(key)) {
+            return Err(
+                "ERR slots have moved to another shard: run the command again after the migration".to_owned()
+            );
+        }
+        let Some(slice) = machine.slice_of_key(key) else { return Ok(None) };
+        let mut hasher = Hasher::new(horizon_ms);
+        for change in slice.chunks(CHUNK_WEIGHT).flatten().flat_map(|fragment| fragment.changes) {
+            hasher.add(&change).map_err(|why| format!("ERR {why}"))?;
+        }
+        Ok(Some(hasher.finish()))
+    };
+    keys.iter().map(digest).collect()
+}
+
+fn no_leader(shard: ShardId) -> String {
+    format!("TRYAGAIN shard {} has no leader", shard.0)
+}

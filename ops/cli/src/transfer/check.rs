@@ -1,0 +1,236 @@
+//! Compares a source's keys with the cluster's, by digest.
+
+use super::lanes::{Job, Lanes, Sink, starts_key, withdraws_key};
+use super::link::{LONG_TIMEOUT, Link, Prefer, Request};
+use super::target::{Target, typed};
+use crate::terminal::printable;
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use serde::Serialize;
+use std::fmt;
+use tokio::sync::{mpsc, oneshot};
+use weir_env::Env;
+use weir_migration::digest::{Aspect, Digest, Hasher, Lifetime};
+use weir_stream::transfer::Fragment;
+
+const EXAMPLES_MAX: usize = 20;
+/// Longer names are cut short in examples.
+const NAME_BYTES_MAX: usize = 200;
+/// What expires this soon is not compared: the cluster may remove it during the request.
+const HORIZON_MS: u64 = 2000;
+
+/// Compares each pushed key with the cluster's key of the same name, and changes nothing.
+pub(crate) struct Check(Lanes<oneshot::Sender<Comparison>>);
+
+/// Counts of the source's keys.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Comparison {
+    pub(crate) missing: u64,
+    /// Not in the cluster, but expired or about to.
+    pub(crate) expired: u64,
+    pub(crate) identical: u64,
+    pub(crate) different: u64,
+    pub(crate) missing_examples: Vec<String>,
+    pub(crate) differences: Vec<Difference>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Difference {
+    pub(crate) key: String,
+    pub(crate) aspects: Vec<Aspect>,
+}
+
+/// What a load does with a key that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Existing {
+    Refuse,
+    /// Skips it if it is identical, and otherwise fails.
+    Keep,
+    Replace,
+}
+
+impl Check {
+    pub(crate) async fn open(target: &Target, ignored: &[Aspect]) -> Result<Check> {
+        let (layout, mut workers) = (target.layout().await?, Vec::new());
+        for &shard in target.shards() {
+            let matcher = Matcher::new(shard, target.keys_in(shard).await? == 0, ignored);
+            workers.push((matcher, target.link(Prefer::LeaderOf(shard))));
+        }
+        Ok(Check(Lanes::new(layout, workers, compare)))
+    }
+
+    pub(crate) async fn finish(mut self) -> Result<Comparison> {
+        let mut total = Comparison::default();
+        for part in self.0.ask(|_, reply| reply).await? {
+            total.missing += part.missing;
+            total.expired += part.expired;
+            total.identical += part.identical;
+            total.different += part.different;
+            total.missing_examples.extend(part.missing_examples);
+            total.differences.extend(part.differences);
+        }
+        total.missing_examples.sort();
+        total.missing_examples.truncate(EXAMPLES_MAX);
+        total.differences.sort_by(|a, b| a.key.cmp(&b.key));
+        total.differences.truncate(EXAMPLES_MAX);
+        Ok(total)
+    }
+}
+
+impl Sink for Check {
+    async fn push(&mut self, fragment: Fragment) -> Result<()> {
+        self.0.push(fragment).await
+    }
+}
+
+async fn compare(
+    (mut matcher, mut link): (Matcher, Link),
+    mut jobs: mpsc::Receiver<Job<oneshot::Sender<Comparison>>>,
+) -> Result<()> {
+    while let Some(job) = jobs.recv().await {
+        match job {
+            Job::Batch { fragments, complete } => {
+                drop(matcher.missing(&mut link, fragments, complete).await?)
+            }
+            Job::Other(reply) => drop(reply.send(std::mem::take(&mut matcher.comparison))),
+        }
+    }
+    Ok(())
+}
+
+impl Comparison {
+    /// The rule that import and restore share: only `replace` overwrites a key, and identical keys are no conflict.
+    pub(crate) fn decide(&self, replace: bool) -> Result<Existing> {
+        if replace {
+            return Ok(Existing::Replace);
+        }
+        if self.different > 0 {
+            let examples: Vec<_> = self.differences.iter().map(|one| format!("\n  {one}")).collect();
+            let keys = if self.different == 1 { "key exists" } else { "keys exist" };
+            bail!(
+                "nothing was changed: {} {keys} in the cluster with other contents; pass --replace to overwrite{}",
+                self.different,
+                examples.concat()
+            );
+        }
+        Ok(if self.identical > 0 { Existing::Keep } else { Existing::Refuse })
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let aspects: Vec<_> = self.aspects.iter().map(Aspect::to_string).collect();
+        write!(f, "{} ({})", self.key, aspects.join(", "))
+    }
+}
+
+/// Compares the keys of one shard.
+pub(super) struct Matcher {
+    shard: u32,
+    shard_is_empty: bool,
+    ignored: Vec<Aspect>,
+    env: Env,
+    current: Option<(Bytes, Found)>,
+    pub(super) comparison: Comparison,
+}
+
+enum Found {
+    No(Lifetime),
+    Yes(Box<(Digest, Hasher)>),
+}
+
+impl Matcher {
+    pub(super) fn new(shard: u32, shard_is_empty: bool, ignored: &[Aspect]) -> Matcher {
+        let (ignored, comparison) = (ignored.to_vec(), Comparison::default());
+        Matcher { shard, shard_is_empty, ignored, env: Env::system(), current: None, comparison }
+    }
+
+    /// Compares a batch, and returns the fragments of the keys that the shard lacks.
+    pub(super) async fn missing(
+        &mut self,
+        link: &mut Link,
+        fragments: Vec<Fragment>,
+        complete: bool,
+    ) -> Result<Vec<Fragment>> {
+        let horizon_ms = self.env.clock.wall_ms() + HORIZON_MS;
+        let mut digests = self.digests(link, &fragments, horizon_ms).await?.into_iter();
+        let mut missing = Vec::new();
+        for fragment in fragments {
+            if starts_key(&fragment) {
+                self.finish_key();
+                let found = match digests.next().flatten() {
+                    Some(digest) => Found::Yes(Box::new((digest, Hasher::new(horizon_ms)))),
+                    None => Found::No(Lifetime::new(horizon_ms)),
+                };
+                self.current = Some((fragment.key.clone(), found));
+            }
+            let withdrawn = withdraws_key(&fragment);
+            match &mut self.current {
+                Some((_, Found::No(lifetime))) => {
+                    fragment.changes.iter().for_each(|change| lifetime.add(change));
+                    missing.push(fragment);
+                }
+                Some((key, Found::Yes(both))) if !withdrawn => {
+                    if let Err(why) = fragment.changes.iter().try_for_each(|change| both.1.add(change)) {
+                        bail!("the source's key {} is damaged: {why}", name(key));
+                    }
+                }
+                _ => {}
+            }
+            self.current.take_if(|_| withdrawn);
+        }
+        if complete {
+            self.finish_key();
+        }
+        Ok(missing)
+    }
+
+    async fn digests(
+        &self,
+        link: &mut Link,
+        batch: &[Fragment],
+        horizon_ms: u64,
+    ) -> Result<Vec<Option<Digest>>> {
+        let keys: Vec<&[u8]> = batch.iter().filter(|one| starts_key(one)).map(|one| &one.key[..]).collect();
+        if self.shard_is_empty || keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::new(&format!("WEIR LOAD DIGEST {} {horizon_ms}", self.shard), keys);
+        let reply: Bytes = typed(link.call(&request, LONG_TIMEOUT).await?)?;
+        weir_migration::export::decode(&reply).map_err(anyhow::Error::msg)
+    }
+
+    fn finish_key(&mut self) {
+        let counts = &mut self.comparison;
+        match self.current.take() {
+            None => {}
+            Some((_, Found::No(lifetime))) if lifetime.is_over() => counts.expired += 1,
+            Some((key, Found::No(_))) => {
+                counts.missing += 1;
+                if counts.missing_examples.len() < EXAMPLES_MAX {
+                    counts.missing_examples.push(name(&key));
+                }
+            }
+            Some((key, Found::Yes(both))) => {
+                let (theirs, ours) = *both;
+                let mut aspects = ours.finish().differences(&theirs);
+                aspects.retain(|aspect| !self.ignored.contains(aspect));
+                if aspects.is_empty() {
+                    counts.identical += 1;
+                    return;
+                }
+                counts.different += 1;
+                if counts.differences.len() < EXAMPLES_MAX {
+                    counts.differences.push(Difference { key: name(&key), aspects });
+                }
+            }
+        }
+    }
+}
+
+fn name(key: &[u8]) -> String {
+    match key.split_at_checked(NAME_BYTES_MAX) {
+        Some((start, [_, ..])) => format!("{}...", printable(start)),
+        _ => printable(key),
+    }
+}

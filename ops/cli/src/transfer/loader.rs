@@ -1,0 +1,247 @@
+//! Writes keys into every shard through its log. Each step has a sequence number, so a retry is applied once.
+
+use super::check::{Existing, Matcher};
+use super::lanes::{Job, Lanes, Sink, starts_key, withdraws_key};
+use super::link::{Link, Prefer, REQUEST_TIMEOUT, Request};
+use super::target::{Layout, Target, typed};
+use crate::connection::Failure;
+use crate::terminal::{note, printable};
+use anyhow::{Result, anyhow, bail};
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use serde::Serialize;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use weir_env::time::{Instant, timeout};
+use weir_migration::digest::Aspect;
+use weir_resp::Value;
+use weir_stream::transfer::{self, Fragment, LOAD_IDLE_MS_MAX};
+
+const KEEP_ALIVE: Duration = Duration::from_millis(LOAD_IDLE_MS_MAX / 6);
+
+pub(crate) struct LoadOptions {
+    pub(crate) existing: Existing,
+    /// Nothing in the cluster expires until the load ends.
+    pub(crate) pause_expiry: bool,
+    /// What [`Existing::Keep`] does not compare.
+    pub(crate) ignored: &'static [Aspect],
+}
+
+impl LoadOptions {
+    pub(crate) fn new(existing: Existing) -> LoadOptions {
+        LoadOptions { existing, pause_expiry: false, ignored: Aspect::VOLATILE }
+    }
+}
+
+#[derive(Debug, Default, Clone, Copy, Serialize)]
+pub(crate) struct Loaded {
+    pub(crate) keys: u64,
+    /// Keys that the cluster already had, with the same contents.
+    pub(crate) skipped: u64,
+    /// The size of the encoded fragments.
+    pub(crate) bytes: u64,
+}
+
+/// A Redis command for [`Loader::run`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Write {
+    /// The time at which it runs, in Unix milliseconds.
+    pub(crate) time_ms: u64,
+    pub(crate) args: Vec<Bytes>,
+}
+
+/// An open load on every shard. Use it inside [`Target::guard`], which ends the loads after a failure.
+pub(crate) struct Loader {
+    target: Target,
+    id: u64,
+    lanes: Lanes<Message>,
+}
+
+enum Message {
+    Totals(oneshot::Sender<Loaded>),
+    Run(Vec<Write>, oneshot::Sender<Vec<(Write, String)>>),
+}
+
+impl Loader {
+    pub(crate) async fn open(target: &Target, options: LoadOptions) -> Result<Loader> {
+        let id = weir_env::Env::system().rng.u64() >> 1;
+        let opening = target.shards().iter().map(async |&shard| {
+            target.end_later(&end_command(shard, id));
+            let mut worker = Worker {
+                link: target.link(Prefer::LeaderOf(shard)),
+                shard,
+                id,
+                sequence: 0,
+                matcher: (options.existing == Existing::Keep)
+                    .then(|| Matcher::new(shard, false, options.ignored)),
+                replace: options.existing == Existing::Replace,
+                has_staged: false,
+                loaded: Loaded::default(),
+            };
+            let slots = worker.step("OPEN", options.pause_expiry.then_some(&b"PAUSEEXPIRY"[..])).await?;
+            anyhow::Ok((worker, slots))
+        });
+        let (workers, slots) = try_join_all(opening).await?.into_iter().unzip();
+        Ok(Loader { target: target.clone(), id, lanes: Lanes::new(Layout::of(slots)?, workers, Worker::run) })
+    }
+
+    /// Makes all pushed keys visible, and returns the totals so far. The load stays open.
+    pub(crate) async fn flush(&mut self) -> Result<Loaded> {
+        let parts = self.lanes.ask(|_, reply| Message::Totals(reply)).await?;
+        let sum = |of: fn(&Loaded) -> u64| parts.iter().map(of).sum();
+        Ok(Loaded { keys: sum(|p| p.keys), skipped: sum(|p| p.skipped), bytes: sum(|p| p.bytes) })
+    }
+
+    /// Makes all pushed keys visible, and ends the load.
+    pub(crate) async fn finish(mut self) -> Result<Loaded> {
+        let loaded = self.flush().await?;
+        drop(self.lanes);
+        let commands: Vec<_> =
+            self.target.shards().iter().map(|shard| end_command(*shard, self.id)).collect();
+        if join_all(commands.iter().map(|command| self.target.end(command))).await.contains(&false) {
+            note(&format!(
+                "all data was written, but a shard keeps the load open for {} s",
+                LOAD_IDLE_MS_MAX / 1000
+            ));
+        }
+        Ok(loaded)
+    }
+
+    /// The number of lists that [`Loader::run`] takes.
+    pub(crate) fn lanes(&self) -> usize {
+        self.lanes.len()
+    }
+
+    /// The list of [`Loader::run`] in which commands on `key` belong.
+    pub(crate) fn lane_of(&self, key: &[u8]) -> usize {
+        self.lanes.layout.lane_of(key)
+    }
+
+    /// Applies each list exactly once, as one log entry of its shard. Returns the commands that failed, with their errors.
+    pub(crate) async fn run(&mut self, mut writes: Vec<Vec<Write>>) -> Result<Vec<(Write, String)>> {
+        Ok(self
+            .lanes
+            .ask(|lane, reply| Message::Run(std::mem::take(&mut writes[lane]), reply))
+            .await?
+            .concat())
+    }
+
+    /// Waits until the load fails in the background.
+    pub(crate) async fn failure(&mut self) -> anyhow::Error {
+        self.lanes.failure().await
+    }
+}
+
+impl Sink for Loader {
+    async fn push(&mut self, fragment: Fragment) -> Result<()> {
+        self.lanes.push(fragment).await
+    }
+}
+
+fn end_command(shard: u32, id: u64) -> String {
+    format!("WEIR LOAD END {shard} {id}")
+}
+
+/// The load of one shard.
+struct Worker {
+    link: Link,
+    shard: u32,
+    id: u64,
+    sequence: u64,
+    /// Set for [`Existing::Keep`].
+    matcher: Option<Matcher>,
+    replace: bool,
+    has_staged: bool,
+    loaded: Loaded,
+}
+
+impl Worker {
+    async fn run(mut self, mut jobs: mpsc::Receiver<Job<Message>>) -> Result<()> {
+        let mut keep_alive_at = Instant::now() + KEEP_ALIVE;
+        loop {
+            let sequence = self.sequence;
+            let wait = keep_alive_at.saturating_duration_since(Instant::now());
+            // The clock is checked first, because a run of skipped keys or empty lists sends no step.
+            match if wait.is_zero() { None } else { timeout(wait, jobs.recv()).await.ok() } {
+                None => drop(self.step("STAGE", [&transfer::encode(&[])[..]]).await?),
+                Some(None) => return Ok(()),
+                Some(Some(Job::Batch { fragments, complete })) => self.load(fragments, complete).await?,
+                Some(Some(Job::Other(Message::Totals(reply)))) => drop(reply.send(self.loaded)),
+                Some(Some(Job::Other(Message::Run(writes, reply)))) => {
+                    drop(reply.send(self.apply(writes).await?))
+                }
+            }
+            if self.sequence != sequence {
+                keep_alive_at = Instant::now() + KEEP_ALIVE;
+            }
+        }
+    }
+
+    async fn load(&mut self, mut fragments: Vec<Fragment>, complete: bool) -> Result<()> {
+        if let Some(matcher) = &mut self.matcher {
+            fragments = matcher.missing(&mut self.link, fragments, complete).await?;
+            if let Some(difference) = matcher.comparison.differences.first() {
+                bail!("{difference} was changed in the cluster after the check: {CONFLICT_REMEDY}");
+            }
+            self.loaded.skipped = matcher.comparison.identical;
+        }
+        if !fragments.is_empty() {
+            let count = |is: fn(&Fragment) -> bool| fragments.iter().filter(|one| is(one)).count() as u64;
+            self.loaded.keys = (self.loaded.keys + count(starts_key)).saturating_sub(count(withdraws_key));
+            let bytes = transfer::encode(&fragments);
+            drop(fragments);
+            self.step("STAGE", [&bytes[..]]).await?;
+            self.loaded.bytes += bytes.len() as u64;
+            self.has_staged = true;
+        }
+        if complete && std::mem::take(&mut self.has_staged) {
+            self.step("MERGE", self.replace.then_some(&b"REPLACE"[..])).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, writes: Vec<Write>) -> Result<Vec<(Write, String)>> {
+        if writes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let heads: Vec<_> =
+            writes.iter().map(|one| [one.time_ms.to_string(), one.args.len().to_string()]).collect();
+        let mut args: Vec<&[u8]> = Vec::new();
+        for (head, write) in heads.iter().zip(&writes) {
+            args.extend(head.iter().map(String::as_bytes));
+            args.extend(write.args.iter().map(|arg| &arg[..]));
+        }
+        let errors: Vec<Value> = typed(self.step("RUN", args).await?)?;
+        let failed = |pair: &[Value]| {
+            let write = writes.get(typed::<u64>(pair[0].clone())? as usize);
+            let text: Bytes = typed(pair[1].clone())?;
+            Ok((write.ok_or_else(|| anyhow!("invalid position in a reply"))?.clone(), printable(&text)))
+        };
+        errors.chunks_exact(2).map(failed).collect()
+    }
+
+    async fn step<'a>(&mut self, verb: &str, args: impl IntoIterator<Item = &'a [u8]>) -> Result<Value> {
+        let words = format!("WEIR LOAD {verb} {} {} {}", self.shard, self.id, self.sequence);
+        let request = Request::new(&words, args.into_iter().map(|arg| -> &[u8] { arg }));
+        let reply =
+            self.link.call(&request, REQUEST_TIMEOUT).await.map_err(|failure| self.explain(&failure))?;
+        self.sequence += 1;
+        Ok(reply)
+    }
+
+    fn explain(&self, failure: &Failure) -> anyhow::Error {
+        let text = printable(failure.to_string().as_bytes());
+        let remedy = match text.split(' ').next() {
+            Some("BUSYKEY") => {
+                format!(" A key was created in the cluster after the check: {CONFLICT_REMEDY}")
+            }
+            Some("OOM") => {
+                " Free memory or disk space, or raise maxmemory, then run the command again".to_owned()
+            }
+            _ => String::new(),
+        };
+        anyhow!("shard {}: {text}{remedy}", self.shard)
+    }
+}
+
+const CONFLICT_REMEDY: &str = "stop its writer, then run the command again with --replace";

@@ -1,0 +1,21 @@
+//! Moves keys into and out of a running cluster, with `WEIR LOAD` and `WEIR EXPORT`.
+//!
+//! Import and restore read their source twice. A [`Check`] compares it with the cluster and changes nothing;
+//! [`Comparison::decide`] refuses conflicts; then a [`Loader`] writes. Backup and export read an [`Exporter`].
+
+mod check;
+mod exporter;
+mod lanes;
+mod link;
+mod loader;
+mod target;
+mod throughput;
+
+pub(crate) use check::{Check, Comparison, Existing};
+pub(crate) use exporter::{Chunks, Exporter};
+pub(crate) use lanes::{Sink, starts_key};
+pub(crate) use loader::{LoadOptions, Loaded, Loader, Write};
+pub(crate) use target::Target;
+pub(crate) use throughput::Throughput;
+pub(crate) use weir_migration::digest::Aspect;
+pub(crate) use weir_migration::export::{Cut, ShardCut};

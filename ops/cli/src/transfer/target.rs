@@ -1,0 +1,197 @@
+//! The cluster that keys move into or out of.
+
+use super::link::{Link, Prefer, REQUEST_TIMEOUT, Request, Route, address_of};
+use crate::connection::Connector;
+use crate::endpoint::Endpoint;
+use crate::session::Session;
+use anyhow::{Context, Result, anyhow, ensure};
+use bytes::Bytes;
+use clap::ArgMatches;
+use futures_util::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use weir_client::FromValue;
+use weir_cluster::level::{Feature, Level};
+use weir_env::time::timeout;
+use weir_migration::export::partition_all_slots;
+use weir_resp::Value;
+use weir_stream::transfer::SlotSet;
+use weir_stream::{SLOT_COUNT, Slot, SlotRange, key_slot};
+
+/// After this long, what is still open is left to the cluster's idle timeouts.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+const EXISTS_KEYS_MAX: usize = 1000;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Target(Arc<Inner>);
+
+struct Inner {
+    route: Arc<Route>,
+    shards: Vec<u32>,
+    /// For requests that belong to no shard.
+    link: tokio::sync::Mutex<Link>,
+    /// The commands that end the open loads and exports.
+    cleanups: Mutex<BTreeSet<String>>,
+    /// Gets the next interruption, in place of [`Target::guard`].
+    claim: Mutex<Option<oneshot::Sender<()>>>,
+}
+
+/// Which shard serves each slot.
+#[derive(PartialEq, Eq)]
+pub(super) struct Layout(Vec<u16>);
+
+impl Target {
+    pub(crate) async fn connect(matches: &ArgMatches) -> Result<Target> {
+        let status = Session::new(matches)?.status().await?;
+        Level(status.level).require(Feature::DataMovement).map_err(anyhow::Error::msg)?;
+        let connector = Connector::new(Endpoint::from_flags(matches)?)?;
+        let mut addresses = vec![connector.endpoint.address.clone()];
+        addresses.extend(status.nodes.iter().map(|node| address_of(&connector, node).clone()));
+        let route = Arc::new(Route { connector, cluster_id: status.cluster_id, addresses });
+        Ok(Target(Arc::new(Inner {
+            link: Link::new(route.clone(), Prefer::Any).into(),
+            route,
+            shards: status.shards.iter().filter_map(|group| group.shard).collect(),
+            cleanups: Mutex::default(),
+            claim: Mutex::default(),
+        })))
+    }
+
+    pub(crate) fn cluster_id(&self) -> &str {
+        &self.0.route.cluster_id
+    }
+
+    /// Runs `work` until it returns or the process is interrupted, then ends the loads and exports that are still open.
+    pub(crate) async fn guard<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let (mut interrupt, mut terminate) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut work = Box::pin(work);
+        let result = loop {
+            tokio::select! {
+                result = &mut work => break result,
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            if self.0.claim.lock().take().is_none_or(|claim| claim.send(()).is_err()) {
+                break Err(anyhow!("interrupted before the command was complete"));
+            }
+        };
+        drop(work);
+        let open = self.0.cleanups.lock().clone();
+        join_all(open.iter().map(|command| self.end(command))).await;
+        result
+    }
+
+    /// The next Ctrl-C or SIGTERM completes the result instead of interrupting [`Target::guard`].
+    pub(crate) fn claim_interrupt(&self) -> oneshot::Receiver<()> {
+        let (claim, interrupted) = oneshot::channel();
+        *self.0.claim.lock() = Some(claim);
+        interrupted
+    }
+
+    /// Sends a command without keys that is safe to repeat.
+    pub(crate) async fn call<A: AsRef<[u8]>>(&self, command: &[A]) -> Result<Value> {
+        self.ask(&Request::new("", command.iter().map(AsRef::as_ref))).await
+    }
+
+    pub(crate) async fn key_count(&self) -> Result<u64> {
+        let mut total = 0;
+        for shard in self.shards() {
+            total += self.keys_in(*shard).await?;
+        }
+        Ok(total)
+    }
+
+    /// Whether each key exists.
+    pub(crate) async fn exists(&self, keys: &[Bytes]) -> Result<Vec<bool>> {
+        let layout = self.layout().await?;
+        let mut positions = vec![Vec::new(); self.shards().len()];
+        keys.iter().enumerate().for_each(|(at, key)| positions[layout.lane_of(key)].push(at));
+        let asked = self.shards().iter().zip(&positions).map(async |(shard, positions)| {
+            let (mut link, mut found) = (self.link(Prefer::LeaderOf(*shard)), Vec::new());
+            for part in positions.chunks(EXISTS_KEYS_MAX) {
+                let words = format!("WEIR LOAD EXISTS {shard}");
+                let request = Request::new(&words, part.iter().map(|at| &keys[*at][..]));
+                found.extend(typed::<Vec<bool>>(link.call(&request, REQUEST_TIMEOUT).await?)?);
+            }
+            anyhow::Ok(found)
+        });
+        let mut exists = vec![false; keys.len()];
+        for (found, positions) in try_join_all(asked).await?.into_iter().zip(&positions) {
+            positions.iter().zip(found).for_each(|(at, found)| exists[*at] = found);
+        }
+        Ok(exists)
+    }
+
+    /// The shards' numbers. A position in this list is called a lane.
+    pub(super) fn shards(&self) -> &[u32] {
+        &self.0.shards
+    }
+
+    pub(super) fn link(&self, prefer: Prefer) -> Link {
+        Link::new(self.0.route.clone(), prefer)
+    }
+
+    pub(super) async fn ask(&self, request: &Request) -> Result<Value> {
+        Ok(self.0.link.lock().await.call(request, REQUEST_TIMEOUT).await?)
+    }
+
+    pub(super) async fn keys_in(&self, shard: u32) -> Result<u64> {
+        typed(self.ask(&Request::new(&format!("WEIR LOAD COUNT {shard}"), [])).await?)
+    }
+
+    pub(super) async fn layout(&self) -> Result<Layout> {
+        let mut replies = Vec::new();
+        for shard in self.shards() {
+            replies.push(self.ask(&Request::new(&format!("WEIR LOAD SLOTS {shard}"), [])).await?);
+        }
+        Layout::of(replies)
+    }
+
+    /// Remembers the command that ends a load or an export.
+    pub(super) fn end_later(&self, command: &str) {
+        self.0.cleanups.lock().insert(command.to_owned());
+    }
+
+    /// Sends a command that was given to [`Target::end_later`]. Returns whether the cluster confirmed it.
+    pub(super) async fn end(&self, command: &str) -> bool {
+        let (mut link, request) = (self.link(Prefer::Any), Request::new(command, []));
+        let ended = timeout(CLEANUP_TIMEOUT, link.call(&request, CLEANUP_TIMEOUT)).await;
+        self.0.cleanups.lock().remove(command);
+        matches!(ended, Ok(Ok(_)))
+    }
+}
+
+impl Layout {
+    /// Takes each shard's first and last slots, in the order of [`Target::shards`].
+    pub(super) fn of(replies: Vec<Value>) -> Result<Layout> {
+        let (mut lanes, mut sets) = (vec![0; usize::from(SLOT_COUNT)], Vec::new());
+        for (lane, reply) in (0..).zip(replies) {
+            let mut ranges = Vec::new();
+            for pair in typed::<Vec<u64>>(reply)?.chunks_exact(2) {
+                let (first, last) = (u16::try_from(pair[0])?, u16::try_from(pair[1])?);
+                lanes.get_mut(first.into()..=last.into()).context("invalid slots in a reply")?.fill(lane);
+                ranges.push(SlotRange { first: Slot(first), last: Slot(last) });
+            }
+            sets.push(SlotSet::new(ranges));
+        }
+        ensure!(
+            partition_all_slots(sets),
+            "a slot migration is running: wait until `weir status` no longer shows it, then run the command again"
+        );
+        Ok(Layout(lanes))
+    }
+
+    pub(super) fn lane_of(&self, key: &[u8]) -> usize {
+        self.0[usize::from(key_slot(key).0)].into()
+    }
+}
+
+pub(super) fn typed<T: FromValue>(value: Value) -> Result<T> {
+    T::from_value(value).map_err(|_| anyhow!("unexpected reply: use the same version of weir as the cluster"))
+}
