@@ -168,6 +168,10 @@ reshard-load *args: build
 migrate-bench *args: build
     ops/migrate-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
 
+# Measure the time and memory of import, export, backup and restore at several sizes (--mb 200 2000, --json)
+transfer-bench *args: build
+    ops/transfer-bench --weir {{target}}/weir {{args}}
+
 # Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
 bench *args:
     ops/setup bench

@@ -52,6 +52,11 @@ pub(crate) fn flags() -> [Arg; 7] {
     .map(|flag| flag.help_heading("Connection"))
 }
 
+/// Whether the operator named a cluster, instead of relying on the default address.
+pub(crate) fn is_given(matches: &ArgMatches) -> bool {
+    matches.contains_id("url") || std::env::var_os(URL).is_some_and(|url| !url.is_empty())
+}
+
 impl Endpoint {
     pub(crate) fn from_flags(matches: &ArgMatches) -> anyhow::Result<Endpoint> {
         // Only `weir consumers` has --at.

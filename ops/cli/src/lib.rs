@@ -7,7 +7,9 @@ mod completions;
 mod connection;
 pub mod consumers;
 mod endpoint;
+mod export;
 mod flags;
+mod import;
 mod init;
 mod operations;
 mod progress;
@@ -35,6 +37,8 @@ pub fn commands() -> Vec<Command> {
         operations::rebalance(),
         resharding::slots(),
         operations::upgrade(),
+        import::command(),
+        export::command(),
         verify::command(),
         recover::command(),
         consumers::command(),
@@ -56,6 +60,8 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "completions" => return completions::run(matches, root),
         "consumers" => return consumers::run(matches),
         "init" => block_on(init::run(matches)),
+        "import" => block_on(import::run(matches)),
+        "export" => block_on(export::run(matches)),
         "verify" => block_on(verify::run(matches)),
         "recover" => block_on(recover::run(matches)),
         "status" => block_on(status::run(matches)),

@@ -27,11 +27,25 @@ fn main() -> io::Result<()> {
 
     write("resp", calls.iter().map(|args| encoded(args)).collect())?;
     write("command", calls.iter().map(|args| args.join(&b'\n')).collect())?;
+    write("rdb", rdb_files()?)?;
     write("batch", writes.chunks(4).map(batch).collect())?;
     // The log carries a restored value as the snapshot of a shard that holds nothing else.
     write("snapshot", values.map(|value| value.to_vec()).chain([save(&Machine::new())]).collect())?;
     // Without the checksum, which the target adds.
     write("payload", short.iter().map(|payload| payload[..payload.len() - 8].to_vec()).collect())
+}
+
+/// The files that real servers wrote, without the checksum, which the target adds.
+fn rdb_files() -> io::Result<Vec<Vec<u8>>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/rdb/tests/files"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "rdb") {
+            let file = fs::read(path)?;
+            files.push(file[..file.len() - 8].to_vec());
+        }
+    }
+    Ok(files)
 }
 
 fn write_of(args: &[Bytes]) -> Option<Command> {

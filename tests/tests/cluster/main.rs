@@ -28,6 +28,7 @@ mod persistence;
 mod plain;
 mod protocol;
 mod pubsub;
+mod rdb;
 mod recovery;
 mod reference;
 mod replication;

@@ -1,0 +1,207 @@
+//! Reads RDB files into a [`Sink`].
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "the CLI reads the operator's files"
+)]
+
+use super::report::Report;
+use crate::terminal::printable;
+use crate::transfer::{Sink, Throughput, starts_key};
+use anyhow::{Result, anyhow, bail, ensure};
+use std::collections::HashMap;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, BufReader, Read, Seek};
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::time::SystemTime;
+use tokio::sync::mpsc;
+use weir_rdb::{Event, Options, Summary};
+use weir_stream::{SLOT_COUNT, key_slot};
+
+const BUFFER_BYTES: usize = 256 << 10;
+/// The reader hands over its events in batches of this weight, and stays at most two batches ahead.
+const BATCH_WEIGHT: usize = 1 << 20;
+const EVENT_WEIGHT: usize = 256;
+/// `redis-cli --rdb -` leaves the delimiter of a diskless transfer at the end.
+const DELIMITER_BYTES: usize = 40;
+
+/// The files of one import. They stay open, so a server that saves again in the meantime does not change them.
+pub(super) struct Files {
+    files: Vec<RdbFile>,
+    options: Options,
+}
+
+struct RdbFile {
+    name: String,
+    file: File,
+    bytes: u64,
+    modified: Option<SystemTime>,
+}
+
+impl Files {
+    pub(super) fn open(paths: &[impl AsRef<Path>], database: u64) -> Result<Files> {
+        let files = paths.iter().map(|path| RdbFile::open(path.as_ref())).collect::<Result<_>>()?;
+        Ok(Files { files, options: Options { database, ..Options::default() } })
+    }
+
+    /// Records every event in `report`, and pushes the keys that have not expired into `sink`.
+    pub(super) async fn feed(
+        &self,
+        verb: &'static str,
+        report: &mut Report,
+        sink: &mut impl Sink,
+    ) -> Result<()> {
+        let mut meter = self.meter(verb);
+        for file in &self.files {
+            let mut expired = false;
+            let take = async |event: Event| {
+                report.record(&event)?;
+                match event {
+                    Event::Key(info) => expired = report.has_expired(&info),
+                    Event::Fragment(fragment) if !expired => sink.push(fragment).await?,
+                    _ => {}
+                }
+                Ok(())
+            };
+            let summary = file.read(&self.options, &mut meter, take).await?;
+            report.end_file(&file.name, summary);
+        }
+        Ok(())
+    }
+
+    /// Fails if two files have the same key. The primaries of a cluster share no slot, so they need no second look.
+    pub(super) async fn ensure_disjoint(&self, report: &Report) -> Result<()> {
+        let mut files_by_slot = vec![0usize; usize::from(SLOT_COUNT)];
+        for slots in report.slots_by_file() {
+            slots.iter().for_each(|slot| files_by_slot[usize::from(slot.0)] += 1);
+        }
+        if files_by_slot.iter().all(|files| *files < 2) {
+            return Ok(());
+        }
+        let (hashers, mut seen) = ([RandomState::new(), RandomState::new()], HashMap::new());
+        let mut meter = self.meter("comparing the files");
+        for file in &self.files {
+            let take = async |event: Event| {
+                if let Event::Key(info) = event
+                    && !report.has_expired(&info)
+                    && files_by_slot[usize::from(key_slot(&info.key).0)] > 1
+                    && let Some(other) =
+                        seen.insert(hashers.each_ref().map(|h| h.hash_one(&info.key)), &file.name)
+                {
+                    bail!(
+                        "nothing was changed: {other} and {} both have the key {}; pass one file per primary, \
+                         or import them one by one with --replace",
+                        file.name,
+                        super::report::key_name(&info.key)
+                    );
+                }
+                Ok(())
+            };
+            file.read(&self.options, &mut meter, take).await?;
+        }
+        Ok(())
+    }
+
+    fn meter(&self, verb: &'static str) -> Throughput {
+        Throughput::new(verb, Some(self.files.iter().map(|file| file.bytes).sum()))
+    }
+}
+
+impl RdbFile {
+    fn open(path: &Path) -> Result<RdbFile> {
+        let path = path.to_str().and_then(|text| text.strip_prefix("file://")).map_or(path, Path::new);
+        // A URL may hold a password, so it is not repeated.
+        ensure!(
+            !path.to_string_lossy().contains("://"),
+            "cannot import from this kind of URL: download the RDB file, and pass its path"
+        );
+        let name = printable(path.as_os_str().as_encoded_bytes());
+        let failed = |error: io::Error| anyhow!("cannot read {name}: {error}");
+        // Opening a pipe would wait for its writer.
+        let kind = path.metadata().map_err(failed)?.file_type();
+        ensure!(
+            !kind.is_dir(),
+            "{name} is a directory: pass the RDB file in it, or use `weir backup restore` for a backup of Weir"
+        );
+        ensure!(
+            kind.is_file(),
+            "{name} is not a regular file: an import reads its source twice, so save it first"
+        );
+        let file = File::open(path).map_err(failed)?;
+        let metadata = file.metadata().map_err(failed)?;
+        Ok(RdbFile { name, file, bytes: metadata.len(), modified: metadata.modified().ok() })
+    }
+
+    /// Parses the file on a thread, and passes its events to `take`.
+    async fn read(
+        &self,
+        options: &Options,
+        meter: &mut Throughput,
+        mut take: impl AsyncFnMut(Event) -> Result<()>,
+    ) -> Result<Summary> {
+        let name = &self.name;
+        let unchanged = self
+            .file
+            .metadata()
+            .is_ok_and(|now| (now.len(), now.modified().ok()) == (self.bytes, self.modified));
+        ensure!(unchanged, "{name} is being modified: run the command again when the file is complete");
+        let (file, options) = (self.file.try_clone()?, options.clone());
+        let (sender, mut batches) = mpsc::channel(2);
+        let parser = tokio::task::spawn_blocking(move || parse(&file, &options, &sender));
+        let mut done = 0;
+        while let Some((events, position)) = batches.recv().await {
+            let mut keys = 0;
+            for event in events {
+                keys += u64::from(matches!(&event, Event::Fragment(fragment) if starts_key(fragment)));
+                take(event).await?;
+            }
+            meter.advance(position - std::mem::replace(&mut done, position), keys);
+        }
+        parser.await?.map_err(|error| anyhow!("{name}: {error}"))
+    }
+}
+
+/// Sends batches of events, each with the position in the file.
+fn parse(mut file: &File, options: &Options, batches: &mpsc::Sender<(Vec<Event>, u64)>) -> Result<Summary> {
+    file.rewind()?;
+    let send = |events| {
+        let mut file = file;
+        batches.blocking_send((events, file.stream_position().map_err(drop)?)).map_err(drop)
+    };
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, file);
+    let (mut batch, mut weight) = (Vec::new(), 0);
+    let summary = weir_rdb::read(&mut input, options, |event| {
+        weight += match &event {
+            Event::Fragment(fragment) => fragment.weight(),
+            Event::Function(bytes) | Event::Aux { value: bytes, .. } => EVENT_WEIGHT + bytes.len(),
+            Event::Skipped(skipped) => EVENT_WEIGHT + skipped.key.as_ref().map_or(0, |key| key.len()),
+            Event::Key(_) | Event::Note { .. } => EVENT_WEIGHT,
+        };
+        batch.push(event);
+        if weight >= BATCH_WEIGHT {
+            weight = 0;
+            if send(std::mem::take(&mut batch)).is_err() {
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    })?;
+    let mut rest = Vec::new();
+    input.take(DELIMITER_BYTES as u64 + 1).read_to_end(&mut rest)?;
+    match rest[..] {
+        [] => {}
+        [b'*' | b'#', ..] => bail!(
+            "this is an append-only file with commands after its snapshot: load it into Redis, run SAVE, \
+             and import dump.rdb"
+        ),
+        _ if rest.len() == DELIMITER_BYTES && rest.iter().all(u8::is_ascii_hexdigit) => {}
+        _ => bail!(
+            "unknown data follows the end of the RDB data at byte {}: copy or save it again",
+            summary.bytes
+        ),
+    }
+    send(batch).map_err(|()| weir_rdb::Error::Stopped)?;
+    Ok(summary)
+}

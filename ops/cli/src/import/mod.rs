@@ -1,0 +1,86 @@
+//! `weir import`.
+
+mod file;
+mod functions;
+mod plan;
+mod report;
+
+use crate::flags::{self, option, switch};
+use crate::terminal::printable;
+use crate::transfer::Target;
+use crate::{endpoint, terminal};
+use anyhow::Result;
+use clap::{Arg, ArgMatches, Command, value_parser};
+use file::Files;
+use std::path::PathBuf;
+
+const HELP: &str = "Examples:
+  weir import dump.rdb --dry-run
+  weir import dump.rdb
+  weir import dump.rdb --verify
+  weir import primary-1.rdb primary-2.rdb primary-3.rdb
+  weir import dump.rdb --database 2 --skip-unsupported
+
+The whole source is checked before anything changes. An interrupted import can be run again.";
+
+/// What the operator asked for, whatever the source.
+pub(crate) struct Request {
+    pub(crate) dry_run: bool,
+    pub(crate) replace: bool,
+    pub(crate) verify: bool,
+    pub(crate) skip_unsupported: bool,
+    pub(crate) no_functions: bool,
+    pub(crate) database: u64,
+    pub(crate) json: bool,
+}
+
+pub(crate) fn command() -> Command {
+    let sources = Arg::new("source")
+        .value_name("SOURCE")
+        .help("An RDB file of Redis or Valkey; for a cluster, one file per primary")
+        .value_parser(value_parser!(PathBuf))
+        .num_args(1..)
+        .required(true);
+    Command::new("import")
+        .about("Copy the data of Redis or Valkey into the cluster")
+        .args([
+            sources,
+            switch("dry-run", "Show what would be imported and what cannot be, and change nothing"),
+            switch("verify", "Only compare the source with the cluster; exit with 1 if they differ")
+                .conflicts_with_all(["dry-run", "replace"]),
+            switch("replace", "Overwrite keys and function libraries that exist with other contents"),
+            switch("skip-unsupported", "Leave behind the keys that cannot be imported, instead of refusing"),
+            switch("no-functions", "Leave behind the function libraries"),
+            option("database", "N", "The database to import")
+                .value_parser(value_parser!(u64))
+                .default_value("0"),
+            flags::json(),
+            flags::yes().hide(true),
+        ])
+        .args(endpoint::flags())
+        .after_help(HELP)
+}
+
+pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
+    let request = Request {
+        dry_run: matches.get_flag("dry-run"),
+        replace: matches.get_flag("replace"),
+        verify: matches.get_flag("verify"),
+        skip_unsupported: matches.get_flag("skip-unsupported"),
+        no_functions: matches.get_flag("no-functions"),
+        database: matches.get_one("database").copied().unwrap_or(0),
+        json: matches.get_flag("json"),
+    };
+    let sources: Vec<&PathBuf> = matches.get_many("source").into_iter().flatten().collect();
+    let files = Files::open(&sources, request.database)?;
+    match Target::connect(matches).await {
+        Ok(target) => target.guard(plan::run(&request, &files, &target)).await,
+        // A file can be assessed before there is a cluster.
+        Err(error) if request.dry_run && !endpoint::is_given(matches) => {
+            let error = printable(error.to_string().as_bytes());
+            terminal::note(&format!("not checking for conflicts with existing keys: {error}"));
+            plan::assess(&request, &files).await
+        }
+        Err(error) => Err(error),
+    }
+}

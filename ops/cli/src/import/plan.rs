@@ -1,0 +1,168 @@
+//! The two passes of an import: check everything, then load.
+
+use super::Request;
+use super::file::Files;
+use super::functions::Mismatches;
+use super::report::{Report, counted};
+use crate::terminal::{CheckFailed, print, print_json};
+use crate::transfer::{Aspect, Check, Comparison, Existing, LoadOptions, Loader, Sink, Target};
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use serde_json::{Value, json};
+use weir_env::Env;
+use weir_stream::transfer::Fragment;
+
+/// The result of the first pass.
+#[derive(Serialize)]
+struct Plan {
+    #[serde(flatten)]
+    report: Report,
+    /// How the source's keys compare with the cluster's.
+    comparison: Comparison,
+    libraries: Mismatches,
+}
+
+/// Imports or verifies, or shows the plan.
+pub(super) async fn run(request: &Request, files: &Files, target: &Target) -> Result<()> {
+    let now_ms = Env::system().clock.wall_ms();
+    let mut check = Check::open(target, Aspect::VOLATILE).await?;
+    let report = scan(request, files, now_ms, &mut check).await?;
+    let (comparison, libraries) = (check.finish().await?, report.functions.compare(target).await?);
+    let plan = Plan { report, comparison, libraries };
+    if request.verify {
+        return verify(request, &plan, target).await;
+    }
+    let existing = match plan.decide(request) {
+        decision if request.dry_run => {
+            return finish_dry_run(request, &plan, &plan.outlook(), decision.err());
+        }
+        Err(refusal) => return refuse(request, &plan, &refusal),
+        Ok(existing) => existing,
+    };
+    let mut loader = Loader::open(target, LoadOptions::new(existing)).await?;
+    if !plan.libraries.is_empty() {
+        plan.report.functions.load(target).await?;
+    }
+    files.feed("importing", &mut Report::new(request, now_ms), &mut loader).await?;
+    let loaded = loader.finish().await?;
+    let mut text = format!("Imported {}", counted(loaded.keys, "key", "keys"));
+    if loaded.skipped > 0 {
+        text += &format!("; {} there already", counted(loaded.skipped, "was", "were"));
+    }
+    if plan.report.unsupported_keys() > 0 {
+        text += &format!("; {} left behind", counted(plan.report.unsupported_keys(), "was", "were"));
+    }
+    show(request, &plan, json!({ "imported": loaded.keys }), &format!("{text}."))
+}
+
+/// A dry run without a cluster.
+pub(super) async fn assess(request: &Request, files: &Files) -> Result<()> {
+    let report = scan(request, files, Env::system().clock.wall_ms(), &mut Nowhere).await?;
+    finish_dry_run(request, &report, "", report.check(request).err())
+}
+
+async fn scan(request: &Request, files: &Files, now_ms: u64, sink: &mut impl Sink) -> Result<Report> {
+    let mut report = Report::new(request, now_ms);
+    files.feed("checking", &mut report, sink).await?;
+    files.ensure_disjoint(&report).await?;
+    Ok(report)
+}
+
+impl Plan {
+    fn decide(&self, request: &Request) -> Result<Existing> {
+        self.report.check(request)?;
+        let existing = self.comparison.decide(request.replace)?;
+        ensure!(
+            request.replace || self.libraries.different.is_empty(),
+            "nothing was changed: the cluster has other code for the function libraries {}; pass --replace to \
+             overwrite them, or --no-functions",
+            self.libraries.different.join(", ")
+        );
+        Ok(existing)
+    }
+
+    fn outlook(&self) -> String {
+        let Comparison { missing, identical, different, .. } = self.comparison;
+        format!(
+            "Keys: {missing} new, {identical} identical in the cluster, {different} different in the cluster.\n"
+        )
+    }
+}
+
+/// Something that is printed as tables, or as the fields of the JSON result.
+trait Printed: Serialize {
+    fn tables(&self) -> String;
+}
+
+impl Printed for Report {
+    fn tables(&self) -> String {
+        self.text()
+    }
+}
+
+impl Printed for Plan {
+    fn tables(&self) -> String {
+        self.report.text()
+    }
+}
+
+fn show(request: &Request, findings: &impl Printed, mut result: Value, conclusion: &str) -> Result<()> {
+    if !request.json {
+        return print(format!("{}\n\n{conclusion}", findings.tables()).trim_end());
+    }
+    if let (Some(result), Value::Object(fields)) = (result.as_object_mut(), serde_json::to_value(findings)?) {
+        result.extend(fields);
+    }
+    print_json(&result)
+}
+
+/// Prints the findings that explain the refusal, in the one document that `--json` allows.
+fn refuse(request: &Request, plan: &Plan, refusal: &anyhow::Error) -> Result<()> {
+    let message = refusal.to_string();
+    show(request, plan, json!({ "error": message }), "")?;
+    Err(anyhow::Error::new(CheckFailed("the import was refused")).context(message))
+}
+
+fn finish_dry_run(
+    request: &Request,
+    findings: &impl Printed,
+    outlook: &str,
+    refusal: Option<anyhow::Error>,
+) -> Result<()> {
+    let refusal =
+        refusal.map(|error| error.to_string().trim_start_matches("nothing was changed: ").to_owned());
+    let verdict =
+        refusal.as_ref().map(|why| format!("The import would be refused: {why}\n")).unwrap_or_default();
+    let result = json!({ "dry_run": true, "refusal": refusal });
+    show(request, findings, result, &format!("{outlook}{verdict}Dry run: nothing was changed."))
+}
+
+async fn verify(request: &Request, plan: &Plan, target: &Target) -> Result<()> {
+    let Plan { report, comparison, libraries } = plan;
+    let Comparison { missing, identical, different, .. } = *comparison;
+    let only_in_cluster = target.key_count().await?.saturating_sub(identical + different);
+    let failure = if missing + different > 0 || !libraries.is_empty() {
+        Some("the cluster differs from the source")
+    } else {
+        (report.unsupported_keys() > 0 && !request.skip_unsupported)
+            .then_some("the source has keys that cannot be imported: pass --skip-unsupported to ignore them")
+    };
+    let mut lines = vec![format!(
+        "Keys: {identical} identical, {different} different, {missing} missing, {only_in_cluster} only in the cluster."
+    )];
+    lines.extend(comparison.differences.iter().map(|difference| format!("  different: {difference}")));
+    lines.extend(comparison.missing_examples.iter().map(|key| format!("  missing: {key}")));
+    lines.extend(libraries.different.iter().map(|name| format!("  different: function library {name}")));
+    lines.extend(libraries.missing.iter().map(|name| format!("  missing: function library {name}")));
+    let result = json!({ "verified": failure.is_none(), "only_in_cluster": only_in_cluster });
+    show(request, plan, result, &lines.join("\n"))?;
+    failure.map_or(Ok(()), |failure| Err(CheckFailed(failure).into()))
+}
+
+struct Nowhere;
+
+impl Sink for Nowhere {
+    async fn push(&mut self, _: Fragment) -> Result<()> {
+        Ok(())
+    }
+}

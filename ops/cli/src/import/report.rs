@@ -1,0 +1,255 @@
+//! What a source holds, and what cannot be imported from it. Its size does not depend on the source's.
+
+use super::Request;
+use super::functions::Libraries;
+use crate::table::Table;
+use crate::terminal::printable;
+use anyhow::{Result, ensure};
+use indicatif::{HumanBytes, HumanCount};
+use serde::{Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet};
+use weir_rdb::{Event, KeyInfo, Reason, Skipped, Summary};
+use weir_stream::transfer::Change;
+use weir_stream::{Slot, key_slot};
+
+/// The most keys that each list names. The counts are always complete.
+const LISTED_MAX: usize = 1000;
+/// The most keys that the text names for each reason.
+const SHOWN_MAX: usize = 20;
+/// Further reasons, which only many module types or databases can cause, are counted together.
+const REASONS_MAX: usize = 100;
+const NAME_BYTES_MAX: usize = 200;
+
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    sources: Vec<Source>,
+    #[serde(flatten)]
+    totals: Counts,
+    #[serde(serialize_with = "count_libraries")]
+    pub(super) functions: Libraries,
+    /// Keys that cannot be imported, by reason.
+    unsupported: Findings,
+    /// Keys that expired before the import, caveats, and what is left behind besides keys.
+    notes: Findings,
+    #[serde(skip)]
+    state: State,
+}
+
+#[derive(Default)]
+struct State {
+    now_ms: u64,
+    no_functions: bool,
+    /// Counted when the key is known to be complete.
+    key: Option<Counts>,
+    source: Source,
+}
+
+#[derive(Default, Serialize)]
+struct Source {
+    name: String,
+    format: String,
+    server: Option<String>,
+    bytes: u64,
+    #[serde(skip)]
+    is_aof_base: bool,
+    #[serde(skip)]
+    slots: BTreeSet<Slot>,
+}
+
+#[derive(Default, Serialize)]
+struct Counts {
+    keys: u64,
+    types: BTreeMap<&'static str, u64>,
+    entries: u64,
+    groups: u64,
+    consumers: u64,
+    pending: u64,
+}
+
+#[derive(Default, Serialize)]
+struct Findings(BTreeMap<String, Finding>);
+
+#[derive(Default, Serialize)]
+struct Finding {
+    count: u64,
+    names: Vec<String>,
+}
+
+impl Report {
+    /// Keys that have expired at `now_ms` are not imported.
+    pub(super) fn new(request: &Request, now_ms: u64) -> Report {
+        Report {
+            state: State { now_ms, no_functions: request.no_functions, ..State::default() },
+            ..Report::default()
+        }
+    }
+
+    pub(super) fn has_expired(&self, key: &KeyInfo) -> bool {
+        key.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.state.now_ms)
+    }
+
+    pub(super) fn record(&mut self, event: &Event) -> Result<()> {
+        match event {
+            Event::Aux { name, value } => match &name[..] {
+                b"redis-ver" => {
+                    _ = self.state.source.server.get_or_insert_with(|| format!("Redis {}", key_name(value)))
+                }
+                b"valkey-ver" => self.state.source.server = Some(format!("Valkey {}", key_name(value))),
+                b"weir-ver" => self.state.source.server = Some(format!("Weir {}", key_name(value))),
+                b"aof-base" | b"aof-preamble" => self.state.source.is_aof_base |= *value == "1",
+                _ => {}
+            },
+            Event::Function(_) if self.state.no_functions => {
+                self.notes.add("function libraries are left behind", None)
+            }
+            Event::Function(source) => self.functions.add(source)?,
+            Event::Key(info) => {
+                self.end_key();
+                if self.has_expired(info) {
+                    self.notes.add("already expired, so not imported", Some(&info.key));
+                } else {
+                    self.state.source.slots.insert(key_slot(&info.key));
+                    self.state.key =
+                        Some(Counts { keys: 1, types: [(info.kind.name(), 1)].into(), ..Counts::default() });
+                }
+            }
+            Event::Fragment(fragment) => fragment.changes.iter().for_each(|change| self.count(change)),
+            Event::Note { key, note } if self.state.key.is_some() => {
+                self.notes.add(&note.to_string(), Some(key))
+            }
+            Event::Note { .. } => {}
+            Event::Skipped(Skipped { key: None, reason, .. }) => {
+                self.notes.add(&format!("the global data of {reason} is left behind"), None);
+            }
+            Event::Skipped(Skipped { key: Some(key), reason, database }) => {
+                let reason = match reason {
+                    Reason::OtherDatabase => format!("in database {database}"),
+                    Reason::TooLarge { limit, .. } => format!("has an element over {}", HumanBytes(*limit)),
+                    other => other.to_string(),
+                };
+                self.unsupported.add(&reason, Some(key));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the events of one file or server.
+    pub(super) fn end_file(&mut self, name: &str, summary: Summary) {
+        self.end_key();
+        let source = std::mem::take(&mut self.state.source);
+        if !summary.has_checksum {
+            self.notes.add("has no checksum, so damage may go unnoticed", Some(name.as_bytes()));
+        }
+        if source.is_aof_base {
+            self.notes.add("the base of an append-only log, which lacks later writes", Some(name.as_bytes()));
+        }
+        let (name, format) = (name.to_owned(), summary.format.to_string());
+        self.sources.push(Source { name, format, bytes: summary.bytes, ..source });
+    }
+
+    pub(super) fn slots_by_file(&self) -> impl Iterator<Item = &BTreeSet<Slot>> {
+        self.sources.iter().map(|source| &source.slots)
+    }
+
+    pub(super) fn unsupported_keys(&self) -> u64 {
+        self.unsupported.0.values().map(|finding| finding.count).sum()
+    }
+
+    /// Fails if keys would be left behind without the operator's consent.
+    pub(super) fn check(&self, request: &Request) -> Result<()> {
+        let count = self.unsupported_keys();
+        ensure!(
+            count == 0 || request.skip_unsupported,
+            "nothing was changed: {} cannot be imported; pass --skip-unsupported to import the others",
+            counted(count, "key", "keys")
+        );
+        Ok(())
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut sources = Table::new(&["SOURCE", "WRITTEN BY", "FORMAT", ">SIZE"]);
+        for Source { name, format, server, bytes, .. } in &self.sources {
+            let server = server.clone().unwrap_or_else(|| "-".to_owned());
+            sources.row([name.clone(), server, format.clone(), HumanBytes(*bytes).to_string()]);
+        }
+        let Counts { keys, types, entries, groups, consumers, pending } = &self.totals;
+        let mut contents = Table::new(&["CONTENTS", ">COUNT"]);
+        let mut row = |what: &str, count: u64| contents.row([what.to_owned(), HumanCount(count).to_string()]);
+        row("keys", *keys);
+        types.iter().for_each(|(kind, count)| row(&format!("  {kind}"), *count));
+        let others = [
+            ("stream entries", *entries),
+            ("consumer groups", *groups),
+            ("consumers", *consumers),
+            ("pending entries", *pending),
+            ("function libraries", self.functions.len() as u64),
+        ];
+        others.into_iter().filter(|(_, count)| *count > 0).for_each(|(what, count)| row(what, count));
+        let findings = [self.unsupported.table("CANNOT BE IMPORTED"), self.notes.table("NOTE")];
+        let tables =
+            [sources.to_string(), contents.to_string()].into_iter().chain(findings.into_iter().flatten());
+        tables.collect::<Vec<_>>().join("\n\n")
+    }
+
+    fn count(&mut self, change: &Change) {
+        let Some(key) = &mut self.state.key else { return };
+        match change {
+            Change::Delete => self.state.key = None,
+            Change::Block(block) => key.entries += u64::from(block.live),
+            Change::Group { .. } => key.groups += 1,
+            Change::Consumers { consumers, .. } => key.consumers += consumers.len() as u64,
+            Change::Pending { entries, .. } => key.pending += entries.len() as u64,
+            _ => {}
+        }
+    }
+
+    /// Adds the last key to the totals.
+    pub(super) fn end_key(&mut self) {
+        let Some(key) = self.state.key.take() else { return };
+        let totals = &mut self.totals;
+        key.types.into_iter().for_each(|(kind, count)| *totals.types.entry(kind).or_default() += count);
+        totals.keys += key.keys;
+        totals.entries += key.entries;
+        totals.groups += key.groups;
+        totals.consumers += key.consumers;
+        totals.pending += key.pending;
+    }
+}
+
+impl Findings {
+    fn add(&mut self, reason: &str, name: Option<&[u8]>) {
+        let reason =
+            if self.0.len() < REASONS_MAX || self.0.contains_key(reason) { reason } else { "other reasons" };
+        let finding = self.0.entry(reason.to_owned()).or_default();
+        finding.count += 1;
+        if finding.names.len() < LISTED_MAX {
+            finding.names.extend(name.map(key_name));
+        }
+    }
+
+    fn table(&self, heading: &str) -> Option<String> {
+        let mut table = Table::new(&[heading, ">COUNT", "NAMES"]);
+        for (reason, Finding { count, names }) in &self.0 {
+            let more = if names.len() > SHOWN_MAX { ", ... (--json lists more)" } else { "" };
+            let names = names[..names.len().min(SHOWN_MAX)].join(", ");
+            table.row([reason.clone(), HumanCount(*count).to_string(), names + more]);
+        }
+        (!self.0.is_empty()).then(|| table.to_string())
+    }
+}
+
+fn count_libraries<S: Serializer>(libraries: &Libraries, serializer: S) -> Result<S::Ok, S::Error> {
+    libraries.len().serialize(serializer)
+}
+
+/// A key for a terminal, cut short if it is long.
+pub(super) fn key_name(key: &[u8]) -> String {
+    match key.split_at_checked(NAME_BYTES_MAX) {
+        Some((start, [_, ..])) => format!("{}...", printable(start)),
+        _ => printable(key),
+    }
+}
+
+pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", HumanCount(count), if count == 1 { one } else { many })
+}

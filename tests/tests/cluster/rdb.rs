@@ -1,0 +1,143 @@
+//! `weir import FILE` and `weir export`, with the files that real servers wrote for `ops/rdb`.
+
+mod system;
+
+use std::fs;
+use weir_harness::connection::Connection;
+use weir_harness::operator::{Output, Running};
+use weir_harness::process::{Cluster, weir_binary};
+use weir_harness::testing::{ask, script, start};
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/rdb/tests/files");
+const PLAIN: &str = "--plain-port {plain-port}";
+
+async fn connect_plain(cluster: &Cluster) -> Connection {
+    let address = format!("127.0.0.1:{}", cluster.plain_port(0));
+    Connection::open(&address, std::time::Duration::from_secs(5)).await.expect("a connection")
+}
+
+/// Runs `weir COMMAND`, and checks its exit code and that its output has each of `texts`.
+async fn expect(cluster: &Cluster, command: &str, code: i32, texts: &[&str]) -> Output {
+    let output = cluster.weir(0, command).await.expect("weir starts");
+    assert_eq!(output.code, Some(code), "weir {command}: {output}");
+    texts.iter().for_each(|text| assert!(output.to_string().contains(text), "no {text:?} in {output}"));
+    output
+}
+
+/// A file without a checksum that has strings with these names, each with an optional deadline.
+fn strings_file(keys: &[(&str, Option<u64>)]) -> Vec<u8> {
+    let mut file = b"REDIS0009".to_vec();
+    for (key, deadline_ms) in keys {
+        file.extend(deadline_ms.iter().flat_map(|ms| [&[0xfc][..], &ms.to_le_bytes()].concat()));
+        file.extend([&[0, key.len() as u8], key.as_bytes(), b"\x01v"].concat());
+    }
+    [&file[..], &[0xff], &[0; 8]].concat()
+}
+
+#[tokio::test]
+async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
+    let cluster = start(3, PLAIN).await;
+    let mut weir = connect_plain(&cluster).await;
+    let import = format!("import {FILES}/redis-8.10.rdb");
+    expect(&cluster, &format!("{import} --dry-run"), 0, &["an array", "in database 2", "would be refused"])
+        .await;
+    expect(&cluster, &import, 1, &["elsewhere", "2 keys cannot be imported; pass --skip-unsupported"]).await;
+    let refusal = expect(&cluster, &format!("{import} --json"), 1, &[]).await.json().expect("JSON");
+    assert_eq!(refusal["unsupported"]["an array"]["names"][0], "array");
+
+    let import = format!("{import} --skip-unsupported");
+    script(&mut weir, "SET string mine => OK").await;
+    expect(&cluster, &import, 1, &["string (value)", "--replace"]).await;
+    script(&mut weir, "DBSIZE => 1\nFUNCTION LIST => []").await;
+
+    expect(
+        &cluster,
+        &format!("{import} --replace"),
+        0,
+        &["Imported 24 keys; 2 were left behind", "HyperLogLog"],
+    )
+    .await;
+    script(&mut weir, "GET string => hello\nFCALL one 0 => 1\nHGET hash:template:small b => two").await;
+    expect(&cluster, &format!("{import} --verify"), 0, &["24 identical, 0 different, 0 missing"]).await;
+
+    // An interrupted import leaves some of the keys.
+    script(&mut weir, "DEL stream => 1").await;
+    expect(&cluster, &format!("{import} --verify"), 1, &["missing: stream"]).await;
+    expect(&cluster, &import, 0, &["Imported 1 key; 23 were there already"]).await;
+    script(&mut weir, "XACK stream workers 3-1 => 1").await;
+    expect(&cluster, &format!("{import} --verify"), 1, &["different: stream (pending)"]).await;
+
+    let library = "#!lua name=library\nredis.register_function('one', function() return 2 end)";
+    weir.send(&["FUNCTION", "LOAD", "REPLACE", library]).await.expect("sent");
+    weir.receive().await.expect("a reply");
+    script(&mut weir, "DEL stream => 1").await;
+    expect(&cluster, &import, 1, &["other code for the function libraries library"]).await;
+    expect(&cluster, &format!("{import} --no-functions"), 0, &["Imported 1 key"]).await;
+    script(&mut weir, "FCALL one 0 => 2").await;
+}
+
+#[tokio::test]
+async fn all_files_are_checked_before_the_first_is_imported() {
+    let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
+    let mut weir = connect_plain(&cluster).await;
+    let file = |name: &str, bytes: &[u8]| {
+        let path = directory.path().join(name);
+        fs::write(&path, bytes).expect("writable");
+        path.display().to_string()
+    };
+    let first = file("first", &strings_file(&[("{a}1", None), ("old", Some(1000))]));
+    let real = fs::read(format!("{FILES}/redis-7.0.rdb")).expect("the file");
+    let mut damaged = real.clone();
+    *damaged.last_mut().expect("not empty") ^= 1;
+    for (second, message) in [
+        (file("truncated", &real[..real.len() - 20]), "truncated at byte"),
+        (file("damaged", &damaged), "checksum does not match"),
+        (file("aof", &[&real[..], b"*1\r\n$4\r\nPING\r\n"].concat()), "append-only file"),
+        (file("twice", &[&real[..], &real].concat()), "unknown data follows"),
+        (file("gzip", b"\x1f\x8b\x08\0\0\0\0\0\0\0"), "decompress it first"),
+        (file("replica", &strings_file(&[("{a}1", None)])), "both have the key {a}1"),
+        (directory.path().display().to_string(), "is a directory"),
+        (format!("{first}.missing"), "cannot read"),
+    ] {
+        expect(&cluster, &format!("import {first} {second} --skip-unsupported"), 1, &[message]).await;
+        assert_eq!(ask(&mut weir, "DBSIZE").await, "0", "{second}");
+    }
+    let second = file("second", &strings_file(&[("{a}2", None)]));
+    expect(&cluster, &format!("import {first} {second}"), 0, &["Imported 2 keys", "already expired", "old"])
+        .await;
+    script(&mut weir, "MGET {a}1 {a}2 => [v, v]\nDBSIZE => 2").await;
+}
+
+#[tokio::test]
+async fn an_export_lists_what_its_version_cannot_carry() {
+    let (cluster, directory) = (start(3, PLAIN).await, tempfile::tempdir().expect("a directory"));
+    let mut weir = connect_plain(&cluster).await;
+    let import = format!("import {FILES}/redis-8.10.rdb --skip-unsupported");
+    expect(&cluster, &import, 0, &[]).await;
+    script(&mut weir, "XCFGSET stream RETAIN-MAXLEN 1000 => OK\nACL SETUSER app on nopass => OK").await;
+
+    let out = directory.path().join("out.rdb").display().to_string();
+    let result = expect(&cluster, &format!("export {out} --json"), 0, &[]).await.json().expect("JSON");
+    let omissions = result["not_carried"].as_array().expect("a list").iter();
+    let kinds: Vec<_> = omissions.map(|one| one["kind"].as_str().expect("text")).collect();
+    assert_eq!(kinds, ["retention", "field-deadlines", "idempotence", "released-entries", "users"]);
+    assert_eq!((&result["keys"], &result["functions"]), (&24.into(), &1.into()));
+
+    expect(&cluster, &format!("export {out} --rdb-version 14"), 1, &["exists", "--yes"]).await;
+    assert!(fs::read(&out).expect("the file").starts_with(b"REDIS0011"));
+    expect(&cluster, &format!("export {out} --rdb-version 14 --yes"), 0, &["Redis 8.8 and later"]).await;
+    expect(&cluster, &format!("export {out}/missing/out.rdb"), 1, &["cannot write"]).await;
+    assert_eq!(fs::read_dir(&directory).expect("readable").count(), 1, "no temporary file is left");
+
+    script(&mut weir, "FLUSHALL => OK\nFUNCTION FLUSH => OK").await;
+    expect(&cluster, &format!("import {out}"), 0, &["Imported 24 keys."]).await;
+    expect(&cluster, &format!("{import} --verify"), 0, &["24 identical"]).await;
+}
+
+#[tokio::test]
+async fn an_unknown_version_is_refused_before_connecting() {
+    let arguments = ["export", "out.rdb", "--rdb-version", "8"].map(str::to_owned);
+    let running = Running::spawn(&weir_binary().expect("weir"), &arguments, &[]).expect("weir starts");
+    let output = running.finish().await.expect("it ends");
+    assert!(output.code == Some(2) && output.stderr.contains("9 to 15"), "{output}");
+}
