@@ -203,7 +203,7 @@ impl Group {
         }
         let (waiting, never_appended) = Waiting::new();
         let lease = Arc::new(Lease::new(timings, peers.clone()));
-        let log_store = LogStore::new(log.clone(), waiting.clone(), lease.clone());
+        let log_store = LogStore::new(log.clone(), waiting.clone(), lease.clone(), machine.always_synced());
         let machine: SharedMachine = Arc::new(Mutex::new(machine));
         let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
         let applied = Watermark::new(0);

@@ -35,6 +35,7 @@ pub(crate) struct LogStore {
     log: GroupLog,
     waiting: Arc<Waiting>,
     lease: Arc<Lease>,
+    always_synced: fn(&[u8]) -> bool,
 }
 
 fn failed(error: weir_store::Error) -> io::Error {
@@ -42,8 +43,13 @@ fn failed(error: weir_store::Error) -> io::Error {
 }
 
 impl LogStore {
-    pub(crate) fn new(log: GroupLog, waiting: Arc<Waiting>, lease: Arc<Lease>) -> Self {
-        Self { log, waiting, lease }
+    pub(crate) fn new(
+        log: GroupLog,
+        waiting: Arc<Waiting>,
+        lease: Arc<Lease>,
+        always_synced: fn(&[u8]) -> bool,
+    ) -> Self {
+        Self { log, waiting, lease, always_synced }
     }
 
     fn clip(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -196,10 +202,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             // A replica that forgot a membership could count an outdated quorum.
             sync |= matches!(entry.payload, EntryPayload::Membership(_));
-            if let EntryPayload::Normal(proposal) = &entry.payload
-                && let Some(nonce) = proposal.nonce
-            {
-                self.waiting.appended(nonce, position(&entry.log_id));
+            if let EntryPayload::Normal(proposal) = &entry.payload {
+                sync |= (self.always_synced)(&proposal.payload);
+                if let Some(nonce) = proposal.nonce {
+                    self.waiting.appended(nonce, position(&entry.log_id));
+                }
             }
             let entry = wire::encode_entry(&entry);
             if bytes > 0 && bytes + entry.data.len() > APPEND_BYTES {
@@ -251,7 +258,7 @@ mod tests {
         let wal = Wal::open(&Env::system(), dir.path(), WalOptions::default()).await.unwrap();
         let peers = crate::Peers::new(Env::system(), 1, crate::PeerIdentity::default());
         let lease = Arc::new(Lease::new(crate::RaftTimings::default(), peers));
-        let mut store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease);
+        let mut store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease, |_| false);
         let entries = (0..10)
             .map(|index| Entry { log_id: log_id(LogPosition::new(1, index)), payload: EntryPayload::Blank });
         store.append(entries, IOFlushed::noop()).await.unwrap();

@@ -62,6 +62,11 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// Selects the payloads that are synced before they count as committed, in every durability mode.
+    fn always_synced(&self) -> fn(&[u8]) -> bool {
+        |_| false
+    }
+
     /// Begins to receive a state that may replace this one. Entries can still be applied meanwhile, and the sink
     /// can be dropped unfinished.
     fn begin_restore(&mut self) -> Box<dyn SnapshotSink>;

@@ -72,6 +72,11 @@ impl StateMachine for Applier {
         Some(self.core.lock().machine.stats().memory_bytes)
     }
 
+    /// Another shard acts on each step of a migration. Losing one with the tail of the log could lose whole slots.
+    fn always_synced(&self) -> fn(&[u8]) -> bool {
+        Batch::moves_data
+    }
+
     fn begin_restore(&mut self) -> Box<dyn SnapshotSink> {
         snapshots::sink()
     }

@@ -35,6 +35,11 @@ impl Batch {
             .unwrap_or_default()
     }
 
+    /// Whether an encoded batch has a [`Command::Transfer`].
+    pub fn moves_data(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&VERSION_TRANSFER)
+    }
+
     /// Reads what [`Batch::encode`] wrote.
     ///
     /// # Errors

@@ -6,7 +6,11 @@ use weir_stream::key_slot;
 
 use super::{builder::Builder, plan::Plan};
 use crate::{
-    cluster::membership::Step, operator::script::Action, workload::keys_of_every_shard, world::pick,
+    cluster::membership::Step,
+    faults::trigger::{Effect, Target, Trigger},
+    operator::script::Action,
+    workload::keys_of_every_shard,
+    world::pick,
 };
 
 /// The handover is the most delicate part, so its steps count more.
@@ -26,6 +30,9 @@ const MIGRATION: &[Step] = &[
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     let nodes = *pick(rng, &[3, 3, 3, 4]);
     let mut script = Builder::new(plan, rng, nodes);
+    if script.chance(0.1) {
+        return lose_power_with_deferred_syncs(&mut script);
+    }
     let crowd = &mut script.plan.crowd;
     (crowd.pause_ms_max, crowd.plain) = (150, script.rng.random_bool(0.4));
     match script.rng.random_range(0..5u32) {
@@ -53,13 +60,32 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.push(Action::Converge);
 }
 
-/// Starts to move the slot of the first stream, or half of all slots.
+/// All nodes lose power during a handover. That may lose recent writes, so there are none, but it must not lose older ones.
+fn lose_power_with_deferred_syncs(script: &mut Builder) {
+    script.plan.set("durability", "everysec");
+    script.plan.set("checksum-interval-ms", 0);
+    let crowd = &mut script.plan.crowd;
+    (crowd.producers, crowd.repeaters, crowd.consumers, crowd.waiters) = (0, 0, 0, 0);
+    script.sleep(1200..2200);
+    let step = *pick(script.rng, &[Step::Frozen, Step::Activated, Step::MigrationEnded, Step::Closed]);
+    let effect = Effect::PowerLossOfAll;
+    script.push(Action::Arm(Trigger { step, meta: false, target: Target::Leader, effect, ms: 200 }));
+    start_move(script, MoveOptions::default());
+    script.push(Action::Converge);
+}
+
+/// Starts a migration, with faults at its steps.
 pub(super) fn move_slots(script: &mut Builder) {
+    let options = prepare(script);
+    start_move(script, options);
+}
+
+/// Starts to move the slot of the first stream, or half of all slots.
+fn start_move(script: &mut Builder, options: MoveOptions) {
     script.plan.shards = 2;
     let slot = key_slot(keys_of_every_shard("s", 2, 1)[0].as_bytes()).0;
     let half = slot / 8192;
     let slots = if script.chance(0.5) { (slot, slot) } else { (half * 8192, half * 8192 + 8191) };
-    let options = prepare(script);
     script.push(Action::Command(Operation::MoveSlots {
         slots: vec![slots],
         to: Some((1 - half).into()),

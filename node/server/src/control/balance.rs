@@ -71,6 +71,10 @@ fn due(topology: &Topology, shard: &ShardHandle, seen: &mut Seen) -> Option<Node
         seen.looks = 0;
         return None;
     };
+    // A new leader would start the copy again.
+    if view.map.migration().is_some_and(|migration| migration.from == entry.id) && !view.space_low(view.me) {
+        return None;
+    }
     let matched = shard.group().matched();
     // On a slow link even one entry can take long, and the shard accepts no writes during a transfer.
     let needed = std::mem::replace(&mut seen.committed, status.committed)
