@@ -7,6 +7,8 @@ Every feature is written twice: before a snapshot, and after it, where only the 
 level-1 was recorded with release 0.1.0 (f36dcb2). Never record a released level again.
 """
 
+import json
+import os
 import re
 import shlex
 import subprocess
@@ -96,6 +98,35 @@ def write(node: redis.Connection, name: str) -> list[str]:
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 
+def operate(weir: str, command: str) -> None:
+    """Runs an operator command. Its paths must not contain spaces."""
+    environment = {**os.environ, "WEIR_URL": f"redis://127.0.0.1:{PORT}"}
+    subprocess.run([weir, *command.split()], env=environment, stdout=subprocess.DEVNULL, check=True)
+
+
+def load(weir: str, node: redis.Connection, rdb: Path) -> list[str]:
+    """Imports a stream, which the first call exports. Returns the command that reads it."""
+    if not rdb.exists():
+        call(node, "XADD", "loaded", "1-1", "n", 1)
+        call(node, "XGROUP", "CREATE", "loaded", "g", 0)
+        call(node, "XREADGROUP", "GROUP", "g", "ann", "STREAMS", "loaded", ">")
+        operate(weir, f"export {rdb}")
+    call(node, "DEL", "loaded")
+    operate(weir, f"import {rdb} --yes")
+    return [READS["stream"].format("loaded")]
+
+
+def reshard(weir: str, node: redis.Connection, name: str) -> None:
+    """Moves the keys of `name` through a shard that is then removed, and leaves a migration half done."""
+    operate(weir, f"slots move --key {name} --to new --yes")
+    operate(weir, "rebalance --shards 2 --yes")
+    for n in range(30):
+        call(node, "SETRANGE", f"{{unfinished}}{n}", 100_000, name)
+    operate(weir, "slots move --key unfinished --to new --rate 2kb --no-wait --yes")
+    while not json.loads(show(call(node, "WEIR", "STATUS")))["shards"][-1]["data_bytes"]:
+        time.sleep(0.1)
+
+
 @contextmanager
 def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Connection]:
     flags = f"--name n1 --port {PORT} --cluster n1=127.0.0.1:{PORT} --shards 2 --wal-segment-bytes 1mb"
@@ -111,7 +142,8 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
 
 def record(weir: str, data: Path) -> str:
     with running(weir, data, "1") as node:
-        reads = write(node, "snapshot")
+        reads = load(weir, node, data.with_name("loaded.rdb")) + write(node, "snapshot")
+        reshard(weir, node, "snapshot")
         call(node, "SAVE")
         # SAVE leaves out the meta group, which takes a snapshot after 1 MiB of log.
         for n in range(12):
@@ -121,7 +153,12 @@ def record(weir: str, data: Path) -> str:
     if not any(b"register_function" in file.read_bytes() for file in data.glob("groups/0/snapshot-*")):
         sys.exit("the meta group took no snapshot")
     with running(weir, data, "64mb") as node:
-        reads += [*write(node, "log"), "DBSIZE"]
+        operate(weir, "rebalance --cancel --yes")
+        load(weir, node, data.with_name("loaded.rdb"))
+        reads += [*write(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
+        call(node, "WEIR", "BACKUP", "START", data.with_name("archive").as_uri())
+        call(node, "WEIR", "BACKUP", "STOP")
+        reshard(weir, node, "log")
         replies = "".join(f"{command} => {show(call(node, *command.split()))}\n" for command in reads)
     # The deduplication window ends a day after the recording.
     return re.sub(r"(ids-tracked, )\d+", r"\1?", replies)

@@ -112,8 +112,10 @@ async fn all_state_survives_growing_shrinking_and_a_restart() -> Result<()> {
 
     let mut connection = connect(&cluster, leader_of(&cluster, "{1}").await).await;
     script(&mut connection, "CONFIG GET shards => [shards, 2]").await;
-    let trimmed = for_all_prefixes(&cluster, "XADD %kept $-2 n 2; XADD %kept $-3 n 3; XLEN %kept").await;
-    assert!(trimmed.chunks(3).all(|replies| replies[2].ends_with("=> 2")), "{trimmed:?}");
+    // Retention trims whole blocks, and each of these entries fills one.
+    let append = format!("XADD %kept * n {}", "x".repeat(5000));
+    let trimmed = for_all_prefixes(&cluster, &format!("{append}; {append}; {append}; XLEN %kept")).await;
+    trimmed.chunks(4).for_each(|replies| assert!(replies[3].ends_with("=> 2"), "{}", replies[3]));
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use weir_tests::workload::{self, Clients, Crowd, Stage};
 const RELEASE: &str = "f36dcb2";
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
+const NEWEST_LEVEL: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn run(command: &mut Command) -> Result<()> {
@@ -55,7 +56,7 @@ async fn finalize_twice(cluster: &Cluster) -> Result<()> {
     for changes in [true, false] {
         assert_eq!(cluster.operate(0, "upgrade finalize --json").await?.json()?["changes"], changes);
     }
-    assert_eq!(cluster.wait_healthy(0).await?["level"], 2);
+    assert_eq!(cluster.wait_healthy(0).await?["level"], NEWEST_LEVEL);
     Ok(())
 }
 
@@ -94,12 +95,38 @@ async fn data_of_level_1_opens_whole_and_grows_after_finalize() -> Result<()> {
 }
 
 #[tokio::test]
-async fn data_of_level_2_opens_whole_and_grows() -> Result<()> {
+async fn data_of_level_2_opens_whole_and_is_resharded_after_finalize() -> Result<()> {
     let mut cluster = prepare(1, "");
     let replies = unpack(2, cluster.dir.path())?;
     cluster.start_node(0).await?;
     script(&mut connect(&cluster, 0).await, &replies).await;
     assert_eq!(cluster.wait_healthy(0).await?["level"], 2);
+    for command in ["rebalance --shards 3", "rebalance --cancel", "slots move 0 --to 1"] {
+        assert_refused(&cluster, command, "needs format level 3").await?;
+    }
+    let mut connection = connect(&cluster, 0).await;
+    assert!(ask(&mut connection, "CLUSTER MIGRATION IMPORT 0 0").await.contains("weir upgrade finalize"));
+    script(&mut connection, "CLUSTER MIGRATION STATUS ALL => []\n CLUSTER MIGRATION CANCEL ALL => 0").await;
+
+    finalize_twice(&cluster).await?;
+    for key in ["snapshot", "log"] {
+        cluster.operate(0, &format!("slots move --key {key} --to new")).await?;
+    }
+    cluster.kill(0).await?;
+    cluster.start_node(0).await?;
+    grow_and_check(&mut cluster, &replies).await
+}
+
+#[tokio::test]
+async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -> Result<()> {
+    let mut cluster = prepare(1, "");
+    let replies = unpack(3, cluster.dir.path())?;
+    cluster.start_node(0).await?;
+    script(&mut connect(&cluster, 0).await, &replies).await;
+    let status = cluster.weir(0, "status --json").await?.json()?;
+    assert!(status["level"] == 3 && status["operations"][0]["kind"] == "migrate", "{status}");
+    cluster.operate(0, "rebalance --cancel").await?;
+    cluster.operate(0, "slots move --key unfinished --to new").await?;
     grow_and_check(&mut cluster, &replies).await
 }
 
@@ -188,8 +215,8 @@ async fn a_rolling_upgrade_with_a_rollback_loses_and_repeats_nothing() -> Result
     assert_eq!(cluster.wait_healthy(0).await?["level"], 1);
     finalize_twice(&cluster).await?;
 
-    let refusal = restart_with(&mut cluster, 2, &old).await.expect_err("the release refuses level 2");
-    assert!(format!("{refusal:#}").contains("format 3"), "{refusal:#}");
+    let refusal = restart_with(&mut cluster, 2, &old).await.expect_err("the release refuses a later level");
+    assert!(format!("{refusal:#}").contains(&format!("format {}", NEWEST_LEVEL + 1)), "{refusal:#}");
     cluster.set_binary(2, &new);
     cluster.start_node(2).await?;
     cluster.wait_healthy(2).await?;
@@ -225,7 +252,7 @@ async fn a_node_that_died_before_the_upgrade_is_left_out_and_replaced() -> Resul
     cluster.set_binary(2, &new);
     cluster.set_arguments(2, "--replace");
     cluster.start_node(2).await?;
-    assert_eq!(cluster.wait_healthy(2).await?["level"], 2);
+    assert_eq!(cluster.wait_healthy(2).await?["level"], NEWEST_LEVEL);
     cluster.kill(0).await?;
     let mut client = ClusterClient::new(&cluster.addresses(), TIMEOUT);
     for key in ["a", "b", "c"] {
