@@ -33,8 +33,7 @@ fn of_migration(survey: &Survey, migration: &Migration) -> Progress {
     let progress =
         report.and_then(|report| report.vitals.migration.as_ref()).filter(|p| p.id == migration.id);
     let (percent, mut stage) = stage(migration, progress);
-    if let Some(MigrationProgress { retries, last_error, .. }) = progress.filter(|p| !p.last_error.is_empty())
-    {
+    if let Some(MigrationProgress { retries, last_error, .. }) = progress.filter(|p| p.retries > 0) {
         stage += &format!("; retry {retries} after: {last_error}");
     }
     let obstacle = obstacle(survey, migration);
@@ -49,15 +48,15 @@ fn of_migration(survey: &Survey, migration: &Migration) -> Progress {
 fn stage(migration: &Migration, progress: Option<&MigrationProgress>) -> (u8, String) {
     match progress {
         _ if migration.cancelled => (COPIED, "the cancellation to take effect".to_owned()),
-        None => (0, "the copy to start".to_owned()),
         Some(progress) if progress.copied => {
             (COPIED, "the latest writes to be copied, and the handover".to_owned())
         }
+        None | Some(MigrationProgress { total_bytes: 0, .. }) => (0, "the copy to start".to_owned()),
         Some(MigrationProgress { sent_bytes, total_bytes, .. }) => {
             let sent = *sent_bytes.min(total_bytes);
             let limit = if migration.rate > 0 { ", limited by --rate" } else { "" };
             let text = format!("the copy ({} of {} MiB{limit})", sent >> 20, total_bytes.div_ceil(1 << 20));
-            ((sent * u64::from(COPIED) / total_bytes.max(&1)) as u8, text)
+            ((sent * u64::from(COPIED) / total_bytes) as u8, text)
         }
     }
 }
@@ -84,6 +83,9 @@ fn obstacle(survey: &Survey, migration: &Migration) -> Option<String> {
 
 fn of_retirement(survey: &Survey, shard: ShardId) -> Progress {
     let (percent, waiting_for, blocked) = match survey.map.is_idle(shard) {
+        true if survey.map.awaits_archive(shard) => {
+            (COPIED, "the backup to archive the end of its log", false)
+        }
         true => (COPIED, "the metadata group to record it", !survey.has_majority(META)),
         false => (0, "its migrations to end", false),
     };

@@ -3,8 +3,9 @@
 use tracing_subscriber::filter::{ParseError, Targets};
 
 /// These libraries log every message, and Weir reports what matters itself. Naming one in `--log` overrides this.
-const QUIET: &str =
-    "openraft=error,h2=warn,hyper=warn,hyper_util=warn,object_store=warn,tower=warn,tonic=warn";
+/// `raft_inner` logs an error for each message that reaches a stopped group, such as that of a removed shard.
+const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,\
+    h2=warn,hyper=warn,hyper_util=warn,object_store=warn,tower=warn,tonic=warn";
 
 /// A module's former path below `weir_server`, and its current path.
 const MOVED: [(&str, &str); 20] = [
