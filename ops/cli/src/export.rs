@@ -118,7 +118,7 @@ async fn export(target: &Target, path: &Path, name: &str, format: Format) -> Res
     let permissions = path.metadata().map_or_else(|_| Permissions::from_mode(0o666), |old| old.permissions());
     let temporary =
         tempfile::Builder::new().prefix(".weir-export-").permissions(permissions).tempfile_in(directory);
-    let (file, temporary) = temporary.map_err(|error| failed(error.kind().into()))?.into_parts();
+    let (file, temporary) = temporary.map_err(failed)?.into_parts();
 
     let exporter = Exporter::open(target).await?;
     let cut = exporter.cut().clone();

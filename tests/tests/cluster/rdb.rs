@@ -54,16 +54,16 @@ async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
         &cluster,
         &format!("{import} --replace"),
         0,
-        &["Imported 24 keys; 2 were left behind", "HyperLogLog"],
+        &["Imported 25 keys; 2 were left behind", "HyperLogLog"],
     )
     .await;
     script(&mut weir, "GET string => hello\nFCALL one 0 => 1\nHGET hash:template:small b => two").await;
-    expect(&cluster, &format!("{import} --verify"), 0, &["24 identical, 0 different, 0 missing"]).await;
+    expect(&cluster, &format!("{import} --verify"), 0, &["25 identical, 0 different, 0 missing"]).await;
 
     // An interrupted import leaves some of the keys.
     script(&mut weir, "DEL stream => 1").await;
     expect(&cluster, &format!("{import} --verify"), 1, &["missing: stream"]).await;
-    expect(&cluster, &import, 0, &["Imported 1 key; 23 were there already"]).await;
+    expect(&cluster, &import, 0, &["Imported 1 key; 24 were there already"]).await;
     script(&mut weir, "XACK stream workers 3-1 => 1").await;
     expect(&cluster, &format!("{import} --verify"), 1, &["different: stream (pending)"]).await;
 
@@ -121,7 +121,7 @@ async fn an_export_lists_what_its_version_cannot_carry() {
     let omissions = result["not_carried"].as_array().expect("a list").iter();
     let kinds: Vec<_> = omissions.map(|one| one["kind"].as_str().expect("text")).collect();
     assert_eq!(kinds, ["retention", "field-deadlines", "idempotence", "released-entries", "users"]);
-    assert_eq!((&result["keys"], &result["functions"]), (&24.into(), &1.into()));
+    assert_eq!((&result["keys"], &result["functions"]), (&25.into(), &1.into()));
 
     expect(&cluster, &format!("export {out} --rdb-version 14"), 1, &["exists", "--yes"]).await;
     assert!(fs::read(&out).expect("the file").starts_with(b"REDIS0011"));
@@ -130,8 +130,8 @@ async fn an_export_lists_what_its_version_cannot_carry() {
     assert_eq!(fs::read_dir(&directory).expect("readable").count(), 1, "no temporary file is left");
 
     script(&mut weir, "FLUSHALL => OK\nFUNCTION FLUSH => OK").await;
-    expect(&cluster, &format!("import {out}"), 0, &["Imported 24 keys."]).await;
-    expect(&cluster, &format!("{import} --verify"), 0, &["24 identical"]).await;
+    expect(&cluster, &format!("import {out}"), 0, &["Imported 25 keys."]).await;
+    expect(&cluster, &format!("{import} --verify"), 0, &["25 identical"]).await;
 }
 
 #[tokio::test]

@@ -80,9 +80,9 @@ async fn round_trip(program: PathBuf, version: u16) {
     drop(server);
 
     let file = directory.path().join("dump.rdb").display().to_string();
-    expect(&cluster, &format!("import {file}"), 0, &["Imported 22 keys."]).await;
+    expect(&cluster, &format!("import {file}"), 0, &["Imported 23 keys."]).await;
     assert_includes(&view(&mut connect_plain(&cluster).await).await, &original);
-    expect(&cluster, &format!("import {file} --verify"), 0, &["22 identical"]).await;
+    expect(&cluster, &format!("import {file} --verify"), 0, &["23 identical"]).await;
 
     expect(&cluster, &format!("export {file} --yes --rdb-version {version}"), 0, &[]).await;
     let (_server, mut connection) = start_server(&program, directory.path()).await;
