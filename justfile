@@ -172,6 +172,11 @@ migrate-bench *args: build
 transfer-bench *args: build
     ops/transfer-bench --weir {{target}}/weir {{args}}
 
+# Move BullMQ and a consumer group from Redis with `weir import --follow`, and time the pause (--mb N, --json)
+cutover *args: build
+    ops/setup soak
+    ops/cutover --weir {{target}}/weir {{args}}
+
 # Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
 bench *args:
     ops/setup bench

@@ -72,7 +72,7 @@ impl Endpoint {
             address: url.address,
             user: given("user").or(url.user),
             password: if url.password.is_some() { url.password } else { variable(PASSWORD)? },
-            tls: TlsOptions::from_flags(matches, url.tls)?,
+            tls: TlsOptions::from_flags(matches, "", url.tls)?,
         })
     }
 
@@ -96,12 +96,17 @@ impl Endpoint {
 }
 
 impl TlsOptions {
-    /// Any TLS flag enables TLS, as `rediss://` does.
-    fn from_flags(matches: &ArgMatches, rediss: bool) -> anyhow::Result<Option<TlsOptions>> {
-        let path = |name| matches.get_one::<PathBuf>(name).cloned().unwrap_or_default();
+    /// Any TLS flag enables TLS, as `rediss://` does. The flags' names start with `prefix`.
+    pub(crate) fn from_flags(
+        matches: &ArgMatches,
+        prefix: &str,
+        rediss: bool,
+    ) -> anyhow::Result<Option<TlsOptions>> {
+        let flag = |name| format!("{prefix}{name}");
+        let path = |name| matches.get_one::<PathBuf>(&flag(name)).cloned().unwrap_or_default();
         let mut files = Files { ca: path("tls-ca-cert"), cert: path("tls-cert"), key: path("tls-key") };
-        let server_name = matches.get_one::<String>("tls-server-name").cloned();
-        if matches.get_flag("tls-insecure") {
+        let server_name = matches.get_one::<String>(&flag("tls-server-name")).cloned();
+        if matches.get_flag(&flag("tls-insecure")) {
             return Ok(Some(TlsOptions { files, trust: Trust::Anything, server_name }));
         }
         if !rediss && files == Files::default() && server_name.is_none() {
@@ -110,7 +115,8 @@ impl TlsOptions {
         if files.ca.as_os_str().is_empty() {
             let system = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
             let found = variable("SSL_CERT_FILE")?.map(PathBuf::from).or_else(system);
-            files.ca = found.context("this system has no CA certificates: pass --tls-ca-cert")?;
+            files.ca = found
+                .with_context(|| format!("this system has no CA certificates: pass --{prefix}tls-ca-cert"))?;
         }
         Ok(Some(TlsOptions { files, trust: Trust::Checked, server_name }))
     }

@@ -15,6 +15,10 @@ pub(crate) struct Url {
 impl Url {
     /// The scheme and the port are optional.
     pub(crate) fn parse(text: &str) -> Result<Url, &'static str> {
+        Url::parse_with_port(text, DEFAULT_PORT)
+    }
+
+    pub(crate) fn parse_with_port(text: &str, default_port: u16) -> Result<Url, &'static str> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
         let tls = scheme.eq_ignore_ascii_case("rediss");
@@ -28,7 +32,7 @@ impl Url {
         let uri: http::Uri = format!("redis://{location}").parse().map_err(|_| "the host is invalid")?;
         let authority = uri.authority().filter(|a| !a.host().is_empty()).ok_or("the host is missing")?;
         let port = match authority.port_u16() {
-            None if authority.as_str() == authority.host() => DEFAULT_PORT,
+            None if authority.as_str() == authority.host() => default_port,
             None | Some(0) => return Err("the port is not a number from 1 to 65535"),
             Some(port) => port,
         };

@@ -1,7 +1,7 @@
 //! Runs operator commands such as `weir status` and `weir rebalance`.
 
 use crate::connection::words;
-use crate::process::{Cluster, clean_command};
+use crate::process::{Cluster, Signal, clean_command};
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -80,6 +80,22 @@ impl Running {
             .spawn()
             .with_context(|| format!("cannot start {}", program.display()))?;
         Ok(Self { child, stdout, stderr })
+    }
+
+    /// What it has written to standard error so far.
+    ///
+    /// # Errors
+    /// The output cannot be read.
+    pub fn stderr(&self) -> Result<String> {
+        Ok(fs::read_to_string(&self.stderr)?)
+    }
+
+    /// Sends a signal.
+    ///
+    /// # Errors
+    /// The process is gone.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        signal.send(&self.child)
     }
 
     /// Waits for the command to exit, and kills it after 90 s.

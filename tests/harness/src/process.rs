@@ -30,6 +30,24 @@ pub enum Signal {
     HangUp,
 }
 
+impl Signal {
+    pub(crate) fn send(self, child: &Child) -> Result<()> {
+        let number = match self {
+            Signal::Kill => OsSignal::KILL,
+            Signal::Terminate => OsSignal::TERM,
+            Signal::Stop => OsSignal::STOP,
+            Signal::Continue => OsSignal::CONT,
+            Signal::HangUp => OsSignal::HUP,
+        };
+        let pid = Pid::from_child(child);
+        kill_process(pid, number)?;
+        if self == Signal::Stop {
+            waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        }
+        Ok(())
+    }
+}
+
 /// One process with what it printed. Dropping it kills it.
 #[derive(Debug)]
 pub struct Process {
@@ -128,19 +146,7 @@ impl Process {
         if let Some(status) = self.child.try_wait()? {
             bail!("it has ended with {status}\n{}", self.tail());
         }
-        let number = match signal {
-            Signal::Kill => OsSignal::KILL,
-            Signal::Terminate => OsSignal::TERM,
-            Signal::Stop => OsSignal::STOP,
-            Signal::Continue => OsSignal::CONT,
-            Signal::HangUp => OsSignal::HUP,
-        };
-        let pid = Pid::from_child(&self.child);
-        kill_process(pid, number)?;
-        if signal == Signal::Stop {
-            waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
-        }
-        Ok(())
+        signal.send(&self.child)
     }
 
     /// The number of the process.

@@ -33,7 +33,19 @@ pub(super) struct Files {
     options: Options,
 }
 
+/// Parses a file into events.
+pub(super) type Reader =
+    fn(&mut BufReader<&File>, &Options, &mut dyn FnMut(Event) -> ControlFlow<()>) -> Result<Summary>;
+
+/// A temporary copy of a running server.
+pub(super) struct Download {
+    pub(super) name: String,
+    pub(super) file: File,
+    pub(super) reader: Reader,
+}
+
 struct RdbFile {
+    reader: Reader,
     name: String,
     file: File,
     bytes: u64,
@@ -43,6 +55,11 @@ struct RdbFile {
 impl Files {
     pub(super) fn open(paths: &[impl AsRef<Path>], database: u64) -> Result<Files> {
         let files = paths.iter().map(|path| RdbFile::open(path.as_ref())).collect::<Result<_>>()?;
+        Ok(Files { files, options: Options { database, ..Options::default() } })
+    }
+
+    pub(super) fn downloaded(downloads: Vec<Download>, database: u64) -> Result<Files> {
+        let files = downloads.into_iter().map(RdbFile::new).collect::<io::Result<_>>()?;
         Ok(Files { files, options: Options { database, ..Options::default() } })
     }
 
@@ -130,8 +147,12 @@ impl RdbFile {
             "{name} is not a regular file: an import reads its source twice, so save it first"
         );
         let file = File::open(path).map_err(failed)?;
-        let metadata = file.metadata().map_err(failed)?;
-        Ok(RdbFile { name, file, bytes: metadata.len(), modified: metadata.modified().ok() })
+        RdbFile::new(Download { name: name.clone(), file, reader: read_rdb }).map_err(failed)
+    }
+
+    fn new(Download { name, file, reader }: Download) -> io::Result<RdbFile> {
+        let metadata = file.metadata()?;
+        Ok(RdbFile { reader, name, file, bytes: metadata.len(), modified: metadata.modified().ok() })
     }
 
     /// Parses the file on a thread, and passes its events to `take`.
@@ -147,9 +168,9 @@ impl RdbFile {
             .metadata()
             .is_ok_and(|now| (now.len(), now.modified().ok()) == (self.bytes, self.modified));
         ensure!(unchanged, "{name} is being modified: run the command again when the file is complete");
-        let (file, options) = (self.file.try_clone()?, options.clone());
+        let (file, reader, options) = (self.file.try_clone()?, self.reader, options.clone());
         let (sender, mut batches) = mpsc::channel(2);
-        let parser = tokio::task::spawn_blocking(move || parse(&file, &options, &sender));
+        let parser = tokio::task::spawn_blocking(move || parse(&file, reader, &options, &sender));
         let mut done = 0;
         while let Some((events, position)) = batches.recv().await {
             let mut keys = 0;
@@ -163,8 +184,21 @@ impl RdbFile {
     }
 }
 
+pub(super) fn read_rdb(
+    input: &mut BufReader<&File>,
+    options: &Options,
+    emit: &mut dyn FnMut(Event) -> ControlFlow<()>,
+) -> Result<Summary> {
+    Ok(weir_rdb::read(input, options, emit)?)
+}
+
 /// Sends batches of events, each with the position in the file.
-fn parse(mut file: &File, options: &Options, batches: &mpsc::Sender<(Vec<Event>, u64)>) -> Result<Summary> {
+fn parse(
+    mut file: &File,
+    reader: Reader,
+    options: &Options,
+    batches: &mpsc::Sender<(Vec<Event>, u64)>,
+) -> Result<Summary> {
     file.rewind()?;
     let send = |events| {
         let mut file = file;
@@ -172,7 +206,7 @@ fn parse(mut file: &File, options: &Options, batches: &mpsc::Sender<(Vec<Event>,
     };
     let mut input = BufReader::with_capacity(BUFFER_BYTES, file);
     let (mut batch, mut weight) = (Vec::new(), 0);
-    let summary = weir_rdb::read(&mut input, options, |event| {
+    let summary = reader(&mut input, options, &mut |event| {
         weight += match &event {
             Event::Fragment(fragment) => fragment.weight(),
             Event::Function(bytes) | Event::Aux { value: bytes, .. } => EVENT_WEIGHT + bytes.len(),

@@ -2,16 +2,18 @@
 
 mod file;
 mod functions;
+mod live;
 mod plan;
 mod report;
 
 use crate::flags::{self, option, switch};
 use crate::terminal::printable;
-use crate::transfer::Target;
+use crate::transfer::{Aspect, Target};
 use crate::{endpoint, terminal};
 use anyhow::Result;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use file::Files;
+use live::Live;
 use std::path::PathBuf;
 
 const HELP: &str = "Examples:
@@ -20,6 +22,9 @@ const HELP: &str = "Examples:
   weir import dump.rdb --verify
   weir import primary-1.rdb primary-2.rdb primary-3.rdb
   weir import dump.rdb --database 2 --skip-unsupported
+  weir import redis://old.example:6379 --dry-run
+  weir import redis://old.example:6379 --follow
+  REDISCLI_AUTH=secret weir import rediss://app@managed.example:6380
 
 The whole source is checked before anything changes. An interrupted import can be run again.";
 
@@ -32,12 +37,29 @@ pub(crate) struct Request {
     pub(crate) no_functions: bool,
     pub(crate) database: u64,
     pub(crate) json: bool,
+    pub(crate) follow: bool,
+    /// What comparisons leave out.
+    pub(crate) ignored: &'static [Aspect],
+}
+
+impl Request {
+    fn follows(&self) -> bool {
+        self.follow && !self.dry_run
+    }
+}
+
+enum Source {
+    Files(Files),
+    Live(Live),
 }
 
 pub(crate) fn command() -> Command {
     let sources = Arg::new("source")
         .value_name("SOURCE")
-        .help("An RDB file of Redis or Valkey; for a cluster, one file per primary")
+        .help(
+            "A running Redis or Valkey as redis[s]://USER:PASSWORD@HOST:PORT (any node of a cluster),\n\
+             or an RDB file (for a cluster, one file per primary)",
+        )
         .value_parser(value_parser!(PathBuf))
         .num_args(1..)
         .required(true);
@@ -57,12 +79,13 @@ pub(crate) fn command() -> Command {
             flags::json(),
             flags::yes().hide(true),
         ])
+        .args(live::args())
         .args(endpoint::flags())
         .after_help(HELP)
 }
 
 pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
-    let request = Request {
+    let mut request = Request {
         dry_run: matches.get_flag("dry-run"),
         replace: matches.get_flag("replace"),
         verify: matches.get_flag("verify"),
@@ -70,16 +93,32 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
         no_functions: matches.get_flag("no-functions"),
         database: matches.get_one("database").copied().unwrap_or(0),
         json: matches.get_flag("json"),
+        follow: matches.get_flag("follow"),
+        ignored: Aspect::VOLATILE,
     };
     let sources: Vec<&PathBuf> = matches.get_many("source").into_iter().flatten().collect();
-    let files = Files::open(&sources, request.database)?;
+    let source = match Live::connect(&sources, matches, &mut request).await? {
+        Some(live) => Source::Live(live),
+        None => Source::Files(Files::open(&sources, request.database)?),
+    };
+    // A download starts only when the cluster is known to be there.
+    let fetch = async || match source {
+        Source::Live(live) => live.download(&request).await,
+        Source::Files(files) => Ok((files, None)),
+    };
     match Target::connect(matches).await {
-        Ok(target) => target.guard(plan::run(&request, &files, &target)).await,
+        Ok(target) => {
+            let import = async {
+                let (files, follower) = fetch().await?;
+                plan::run(&request, files, follower, &target).await
+            };
+            target.guard(import).await
+        }
         // A file can be assessed before there is a cluster.
         Err(error) if request.dry_run && !endpoint::is_given(matches) => {
             let error = printable(error.to_string().as_bytes());
             terminal::note(&format!("not checking for conflicts with existing keys: {error}"));
-            plan::assess(&request, &files).await
+            plan::assess(&request, &fetch().await?.0).await
         }
         Err(error) => Err(error),
     }

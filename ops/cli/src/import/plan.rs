@@ -3,9 +3,10 @@
 use super::Request;
 use super::file::Files;
 use super::functions::Mismatches;
+use super::live::Follower;
 use super::report::{Report, counted};
-use crate::terminal::{CheckFailed, print, print_json};
-use crate::transfer::{Aspect, Check, Comparison, Existing, LoadOptions, Loader, Sink, Target};
+use crate::terminal::{CheckFailed, note, print, print_json};
+use crate::transfer::{Check, Comparison, Existing, LoadOptions, Loader, Sink, Target};
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -23,10 +24,16 @@ struct Plan {
 }
 
 /// Imports or verifies, or shows the plan.
-pub(super) async fn run(request: &Request, files: &Files, target: &Target) -> Result<()> {
-    let now_ms = Env::system().clock.wall_ms();
-    let mut check = Check::open(target, Aspect::VOLATILE).await?;
-    let report = scan(request, files, now_ms, &mut check).await?;
+pub(super) async fn run(
+    request: &Request,
+    files: Files,
+    follower: Option<Follower>,
+    target: &Target,
+) -> Result<()> {
+    // A follower needs the expired keys too, because the source may have extended their TTLs since its snapshot.
+    let now_ms = if request.follows() { 0 } else { Env::system().clock.wall_ms() };
+    let mut check = Check::open(target, request.ignored).await?;
+    let report = scan(request, &files, now_ms, &mut check).await?;
     let (comparison, libraries) = (check.finish().await?, report.functions.compare(target).await?);
     let plan = Plan { report, comparison, libraries };
     if request.verify {
@@ -39,11 +46,20 @@ pub(super) async fn run(request: &Request, files: &Files, target: &Target) -> Re
         Err(refusal) => return refuse(request, &plan, &refusal),
         Ok(existing) => existing,
     };
-    let mut loader = Loader::open(target, LoadOptions::new(existing)).await?;
+    if request.follows() {
+        warn_of_other_keys(&plan.comparison, target).await?;
+    }
+    let options = LoadOptions { existing, pause_expiry: request.follows(), ignored: request.ignored };
+    let mut loader = Loader::open(target, options).await?;
     if !plan.libraries.is_empty() {
         plan.report.functions.load(target).await?;
     }
     files.feed("importing", &mut Report::new(request, now_ms), &mut loader).await?;
+    drop(files);
+    let followed = match follower {
+        Some(follower) => Some(follower.run(request, target, &mut loader).await?),
+        None => None,
+    };
     let loaded = loader.finish().await?;
     let mut text = format!("Imported {}", counted(loaded.keys, "key", "keys"));
     if loaded.skipped > 0 {
@@ -52,7 +68,23 @@ pub(super) async fn run(request: &Request, files: &Files, target: &Target) -> Re
     if plan.report.unsupported_keys() > 0 {
         text += &format!("; {} left behind", counted(plan.report.unsupported_keys(), "was", "were"));
     }
-    show(request, &plan, json!({ "imported": loaded.keys }), &format!("{text}."))
+    let (mut result, mut text) = (json!({ "imported": loaded.keys }), format!("{text}."));
+    if let Some(followed) = followed {
+        text += &format!("\n{}", followed.text());
+        result["followed"] = serde_json::to_value(followed)?;
+    }
+    show(request, &plan, result, &text)
+}
+
+async fn warn_of_other_keys(comparison: &Comparison, target: &Target) -> Result<()> {
+    let others = target.key_count().await?.saturating_sub(comparison.identical + comparison.different);
+    if others > 0 {
+        note(&format!(
+            "the cluster has {} that the source lacks; they stay, and do not expire until the cut-over",
+            counted(others, "key", "keys")
+        ));
+    }
+    Ok(())
 }
 
 /// A dry run without a cluster.

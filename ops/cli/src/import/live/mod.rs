@@ -1,0 +1,227 @@
+//! Imports from a running Redis or Valkey, a single server or a cluster.
+//!
+//! ```text
+//! sync or scan -> temporary file -> the two passes of a file import
+//! feed -> spool -> replay -> rewrite -> follow -> Loader::run          (--follow)
+//! ```
+#![expect(clippy::disallowed_types, reason = "the CLI keeps downloads in temporary files")]
+
+mod feed;
+mod follow;
+mod replay;
+mod rewrite;
+mod scan;
+mod server;
+mod spool;
+mod sync;
+
+pub(super) use follow::Follower;
+
+use super::Request;
+use super::file::{Download, Files, read_rdb};
+use crate::endpoint::TlsOptions;
+use crate::flags::{option, switch};
+use crate::terminal::note;
+use crate::transfer::{Aspect, Throughput};
+use crate::url::Url;
+use anyhow::{Result, anyhow, bail, ensure};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, value_parser};
+use feed::Feed;
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+use replay::Replay;
+use server::{Primaries, Server};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+const DEFAULT_PORT: u16 = 6379;
+/// Redis 6.2 keeps no stream counters, so they are estimated anew from each snapshot.
+const IGNORED_FOR_REDIS_6: &[Aspect] = &[Aspect::Times, Aspect::Idempotence, Aspect::Counters];
+
+/// A running source that has been reached.
+pub(super) struct Live {
+    seed: Server,
+    /// `None` for a single server.
+    primaries: Option<Primaries>,
+    scan: bool,
+}
+
+pub(super) fn args() -> Vec<Arg> {
+    let file = |name, help| option(name, "FILE", help).value_parser(value_parser!(PathBuf));
+    let flags = [
+        switch("follow", "After the copy, apply the source's writes until Ctrl-C or SIGTERM cuts over")
+            .conflicts_with_all(["verify", "scan"]),
+        switch("scan", "Copy with SCAN and DUMP, which is otherwise the fallback if PSYNC is refused"),
+        file("source-tls-ca-cert", "Use TLS, and trust this CA (PEM) instead of the system's"),
+        file("source-tls-cert", "Client certificate (PEM)").requires("source-tls-key"),
+        file("source-tls-key", "Private key of the client certificate (PEM)").requires("source-tls-cert"),
+        option(
+            "source-tls-server-name",
+            "NAME",
+            "Name to expect in the source's certificates, instead of its host",
+        ),
+        switch("source-tls-insecure", "Use TLS without verifying the source's certificates")
+            .conflicts_with("source-tls-ca-cert"),
+    ];
+    flags.map(|flag| flag.help_heading("Running source")).into()
+}
+
+impl Live {
+    /// Returns `None` if the sources are files. Completes `request` from the URL and the server's version.
+    pub(super) async fn connect(
+        sources: &[&PathBuf],
+        matches: &ArgMatches,
+        request: &mut Request,
+    ) -> Result<Option<Live>> {
+        let is_url = |text: &&str| {
+            ["redis://", "rediss://"].iter().any(|scheme| text.to_lowercase().starts_with(scheme))
+        };
+        let Some(text) = sources.iter().find_map(|source| source.to_str().filter(is_url)) else {
+            let given =
+                |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+            return match args().into_iter().find(given) {
+                Some(flag) => Err(anyhow!("--{} needs a redis:// or rediss:// source", flag.get_id())),
+                None => Ok(None),
+            };
+        };
+        ensure!(sources.len() == 1, "pass one URL: the other primaries of a cluster are found through it");
+        let (url, database) = parse_url(text)?;
+        if let Some(database) = database {
+            let by_flag = matches.value_source("database") == Some(ValueSource::CommandLine);
+            ensure!(
+                !by_flag || database == request.database,
+                "the URL and --database name different databases"
+            );
+            request.database = database;
+        }
+        let tls = TlsOptions::from_flags(matches, "source-", url.tls)?;
+        let seed = Server::new(url, tls)?;
+        let info = seed.connect().await?.info("server").await?;
+        ensure!(info.get("redis_mode").or_else(|| info.get("server_mode")) != Some("sentinel"), SENTINEL);
+        if info.get("redis_version").is_some_and(|version| version.starts_with("6.")) {
+            request.ignored = IGNORED_FOR_REDIS_6;
+        }
+        Ok(Some(Live { primaries: seed.primaries().await?, seed, scan: matches.get_flag("scan") }))
+    }
+
+    /// Copies every primary into a temporary file. For `--follow`, their streams are received from then on.
+    pub(super) async fn download(self, request: &Request) -> Result<(Files, Option<Follower>)> {
+        let servers = match &self.primaries {
+            Some(primaries) => primaries.keys().map(|address| self.seed.at(address)).collect(),
+            None => vec![self.seed.clone()],
+        };
+        let (tasks, arrivals) = (Mutex::new(JoinSet::new()), Arc::new(Notify::new()));
+        let meter = Mutex::new(Throughput::new("downloading", None));
+        let copies = servers.iter().map(|server| self.copy(server, request, &meter, &tasks, &arrivals));
+        let (downloads, replays): (Vec<_>, Vec<_>) = try_join_all(copies).await?.into_iter().unzip();
+        ensure_same_primaries(&self.seed, self.primaries.as_ref()).await?;
+        let follower = request.follows().then(|| Follower {
+            seed: self.seed,
+            primaries: self.primaries,
+            replays: replays.into_iter().flatten().collect(),
+            arrivals,
+            tasks: tasks.into_inner(),
+            counts: replay::Counts::default(),
+        });
+        Ok((Files::downloaded(downloads, request.database)?, follower))
+    }
+
+    async fn copy(
+        &self,
+        server: &Server,
+        request: &Request,
+        meter: &Mutex<Throughput>,
+        tasks: &Mutex<JoinSet<Result<()>>>,
+        arrivals: &Arc<Notify>,
+    ) -> Result<(Download, Option<Replay>)> {
+        let name = server.address.clone();
+        self.check_role(server).await?;
+        if !self.scan {
+            let feed = request.follows().then(|| Feed::new(server.clone(), arrivals.clone()));
+            if let Some(feed) = &feed {
+                tasks.lock().spawn(feed.clone().sample());
+            }
+            match sync::download(server, feed.is_some(), meter).await? {
+                Ok(sync::Snapshot { file, position, wire }) => {
+                    let selected = sync::selected_database(&file)?;
+                    let replay = feed.map(|feed| {
+                        tasks.lock().spawn(feed.clone().receive(wire, position));
+                        Replay::new(feed, selected)
+                    });
+                    return Ok((Download { name, file, reader: read_rdb }, replay));
+                }
+                Err(refusal) if request.follow => {
+                    bail!(
+                        "--follow needs replication, but {refusal}; otherwise stop the writers and omit --follow"
+                    )
+                }
+                Err(_) => note(&format!(
+                    "{name} does not allow PSYNC, so it is copied with SCAN and DUMP, which may miss concurrent writes"
+                )),
+            }
+        }
+        let file = scan::download(server, request.database, !request.no_functions, meter).await?;
+        Ok((Download { name, file, reader: scan::read }, None))
+    }
+
+    async fn check_role(&self, server: &Server) -> Result<()> {
+        let (mut wire, address) = (server.connect().await?, &server.address);
+        if self.primaries.is_some() {
+            // A key that moves between two snapshots would be in neither.
+            let nodes: String = wire.call(&["CLUSTER", "NODES"]).await?;
+            let moving = nodes.contains("->-") || nodes.contains("-<-");
+            ensure!(
+                !moving,
+                "the source {address} is moving slots: run the command again when it has finished"
+            );
+        } else if wire.info("replication").await?.get("role") == Some("slave") {
+            note(&format!("{address} is a replica, so it may lack its primary's latest writes"));
+        }
+        Ok(())
+    }
+}
+
+const SENTINEL: &str =
+    "the source is a Sentinel: pass the address of the primary, which SENTINEL MASTERS shows";
+
+async fn ensure_same_primaries(seed: &Server, before: Option<&Primaries>) -> Result<()> {
+    ensure!(
+        before.is_none() || seed.primaries().await?.as_ref() == before,
+        "the source had a failover or moved slots during the import: run the command again"
+    );
+    Ok(())
+}
+
+/// Also returns the database that the path names.
+fn parse_url(text: &str) -> Result<(Url, Option<u64>)> {
+    let in_path = text.rsplit_once('/').filter(|(rest, _)| !rest.ends_with('/'));
+    let (text, database) = match in_path.map(|(rest, last)| (rest, last.parse())) {
+        Some((rest, Ok(database))) => (rest, Some(database)),
+        _ => (text, None),
+    };
+    let url = Url::parse_with_port(text, DEFAULT_PORT).map_err(|why| {
+        anyhow!("the source URL: {why}; the form is redis[s]://USER:PASSWORD@HOST:PORT/DATABASE")
+    })?;
+    Ok((url, database))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_has_the_port_of_redis_and_may_name_a_database() {
+        for (text, address, database) in [
+            ("redis://old", "old:6379", None),
+            ("redis://:a/1@old:7/", "old:7", None),
+            ("rediss://old/3", "old:6379", Some(3)),
+        ] {
+            let (url, parsed) = parse_url(text).unwrap();
+            assert_eq!((&*url.address, parsed), (address, database));
+        }
+        assert!(parse_url("redis://old/first").is_err());
+    }
+}

@@ -1,0 +1,222 @@
+//! Decodes one server's replication stream into batches of writes.
+
+use super::feed::Feed;
+use super::rewrite::{Router, describe, is, rewrite};
+use crate::import::Request;
+use crate::transfer::Write;
+use anyhow::{Result, anyhow, bail, ensure};
+use bytes::{Bytes, BytesMut};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use weir_resp::{Decoder, Limits};
+
+/// A larger transaction is applied in parts, to stay within the limits of one request.
+const TRANSACTION_ARGS_MAX: usize = 256 << 10;
+const TRANSACTION_BYTES_MAX: u64 = 64 << 20;
+/// The most consumer groups whose `entries-read` is corrected at the end.
+const GROUPS_MAX: usize = 100_000;
+
+/// What one round applies.
+pub(super) struct Batch {
+    /// By lane.
+    pub(super) writes: Vec<Vec<Write>>,
+    /// FUNCTION commands that are safe to repeat.
+    pub(super) functions: Vec<Vec<Bytes>>,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Counts {
+    pub(super) commands: u64,
+    /// Those that expiry cannot have caused.
+    #[serde(skip)]
+    pub(super) client_writes: u64,
+    /// Commands that were not applied, by reason.
+    pub(super) left_behind: BTreeMap<&'static str, u64>,
+}
+
+pub(super) struct Replay {
+    pub(super) feed: Arc<Feed>,
+    decoder: Decoder,
+    input: BytesMut,
+    /// The offset of the end of `input`.
+    taken: u64,
+    /// The offset up to which commands have been put into batches.
+    pub(super) batched: u64,
+    selected: u64,
+    in_transaction: bool,
+    /// The writes after `batched`, and the number of their arguments.
+    held: (Vec<(usize, Write)>, usize),
+    /// The last delivered IDs that XCLAIM has set, by key and group. Before 7.2, Redis replicates no `entries-read` then.
+    pub(super) cursors: BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>,
+}
+
+impl Replay {
+    pub(super) fn new(feed: Arc<Feed>, selected: u64) -> Replay {
+        let (decoder, offset) = (Decoder::new(Limits::default()), feed.applied());
+        let (input, held, cursors) = Default::default();
+        Replay {
+            feed,
+            decoder,
+            input,
+            taken: offset,
+            batched: offset,
+            selected,
+            in_transaction: false,
+            held,
+            cursors,
+        }
+    }
+
+    /// Adds the complete commands and transactions in the next `bytes_max` bytes to `batch`. Returns whether there
+    /// were any bytes.
+    pub(super) fn read(
+        &mut self,
+        bytes_max: usize,
+        request: &Request,
+        lane_of: Router,
+        batch: &mut Batch,
+        counts: &mut Counts,
+    ) -> Result<bool> {
+        let count = self.feed.take(&mut self.input, bytes_max)?;
+        self.taken += count as u64;
+        let invalid = |error| anyhow!("cannot read the replication stream: {error}");
+        while let Some(args) = self.decoder.next(&mut self.input).map_err(invalid)? {
+            let offset = self.taken - self.input.len() as u64;
+            if let Some(args) = self.interpret(args, request, batch, counts)? {
+                counts.commands += 1;
+                counts.client_writes +=
+                    u64::from(!["DEL", "UNLINK", "HDEL"].iter().any(|name| is(&args[0], name)));
+                self.track_cursor(&args);
+                self.held.1 += args.len();
+                rewrite(args, self.feed.time_of(offset), lane_of, &mut self.held.0)?;
+            }
+            let too_large =
+                self.held.1 > TRANSACTION_ARGS_MAX || offset - self.batched > TRANSACTION_BYTES_MAX;
+            if !self.in_transaction || too_large {
+                self.held.0.drain(..).for_each(|(lane, write)| batch.writes[lane].push(write));
+                (self.batched, self.held.1) = (offset, 0);
+            }
+        }
+        Ok(count > 0)
+    }
+
+    /// Returns the command if it writes keys of the imported database.
+    fn interpret(
+        &mut self,
+        mut args: Vec<Bytes>,
+        request: &Request,
+        batch: &mut Batch,
+        counts: &mut Counts,
+    ) -> Result<Option<Vec<Bytes>>> {
+        let number = |arg: &Bytes| weir_stream::parse_u64(arg).ok();
+        let (ours, here) = (Some(request.database), self.selected == request.database);
+        let mut leave = |reason| *counts.left_behind.entry(reason).or_default() += 1;
+        let mut elsewhere = !here;
+        match (&args[0].to_ascii_uppercase()[..], &args[1..]) {
+            // GETACK needs no action: every applied offset is acknowledged at once.
+            (b"PING" | b"REPLCONF" | b"SCRIPT", _) => return Ok(None),
+            (name @ (b"MULTI" | b"EXEC"), _) => {
+                self.in_transaction = name == b"MULTI";
+                return Ok(None);
+            }
+            (b"SELECT", [database]) if let Some(database) = number(database) => {
+                self.selected = database;
+                return Ok(None);
+            }
+            (b"PUBLISH" | b"SPUBLISH", _) => {
+                leave("Pub/Sub messages");
+                return Ok(None);
+            }
+            (b"FUNCTION", _) if request.no_functions => {
+                leave("changes of function libraries");
+                return Ok(None);
+            }
+            (b"FUNCTION", rest) => {
+                batch.functions.push(repeatable_function(rest)?);
+                return Ok(None);
+            }
+            (b"EVAL" | b"EVALSHA", _) => {
+                bail!("the source replicates scripts: set its lua-replicate-commands to yes")
+            }
+            (b"RESTORE-ASKING" | b"TRIMSLOTS" | b"CLUSTER", _) => {
+                bail!("the source is moving slots: let it finish")
+            }
+            (name @ (b"FLUSHALL" | b"FLUSHDB"), _) if here || name == b"FLUSHALL" => {
+                bail!(
+                    "the source was flushed, which is not repeated because it could delete other keys of the cluster"
+                )
+            }
+            (b"SWAPDB", databases) if databases.iter().any(|one| number(one) == ours) => {
+                bail!("the source swapped the imported database with another")
+            }
+            (b"SWAPDB", _) => elsewhere = true,
+            (b"MOVE", [_, to]) if number(to) == ours => {
+                bail!("{} takes a key from another database", describe(&args))
+            }
+            (b"MOVE", [key, _]) if here => {
+                other_database(request, &mut leave)?;
+                return Ok(Some(vec!["DEL".into(), key.clone()]));
+            }
+            (b"COPY", [_, _, options @ ..])
+                if let Some(at) = options.iter().position(|arg| is(arg, "DB")) =>
+            {
+                elsewhere = options.get(at + 1).and_then(number) != ours;
+                ensure!(here || elsewhere, "{} takes a key from another database", describe(&args));
+                args.drain(3 + at..(5 + at).min(args.len()));
+            }
+            _ => {}
+        }
+        if elsewhere {
+            return other_database(request, &mut leave).map(|()| None);
+        }
+        Ok(Some(args))
+    }
+
+    fn track_cursor(&mut self, args: &[Bytes]) {
+        match args {
+            [name, key, group, .., option, id] if is(name, "XCLAIM") && is(option, "LASTID") => {
+                let group = (key.to_vec(), group.to_vec());
+                if self.cursors.len() < GROUPS_MAX || self.cursors.contains_key(&group) {
+                    self.cursors.insert(group, id.to_vec());
+                }
+            }
+            [name, action, key, group, ..] if is(name, "XGROUP") && is(action, "DESTROY") => {
+                self.cursors.remove(&(key.to_vec(), group.to_vec()));
+            }
+            [name, action, key, group, ..] if is(name, "XGROUP") && is(action, "SETID") => {
+                self.cursors.remove(&(key.to_vec(), group.to_vec()));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn other_database(request: &Request, leave: &mut impl FnMut(&'static str)) -> Result<()> {
+    ensure!(
+        request.skip_unsupported,
+        "the source wrote to a database other than {}: pass --skip-unsupported to leave such writes behind",
+        request.database
+    );
+    leave("writes to other databases");
+    Ok(())
+}
+
+/// Every primary of a cluster sends its own copy of a change, and a request may be retried.
+fn repeatable_function(args: &[Bytes]) -> Result<Vec<Bytes>> {
+    let command =
+        |words: &[&[u8]]| [&b"FUNCTION"[..]].iter().chain(words).map(|w| Bytes::copy_from_slice(w)).collect();
+    Ok(match args {
+        [action, .., code] if is(action, "LOAD") => command(&[b"LOAD", b"REPLACE", code]),
+        [action, name] if is(action, "DELETE") => command(&[b"DELETE", name]),
+        [action, payload, policy @ ..]
+            if is(action, "RESTORE") && !policy.iter().any(|arg| is(arg, "FLUSH")) =>
+        {
+            command(&[b"RESTORE", payload, b"REPLACE"])
+        }
+        _ => bail!(
+            "the source flushed its function libraries, which is not repeated because it could delete others of the \
+             cluster; --no-functions ignores such changes"
+        ),
+    })
+}

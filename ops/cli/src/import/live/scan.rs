@@ -1,0 +1,252 @@
+//! Copies a server with SCAN and DUMP, where it does not allow replication.
+//!
+//! The copy goes to a temporary file, so that the check and the load see the same data.
+
+use super::server::{Refusal, Server, Wire, field};
+use super::spool::{disk_error, temporary_file};
+use crate::import::report::key_name;
+use crate::transfer::Throughput;
+use anyhow::{Context, Result, anyhow};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{BufReader, BufWriter, Read, Write};
+use std::ops::ControlFlow;
+use weir_env::Env;
+use weir_rdb::{Event, Format, Options, Reason, Skipped, Summary};
+use weir_resp::{Value, encode_command};
+use weir_stream::transfer::Change;
+
+const SCAN_COUNT: &str = "1000";
+/// The server buffers the replies to one pipeline, so its length adapts to keep them near this size.
+const PIPELINE_BYTES: usize = 4 << 20;
+const PIPELINE_KEYS_MAX: usize = 500;
+/// SCAN repeats keys when the server's table shrinks, and only ones that it returned shortly before.
+const RECENT_KEYS: usize = 100_000;
+/// The types of stream payloads that lack the consumers' active times.
+const STREAMS_WITHOUT_ACTIVITY: [u8; 2] = [15, 19];
+/// Valkey numbers its own RDB versions from here.
+const VALKEY_VERSIONS: u16 = 80;
+
+/// The file is a sequence of these, each after its length.
+#[derive(Serialize, Deserialize)]
+enum Record {
+    Aux(String, String),
+    Function(Bytes),
+    OtherDatabase(u64, Bytes),
+    Key { key: Bytes, deadline_ms: Option<u64>, payload: Bytes, activity: Vec<Activity> },
+    End,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Activity {
+    group: Bytes,
+    consumer: Bytes,
+    active_ms: Option<u64>,
+}
+
+struct Scanner<'a> {
+    wire: Wire,
+    file: BufWriter<File>,
+    meter: &'a Mutex<Throughput>,
+    env: Env,
+    /// Redis 6.2 has only PTTL.
+    has_expiretime: bool,
+    pipeline_keys: usize,
+}
+
+pub(super) async fn download(
+    server: &Server,
+    database: u64,
+    functions: bool,
+    meter: &Mutex<Throughput>,
+) -> Result<File> {
+    let mut wire = server.connect().await?;
+    let (info, keyspace) = (wire.info("server").await?, wire.info("keyspace").await?);
+    let since_7 = !info.get("redis_version").is_some_and(|version| version.starts_with("6."));
+    let file = BufWriter::new(temporary_file()?);
+    let mut scanner =
+        Scanner { wire, file, meter, env: Env::system(), has_expiretime: since_7, pipeline_keys: 1 };
+    for product in ["redis", "valkey", "weir"] {
+        if let Some(version) = info.get(&format!("{product}_version")) {
+            scanner.put(&Record::Aux(format!("{product}-ver"), version.to_owned()))?;
+        }
+    }
+    if functions && since_7 {
+        scanner
+            .functions()
+            .await
+            .map_err(|error| anyhow!("{error}; pass --no-functions to import only the keys"))?;
+    }
+    let listed = keyspace.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
+    let mut databases: Vec<u64> = listed.chain([database]).collect();
+    databases.sort_unstable();
+    databases.dedup();
+    for number in databases {
+        if number != 0 {
+            scanner.wire.call::<()>(&["SELECT", &number.to_string()]).await?;
+        }
+        scanner.database(number, number == database).await?;
+    }
+    scanner.put(&Record::End)?;
+    scanner.file.into_inner().map_err(|error| disk_error(error.into_error()))
+}
+
+impl Scanner<'_> {
+    async fn functions(&mut self) -> Result<()> {
+        for library in self.wire.call::<Vec<Value>>(&["FUNCTION", "LIST", "WITHCODE"]).await? {
+            let code = field(&library, "library_code").and_then(Value::bytes);
+            self.put(&Record::Function(code.ok_or_else(|| self.wire.unexpected("FUNCTION LIST"))?.clone()))?;
+        }
+        Ok(())
+    }
+
+    async fn database(&mut self, number: u64, wanted: bool) -> Result<()> {
+        let hashers = [RandomState::new(), RandomState::new()];
+        let (mut cursor, mut recent, mut older) = ("0".to_owned(), HashSet::new(), HashSet::new());
+        loop {
+            let mut keys: Vec<Bytes>;
+            (cursor, keys) = self.wire.call(&["SCAN", &cursor, "COUNT", SCAN_COUNT]).await?;
+            keys.retain(|key| {
+                let hash = hashers.each_ref().map(|hasher| hasher.hash_one(key));
+                !older.contains(&hash) && recent.insert(hash)
+            });
+            if recent.len() >= RECENT_KEYS {
+                older = std::mem::take(&mut recent);
+            }
+            while wanted && !keys.is_empty() {
+                let rest = keys.split_off(self.pipeline_keys.min(keys.len()));
+                self.dump(std::mem::replace(&mut keys, rest)).await?;
+            }
+            keys.into_iter().try_for_each(|key| self.put(&Record::OtherDatabase(number, key)))?;
+            if cursor == "0" {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn dump(&mut self, keys: Vec<Bytes>) -> Result<()> {
+        let (mut request, ttl_command) =
+            (Vec::new(), if self.has_expiretime { "PEXPIRETIME" } else { "PTTL" });
+        for key in &keys {
+            encode_command([b"DUMP", &key[..]], &mut request);
+            encode_command([ttl_command.as_bytes(), key], &mut request);
+        }
+        self.wire.write(&request).await?;
+        let (mut streams, mut bytes, count) = (Vec::new(), 0, keys.len());
+        for key in keys {
+            let payload: Option<Bytes> = self.wire.reply("DUMP").await?;
+            let ttl: i64 = self.wire.reply(ttl_command).await?;
+            // -2 means that the key has been deleted since the scan.
+            let Some(payload) = payload.filter(|_| ttl != -2) else { continue };
+            let base_ms = if self.has_expiretime { 0 } else { self.env.clock.wall_ms() };
+            let deadline_ms = u64::try_from(ttl).ok().map(|ttl| base_ms + ttl);
+            bytes += payload.len();
+            self.meter.lock().advance(payload.len() as u64, 1);
+            match payload.first().is_some_and(|kind| STREAMS_WITHOUT_ACTIVITY.contains(kind)) {
+                true => streams.push((key, deadline_ms, payload)),
+                false => self.put(&Record::Key { key, deadline_ms, payload, activity: Vec::new() })?,
+            }
+        }
+        for (key, deadline_ms, payload) in streams {
+            let activity = self.activity(&key).await?;
+            self.put(&Record::Key { key, deadline_ms, payload, activity })?;
+        }
+        self.pipeline_keys =
+            (PIPELINE_BYTES * count / bytes.max(1)).clamp(1, (2 * count).min(PIPELINE_KEYS_MAX));
+        Ok(())
+    }
+
+    /// Empty if the server keeps no active times, as Redis before 7.2.
+    async fn activity(&mut self, key: &[u8]) -> Result<Vec<Activity>> {
+        let info: Value =
+            match self.wire.call(&[b"XINFO", &b"STREAM"[..], key, b"FULL", b"COUNT", b"1"]).await {
+                Err(error)
+                    if error.downcast_ref::<Refusal>().is_some_and(|r| r.text.contains("no such key")) =>
+                {
+                    Value::Null
+                }
+                result => result?,
+            };
+        fn list<'a>(of: &'a Value, name: &str) -> &'a [Value] {
+            if let Some(Value::Array(items)) = field(of, name) { items } else { &[] }
+        }
+        let activity = |group: &Value, consumer: &Value| {
+            let Value::Int(active_ms) = field(consumer, "active-time")? else { return None };
+            Some(Activity {
+                group: field(group, "name")?.bytes()?.clone(),
+                consumer: field(consumer, "name")?.bytes()?.clone(),
+                active_ms: u64::try_from(*active_ms).ok(),
+            })
+        };
+        let of_group = |group| list(group, "consumers").iter().filter_map(move |one| activity(group, one));
+        Ok(list(&info, "groups").iter().flat_map(of_group).collect())
+    }
+
+    fn put(&mut self, record: &Record) -> Result<()> {
+        let bytes = postcard::to_allocvec(record)?;
+        self.file
+            .write_all(&(bytes.len() as u64).to_le_bytes())
+            .and_then(|()| self.file.write_all(&bytes))
+            .map_err(disk_error)
+    }
+}
+
+/// Reads the result of [`download`] as [`weir_rdb::read`] reads an RDB file.
+pub(super) fn read(
+    input: &mut BufReader<&File>,
+    options: &Options,
+    emit: &mut dyn FnMut(Event) -> ControlFlow<()>,
+) -> Result<Summary> {
+    let mut summary = Summary { format: Format { valkey: false, version: 9 }, bytes: 0, has_checksum: true };
+    loop {
+        let mut length = [0; 8];
+        input.read_exact(&mut length)?;
+        let mut bytes = vec![0; usize::try_from(u64::from_le_bytes(length))?];
+        input.read_exact(&mut bytes)?;
+        summary.bytes += bytes.len() as u64;
+        let record = postcard::from_bytes(&bytes)?;
+        drop(bytes);
+        let event = match record {
+            Record::End => return Ok(summary),
+            Record::Aux(name, value) => Event::Aux { name: name.into(), value: value.into() },
+            Record::Function(code) => Event::Function(code),
+            Record::OtherDatabase(database, key) => {
+                Event::Skipped(Skipped { database, key: Some(key), reason: Reason::OtherDatabase })
+            }
+            Record::Key { key, deadline_ms, payload, mut activity } => {
+                activity.sort_by(|a, b| (&a.group, &a.consumer).cmp(&(&b.group, &b.consumer)));
+                let amended = |event| emit(with_activity(event, &activity));
+                weir_rdb::read_dump(&key, deadline_ms, &payload, options, amended)
+                    .map_err(|error| anyhow!("the DUMP of {}: {error}", key_name(&key)))?;
+                // A payload ends with its version and a checksum of 8 bytes.
+                let footer: &[u8; 10] = payload.last_chunk().context("a DUMP is too short")?;
+                let version = u16::from_le_bytes([footer[0], footer[1]]).max(summary.format.version);
+                summary.format = Format { valkey: version >= VALKEY_VERSIONS, version };
+                continue;
+            }
+        };
+        if emit(event).is_break() {
+            return Err(weir_rdb::Error::Stopped.into());
+        }
+    }
+}
+
+/// `activity` is sorted by group and consumer.
+fn with_activity(mut event: Event, activity: &[Activity]) -> Event {
+    let Event::Fragment(fragment) = &mut event else { return event };
+    for change in &mut fragment.changes {
+        let Change::Consumers { group, consumers } = change else { continue };
+        for consumer in consumers {
+            if let Ok(at) =
+                activity.binary_search_by(|a| (&a.group, &a.consumer).cmp(&(&*group, &consumer.name)))
+            {
+                consumer.active_ms = activity[at].active_ms;
+            }
+        }
+    }
+    event
+}

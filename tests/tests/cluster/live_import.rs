@@ -1,0 +1,56 @@
+//! `weir import redis://...`. The tests here import from Weir; those in `system` from Redis and Valkey.
+
+mod system;
+
+use std::time::Duration;
+use weir_harness::connection::Connection;
+use weir_harness::operator::Output;
+use weir_harness::process::Cluster;
+use weir_harness::testing::{ask, script, start};
+
+const PLAIN: &str = "--plain-port {plain-port}";
+const PATIENCE: Duration = Duration::from_secs(30);
+
+async fn connect_to(port: u16) -> Connection {
+    Connection::open(&format!("127.0.0.1:{port}"), PATIENCE).await.expect("a connection")
+}
+
+fn check(output: &Output, code: i32, text: &str) {
+    assert!(
+        output.code == Some(code) && output.to_string().contains(text),
+        "expected {text:?}, got {output}"
+    );
+}
+
+async fn import(cluster: &Cluster, arguments: &str, code: i32, text: &str) -> Output {
+    let output = cluster.weir(0, &format!("import {arguments}")).await.expect("weir starts");
+    check(&output, code, text);
+    output
+}
+
+#[tokio::test]
+async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
+    let (source, target) = tokio::join!(start(3, PLAIN), start(1, PLAIN));
+    let mut old = connect_to(source.plain_port(0)).await;
+    let data = "
+        XADD s 1-1 f v                     => 1-1
+        XGROUP CREATE s g 0                => OK
+        XGROUP CREATECONSUMER s g never    => 1
+        XREADGROUP GROUP g c STREAMS s >   => [[s, [[1-1, [f, v]]]]]
+        SET expiring v PXAT 4102444800000  => OK";
+    script(&mut old, data).await;
+    for number in 0..30 {
+        ask(&mut old, &format!("RPUSH list:{number} a b")).await;
+    }
+    let url = source.url(0);
+    import(&target, &format!("{url} --follow"), 1, "--follow needs replication").await;
+    import(&target, &url, 0, "Imported 32 keys").await;
+    let mut new = connect_to(target.plain_port(0)).await;
+    for command in ["XINFO STREAM s FULL", "PEXPIRETIME expiring", "LRANGE list:29 0 -1"] {
+        assert_eq!(ask(&mut new, command).await, ask(&mut old, command).await, "{command}");
+    }
+    import(&target, &format!("{url} --verify"), 0, "32 identical").await;
+    script(&mut old, "XACK s g 1-1 => 1").await;
+    import(&target, &format!("{url} --verify"), 1, "different: s (pending)").await;
+    import(&target, "dump.rdb --follow", 1, "--follow needs a redis://").await;
+}

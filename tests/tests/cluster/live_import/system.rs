@@ -1,0 +1,293 @@
+//! Imports from real servers that the tests start.
+
+use super::{PATIENCE, PLAIN, check, connect_to, import};
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+use weir_harness::certificates::{Authority, Good};
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::operator::{Output, Running};
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Cluster, Process, Signal};
+use weir_harness::testing::{ask, leader_of, script, start, wait_for};
+use weir_resp::Value;
+
+/// Commands that Redis rewrites for its replicas. Those after a `?` are missing from some versions.
+const WRITES: &str = "
+    XADD s MAXLEN ~ 150 LIMIT 200 * f v
+    XREADGROUP GROUP g alice COUNT 3 STREAMS s >
+    XREADGROUP GROUP quiet bob COUNT 2 NOACK STREAMS s >
+    XAUTOCLAIM s g carol 0 0 COUNT 1
+    XADD fresh * f v
+    XGROUP CREATE fresh g 0
+    XREADGROUP GROUP g dave STREAMS fresh >
+    XADD fresh * f v
+    XREADGROUP GROUP g dave STREAMS fresh >
+    SET relative v EX 5000
+    GETEX text PX 5000000
+    INCRBYFLOAT float 0.1
+    SADD {t}set a b c d e f
+    SPOP {t}set
+    SPOP {t}set 2
+    SMOVE other-set moved x
+    SUNIONSTORE {t}copy {t}set
+    RPUSH {t}list 1 2 3
+    BLMOVE {t}list {t}done LEFT RIGHT 0
+    ZADD z 1 a 2 b
+    BZPOPMIN z 0
+    MSET a 1 b 2 c 3 d 4
+    UNLINK a b missing
+    EVAL redis.call('INCR','one');return(redis.call('SET','two',redis.call('TIME')[2])) 0
+    PUBLISH channel message
+    HSET h f 1 g 2 e 3
+    HINCRBYFLOAT h f 0.5
+    ? HEXPIRE h 5000 FIELDS 1 f
+    ? HGETEX h EX 5000 FIELDS 1 g
+    ? HSETEX h EX 5000 FIELDS 1 new v
+    ? HPEXPIREAT h 1 FIELDS 1 e
+    ? MSETEX 2 c 5 e 6 EX 5000
+    ? XADD once IDMP producer 1 * f v
+    ? XADD once IDMPAUTO producer * f w
+    ? XREADGROUP GROUP g erin COUNT 1 CLAIM 0 STREAMS fresh >
+    ? XTRIM s MAXLEN = 190 ACKED";
+
+struct Redis {
+    port: u16,
+    connection: Connection,
+    _process: Process,
+    _directory: TempDir,
+}
+
+impl Redis {
+    async fn start(program: &Path, settings: &str) -> Redis {
+        let (port, directory) = (free_ports(1), tempfile::tempdir().expect("a directory"));
+        let dir = directory.path().display();
+        let arguments =
+            format!("--bind 127.0.0.1 --port {port} --dir {dir} --repl-diskless-sync-delay 0 {settings}");
+        let process =
+            Process::spawn(program, &words(&arguments), &directory.path().join("log")).expect("it starts");
+        let address = format!("127.0.0.1:{port}");
+        let connection =
+            wait_for("Redis listens", async || Connection::open(&address, PATIENCE).await.ok()).await;
+        Redis { port, connection, _process: process, _directory: directory }
+    }
+
+    fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+
+    async fn call(&mut self, command: &[&str]) -> String {
+        show(&self.connection.call(command, PATIENCE).await.expect("a reply"))
+    }
+
+    async fn run(&mut self, lines: &str) {
+        for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let reply = ask(&mut self.connection, line.trim_start_matches('?')).await;
+            assert!(line.starts_with('?') || !reply.starts_with('-'), "{line}: {reply}");
+        }
+    }
+}
+
+fn from_conda(package: &str) -> PathBuf {
+    let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/conda-install");
+    let output = std::process::Command::new(install).arg(package).output().expect("ops/conda-install starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Path::new(String::from_utf8_lossy(&output.stdout).trim()).join(package)
+}
+
+/// `WEIR_TEST_REDIS` names another version to try.
+fn system_redis() -> PathBuf {
+    std::env::var_os("WEIR_TEST_REDIS").unwrap_or_else(|| "redis-server".into()).into()
+}
+
+async fn follow(cluster: &Cluster, arguments: &str) -> Running {
+    let running = cluster.spawn_weir(0, &format!("import --follow {arguments}")).expect("weir starts");
+    wait_for("the import has caught up", async || {
+        let progress = running.stderr().expect("its output");
+        assert!(!progress.contains("error"), "{progress}");
+        progress.contains("Caught up").then_some(())
+    })
+    .await;
+    running
+}
+
+async fn cut_over(running: Running) -> Output {
+    running.signal(Signal::Terminate).expect("it is running");
+    running.finish().await.expect("its output")
+}
+
+async fn follows_every_kind_of_write(program: &Path, settings: &str) {
+    let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(program, settings));
+    redis.call(&["EVAL", "for i = 1, 300 do redis.call('XADD', 's', i, 'f', i) end", "0"]).await;
+    redis.run("XGROUP CREATE s g 250\nXGROUP CREATE s quiet 250\nSET text v\nSADD other-set x y").await;
+    let running = follow(&cluster, &redis.url()).await;
+    redis.run(WRITES).await;
+    let library = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
+    let has_functions = redis.call(&["FUNCTION", "LOAD", library]).await == "library";
+    let Value::Bulk(payload) = redis.connection.call(&["DUMP", "z"], PATIENCE).await.expect("a reply") else {
+        panic!("no payload")
+    };
+    redis
+        .connection
+        .call(&[b"RESTORE", &b"restored"[..], b"5000000", &payload], PATIENCE)
+        .await
+        .expect("a reply");
+    check(&cut_over(running).await, 0, "The cluster has all writes");
+
+    import(
+        &cluster,
+        &format!("{} --verify", redis.url()),
+        0,
+        "0 different, 0 missing, 0 only in the cluster",
+    )
+    .await;
+    let mut weir = connect_to(cluster.plain_port(0)).await;
+    for command in ["DBSIZE", "XPENDING s g", "XRANGE s - + COUNT 1", "GET two", "EXISTS restored"] {
+        assert_eq!(ask(&mut weir, command).await, ask(&mut redis.connection, command).await, "{command}");
+    }
+    assert_eq!(ask(&mut weir, "FCALL one 0").await == "1", has_functions);
+    if ask(&mut weir, "XLEN once").await == "2" {
+        ask(&mut weir, "XADD once IDMP producer 1 * f v").await;
+        ask(&mut weir, "XADD once IDMPAUTO producer * f w").await;
+        script(&mut weir, "XLEN once => 2").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn follows_the_system_s_redis_after_a_sync_from_disk() {
+    follows_every_kind_of_write(&system_redis(), "--repl-diskless-sync no").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn follows_redis_8() {
+    follows_every_kind_of_write(&from_conda("redis-server"), "--repl-diskless-sync yes").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn follows_valkey() {
+    follows_every_kind_of_write(&from_conda("valkey-server"), "--repl-diskless-sync yes").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn each_write_is_applied_once_through_a_failover_and_a_broken_link() {
+    let program = system_redis();
+    let (mut cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
+    let running = follow(&cluster, &redis.url()).await;
+    let (leader, mut writer) = (leader_of(&cluster, "counter").await, connect_to(redis.port).await);
+    let writing = tokio::spawn(async move {
+        loop {
+            ask(&mut writer, "INCR counter").await;
+        }
+    });
+    script(&mut redis.connection, "SET marker 1 => OK\nWAIT 1 0 => 1\nCLIENT KILL TYPE replica => 1").await;
+    cluster.kill(leader).await.expect("it runs");
+    script(&mut redis.connection, "INCR counter => ?\nWAIT 1 0 => 1").await;
+    writing.abort();
+    redis.run("CLIENT KILL TYPE normal").await;
+    let output = cut_over(running).await;
+    check(&output, 0, "resumed the stream");
+    let mut weir = connect_to(cluster.plain_port((leader + 1) % 3)).await;
+    assert_eq!(ask(&mut weir, "GET counter").await, ask(&mut redis.connection, "GET counter").await);
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_late_follower_keeps_a_key_whose_ttl_was_extended() {
+    let program = system_redis();
+    let (cluster, mut redis) = tokio::join!(start(1, PLAIN), Redis::start(&program, ""));
+    let running = follow(&cluster, &redis.url()).await;
+    let mut weir = connect_to(cluster.plain_port(0)).await;
+    script(&mut weir, "SET own v PX 50 => OK").await;
+    running.signal(Signal::Stop).expect("it is running");
+    redis.run("MULTI\nSET late v PX 50\nPEXPIRE late 5000000\nSET lapsed v PX 100\nEXEC").await;
+    wait_for("the deadlines have passed", async || {
+        (redis.call(&["EXISTS", "lapsed"]).await == "0").then_some(())
+    })
+    .await;
+    script(&mut weir, "GET own => v").await;
+    running.signal(Signal::Continue).expect("it is running");
+    check(&cut_over(running).await, 0, "The cluster has all writes");
+    script(&mut weir, "GET late => v\nGET lapsed => nil").await;
+    wait_for("expiry has resumed", async || (ask(&mut weir, "EXISTS own").await == "0").then_some(())).await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_write_that_cannot_be_carried_stops_the_import() {
+    let program = system_redis();
+    let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
+    let url = format!("{} --replace", redis.url());
+    for (writes, cause) in [
+        ("SETBIT bits 7 1", "`SETBIT bits`: Weir does not have this command"),
+        ("SET a 1\nRENAME a b", "different shards"),
+        ("SELECT 1\nSET elsewhere v\nSELECT 0", "--skip-unsupported"),
+    ] {
+        let running = follow(&cluster, &url).await;
+        redis.run(writes).await;
+        check(&running.finish().await.expect("its output"), 1, cause);
+    }
+    let running = follow(&cluster, &format!("{url} --skip-unsupported")).await;
+    redis.run("SELECT 1\nSET elsewhere w\nSELECT 0\nSET here v").await;
+    check(&cut_over(running).await, 0, "Left behind: writes to other databases (1)");
+    script(&mut connect_to(cluster.plain_port(0)).await, "MGET here => [v]\nEXISTS elsewhere => 0").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_managed_redis_is_scanned_over_tls() {
+    let (directory, authority, port) =
+        (tempfile::tempdir().expect("a directory"), Authority::new(), free_ports(1));
+    let (ca, pair) = (
+        authority.write(directory.path(), "ca"),
+        authority.sign(directory.path(), "redis", &["127.0.0.1"], Good::Now),
+    );
+    let (ca, cert, key) = (ca.display(), pair.cert.display(), pair.key.display());
+    let settings =
+        format!("--tls-port {port} --tls-cert-file {cert} --tls-key-file {key} --tls-auth-clients no");
+    let program = system_redis();
+    let (cluster, mut redis) = tokio::join!(start(1, PLAIN), Redis::start(&program, &settings));
+    redis.call(&["EVAL", "for i = 1, 3000 do redis.call('SET', 'key:' .. i, i, 'EX', 5000) end", "0"]).await;
+    redis.run("ACL SETUSER app on >secret ~* +@all -psync -sync -replconf\nSELECT 3\nSET elsewhere v").await;
+    let url = format!("rediss://app:secret@127.0.0.1:{port}");
+    let refused = import(&cluster, &url, 1, "--source-tls-ca-cert").await;
+    assert!(!refused.to_string().contains("secret"));
+    let url = format!("{url} --source-tls-ca-cert {ca}");
+    import(&cluster, &url.replace("secret", "wrong"), 1, "rejected the user or password").await;
+    import(&cluster, &format!("{url} --dry-run"), 0, "in database 3").await;
+    script(&mut connect_to(cluster.plain_port(0)).await, "DBSIZE => 0").await;
+    import(&cluster, &format!("{url} --skip-unsupported"), 0, "SCAN and DUMP").await;
+    import(&cluster, &format!("{} --verify --skip-unsupported", redis.url()), 0, "3000 identical").await;
+    import(&cluster, &format!("{}/3 --skip-unsupported", redis.url()), 0, "Imported 1 key").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn follows_every_primary_of_a_cluster() {
+    let (program, settings) = (system_redis(), "--cluster-enabled yes --cluster-require-full-coverage no");
+    let (cluster, mut low, mut high) =
+        tokio::join!(start(3, PLAIN), Redis::start(&program, settings), Redis::start(&program, settings));
+    for (redis, slots) in [(&mut low, 0..8000), (&mut high, 8000..16384)] {
+        redis.run(&slots.fold("CLUSTER ADDSLOTS".to_owned(), |line, slot| format!("{line} {slot}"))).await;
+    }
+    low.run(&format!("CLUSTER MEET 127.0.0.1 {}", high.port)).await;
+    for redis in [&mut low, &mut high] {
+        wait_for("the cluster has formed", async || {
+            let info = redis.call(&["CLUSTER", "INFO"]).await;
+            (info.contains("cluster_state:ok") && info.contains("slots_ok:16384")).then_some(())
+        })
+        .await;
+    }
+    // The slots of a and b are 15495 and 3300.
+    low.run("RPUSH b 1").await;
+    high.run("RPUSH a 1").await;
+    let running = follow(&cluster, &low.url()).await;
+    low.run("RPUSH b 2").await;
+    high.run("MULTI\nRPUSH a 3\nLMOVE a {a}2 LEFT LEFT\nEXEC").await;
+    check(&cut_over(running).await, 0, "The cluster has all writes");
+    script(&mut connect_to(cluster.plain_port(0)).await, "LRANGE b 0 -1 => [1, 2]\nLRANGE a 0 -1 => [3]")
+        .await;
+    import(&cluster, &format!("{} --verify --scan", high.url()), 0, "3 identical").await;
+}
