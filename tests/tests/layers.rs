@@ -5,13 +5,14 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [&str; 15] = [
+const CRATES: [&str; 17] = [
     "node/server",
     "node/shard",
     "node/membership",
     "node/join",
     "node/recover",
     "node/integrity",
+    "node/migration",
     "node/backup",
     "node/archiver",
     "node/auth",
@@ -20,6 +21,7 @@ const CRATES: [&str; 15] = [
     "node/command",
     "node/config",
     "ops/cli",
+    "ops/rdb",
     "sim",
 ];
 

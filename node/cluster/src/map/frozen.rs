@@ -1,6 +1,7 @@
 //! The bytes of the meta log and the map at each released format level. If a test here fails, add a level.
 
 use super::membership::{Edit, Floor, NodeState};
+use super::migration::Migration;
 use super::*;
 use crate::acl::user::User;
 use crate::functions::{FunctionLibrary, Libraries};
@@ -98,4 +99,49 @@ fn level_2_is_frozen() {
     assert_eq!(MetaCommand::Create(vec![9]).encode(), [5, 6, 1, 9]);
     let states = [NodeState::Active, NodeState::Replacing, NodeState::Draining, NodeState::Removing];
     assert_eq!(postcard::to_allocvec(&states).unwrap(), [0, 1, 2, 3]);
+}
+
+#[test]
+fn level_3_is_frozen() {
+    let (mut machine, map) = check_level_1();
+    let shard = ShardEntry { id: ShardId(1), hex: "t".into(), slots: vec![], replicas: vec![1] };
+    let (from, to, ranges) = (ShardId(0), ShardId(1), vec![SlotRange { first: 0, last: 5 }]);
+    let migration =
+        Migration { id: 0, task: "m".into(), from, to, ranges, rate: 7, created_ms: 8, cancelled: false };
+    let migration_bytes = b"\x01m\x00\x01\x01\x00\x05\x07\x08";
+    let (edits, edit_bytes): (Vec<Edit>, Vec<Vec<u8>>) = [
+        (Edit::SetLevel(Level(3)), vec![0, 3]),
+        (Edit::AddShard(shard), b"\x06\x01\x01t\x00\x01\x01".to_vec()),
+        (Edit::RemoveShard(ShardId(4)), vec![7, 4]),
+        (Edit::Retire(ShardId(1), true), vec![8, 1, 1]),
+        (Edit::Migrate(migration), [&[9, 0], &migration_bytes[..], &[0]].concat()),
+        (Edit::CancelMigration(1, 9), vec![10, 1, 9]),
+    ]
+    .into_iter()
+    .unzip();
+    let command = MetaCommand::ChangeMembership(Change { id: 9, base: 0, edits });
+    assert_eq!(command.encode(), [&[6, 7, 9, 0, 6], &edit_bytes.concat()[..]].concat());
+    machine.change(command);
+
+    let end = End { moved: false, started_ms: 2, ended_ms: 3, retries: 4, pause_ms: 5 };
+    let command = MetaCommand::EndMigration(1, end);
+    assert_eq!(command.encode(), [6, 8, 1, 0, 2, 3, 4, 5]);
+    machine.change(command);
+
+    let released = BTreeMap::from([(ShardId(1), 1)]);
+    let archive = Archive { url: "u".into(), started_ms: 2, base_interval_ms: 3, first_added: to, released };
+    let archive_bytes = b"\x01u\x02\x03\x01\x01\x01\x01";
+    let shards_at = CLUSTER_ID.len() + 1 + NODE.len();
+    let (shard_0, added) = (&SHARDS[1..SHARDS.len() - 4], b"\x01\x01t\x00\x01\x01");
+    let map = [&map[..shards_at], &[2], shard_0, added, &map[shards_at + SHARDS.len() - 4..]].concat();
+    let (membership, details) = ([3, 1, 1, 9, 1, 1, 1, 1, 0, 0], [1, 0, 0, 0, 0]);
+    let resharding = [&[1, 2, 0, 1, 1], &migration_bytes[..], &[1, 0, 2, 3, 4, 5], &[1, 1]].concat();
+    step(
+        &mut machine,
+        MetaCommand::ChangeArchive(ArchiveChange::Start(archive)),
+        &[&[6, 9, 0], archive_bytes],
+        &[&[6, 9], &map, &membership, &details, &resharding, &[1], archive_bytes],
+    );
+    assert_eq!(MetaCommand::ChangeArchive(ArchiveChange::Stop(2)).encode(), [6, 9, 1, 2]);
+    assert_eq!(MetaCommand::ChangeArchive(ArchiveChange::Release(to, 2)).encode(), [6, 9, 2, 1, 2]);
 }

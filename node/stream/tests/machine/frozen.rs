@@ -1,9 +1,10 @@
-//! Guards the log format and the outcome of apply, which format levels 1 and 2 share.
+//! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
 
 use bytes::Bytes;
+use weir_stream::transfer::{Change, Initial, LoadStep, Transfer};
 use weir_stream::*;
 
 /// Matches exhaustively on every enum that can occur in a log entry.
@@ -58,6 +59,12 @@ frozen! {
     SetOperation: Union Intersection Difference;
     Aggregate: Sum Min Max Count;
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
+    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush;
+    LoadStep: Open Stage Merge Run;
+    Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
+        RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
+        RemovePending;
+    Initial: String Stream Hash Set SortedSet List;
 }
 
 /// `../data/record.py` recorded the batches and the hashes from the binary of release 0.1.0.
