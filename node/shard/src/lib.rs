@@ -20,6 +20,7 @@ pub mod chunked;
 mod chunked_read;
 mod coalesce;
 mod gate;
+mod gate_control;
 mod handle;
 mod holds;
 mod in_flight;
@@ -43,7 +44,7 @@ mod types;
 mod waiters;
 
 pub use checksum::Checkpoint;
-pub use gate::GateControl;
+pub use gate_control::GateControl;
 pub use handle::{Pending, ShardHandle};
 pub use limits::{Limits, Unanswered};
 pub use metrics::ShardMetrics;

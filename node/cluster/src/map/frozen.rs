@@ -7,6 +7,7 @@ use crate::acl::user::User;
 use crate::functions::{FunctionLibrary, Libraries};
 use crate::key::Key;
 use crate::level::Level;
+use weir_stream::Slot;
 
 const CLUSTER_ID: &[u8] = b"\x01c";
 const NODE: &[u8] = b"\x01\x02n1\x01i\x01h\x01p\x46";
@@ -105,7 +106,7 @@ fn level_2_is_frozen() {
 fn level_3_is_frozen() {
     let (mut machine, map) = check_level_1();
     let shard = ShardEntry { id: ShardId(1), hex: "t".into(), slots: vec![], replicas: vec![1] };
-    let (from, to, ranges) = (ShardId(0), ShardId(1), vec![SlotRange { first: 0, last: 5 }]);
+    let (from, to, ranges) = (ShardId(0), ShardId(1), vec![SlotRange { first: Slot(0), last: Slot(5) }]);
     let migration =
         Migration { id: 0, task: "m".into(), from, to, ranges, rate: 7, created_ms: 8, cancelled: false };
     let migration_bytes = b"\x01m\x00\x01\x01\x00\x05\x07\x08";
