@@ -98,7 +98,8 @@ impl Uploader<'_> {
             _ => self.new_timeline(&writer, stored, committed).await?,
         };
         self.report(|progress| {
-            (progress.index, progress.base_ms) = (Some(tail.segment.last), tail.base.map(|base| base.at_ms))
+            progress.index = Some(tail.segment.last);
+            (progress.base_ms, progress.base_error) = (tail.base.map(|base| base.at_ms), None);
         });
         let session = Session {
             writer,

@@ -283,9 +283,14 @@ fn path(name: &str) -> Result<Path, Error> {
 
 async fn create_private(env: &Env, path: std::path::PathBuf) -> Result<(), Error> {
     let disk = env.disk.clone();
-    let failed =
-        |path: &std::path::Path, error| Error::Store(format!("cannot create {}: {error}", path.display()));
-    blocking(env, move || disk.create_dir_durable(&path).map_err(|error| failed(&path, error))).await
+    blocking(env, move || {
+        let new: Vec<_> = path.ancestors().take_while(|dir| !disk.exists(dir)).collect();
+        let sync_parents =
+            |()| new.iter().filter_map(|dir| dir.parent()).try_for_each(|dir| disk.sync_dir(dir));
+        let created = disk.create_dir_all(&path).and_then(sync_parents);
+        created.map_err(|error| Error::Store(format!("cannot create {}: {error}", path.display())))
+    })
+    .await
 }
 
 async fn blocking<T: Send + 'static>(

@@ -2,6 +2,7 @@
 //!
 //! A command's result goes to standard output; questions and progress go to standard error.
 
+mod backup;
 mod change;
 mod completions;
 mod connection;
@@ -37,6 +38,7 @@ pub fn commands() -> Vec<Command> {
         operations::rebalance(),
         resharding::slots(),
         operations::upgrade(),
+        backup::command(),
         import::command(),
         export::command(),
         verify::command(),
@@ -55,8 +57,10 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
     while let Some(inner) = selected.1.subcommand() {
         selected = inner;
     }
+    let is_backup = matches.subcommand_name() == Some("backup");
     let (name, matches) = selected;
     let result = match name {
+        _ if is_backup => block_on(backup::run(name, matches)),
         "completions" => return completions::run(matches, root),
         "consumers" => return consumers::run(matches),
         "init" => block_on(init::run(matches)),

@@ -159,7 +159,7 @@ impl Inventory {
                 Name::Removed(shard, ms) => lower(&mut shards.entry(shard).or_default().removed_ms, ms),
                 Name::Base(timeline, base) => log_of(&mut shards, timeline).bases.push(base),
                 Name::Segment(timeline, segment) => log_of(&mut shards, timeline).segments.push(segment),
-                Name::Part(..) => {}
+                Name::Part(timeline, ..) => _ = log_of(&mut shards, timeline),
             }
         }
         catalogs.sort_unstable();

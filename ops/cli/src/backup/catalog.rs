@@ -1,0 +1,123 @@
+//! Restores users and function libraries.
+
+use crate::terminal::printable;
+use crate::transfer::Target;
+use anyhow::{Context, Result};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use weir_backup::backup::Catalog;
+use weir_resp::Value;
+
+/// The values of `--users` and `--functions`.
+pub(super) const MODES: [&str; 3] = ["skip", "add", "replace"];
+const NAMES_SHOWN_MAX: usize = 10;
+
+/// Definitions by name.
+type Definitions = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// What a restore does with the users, or with the libraries. Nothing is ever deleted.
+#[derive(Default, Serialize)]
+pub(super) struct Changes {
+    added: Vec<String>,
+    replaced: Vec<String>,
+    /// Missing or different in the cluster, and left that way.
+    skipped: Vec<String>,
+    #[serde(skip)]
+    writes: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Changes {
+    fn new(stored: Definitions, present: &Definitions, mode: &str) -> Changes {
+        let mut changes = Changes::default();
+        for (name, definition) in stored {
+            let (list, write) = match (present.get(&name), mode) {
+                (Some(same), _) if *same == definition => continue,
+                (None, "add" | "replace") => (&mut changes.added, true),
+                (Some(_), "replace") => (&mut changes.replaced, true),
+                _ => (&mut changes.skipped, false),
+            };
+            list.push(printable(&name));
+            changes.writes.extend(write.then_some((name, definition)));
+        }
+        changes
+    }
+
+    pub(super) async fn of_users(target: &Target, catalog: &Catalog, mode: &str) -> Result<Changes> {
+        let lines = target.call(&["ACL", "LIST"]).await?;
+        let parse = |line: &Value| {
+            let mut words = line.bytes()?.splitn(3, |byte| *byte == b' ').skip(1);
+            Some((words.next()?.to_vec(), words.next()?.to_vec()))
+        };
+        Ok(Changes::new(catalog.users.clone(), &elements(&lines).iter().filter_map(parse).collect(), mode))
+    }
+
+    pub(super) async fn of_libraries(target: &Target, catalog: &Catalog, mode: &str) -> Result<Changes> {
+        let libraries = target.call(&["FUNCTION", "LIST", "WITHCODE"]).await?;
+        let field = |library: &Value, name: &str| {
+            let pair = elements(library)
+                .chunks_exact(2)
+                .find(|pair| pair[0].bytes().is_some_and(|key| key == name))?;
+            Some(pair[1].bytes()?.to_vec())
+        };
+        let present = elements(&libraries)
+            .iter()
+            .filter_map(|one| Some((field(one, "library_name")?, field(one, "library_code")?)));
+        let stored = catalog.libraries.iter().map(|(name, code)| (name.clone().into_bytes(), code.to_vec()));
+        Ok(Changes::new(stored.collect(), &present.collect(), mode))
+    }
+
+    pub(super) async fn load_libraries(&self, target: &Target) -> Result<()> {
+        for (name, code) in &self.writes {
+            let loaded = target.call(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code]).await;
+            loaded.map_err(|error| {
+                anyhow::anyhow!(
+                    "cannot restore library {}: {error}; --functions skip leaves it out",
+                    printable(name)
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The caller's own user comes last, because its restored rules may lock the caller out.
+    pub(super) async fn set_users(&self, target: &Target) -> Result<()> {
+        if self.writes.is_empty() {
+            return Ok(());
+        }
+        let own =
+            target.call(&["ACL", "WHOAMI"]).await?.bytes().cloned().context("ACL WHOAMI returned no name")?;
+        let mut writes: Vec<_> = self.writes.iter().collect();
+        writes.sort_by_key(|(name, _)| *name == own);
+        for (name, rules) in writes {
+            let command = [&b"ACL"[..], b"SETUSER", name, b"reset"]
+                .into_iter()
+                .chain(rules.split(|byte| *byte == b' '));
+            let set = target.call(&command.collect::<Vec<_>>()).await;
+            set.map_err(|error| {
+                anyhow::anyhow!("the keys are restored, but user {} is not: {error}", printable(name))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// One line of a plan, unless all are as in the source. `flag` is the one that chooses the mode.
+    pub(super) fn describe(&self, title: &str, flag: &str) -> Option<String> {
+        let hint = format!(" ({flag} replace restores them)");
+        let parts =
+            [("add", &self.added, ""), ("replace", &self.replaced, ""), ("skip", &self.skipped, &*hint)];
+        let part = |(verb, names, hint): (&str, &Vec<String>, &str)| {
+            let (shown, more) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
+            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+            (!names.is_empty()).then(|| format!("{verb} {}{more}{hint}", shown.join(", ")))
+        };
+        let parts: Vec<String> = parts.into_iter().filter_map(part).collect();
+        (!parts.is_empty()).then(|| format!("{title}: {}", parts.join("; ")))
+    }
+}
+
+fn elements(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(elements) => elements,
+        _ => &[],
+    }
+}
