@@ -177,6 +177,10 @@ cutover *args: build
     ops/setup soak
     ops/cutover --weir {{target}}/weir {{args}}
 
+# Archive to S3 under load, destroy the cluster, restore it and compare (--seconds N, --json)
+backup-drill *args: build
+    ops/backup-drill --weir {{target}}/weir {{args}}
+
 # Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
 bench *args:
     ops/setup bench

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use std::path::Path;
 use std::{env, fs, io};
-use weir_fuzz::{NOW, payloads, save};
 use weir_command::{Request, parse};
+use weir_fuzz::{NOW, payloads, save};
 use weir_stream::{Batch, Command, Machine, load_dump};
 
 fn main() -> io::Result<()> {
@@ -25,6 +25,7 @@ fn main() -> io::Result<()> {
         payloads().map(|(_, _, payload)| payload).filter(|payload| payload.len() < 2000).collect();
     let values = short.iter().filter_map(|payload| load_dump(payload).ok());
 
+    write("backup", backup_inputs()?)?;
     write("resp", calls.iter().map(|args| encoded(args)).collect())?;
     write("command", calls.iter().map(|args| args.join(&b'\n')).collect())?;
     write("rdb", rdb_files()?)?;
@@ -46,6 +47,26 @@ fn rdb_files() -> io::Result<Vec<Vec<u8>>> {
         }
     }
     Ok(files)
+}
+
+/// The objects of the recorded backup and archive, their contents, and their listing.
+fn backup_inputs() -> io::Result<Vec<Vec<u8>>> {
+    use weir_backup::object::{Kind, open};
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../node/backup/testdata/version-1");
+    let (mut inputs, mut listing, mut paths) = (Vec::new(), String::new(), vec![root.clone()]);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path)?.flatten().map(|entry| entry.path()));
+            continue;
+        }
+        let object = fs::read(&path)?;
+        let kinds = [Kind::Manifest, Kind::Keys, Kind::Base, Kind::Segment, Kind::Catalog];
+        inputs.extend(kinds.into_iter().find_map(|kind| open(kind, &object).ok()));
+        inputs.push(object);
+        listing += &format!("{}\n", path.strip_prefix(&root).map_err(io::Error::other)?.display());
+    }
+    inputs.push(listing.into_bytes());
+    Ok(inputs)
 }
 
 fn write_of(args: &[Bytes]) -> Option<Command> {

@@ -1,0 +1,218 @@
+//! `weir backup start`, and restores to a point in time.
+
+use super::{assert_has, client, cluster, contents, populate, run, run_json};
+use futures_util::FutureExt;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+use weir_backup::time;
+use weir_harness::connection::Connection;
+use weir_harness::process::Cluster;
+use weir_harness::testing::{ask, ask_value, leader_of, metric, prepare, script, wait_for};
+
+/// A time that is after all earlier writes of `client` and before all later ones, even if the nodes' clocks differ a little.
+pub(super) async fn moment(client: &mut Connection) -> String {
+    let pause = || tokio::time::sleep(Duration::from_millis(50));
+    pause().await;
+    let reply = ask(client, "TIME").await;
+    pause().await;
+    let (seconds, micros) = reply.trim_matches(['[', ']']).split_once(", ").unwrap();
+    time::format(seconds.parse::<u64>().unwrap() * 1000 + micros.parse::<u64>().unwrap() / 1000)
+}
+
+/// Waits until everything written so far is archived.
+pub(super) async fn archived(client: &mut Connection) {
+    let mut now_ms = None;
+    wait_for("the archive has caught up", async || {
+        let reply = ask_value(client, "WEIR BACKUP STATUS").await;
+        let status: serde_json::Value = serde_json::from_slice(reply.bytes()?).unwrap();
+        let now_ms = *now_ms.get_or_insert(status["now_ms"].as_u64());
+        status["shards"].as_array()?.iter().all(|shard| shard["archived_ms"].as_u64() >= now_ms).then_some(())
+    })
+    .await;
+}
+
+async fn wait_failing(cluster: &Cluster, node: usize) {
+    let failing =
+        async || (metric(cluster, node, "weir_archive_failing", &[]).await == Some(1.0)).then_some(());
+    wait_for("the archive is failing", failing).await;
+}
+
+#[tokio::test]
+async fn an_outage_and_a_failover_leave_no_gap() {
+    let (mut old, new) = tokio::join!(cluster(3, 2), cluster(1, 3));
+    let (dir, away) = (old.dir.path().join("archive"), old.dir.path().join("away"));
+    let dest = dir.display();
+    let leader = leader_of(&old, "orders").await;
+    let survivor = (leader + 1) % 3;
+    let mut c = client(&old, survivor).await;
+    assert_eq!(ask(&mut c, "SET early 1").await, "OK");
+    run(&old, &format!("start file://{dest}"), 0).await;
+    assert_has(&run(&old, "start s3://elsewhere", 1).await.stderr, "already archives to");
+    assert_has(&old.weir(0, "status").await.unwrap().stdout, "Archiving to file://");
+    assert_eq!(ask(&mut c, "ACL SETUSER ann on >pw").await, "OK");
+    archived(&mut c).await;
+
+    fs::rename(&dir, &away).unwrap();
+    wait_failing(&old, survivor).await;
+    assert_has(&run(&old, "status", 1).await.stdout, "mount it again, or");
+    populate(&mut c).await;
+    let (expected, before_flush) = (contents(&mut c).await, moment(&mut c).await);
+    assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
+    // A snapshot of the empty state would let every replica purge the writes that are not archived yet.
+    for node in 0..3 {
+        assert_eq!(ask(&mut client(&old, node).await, "SAVE").await, "OK");
+    }
+    old.kill(leader).await.unwrap();
+    fs::rename(&away, &dir).unwrap();
+    archived(&mut c).await;
+    old.end_all();
+
+    assert_eq!(run_json(&new, &format!("verify {dest}"), 0).await["archive"]["gaps"], serde_json::json!([]));
+    for outside in ["2020-01-01T00:00:00Z", "2200-01-01T00:00:00+01:00"] {
+        assert_has(
+            &run(&new, &format!("restore {dest} --at {outside} --yes"), 1).await.stderr,
+            "outside the archive",
+        );
+    }
+    assert_eq!(run_json(&new, &format!("restore {dest} --dry-run"), 0).await["plan"]["keys"], 0);
+    run(&new, &format!("restore {dest} --at {before_flush} --yes"), 0).await;
+    let mut c = client(&new, 0).await;
+    assert_eq!(contents(&mut c).await, expected);
+    script(&mut c, "GET early => 1\nDBSIZE => 7\nACL USERS => [ann, default]").await;
+}
+
+#[tokio::test]
+async fn one_deleted_stream_returns_with_its_groups() {
+    let cluster = cluster(1, 2).await;
+    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("archive"));
+    let dest = dir.display();
+    run(&cluster, &format!("start {dest}"), 0).await;
+    populate(&mut c).await;
+    let (expected, before) = (contents(&mut c).await, moment(&mut c).await);
+    script(&mut c, "DEL orders => 1\nSET later 1 => OK").await;
+    run(&cluster, "stop", 0).await;
+    assert_eq!(run_json(&cluster, "status", 0).await["running"], false);
+
+    assert_has(
+        &run(&cluster, &format!("restore {dest} --keys orders --yes"), 1).await.stderr,
+        "no key matches",
+    );
+    let restore = format!("restore {dest} --at {before} --keys ord* --yes");
+    assert_eq!(run_json(&cluster, &restore, 0).await["restored"], 1);
+    assert_eq!(contents(&mut c).await, expected);
+
+    script(&mut c, "GET later => 1\nDEL orders => 1\nXADD orders 9999999999999-0 a 1 => 9999999999999-0")
+        .await;
+    assert_has(&run(&cluster, &restore, 1).await.stderr, "--replace");
+    run(&cluster, &format!("{restore} --replace"), 0).await;
+    script(&mut c, "XLEN orders => 3\nXADD orders * a 2 => 9999999999999-1").await;
+
+    // While nothing archives, a snapshot purges the log.
+    let unarchived = moment(&mut c).await;
+    script(&mut c, "FLUSHALL => OK\nSAVE => OK").await;
+    run(&cluster, &format!("start {dest}"), 0).await;
+    assert_has(&run(&cluster, &format!("verify {dest}"), 0).await.stdout, "There is a gap");
+    assert_has(
+        &run(&cluster, &format!("restore {dest} --at {unarchived} --yes"), 1).await.stderr,
+        "is in a gap",
+    );
+    run(&cluster, &format!("prune {dest} --keep 1 --yes"), 0).await;
+    assert_eq!(
+        run_json(&cluster, &format!("verify {dest}"), 0).await["archive"]["windows"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_has(&run(&cluster, &restore, 1).await.stderr, "outside the archive");
+}
+
+#[tokio::test]
+async fn the_archive_follows_added_and_removed_shards() {
+    let (old, new) = tokio::join!(cluster(1, 2), cluster(1, 1));
+    let (mut c, dir) = (client(&old, 0).await, old.dir.path().join("archive"));
+    let dest = dir.display();
+    run(&old, &format!("start {dest}"), 0).await;
+    let mut moments = Vec::new();
+    for shards in [3, 1] {
+        let command = format!("rebalance --shards {shards}");
+        let mut rebalance = std::pin::pin!(old.operate(0, &command));
+        let mut done = false;
+        while !done {
+            done = rebalance.as_mut().now_or_never().transpose().unwrap().is_some();
+            for key in 0..20 {
+                assert_eq!(ask(&mut c, &format!("INCR k{key}")).await, (moments.len() + 1).to_string());
+            }
+            moments.push(moment(&mut c).await);
+        }
+        assert_eq!(run_json(&old, "status", 0).await["shards"].as_array().unwrap().len(), shards);
+    }
+    archived(&mut c).await;
+
+    assert_eq!(run_json(&new, &format!("verify {dest}"), 0).await["archive"]["gaps"], serde_json::json!([]));
+    let mut c = client(&new, 0).await;
+    for (round, at) in moments.iter().enumerate().rev().step_by(moments.len().div_ceil(8)) {
+        run(&new, &format!("restore {dest} --at {at} --replace --yes"), 0).await;
+        for key in 0..20 {
+            assert_eq!(ask(&mut c, &format!("GET k{key}")).await, (round + 1).to_string(), "k{key} at {at}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn start_refuses_unshared_folders_secrets_and_ordinary_users() {
+    let mut cluster = prepare(2, "--shards 1 --plain-port {plain-port}");
+    // Each node gets its own working directory, so that one path leads to different folders.
+    let weir = cluster.binary().to_owned();
+    for node in 0..2 {
+        let home = cluster.dir.path().join(format!("home{node}"));
+        fs::create_dir_all(home.join("mount")).unwrap();
+        let wrapper = home.join("weir");
+        fs::write(&wrapper, format!("#!/bin/sh\ncd {} && exec {} \"$@\"\n", home.display(), weir.display()))
+            .unwrap();
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o700)).unwrap();
+        cluster.set_binary(node, &wrapper);
+    }
+    cluster.start_all().await.unwrap();
+    let refusal = run(&cluster, "start file:///proc/self/cwd/mount", 1).await.stderr;
+    assert_has(&refusal, "node n2 cannot use file:///proc/self/cwd/mount: ");
+    assert_has(&refusal, "does not see the same files");
+
+    let mut c = client(&cluster, 0).await;
+    assert_eq!(ask(&mut c, "CONFIG SET slowlog-log-slower-than 0").await, "OK");
+    let refusal = ask(&mut c, "WEIR BACKUP START s3://id:hunter2@bucket").await;
+    assert_has(&refusal, "cannot carry credentials");
+    let slowlog = ask(&mut c, "SLOWLOG GET").await;
+    assert_has(&slowlog, "BACKUP");
+    for text in [refusal, slowlog, fs::read_to_string(cluster.log(0)).unwrap()] {
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+    script(
+        &mut c,
+        "WEIR BACKUP STATUS => null\nACL SETUSER app on >pw ~* +@all -@admin => OK\nAUTH app pw => OK",
+    )
+    .await;
+    assert_has(&ask(&mut c, "WEIR BACKUP STOP").await, "-NOPERM");
+}
+
+#[tokio::test]
+#[ignore = "long: writes 1.6 GB"]
+async fn a_long_outage_ends_in_a_gap_instead_of_a_full_disk() {
+    let cluster = cluster(1, 1).await;
+    let (dir, away) = (cluster.dir.path().join("archive"), cluster.dir.path().join("away"));
+    let (mut c, dest) = (client(&cluster, 0).await, dir.display());
+    run(&cluster, &format!("start {dest}"), 0).await;
+    fs::rename(&dir, &away).unwrap();
+    wait_failing(&cluster, 0).await;
+    let value = "x".repeat(8 << 20);
+    for _ in 0..200 {
+        assert!(c.call(&["SET", "big", &value], Duration::from_secs(30)).await.unwrap().error().is_none());
+    }
+    let lost = moment(&mut c).await;
+    fs::rename(&away, &dir).unwrap();
+    archived(&mut c).await;
+    assert_eq!(metric(&cluster, 0, "weir_archive_gaps_total", &[]).await, Some(1.0));
+    assert_has(&run(&cluster, &format!("restore {dest} --at {lost} --yes"), 1).await.stderr, "is in a gap");
+    assert_eq!(run_json(&cluster, &format!("restore {dest} --yes"), 0).await["skipped"], 1);
+}

@@ -1,0 +1,72 @@
+//! Backups in a real S3 server, which `ops/s3-server` starts.
+
+use super::archive::{archived, moment};
+use super::{assert_has, client, cluster, contents, populate};
+use std::path::Path;
+use std::time::Duration;
+use weir_harness::connection::words;
+use weir_harness::operator::{Output, Running};
+use weir_harness::ports::free_ports;
+use weir_harness::process::{Cluster, Process, Signal};
+use weir_harness::testing::{ask, prepare};
+
+const ID: &str = "weir-test-id";
+const SECRET: &str = "weir-test-secret";
+
+/// Runs `weir backup COMMAND`, which must exit with `code`.
+async fn run(cluster: &Cluster, s3: &[(&str, &str)], command: &str, code: i32) -> Output {
+    let arguments = words(&format!("backup {command}"));
+    let url = cluster.url(0);
+    let running = Running::spawn(cluster.binary(), &arguments, &[s3, &[("WEIR_URL", &url)]].concat());
+    let output = running.unwrap().finish().await.unwrap();
+    assert_eq!(output.code, Some(code), "weir backup {command}: {output}");
+    output
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_destroyed_cluster_is_restored_from_s3() {
+    let (mut old, port) = (prepare(2, "--shards 2 --plain-port {plain-port}"), free_ports(4));
+    let program = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/s3-server"));
+    let arguments = words(&format!("{} {port}", old.dir.path().join("s3").display()));
+    let mut server = Process::spawn(program, &arguments, &old.dir.path().join("s3.log")).unwrap();
+    let endpoint = format!("http://127.0.0.1:{port}");
+    let s3 =
+        [("AWS_ENDPOINT_URL_S3", &*endpoint), ("AWS_ACCESS_KEY_ID", ID), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    for (node, (name, value)) in (0..2).flat_map(|node| s3.map(|variable| (node, variable))) {
+        old.set_variable(node, name, value);
+    }
+    old.start_all().await.unwrap();
+    let new = cluster(1, 3).await;
+    server.wait_ready(Duration::from_secs(120)).await.unwrap();
+
+    let wrong = [s3[0], s3[1], ("AWS_SECRET_ACCESS_KEY", "wrong-secret")];
+    assert_has(&run(&old, &wrong, "list s3://weir/a", 1).await.stderr, "SignatureDoesNotMatch");
+    let mut c = client(&old, 0).await;
+    run(&old, &s3, "start s3://weir/a", 0).await;
+    server.signal(Signal::Stop).unwrap();
+    populate(&mut c).await;
+    server.signal(Signal::Continue).unwrap();
+    let id = run(&old, &s3, "create s3://weir/a --json", 0).await.json().unwrap()["id"].clone();
+    let (expected, before_flush) = (contents(&mut c).await, moment(&mut c).await);
+    assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
+    archived(&mut c).await;
+    old.end_all();
+    for node in 0..2 {
+        let found = std::process::Command::new("grep")
+            .args(["-rqF", "-e", ID, "-e", SECRET])
+            .arg(old.log(node))
+            .arg(old.data(node))
+            .status();
+        assert_eq!(found.unwrap().code(), Some(1), "the files of node {node} contain credentials");
+    }
+
+    run(&new, &s3, "prune s3://weir/a --keep 1 --yes", 0).await;
+    run(&new, &s3, "verify s3://weir/a", 0).await;
+    let mut c = client(&new, 0).await;
+    for source in [format!("--at {before_flush}"), format!("--backup {}", id.as_str().unwrap())] {
+        run(&new, &s3, &format!("restore s3://weir/a {source} --yes"), 0).await;
+        assert_eq!(contents(&mut c).await, expected);
+        assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
+    }
+}
