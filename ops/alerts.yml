@@ -26,6 +26,13 @@ groups:
         expr: weir_format_level < weir_format_level_max
         for: 7d
         annotations: { summary: "The cluster is still at format level {{ $value }}; upgrade every node, then run weir upgrade finalize (docs/upgrades.md)" }
+      - alert: WeirArchiveBehind
+        expr: weir_archive_lag_seconds > 30 or weir_archive_failing == 1
+        for: 2m
+        annotations: { summary: "The archive is failing or behind, so recent writes cannot be restored; see weir backup status (docs/backup.md)" }
+      - alert: WeirArchiveGap
+        expr: increase(weir_archive_gaps_total[1h]) > 0
+        annotations: { summary: "{{ $labels.instance }} had to leave a gap in the archive; weir backup list shows the restorable times" }
       - alert: WeirFollowerBehind
         expr: weir_raft_follower_lag_ms > 10000 or weir_raft_follower_lag_entries > 100000
         for: 1m
