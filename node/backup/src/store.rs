@@ -169,7 +169,7 @@ impl Store {
         if let Location::Folder(root) = &*self.location {
             let (disk, file) = (self.env.disk.clone(), root.join(name));
             // Some network file systems have no permissions to change.
-            self.compute(move || Ok(drop(disk.make_private(&file)))).await?;
+            self.compute(move || Ok(disk.make_private(&file).is_ok())).await?;
         }
         Ok(())
     }

@@ -36,7 +36,12 @@ async fn write_backup(store: &Store, at_ms: u64, chunks: &[Vec<Fragment>]) -> St
 async fn read_newest(store: &Store) -> Result<Vec<Vec<Fragment>>, Error> {
     let (backup, mut chunks) = (backup::list(store).await?.pop().unwrap(), Vec::new());
     let manifest = backup.manifest(store).await?;
-    backup.read(store, &manifest, async |chunk| Ok::<_, Error>(chunks.push(chunk))).await?;
+    backup
+        .read(store, &manifest, async |chunk| {
+            chunks.push(chunk);
+            Ok::<_, Error>(())
+        })
+        .await?;
     Ok(chunks)
 }
 
@@ -165,8 +170,10 @@ async fn keys_at(store: &Store, at_ms: u64) -> String {
     let mut keys = Vec::new();
     let read = async {
         let point = Inventory::load(store).await?.restore_point(at_ms)?;
-        let collect =
-            async |chunk: Vec<Fragment>| Ok::<_, Error>(keys.extend(chunk.into_iter().map(|one| one.key)));
+        let collect = async |chunk: Vec<Fragment>| {
+            keys.extend(chunk.into_iter().map(|one| one.key));
+            Ok::<_, Error>(())
+        };
         point.read(store, drop, collect).await
     };
     if let Err(error) = read.await {

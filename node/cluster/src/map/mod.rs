@@ -204,6 +204,7 @@ pub fn split_slots(shards: u32) -> Vec<SlotRange> {
 
 /// A change of the map. Positions of the variants are permanent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "commands are rare, and `Bootstrap` is released as it is")]
 pub enum MetaCommand {
     /// The first map. Does nothing once there is one: several nodes may propose it.
     Bootstrap(ClusterMap),

@@ -26,7 +26,7 @@ pub(super) async fn archived(client: &mut Connection) {
     wait_for("the archive has caught up", async || {
         let reply = ask_value(client, "WEIR BACKUP STATUS").await;
         let status: serde_json::Value = serde_json::from_slice(reply.bytes()?).unwrap();
-        let now_ms = *now_ms.get_or_insert(status["now_ms"].as_u64());
+        let now_ms = *now_ms.get_or_insert_with(|| status["now_ms"].as_u64());
         status["shards"].as_array()?.iter().all(|shard| shard["archived_ms"].as_u64() >= now_ms).then_some(())
     })
     .await;
