@@ -36,7 +36,7 @@ pub fn commands() -> Vec<Command> {
         status::command(),
         operations::node(),
         operations::rebalance(),
-        resharding::slots(),
+        operations::slots(),
         operations::upgrade(),
         backup::command(),
         import::command(),

@@ -1,4 +1,4 @@
-//! The syntax of `weir node`, `weir rebalance` and `weir upgrade`.
+//! The syntax of `weir node`, `weir rebalance`, `weir slots` and `weir upgrade`.
 
 use crate::{endpoint, flags, resharding};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -32,6 +32,14 @@ const REBALANCE_HELP: &str = "Examples:
 
 The work continues if this command is interrupted. Run it again to follow the progress.";
 
+const MOVE_HELP: &str = "Examples:
+  weir slots move --key orders --to new     # give a hot stream a shard of its own
+  weir slots move 0-99,200 --to 2 --dry-run
+  weir slots move 5000-5460 --to 1 --rate 20mb
+
+The work continues if this command is interrupted. Run it again to follow the progress,
+or stop it with `weir rebalance --cancel`.";
+
 const FINALIZE_HELP: &str = "Examples:
   weir upgrade finalize
   weir upgrade finalize --without n3   # n3 is lost and will be replaced or removed
@@ -57,6 +65,11 @@ pub(crate) fn rebalance() -> Command {
         .args(resharding::rebalance_flags())
 }
 
+pub(crate) fn slots() -> Command {
+    let command = change("move", "Move slots to another shard", MOVE_HELP);
+    container("slots", "Move slots between shards").subcommand(resharding::with_move_arguments(command))
+}
+
 pub(crate) fn upgrade() -> Command {
     let without = flags::option("without", "NAME", "Leave this dead node behind; may be repeated");
     let finalize =
@@ -65,11 +78,11 @@ pub(crate) fn upgrade() -> Command {
     container("upgrade", "Finish a rolling upgrade").subcommand(finalize)
 }
 
-pub(crate) fn container(name: &'static str, about: &'static str) -> Command {
+fn container(name: &'static str, about: &'static str) -> Command {
     Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
 }
 
-pub(crate) fn change(name: &'static str, about: &'static str, help: &'static str) -> Command {
+fn change(name: &'static str, about: &'static str, help: &'static str) -> Command {
     Command::new(name).about(about).args(flags::of_change()).args(endpoint::flags()).after_help(help)
 }
 

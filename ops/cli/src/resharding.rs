@@ -1,7 +1,6 @@
 //! The syntax and output of `weir slots` and of `weir rebalance --shards`.
 
 use crate::flags;
-use crate::operations::{change, container};
 use crate::table::Table;
 use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use indicatif::HumanBytes;
@@ -10,25 +9,17 @@ use weir_admin::{GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_s
 
 const CONSENT: &str = "accept-crossslot-errors";
 
-const MOVE_HELP: &str = "Examples:
-  weir slots move --key orders --to new     # give a hot stream a shard of its own
-  weir slots move 0-99,200 --to 2 --dry-run
-  weir slots move 5000-5460 --to 1 --rate 20mb
-
-The work continues if this command is interrupted. Run it again to follow the progress,
-or stop it with `weir rebalance --cancel`.";
-
-pub(crate) fn slots() -> Command {
+/// Adds the arguments of `weir slots move`.
+pub(crate) fn with_move_arguments(command: Command) -> Command {
     let range = Arg::new("range").value_name("RANGE").help("Slots, such as 866 or 0-99,200-299");
     let key = flags::option("key", "KEY", "Move the slot of this key, instead of RANGE");
     let to = flags::option("to", "SHARD", "The destination: a number from `weir status`, or `new`");
-    let command = change("move", "Move slots to another shard", MOVE_HELP)
+    command
         .arg(range.value_parser(parse_slots))
         .arg(key.value_parser(value_parser!(OsString)).display_order(0))
         .group(ArgGroup::new("slots").args(["range", "key"]).required(true))
         .arg(to.required(true).value_parser(destination).display_order(0))
-        .args(move_flags());
-    container("slots", "Move slots between shards").subcommand(command)
+        .args(move_flags())
 }
 
 /// The flags that `weir rebalance` has for slots and shards.

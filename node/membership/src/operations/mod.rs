@@ -8,8 +8,9 @@ pub(crate) use join::admit;
 
 use crate::draft::Draft;
 use crate::placement::{Effort, group_list, group_name};
-use crate::resharding;
 use crate::survey::Survey;
+use std::collections::BTreeSet;
+use weir_cluster::ShardId;
 use weir_cluster::admission::Refusal;
 use weir_cluster::map::membership::{Edit, NodeState};
 use weir_cluster::map::{ClusterMap, NodeEntry};
@@ -140,8 +141,25 @@ pub(crate) fn conclude(map: &ClusterMap) -> Draft {
             _ => {}
         }
     }
-    done.extend(resharding::conclude(&mut draft));
+    done.extend(end_retirements(&mut draft));
     Draft { summary: done.join(", "), ..draft }
+}
+
+/// Ends the retirement of each shard whose migrations have ended: it is removed if they emptied it, and stays if one
+/// was cancelled. Returns a description of each change.
+fn end_retirements(draft: &mut Draft) -> Vec<String> {
+    let Draft { map, .. } = &*draft;
+    let busy: BTreeSet<_> =
+        map.resharding.queue.iter().flat_map(|migration| [migration.from, migration.to]).collect();
+    let end = |shard: &ShardId| match map.is_idle(*shard) {
+        true => (Edit::RemoveShard(*shard), format!("shard {} is removed", shard.0)),
+        false => (Edit::Retire(*shard, false), format!("shard {} stays", shard.0)),
+    };
+    let is_ready = |shard: &&ShardId| !(map.is_idle(**shard) && map.awaits_archive(**shard));
+    let (edits, done): (Vec<_>, _) =
+        map.resharding.retiring.difference(&busy).filter(is_ready).map(end).unzip();
+    edits.into_iter().for_each(|edit| draft.edit(edit));
+    done
 }
 
 pub(crate) fn member<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a NodeEntry, Refusal> {

@@ -38,23 +38,6 @@ pub(crate) fn check_consent(operation: &Operation, plan: &Plan) -> Result<(), Re
     Ok(())
 }
 
-/// Ends the retirement of each shard whose migrations have ended: it is removed if they emptied it, and stays if one
-/// was cancelled. Returns a description of each change.
-pub(crate) fn conclude(draft: &mut Draft) -> Vec<String> {
-    let Draft { map, .. } = &*draft;
-    let busy: BTreeSet<_> =
-        map.resharding.queue.iter().flat_map(|migration| [migration.from, migration.to]).collect();
-    let end = |shard: &ShardId| match map.is_idle(*shard) {
-        true => (Edit::RemoveShard(*shard), format!("shard {} is removed", shard.0)),
-        false => (Edit::Retire(*shard, false), format!("shard {} stays", shard.0)),
-    };
-    let is_ready = |shard: &&ShardId| !(map.is_idle(**shard) && map.awaits_archive(**shard));
-    let (edits, done): (Vec<_>, _) =
-        map.resharding.retiring.difference(&busy).filter(is_ready).map(end).unzip();
-    edits.into_iter().for_each(|edit| draft.edit(edit));
-    done
-}
-
 /// What a plan depends on.
 pub(crate) struct Planner<'a> {
     pub(crate) map: &'a ClusterMap,
@@ -167,7 +150,7 @@ impl Planner<'_> {
         for shard in chosen.iter().map(|migration| migration.to).collect::<BTreeSet<_>>() {
             let expects_slots =
                 draft.map.resharding.queue.iter().any(|other| other.to == shard && !other.cancelled);
-            // If the running migration turns out to be committed, `conclude` keeps its destination.
+            // If the running migration turns out to be committed, its destination stays after all.
             if !expects_slots && map.shard(shard).is_some_and(|shard| shard.slots.is_empty()) {
                 draft.edit(Edit::Retire(shard, true));
             }

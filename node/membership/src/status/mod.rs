@@ -11,6 +11,7 @@ mod summary;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod warnings;
 
 pub use collect::{collect, migration_progress};
