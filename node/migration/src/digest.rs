@@ -308,11 +308,11 @@ mod tests {
 
     #[test]
     fn order_matters_in_a_list_but_not_in_a_set() {
-        let list = |parts: &[_]| {
+        let list = |parts: &[&'static str]| {
             digest(
                 Initial::List,
                 None,
-                &parts.iter().map(|p| Change::Elements(strings(*p))).collect::<Vec<_>>(),
+                &parts.iter().map(|p| Change::Elements(strings(p))).collect::<Vec<_>>(),
             )
         };
         assert_eq!(list(&["a b c"]), list(&["a", "b c"]));

@@ -20,7 +20,6 @@ mod session;
 mod status;
 mod table;
 pub mod terminal;
-#[allow(dead_code, unused_imports)]
 mod transfer;
 pub mod url;
 mod verify;

@@ -78,7 +78,7 @@ async fn a_load_runs_only_writes_once_and_only_for_administrators() {
         WEIR LOAD RUN 0 7 1 * 2 INCR n 5 2 INCR n => []
         WEIR LOAD RUN 0 7 1 * 2 INCR n 5 2 INCR n => []
         GET n                                     => 2
-        WEIR LOAD EXISTS 0 n other                => [1, 0]
+        WEIR LOAD COUNT 0                         => 1
         WEIR LOAD RUN 0 7 2 * 2 INCR n * 2 GET n  => -ERR 'get' is not a command that writes keys
         WEIR LOAD RUN 0 7 2 * 3 INCR n            => -ERR syntax error
         WEIR LOAD RUN 0 7 2 * 0                   => -ERR syntax error

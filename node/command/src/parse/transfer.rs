@@ -6,7 +6,7 @@ use crate::request::transfer::{ExportCall, LoadCall, Step};
 use crate::request::weir::WeirCall;
 use bytes::Bytes;
 
-/// The most keys of one EXISTS or DIGEST.
+/// The most keys of one DIGEST.
 const KEYS_MAX: usize = 16 << 10;
 
 pub(crate) fn load(args: &[Bytes]) -> Parsed {
@@ -14,7 +14,6 @@ pub(crate) fn load(args: &[Bytes]) -> Parsed {
     let parsed = match (&verb[..], &args[4..]) {
         (b"slots", []) => LoadCall::Slots,
         (b"count", []) => LoadCall::Count,
-        (b"exists", names) => LoadCall::Exists(keys(names)?),
         (b"digest", [horizon_ms, names @ ..]) => {
             LoadCall::Digest { horizon_ms: number(horizon_ms)?, keys: keys(names)? }
         }

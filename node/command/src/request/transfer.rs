@@ -14,8 +14,6 @@ pub enum LoadCall {
     Slots,
     /// COUNT: the number of its keys.
     Count,
-    /// EXISTS.
-    Exists(Vec<Bytes>),
     /// DIGEST, ignoring what expires by `horizon_ms`.
     Digest { horizon_ms: u64, keys: Vec<Bytes> },
 }

@@ -24,13 +24,6 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
     let transfer = match call {
         LoadCall::Slots => return read(Query::OwnedSlots).await,
         LoadCall::Count => return read(Query::KeyCount).await,
-        LoadCall::Exists(keys) => {
-            let exists = |version: &Reply| Reply::Int((*version != Reply::Int(0)).into());
-            return Ok(match read(Query::Versions { keys }).await? {
-                Reply::Array(versions) => Reply::Array(versions.iter().map(exists).collect()),
-                other => other,
-            });
-        }
         LoadCall::Digest { horizon_ms, keys } => {
             return Ok(Reply::Bulk(export::encode(&node.exports.digests(shard, horizon_ms, keys).await?)));
         }

@@ -12,10 +12,10 @@ mod target;
 mod throughput;
 
 pub(crate) use check::{Check, Comparison, Existing};
-pub(crate) use exporter::{Chunks, Exporter};
+pub(crate) use exporter::Exporter;
 pub(crate) use lanes::{Sink, starts_key};
-pub(crate) use loader::{LoadOptions, Loaded, Loader, Write};
+pub(crate) use loader::{LoadOptions, Loader, Write};
 pub(crate) use target::Target;
 pub(crate) use throughput::Throughput;
 pub(crate) use weir_migration::digest::Aspect;
-pub(crate) use weir_migration::export::{Cut, ShardCut};
+pub(crate) use weir_migration::export::Cut;

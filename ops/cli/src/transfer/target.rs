@@ -5,9 +5,8 @@ use crate::connection::Connector;
 use crate::endpoint::Endpoint;
 use crate::session::Session;
 use anyhow::{Context, Result, anyhow, ensure};
-use bytes::Bytes;
 use clap::ArgMatches;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +23,6 @@ use weir_stream::{SLOT_COUNT, Slot, SlotRange, key_slot};
 
 /// After this long, what is still open is left to the cluster's idle timeouts.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
-const EXISTS_KEYS_MAX: usize = 1000;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -105,27 +103,6 @@ impl Target {
             total += self.keys_in(*shard).await?;
         }
         Ok(total)
-    }
-
-    /// Whether each key exists.
-    pub(crate) async fn exists(&self, keys: &[Bytes]) -> Result<Vec<bool>> {
-        let layout = self.layout().await?;
-        let mut positions = vec![Vec::new(); self.shards().len()];
-        keys.iter().enumerate().for_each(|(at, key)| positions[layout.lane_of(key)].push(at));
-        let asked = self.shards().iter().zip(&positions).map(async |(shard, positions)| {
-            let (mut link, mut found) = (self.link(Prefer::LeaderOf(*shard)), Vec::new());
-            for part in positions.chunks(EXISTS_KEYS_MAX) {
-                let words = format!("WEIR LOAD EXISTS {shard}");
-                let request = Request::new(&words, part.iter().map(|at| &keys[*at][..]));
-                found.extend(typed::<Vec<bool>>(link.call(&request, REQUEST_TIMEOUT).await?)?);
-            }
-            anyhow::Ok(found)
-        });
-        let mut exists = vec![false; keys.len()];
-        for (found, positions) in try_join_all(asked).await?.into_iter().zip(&positions) {
-            positions.iter().zip(found).for_each(|(at, found)| exists[*at] = found);
-        }
-        Ok(exists)
     }
 
     /// The shards' numbers. A position in this list is called a lane.

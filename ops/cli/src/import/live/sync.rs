@@ -115,7 +115,7 @@ async fn receive(wire: &mut Wire, meter: &Mutex<Throughput>) -> Result<File> {
     let header = header.trim_ascii_end();
     let mark = header.strip_prefix(b"$EOF:").filter(|mark| mark.len() == MARK_BYTES);
     let length = header.strip_prefix(b"$").and_then(|digits| weir_stream::parse_u64(digits).ok());
-    let mut left = length.or(mark.map(|_| u64::MAX)).ok_or_else(|| wire.unexpected("PSYNC"))?;
+    let mut left = mark.map_or(length, |_| Some(u64::MAX)).ok_or_else(|| wire.unexpected("PSYNC"))?;
     let mut file = temporary_file()?;
     loop {
         // Nothing follows the mark until the replica acknowledges the snapshot.
