@@ -169,9 +169,6 @@ impl Uploader<'_> {
             // Read before leadership is confirmed, so a deposed leader cannot claim a time that it has no entries for.
             let until_ms = self.context.clock.now_ms().saturating_sub(1);
             let committed = self.committed().await?;
-            if matches!(writer.store().location(), Location::Folder(_)) {
-                writer.check().await?;
-            }
             loop {
                 let (mut segment, bytes) = self.read_segment(session.timeline, end, committed).await?;
                 let complete = segment.id.1.last == committed;
@@ -180,7 +177,10 @@ impl Uploader<'_> {
                         (segment.id.1.until_ms.max(until_ms), vacant);
                 }
                 end = segment.id.1;
+                // Checked again afterwards: a folder that was unmounted in between has not received the segment.
+                check_folder(writer).await?;
                 writer.put_segment(segment).await?;
+                check_folder(writer).await?;
                 self.record(session, end, bytes);
                 if complete {
                     break;
@@ -285,6 +285,13 @@ impl Uploader<'_> {
         session.base_done.notify_one();
         tracing::info!(shard = self.shard.id().0, index = base.index, "archived a base");
         Ok(())
+    }
+}
+
+async fn check_folder(writer: &Writer) -> Result<(), Error> {
+    match writer.store().location() {
+        Location::Folder(_) => writer.check().await,
+        Location::S3 { .. } => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use super::{assert_has, client, cluster, contents, populate, run, run_json};
 use futures_util::FutureExt;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 use weir_backup::time;
 use weir_harness::connection::Connection;
@@ -38,6 +39,12 @@ async fn wait_failing(cluster: &Cluster, node: usize) {
     wait_for("the archive is failing", failing).await;
 }
 
+/// An upload that was in flight when the folder was moved may have created it again, as it would below a mount point.
+fn bring_back(away: &Path, dir: &Path) {
+    let _ = fs::remove_dir_all(dir);
+    fs::rename(away, dir).unwrap();
+}
+
 #[tokio::test]
 async fn an_outage_and_a_failover_leave_no_gap() {
     let (mut old, new) = tokio::join!(cluster(3, 2), cluster(1, 3));
@@ -51,7 +58,11 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     assert_has(&run(&old, "start s3://elsewhere", 1).await.stderr, "already archives to");
     assert_has(&old.weir(0, "status").await.unwrap().stdout, "Archiving to file://");
     assert_eq!(ask(&mut c, "ACL SETUSER ann on >pw").await, "OK");
-    archived(&mut c).await;
+    wait_for("the new user is archived", async || {
+        let plan = run_json(&new, &format!("restore {dest} --dry-run"), 0).await;
+        (plan["plan"]["users"]["added"][0] == "ann").then_some(())
+    })
+    .await;
 
     fs::rename(&dir, &away).unwrap();
     wait_failing(&old, survivor).await;
@@ -64,7 +75,7 @@ async fn an_outage_and_a_failover_leave_no_gap() {
         assert_eq!(ask(&mut client(&old, node).await, "SAVE").await, "OK");
     }
     old.kill(leader).await.unwrap();
-    fs::rename(&away, &dir).unwrap();
+    bring_back(&away, &dir);
     archived(&mut c).await;
     old.end_all();
 
@@ -210,7 +221,7 @@ async fn a_long_outage_ends_in_a_gap_instead_of_a_full_disk() {
         assert!(c.call(&["SET", "big", &value], Duration::from_secs(30)).await.unwrap().error().is_none());
     }
     let lost = moment(&mut c).await;
-    fs::rename(&away, &dir).unwrap();
+    bring_back(&away, &dir);
     archived(&mut c).await;
     assert_eq!(metric(&cluster, 0, "weir_archive_gaps_total", &[]).await, Some(1.0));
     assert_has(&run(&cluster, &format!("restore {dest} --at {lost} --yes"), 1).await.stderr, "is in a gap");
