@@ -16,6 +16,9 @@ use weir_stream::Machine;
 const POSSIBLE_LOSS: &str = "acknowledged writes that only other nodes had stored are lost, and acknowledged stream \
     entries may be delivered again. Writes that were never acknowledged may take effect";
 
+const ARCHIVE_STOPS: &str = "archiving stops, because its destination belongs to the old cluster. Run `weir backup start` \
+    with a new folder or prefix";
+
 /// The material of the new cluster.
 pub(crate) struct Plan {
     pub(crate) cluster_id: String,
@@ -49,7 +52,7 @@ pub(crate) fn make(
     check_one_cluster(&sources)?;
     let (from, map) = newest_map(&sources)?;
     report.metadata_source.clone_from(&from.dir);
-    let map = map.clone();
+    let mut map = map.clone();
     let node = survivor(&sources[0], &map)?;
     report.cluster_id = draw_hex(&*env.rng);
     report.backup = swap.next_backup(identity.cluster_id());
@@ -57,6 +60,9 @@ pub(crate) fn make(
     report.warnings = sources.iter().flat_map(|source| source.warnings.clone()).collect();
     let chosen = |shard: &ShardEntry| Some((shard.id, choose(shard, &map, &mut sources, &mut report)?));
     let shards = map.shards.iter().filter_map(chosen).collect();
+    if map.archive.take().is_some() {
+        report.warnings.push(ARCHIVE_STOPS.to_owned());
+    }
     report.warnings.push(POSSIBLE_LOSS.to_owned());
     let plan = Plan {
         cluster_id: report.cluster_id.clone(),

@@ -140,6 +140,19 @@ async fn one_deleted_stream_returns_with_its_groups() {
 }
 
 #[tokio::test]
+async fn a_recovered_cluster_starts_an_archive_of_its_own() {
+    let mut cluster = cluster(2, 1).await;
+    let [old, new] = ["old", "new"].map(|name| cluster.dir.path().join(name).display().to_string());
+    run(&cluster, &format!("start file://{old}"), 0).await;
+    cluster.end_all();
+    let dirs = format!("--dir {} --dir {}", cluster.data(0).display(), cluster.data(1).display());
+    let output = cluster.weir(0, &format!("recover {dirs} --yes")).await.unwrap();
+    assert_has(&output.to_string(), "archiving stops");
+    cluster.start_node(0).await.unwrap();
+    run(&cluster, &format!("start file://{new}"), 0).await;
+}
+
+#[tokio::test]
 async fn the_archive_follows_added_and_removed_shards() {
     let (old, new) = tokio::join!(cluster(1, 2), cluster(1, 1));
     let (mut c, dir) = (client(&old, 0).await, old.dir.path().join("archive"));
