@@ -10,7 +10,8 @@ use std::sync::LazyLock;
 const RECORDED: &str = include_str!("redis-8.10.tsv");
 
 /// Weir's own commands in `@admin`, `@slow` and `@dangerous`.
-pub const OPERATOR_COMMANDS: [&str; 11] = [
+pub const OPERATOR_COMMANDS: [&str; 12] = [
+    "weir|backup",
     "weir|drain",
     "weir|export",
     "weir|finalize",

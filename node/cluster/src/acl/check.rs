@@ -150,7 +150,10 @@ impl Worked {
             return Err(Denied::Command);
         }
         // These read or write any key without naming it.
-        if !self.all_keys && matches!(row.name, "weir|export" | "weir|load") {
+        let starts_archive = || {
+            row.name == "weir|backup" && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"START"))
+        };
+        if !self.all_keys && (matches!(row.name, "weir|export" | "weir|load") || starts_archive()) {
             return Err(Denied::Command);
         }
         if !self.all_keys && row.has_keys() {
