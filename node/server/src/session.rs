@@ -206,8 +206,8 @@ pub struct Written {
     shards: Vec<(ShardId, Option<u64>)>,
     /// The last migration that is accounted for.
     migration: u64,
-    /// Some writes have moved to another shard, which another node may lead.
-    migrated: bool,
+    /// The shards that writes have moved to, which other nodes may lead.
+    migrated: Vec<ShardId>,
 }
 
 /// Stands for a shard's whole log, because a migration brought writes there.
@@ -240,9 +240,10 @@ impl Written {
         }
         for target in targets {
             *self.entry(target) = Some(WHOLE_LOG);
-            self.migrated = true;
+            self.migrated.extend((!self.migrated.contains(&target)).then_some(target));
         }
         self.shards.retain(|(shard, _)| map.shard(*shard).is_some());
+        self.migrated.retain(|shard| map.shard(*shard).is_some());
     }
 
     /// The shards whose index [`Written::follow_migrations`] has left open.
@@ -251,7 +252,14 @@ impl Written {
     }
 
     pub(crate) fn has_migrated(&self) -> bool {
-        self.migrated
+        !self.migrated.is_empty()
+    }
+
+    /// Removes and returns those of the shards that writes have moved to that `chosen` selects.
+    pub(crate) fn take_migrated(&mut self, chosen: impl Fn(ShardId) -> bool) -> Vec<ShardId> {
+        let taken: Vec<_> = self.migrated.extract_if(.., |shard| chosen(*shard)).collect();
+        self.shards.retain(|(shard, _)| !taken.contains(shard));
+        taken
     }
 
     /// Remembers a write that was answered. It stands above all that this connection sent before, so it covers a

@@ -118,6 +118,10 @@ async fn wait_counts_the_replicas_of_the_new_shard_after_the_old_one_is_removed(
     for writer in &mut writers {
         assert_eq!(ask(writer, "WAIT 2 20000").await, "2");
     }
+    // The plain port has no WAITAOF.
+    for writer in writers.iter_mut().step_by(2) {
+        assert_eq!(ask(writer, "WAITAOF 1 2 20000").await, "[1, 2]");
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::flush::flush;
 use super::plain_port::{self, NO_CLUSTER};
-use super::wait::{Ends, deadline, wait, wait_synced, waited_for};
+use super::wait::{Ends, deadline, wait, wait_aof, waited_for};
 use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;
 use crate::node::Node;
@@ -122,9 +122,12 @@ pub(crate) async fn later(
     kind: Kind,
 ) -> (Reply, Written) {
     let is_whole = kind == Kind::Whole;
-    let mut resolved = Written::default();
+    let (mut resolved, mut until) = (Written::default(), None);
     if let Control::Wait { timeout, .. } | Control::WaitAof { timeout, .. } = &call {
-        resolved = plain_port::log_ends(&node, written.unresolved(), deadline(*timeout)).await;
+        until = deadline(*timeout);
+        // The session keeps what stays unresolved, so that the next command tries again.
+        resolved = plain_port::log_ends(&node, &written.unresolved(), until).await;
+        written.unresolved().into_iter().for_each(|shard| written.note_unknown(shard));
         written.append(&resolved);
     }
     let reply = match call {
@@ -146,19 +149,17 @@ pub(crate) async fn later(
         }
         Control::Flush if is_whole => return plain_port::flush(&node).await,
         Control::Flush => return flush(&node).await,
-        Control::Wait { replicas, timeout } if is_whole || written.has_migrated() => {
-            plain_port::wait(&node, &written, replicas, deadline(timeout)).await
+        Control::Wait { replicas, .. } if is_whole || written.has_migrated() => {
+            Reply::Int(plain_port::wait(&node, &written, replicas, until).await)
         }
         Control::WaitAof { .. } if is_whole => {
             error("ERR WAITAOF needs a connection to a node's client port")
         }
-        Control::Wait { replicas, timeout } => {
-            let ends = Ends::at(deadline(timeout));
+        Control::Wait { replicas, .. } => {
+            let ends = Ends::at(until);
             Reply::Int(wait(&waited_for(&node, &written), replicas, &ends).await as i64)
         }
-        Control::WaitAof { local, replicas, timeout } => {
-            wait_synced(&node, &written, local, replicas, deadline(timeout)).await
-        }
+        Control::WaitAof { local, replicas, .. } => wait_aof(&node, written, local, replicas, until).await,
         other => error(format!("ERR {other:?} cannot be answered here")),
     };
     (reply, resolved)

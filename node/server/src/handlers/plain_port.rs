@@ -131,29 +131,25 @@ pub(super) async fn flush(node: &Arc<Node>) -> (Reply, Written) {
     (reply, written)
 }
 
-/// The current end of each shard's log, found by a write that changes nothing.
-pub(super) async fn log_ends(node: &Node, shards: Vec<ShardId>, until: Option<Instant>) -> Written {
+/// The current end of each shard's log, found by an entry that changes nothing and is synced in every durability mode.
+/// Leaves out the shards that do not reply in time. Needs format level 3.
+pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Instant>) -> Written {
     let hold = Instant::now() + node.router.hold_max();
     let until = until.map_or(hold, |until| until.min(hold));
-    let barrier = Work::Write(Command::ExpireDue { keys: Vec::new() }, None);
-    let ends = shards.iter().map(|shard| node.forwarder.insist(*shard, barrier.clone(), until));
+    let barrier = Work::Write(Command::Transfer(Transfer::Found), None);
+    let ends =
+        shards.iter().map(|shard| timeout_at(until, node.forwarder.insist(*shard, barrier.clone(), until)));
     let mut written = Written::default();
     for (shard, answer) in shards.iter().zip(join_all(ends).await) {
-        match answer {
-            Ok(Answer::Reply { index: index @ 1.., .. }) => written.note(*shard, index),
-            _ => written.note_unknown(*shard),
+        if let Ok(Ok(Answer::Reply { index: index @ 1.., .. })) = answer {
+            written.note(*shard, index);
         }
     }
     written
 }
 
 /// WAIT for writes that any node led: the minimum over their shards.
-pub(super) async fn wait(
-    node: &Arc<Node>,
-    written: &Written,
-    wanted: usize,
-    until: Option<Instant>,
-) -> Reply {
+pub(super) async fn wait(node: &Arc<Node>, written: &Written, wanted: usize, until: Option<Instant>) -> i64 {
     let all: Vec<(ShardId, Option<u64>)> = match written.is_empty() {
         true => owners(node).into_iter().map(|shard| (shard, Some(0))).collect(),
         false => written.iter().collect(),
@@ -167,7 +163,7 @@ pub(super) async fn wait(
             _ => 0,
         }
     });
-    Reply::Int(join_all(each).await.into_iter().min().unwrap_or(0))
+    join_all(each).await.into_iter().min().unwrap_or(0)
 }
 
 /// CLIENT UNBLOCK of a client of the plain port: its reader waits where the shard is led.

@@ -1,8 +1,10 @@
 //! WAIT and WAITAOF.
 
+use super::plain_port;
 use crate::node::Node;
 use crate::session::Written;
 use futures_util::future::join_all;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use weir_config::Durability;
@@ -77,14 +79,42 @@ const SYNC_LOOK: Duration = Duration::from_millis(5);
 /// How often others are asked what they have synced; they sync once a second at most.
 const SYNCED_ELSEWHERE_LOOK: Duration = Duration::from_millis(50);
 
+/// WAITAOF. For writes that have migrated to a shard with another leader, that leader counts as the local node.
+pub(super) async fn wait_aof(
+    node: &Arc<Node>,
+    mut written: Written,
+    local: usize,
+    replicas: usize,
+    deadline: Option<Instant>,
+) -> Reply {
+    let away = written.take_migrated(|shard| !node.shards.get(shard).is_some_and(|shard| shard.leads()));
+    let here = async {
+        let wanted = away.is_empty() || !written.is_empty();
+        if wanted { Some(wait_synced(node, &written, local, replicas, deadline).await) } else { None }
+    };
+    let elsewhere = async {
+        if away.is_empty() {
+            return None;
+        }
+        let ends = plain_port::log_ends(node, &away, deadline).await;
+        if ends.iter().count() < away.len() {
+            return Some([0, 0]);
+        }
+        Some([1, plain_port::wait(node, &ends, replicas, deadline).await])
+    };
+    let (here, elsewhere) = futures_util::join!(here, elsewhere);
+    let least = |at: usize| here.iter().chain(&elsewhere).map(|counts| counts[at]).min().unwrap_or(0);
+    Reply::Array(vec![Reply::Int(least(0)), Reply::Int(least(1))])
+}
+
 /// 1 when this node has synced every write of this connection, and how many other voters have.
-pub(super) async fn wait_synced(
+async fn wait_synced(
     node: &Node,
     written: &Written,
     local: usize,
     replicas: usize,
     deadline: Option<Instant>,
-) -> Reply {
+) -> [i64; 2] {
     let shards = waited_for(node, written);
     let ends = Ends::at(deadline);
     let synced_here = || {
@@ -112,7 +142,7 @@ pub(super) async fn wait_synced(
         wait_synced_elsewhere(&shards, replicas, &ends).await
     };
     let (own, others) = futures_util::join!(own, others);
-    Reply::Array(vec![Reply::Int(own), Reply::Int(others as i64)])
+    [own, others as i64]
 }
 
 /// How many other voters have synced every write of this connection, where they confirm what is in memory alone: they
