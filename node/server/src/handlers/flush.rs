@@ -22,7 +22,18 @@ const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);
 pub(super) async fn flush(node: &Node) -> (Reply, Written) {
     let until = Instant::now() + node.router.hold_max();
     let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
-    let answers = join_all(led.iter().map(|shard| flush_shard(shard, until))).await;
+    let answers = loop {
+        let round = join_all(led.iter().map(|shard| flush_shard(shard, until))).await;
+        let (mut answers, handovers): (Vec<_>, Vec<_>) = round.into_iter().unzip();
+        // A handover may have taken keys to a shard that was already empty.
+        if !handovers.contains(&true) || flush_end(&answers).is_err() {
+            break answers;
+        }
+        if Instant::now() >= until {
+            answers.push(Answer::Unknown);
+            break answers;
+        }
+    };
     let mut written = Written::default();
     for (shard, answer) in led.iter().zip(&answers) {
         match answer {
@@ -62,19 +73,22 @@ fn is_leader(shard: &ShardHandle) -> bool {
     shard.group().status().borrow().is_leader
 }
 
-/// Empties one shard; asks again while it is led here and cannot serve.
-async fn flush_shard(shard: &ShardHandle, until: Instant) -> Answer {
+/// Empties one shard; asks again while it is led here and cannot serve. Also returns whether it waited for a handover.
+async fn flush_shard(shard: &ShardHandle, until: Instant) -> (Answer, bool) {
+    let mut handover = false;
     loop {
         let answer = match shard.write(Command::Flush, None, None).await {
-            // A migration is handing slots over.
-            Answer::Reply { reply: Reply::Error(_), .. } => Answer::Moved,
+            Answer::Reply { reply: Reply::Error(_), .. } => {
+                handover = true;
+                Answer::Moved
+            }
             answer => answer,
         };
         match answer {
             Answer::Moved if is_leader(shard) && Instant::now() < until => {
                 weir_env::time::sleep(FLUSH_AGAIN_PAUSE).await;
             }
-            answer => return answer,
+            answer => return (answer, handover),
         }
     }
 }
