@@ -39,7 +39,17 @@ impl Draft {
     /// Moves every group whose goal the placement changes.
     pub(crate) fn place(&mut self, live: &BTreeSet<NodeId>, effort: Effort) {
         for (group, goal) in goals(&self.map, live, effort) {
-            if goal != self.map.goal(group) {
+            let added = self.edits.iter_mut().find_map(|edit| match edit {
+                Edit::AddShard(shard) if shard.id.group() == group => Some(shard),
+                _ => None,
+            });
+            if let Some(added) = added {
+                // Only a group that has its first members is initialized, so a new shard must not start with a move.
+                self.map.shards.iter_mut().filter(|shard| shard.id == added.id).for_each(|shard| {
+                    shard.replicas.clone_from(&goal);
+                });
+                added.replicas = goal;
+            } else if goal != self.map.goal(group) {
                 self.edit(Edit::Move(group.0, goal));
             }
         }

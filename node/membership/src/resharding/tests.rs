@@ -205,6 +205,20 @@ fn replicas_and_leaders_are_even_for_the_final_shards() {
 }
 
 #[test]
+fn a_new_shard_never_starts_with_a_move() {
+    for zones in [&["", "", "", "", ""][..], &["a", "a", "b", "b", "c", "c", "c"], &["a", "a", "a", "b"]] {
+        for (before, after) in (1..6).flat_map(|before| (before + 1..12).map(move |after| (before, after))) {
+            let mut world = World::new(3, before, []);
+            world.map = cluster(zones, 3, before);
+            world.reshard(after as u32).ok();
+            for shard in &world.map.shards[before..] {
+                assert!(world.map.moving(shard.id.group()).is_none(), "{zones:?}, {before} to {after}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_repeat_follows_the_running_work_and_another_goal_is_refused() {
     let mut world = World::new(3, 4, []);
     let first = world.reshard(2).unwrap();
