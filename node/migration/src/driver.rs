@@ -11,7 +11,7 @@ use weir_cluster::map::migration::{End, Migration};
 use weir_cluster::topology::Topology;
 use weir_env::BoxFuture;
 use weir_env::planted::{Bug, planted};
-use weir_env::time::{sleep, timeout};
+use weir_env::time::{Instant, sleep, timeout};
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::transfer::{Attempt, Decision, SlotSet, Transfer};
 
@@ -74,7 +74,9 @@ impl Migrations {
         while run.is_current() {
             let Err(Failure { reason, .. }) = advance(&mut run).await else { continue };
             // A frozen shard has to learn the decision as soon as possible.
-            let frozen = source.machine(|machine| machine.offered()).is_some_and(|offered| offered.frozen);
+            let is_frozen =
+                || source.machine(|machine| machine.offered()).is_some_and(|offered| offered.frozen);
+            let frozen = is_frozen();
             if !frozen {
                 run.resume();
             }
@@ -93,8 +95,11 @@ impl Migrations {
             }
             sleep(RETRY_MIN).await;
             if !frozen {
-                let mut changed = topology.changed();
-                let _ = timeout(pause, changed.wait_for(|_| !run.is_current() || run.is_cancelled())).await;
+                // A freeze whose outcome was unknown may still be applied.
+                let until = Instant::now() + pause;
+                while Instant::now() < until && run.is_current() && !run.is_cancelled() && !is_frozen() {
+                    sleep(RETRY_MIN).await;
+                }
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }
