@@ -11,7 +11,7 @@ use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::{Error, ShardId};
 use weir_raft::offline::Replica;
-use weir_stream::transfer::SlotSet;
+use weir_stream::transfer::{Attempt, SlotSet};
 use weir_stream::{Batch, Machine};
 
 /// Corrects the slots in `plan` and `report`, and ends all migrations. Does nothing if there has never been one.
@@ -65,8 +65,8 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
     Ok(())
 }
 
-/// The slots that each shard keeps, and those that no copy has. A copy that serves a slot wins over one that has frozen
-/// it for a handover, then the later copy, then the one that the map names.
+/// The slots that each shard keeps, and those that no copy has. The later copy wins, then the one that the map names.
+/// A copy that has frozen a slot for a handover comes last if its destination has gone further.
 fn holders(map: &ClusterMap, states: &BTreeMap<ShardId, Machine>) -> (BTreeMap<ShardId, SlotSet>, SlotSet) {
     let mut claims = Vec::new();
     for (shard, state) in map.shards.iter().filter_map(|shard| Some((shard, states.get(&shard.id)?))) {
@@ -74,7 +74,11 @@ fn holders(map: &ClusterMap, states: &BTreeMap<ShardId, Machine>) -> (BTreeMap<S
         let unmapped = served.without(&SlotSet::new(shard.slots.clone()));
         claims.push(((true, stamp, true), shard.id, served.without(&unmapped)));
         claims.push(((true, stamp, false), shard.id, unmapped));
-        claims.extend(state.frozen().map(|(slots, _)| ((false, stamp, false), shard.id, slots)));
+        if let Some(((slots, _), offered)) = state.frozen().zip(state.offered()) {
+            let attempt = Attempt { source: shard.id.0, number: offered.attempt };
+            let current = !states.values().any(|other| other.supersedes(attempt));
+            claims.push(((current, stamp, false), shard.id, slots));
+        }
     }
     claims.sort_by_key(|(rank, ..)| std::cmp::Reverse(*rank));
     let (mut held, mut missing) = (BTreeMap::<_, SlotSet>::new(), SlotSet::all());

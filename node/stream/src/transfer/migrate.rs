@@ -150,6 +150,14 @@ impl Machine {
 
 /// The destination.
 impl Machine {
+    /// Whether this shard has activated `attempt`, or has seen a later one of its source.
+    pub fn supersedes(&self, attempt: Attempt) -> bool {
+        self.transfers.incoming.get(&attempt.source).is_some_and(|incoming| {
+            let activated = matches!(incoming.stage, Stage::Activated { .. });
+            incoming.attempt > attempt.number || (incoming.attempt == attempt.number && activated)
+        })
+    }
+
     /// The attempts that are staging keys in this shard.
     pub fn staging(&self) -> Vec<Attempt> {
         let open =
