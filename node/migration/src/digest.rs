@@ -65,9 +65,16 @@ pub struct Digest {
     sums: [u128; Aspect::ALL.len()],
     deadline_ms: Option<u64>,
     expiring: bool,
+    /// A stream's last ID, as milliseconds and sequence number.
+    last_id: Option<(u64, u64)>,
 }
 
 impl Digest {
+    /// Whether both keys are streams, and this one has the higher last ID.
+    pub fn has_higher_last_id(&self, other: &Digest) -> bool {
+        self.last_id.zip(other.last_id).is_some_and(|(one, other)| one > other)
+    }
+
     /// The aspects in which two keys differ. Keys that both expire by the horizon do not differ.
     pub fn differences(&self, other: &Digest) -> Vec<Aspect> {
         if self.expiring && other.expiring {
@@ -194,6 +201,7 @@ impl Hasher {
     pub fn finish(mut self) -> Digest {
         if let Some(info) = self.stream {
             let (EntryId { ms, seq }, deleted) = (info.last_id, info.max_deleted_id);
+            self.digest.last_id = Some((ms, seq));
             self.put(Aspect::Value, [], &[ms, seq, info.retain_entries, info.retain_s.into()]);
             self.put(Aspect::Counters, [], &[info.entries_added, deleted.ms, deleted.seq]);
         }

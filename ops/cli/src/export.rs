@@ -6,7 +6,7 @@
 )]
 
 use crate::table::Table;
-use crate::terminal::{confirm, print, print_json, printable};
+use crate::terminal::{confirm, key_name, print, print_json, printable};
 use crate::transfer::{Cut, Exporter, Target, Throughput, starts_key};
 use crate::{endpoint, flags};
 use anyhow::{Result, anyhow, ensure};
@@ -171,7 +171,7 @@ fn omissions(written: &Written, cut: &Cut) -> Vec<Omission> {
         count,
         effect: loss.effect(),
         versions: loss.avoided_by(),
-        names: names.iter().map(|name| printable(name)).collect(),
+        names: names.iter().map(|name| key_name(name)).collect(),
     });
     let users: Vec<_> = cut.users.keys().filter(|name| *name != b"default").collect();
     let users = (!users.is_empty()).then(|| Omission {

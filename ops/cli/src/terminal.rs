@@ -3,6 +3,9 @@
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
+/// Longer keys are cut short.
+const NAME_BYTES_MAX: usize = 200;
+
 /// The error of a command that has printed its result, and only has to exit with 1.
 #[derive(Debug)]
 pub(crate) struct CheckFailed(pub(crate) &'static str);
@@ -57,7 +60,16 @@ fn is_terminal_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes terminal controls and invalid UTF-8.
+/// A key for a terminal: cut short if it is long, and `""` if it is empty.
+pub(crate) fn key_name(key: &[u8]) -> String {
+    match key.split_at_checked(NAME_BYTES_MAX) {
+        Some((start, [_, ..])) => format!("{}...", printable(start)),
+        _ if key.is_empty() => "\"\"".to_owned(),
+        _ => printable(key),
+    }
+}
+
+/// Escapes terminal controls, including newlines, and invalid UTF-8. Errors pass through it, so each must be one line.
 pub fn printable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {

@@ -389,8 +389,10 @@ fn a_string_that_servers_encode_differently_is_read_in_both_forms() {
     let changes =
         vec![Change::Create(Header::default(), Initial::Stream), Change::Block(block), Change::Stream(info)];
     let original = [Fragment { key: "s".into(), changes }];
-    // As Redis 7.0 and 8.8 write it.
-    for (version, end, losses) in [(10, &b"x\x00\xff\xff"[..], 1), (14, b"x\x7f\xff\x04", 0)] {
+    // As Redis 7.0, Redis 8.8 and Valkey 9.1 write it.
+    for (version, end, losses) in
+        [(10, &b"x\x00\xff\xff"[..], 1), (14, b"x\x7f\xff\x04", 0), (80, b"x\x7f\xff\x04", 1)]
+    {
         let (bytes, written) = write(&original, version);
         assert!(bytes.windows(4).any(|window| window == end), "{version}");
         assert_eq!(written.losses.iter().count(), losses);

@@ -52,5 +52,14 @@ async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
     import(&target, &format!("{url} --verify"), 0, "32 identical").await;
     script(&mut old, "XACK s g 1-1 => 1").await;
     import(&target, &format!("{url} --verify"), 1, "different: s (pending)").await;
+
+    script(&mut new, "XADD s 9-1 f v => 9-1").await;
+    import(&target, &format!("{url} --replace"), 0, "Imported 32 keys").await;
+    for arguments in [format!("{url} --verify"), url.clone()] {
+        import(&target, &arguments, 1, "1 stream has a higher last ID").await;
+    }
+    script(&mut new, "DEL s => 1").await;
+    import(&target, &url, 0, "Imported 1 key").await;
+    import(&target, &format!("{url} --verify"), 0, "32 identical").await;
     import(&target, "dump.rdb --follow", 1, "--follow needs a redis://").await;
 }

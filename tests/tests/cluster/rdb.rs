@@ -47,7 +47,7 @@ async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
 
     let import = format!("{import} --skip-unsupported");
     script(&mut weir, "SET string mine => OK").await;
-    expect(&cluster, &import, 1, &["string (value)", "--replace"]).await;
+    expect(&cluster, &import, 1, &["other contents: string (value); pass --replace"]).await;
     script(&mut weir, "DBSIZE => 1\nFUNCTION LIST => []").await;
 
     expect(
@@ -98,10 +98,14 @@ async fn all_files_are_checked_before_the_first_is_imported() {
         (file("replica", &strings_file(&[("{a}1", None)])), "both have the key {a}1"),
         (directory.path().display().to_string(), "is a directory"),
         (format!("{first}.missing"), "cannot read"),
+        ("127.0.0.1:6379".to_owned(), "pass redis://HOST:PORT"),
     ] {
         expect(&cluster, &format!("import {first} {second} --skip-unsupported"), 1, &[message]).await;
         assert_eq!(ask(&mut weir, "DBSIZE").await, "0", "{second}");
     }
+    let unnamed = file("unnamed", &strings_file(&[("", None)]));
+    expect(&cluster, &format!("import {unnamed} --database 7"), 1, &["pass --database 0"]).await;
+    expect(&cluster, &format!("import {unnamed} --verify"), 1, &["missing: \"\""]).await;
     let second = file("second", &strings_file(&[("{a}2", None)]));
     expect(&cluster, &format!("import {first} {second}"), 0, &["Imported 2 keys", "already expired", "old"])
         .await;

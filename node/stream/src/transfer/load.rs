@@ -74,7 +74,9 @@ impl Machine {
             }
             (None, LoadStep::Open { .. }) if !self.transfers.ended_loads.contains(&id) => Load::default(),
             (None, _) => {
-                return Err(refused("the load has ended or was idle for too long: run the command again"));
+                return Err(refused(
+                    "the restore or import has ended, or stalled for a minute: run the command again",
+                ));
             }
         };
         if sequence > load.next {
@@ -82,6 +84,12 @@ impl Machine {
         }
         if sequence == load.next {
             match step {
+                // Only a following import pauses expiry. Two of them would apply each write twice.
+                LoadStep::Open { pause_expiry: true } if self.transfers.pauses_expiry() => {
+                    return Err(refused(
+                        "another import is following a source: stop it, or wait a minute if it was killed",
+                    ));
+                }
                 LoadStep::Open { pause_expiry } => load.pause_expiry = *pause_expiry,
                 LoadStep::Stage(fragments) => load.keys.apply(fragments).map_err(refused)?,
                 LoadStep::Merge { replace } => {

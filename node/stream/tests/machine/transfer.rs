@@ -276,6 +276,20 @@ fn nothing_expires_while_a_load_pauses_expiry() {
 }
 
 #[test]
+fn only_one_load_at_a_time_pauses_expiry() {
+    let mut shard = Shard::new();
+    let open = |id, pause_expiry| Transfer::Load { id, sequence: 0, step: LoadStep::Open { pause_expiry } };
+    let slots = shard.step(open(1, true));
+    assert!(!slots.starts_with('!'), "{slots}");
+    assert_eq!(shard.step(open(1, true)), slots, "a retry");
+    assert!(shard.step(open(2, true)).starts_with("!ERR another import is following"));
+    assert_eq!(shard.step(open(3, false)), slots);
+    assert_eq!(shard.machine.loads().map(|load| load.id).collect::<Vec<_>>(), [1, 3]);
+    shard.step(Transfer::EndLoad { id: 1 });
+    assert_eq!(shard.step(open(2, true)), slots);
+}
+
+#[test]
 fn damaged_fragments_are_refused_or_leave_a_valid_state() {
     let mut source = Shard::new();
     for command in [xgroup_create("s", "g", "0-0"), xadd("s", "1-1", "f v"), xreadgroup("g", "c", "s", ">")] {

@@ -6,7 +6,7 @@
 )]
 
 use super::report::Report;
-use crate::terminal::printable;
+use crate::terminal::{key_name, printable};
 use crate::transfer::{Sink, Throughput, starts_key};
 use anyhow::{Result, anyhow, bail, ensure};
 use std::collections::HashMap;
@@ -111,7 +111,7 @@ impl Files {
                         "nothing was changed: {other} and {} both have the key {}; pass one file per primary, \
                          or import them one by one with --replace",
                         file.name,
-                        super::report::key_name(&info.key)
+                        key_name(&info.key)
                     );
                 }
                 Ok(())
@@ -136,6 +136,12 @@ impl RdbFile {
         );
         let name = printable(path.as_os_str().as_encoded_bytes());
         let failed = |error: io::Error| anyhow!("cannot read {name}: {error}");
+        let has_port = name.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        ensure!(
+            !has_port || path.exists(),
+            "there is no file {}: to import from a running server, pass redis://HOST:PORT",
+            crate::url::redact(&name)
+        );
         // Opening a pipe would wait for its writer.
         let kind = path.metadata().map_err(failed)?.file_type();
         ensure!(

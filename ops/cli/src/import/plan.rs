@@ -183,6 +183,7 @@ async fn verify(request: &Request, plan: &Plan, target: &Target) -> Result<()> {
         "Keys: {identical} identical, {different} different, {missing} missing, {only_in_cluster} only in the cluster."
     )];
     lines.extend(comparison.differences.iter().map(|difference| format!("  different: {difference}")));
+    lines.extend(comparison.last_id_advice().map(|advice| format!("  {advice}")));
     lines.extend(comparison.missing_examples.iter().map(|key| format!("  missing: {key}")));
     lines.extend(libraries.different.iter().map(|name| format!("  different: function library {name}")));
     lines.extend(libraries.missing.iter().map(|name| format!("  missing: function library {name}")));

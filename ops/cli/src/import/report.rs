@@ -3,8 +3,8 @@
 use super::Request;
 use super::functions::Libraries;
 use crate::table::Table;
-use crate::terminal::printable;
-use anyhow::{Result, ensure};
+use crate::terminal::key_name;
+use anyhow::{Result, bail};
 use indicatif::{HumanBytes, HumanCount};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,6 @@ const LISTED_MAX: usize = 1000;
 const SHOWN_MAX: usize = 20;
 /// Further reasons, which only many module types or databases can cause, are counted together.
 const REASONS_MAX: usize = 100;
-const NAME_BYTES_MAX: usize = 200;
 
 #[derive(Default, Serialize)]
 pub(super) struct Report {
@@ -41,6 +40,8 @@ struct State {
     no_functions: bool,
     /// Counted when the key is known to be complete.
     key: Option<Counts>,
+    /// The first database with keys, apart from the selected one.
+    other_database: Option<u64>,
     source: Source,
 }
 
@@ -123,7 +124,10 @@ impl Report {
             }
             Event::Skipped(Skipped { key: Some(key), reason, database }) => {
                 let reason = match reason {
-                    Reason::OtherDatabase => format!("in database {database}"),
+                    Reason::OtherDatabase => {
+                        self.state.other_database.get_or_insert(*database);
+                        format!("in database {database}")
+                    }
                     Reason::TooLarge { limit, .. } => format!("has an element over {}", HumanBytes(*limit)),
                     other => other.to_string(),
                 };
@@ -158,12 +162,18 @@ impl Report {
     /// Fails if keys would be left behind without the operator's consent.
     pub(super) fn check(&self, request: &Request) -> Result<()> {
         let count = self.unsupported_keys();
-        ensure!(
-            count == 0 || request.skip_unsupported,
-            "nothing was changed: {} cannot be imported; pass --skip-unsupported to import the others",
-            counted(count, "key", "keys")
-        );
-        Ok(())
+        match self.state.other_database {
+            _ if count == 0 || request.skip_unsupported => Ok(()),
+            Some(other) if self.totals.keys == 0 => bail!(
+                "nothing was changed: database {} has no keys to import, but database {other} has keys; pass \
+                 --database {other} to import them, or --skip-unsupported to leave them behind",
+                request.database
+            ),
+            _ => bail!(
+                "nothing was changed: {} cannot be imported; pass --skip-unsupported to import the others",
+                counted(count, "key", "keys")
+            ),
+        }
     }
 
     pub(super) fn text(&self) -> String {
@@ -240,14 +250,6 @@ impl Findings {
 
 fn count_libraries<S: Serializer>(libraries: &Libraries, serializer: S) -> Result<S::Ok, S::Error> {
     libraries.len().serialize(serializer)
-}
-
-/// A key for a terminal, cut short if it is long.
-pub(super) fn key_name(key: &[u8]) -> String {
-    match key.split_at_checked(NAME_BYTES_MAX) {
-        Some((start, [_, ..])) => format!("{}...", printable(start)),
-        _ => printable(key),
-    }
 }
 
 pub(super) fn counted(count: u64, one: &str, many: &str) -> String {

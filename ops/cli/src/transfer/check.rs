@@ -3,7 +3,7 @@
 use super::lanes::{Job, Lanes, Sink, starts_key, withdraws_key};
 use super::link::{LONG_TIMEOUT, Link, Prefer, Request};
 use super::target::{Target, typed};
-use crate::terminal::printable;
+use crate::terminal::key_name;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use serde::Serialize;
@@ -14,8 +14,6 @@ use weir_migration::digest::{Aspect, Digest, Hasher, Lifetime};
 use weir_stream::transfer::Fragment;
 
 const EXAMPLES_MAX: usize = 20;
-/// Longer names are cut short in examples.
-const NAME_BYTES_MAX: usize = 200;
 /// What expires this soon is not compared: the cluster may remove it during the request.
 const HORIZON_MS: u64 = 2000;
 
@@ -30,6 +28,9 @@ pub(crate) struct Comparison {
     pub(crate) expired: u64,
     pub(crate) identical: u64,
     pub(crate) different: u64,
+    /// The different streams whose last ID is higher in the cluster.
+    #[serde(skip)]
+    higher_last_ids: u64,
     pub(crate) missing_examples: Vec<String>,
     pub(crate) differences: Vec<Difference>,
 }
@@ -66,6 +67,7 @@ impl Check {
             total.expired += part.expired;
             total.identical += part.identical;
             total.different += part.different;
+            total.higher_last_ids += part.higher_last_ids;
             total.missing_examples.extend(part.missing_examples);
             total.differences.extend(part.differences);
         }
@@ -105,15 +107,29 @@ impl Comparison {
             return Ok(Existing::Replace);
         }
         if self.different > 0 {
-            let examples: Vec<_> = self.differences.iter().map(|one| format!("\n  {one}")).collect();
+            let examples: Vec<_> = self.differences.iter().map(Difference::to_string).collect();
+            let more = if self.different > examples.len() as u64 { ", ..." } else { "" };
             let keys = if self.different == 1 { "key exists" } else { "keys exist" };
             bail!(
-                "nothing was changed: {} {keys} in the cluster with other contents; pass --replace to overwrite{}",
+                "nothing was changed: {} {keys} in the cluster with other contents: {}{more}; pass --replace to overwrite{}",
                 self.different,
-                examples.concat()
+                examples.join(", "),
+                self.last_id_advice().map(|advice| format!("; {advice}")).unwrap_or_default()
             );
         }
         Ok(if self.identical > 0 { Existing::Keep } else { Existing::Refuse })
+    }
+
+    /// Explains the differences that `--replace` does not remove, if there are any.
+    pub(crate) fn last_id_advice(&self) -> Option<String> {
+        let count = self.higher_last_ids;
+        let streams = if count == 1 { "stream has" } else { "streams have" };
+        (count > 0).then(|| {
+            format!(
+                "{count} {streams} a higher last ID in the cluster, which --replace keeps: to reset it, delete the \
+                 key before the import"
+            )
+        })
     }
 }
 
@@ -172,7 +188,7 @@ impl Matcher {
                 }
                 Some((key, Found::Yes(both))) if !withdrawn => {
                     if let Err(why) = fragment.changes.iter().try_for_each(|change| both.1.add(change)) {
-                        bail!("the source's key {} is damaged: {why}", name(key));
+                        bail!("the source's key {} is damaged: {why}", key_name(key));
                     }
                 }
                 _ => {}
@@ -208,29 +224,24 @@ impl Matcher {
             Some((key, Found::No(_))) => {
                 counts.missing += 1;
                 if counts.missing_examples.len() < EXAMPLES_MAX {
-                    counts.missing_examples.push(name(&key));
+                    counts.missing_examples.push(key_name(&key));
                 }
             }
             Some((key, Found::Yes(both))) => {
                 let (theirs, ours) = *both;
-                let mut aspects = ours.finish().differences(&theirs);
+                let ours = ours.finish();
+                let mut aspects = ours.differences(&theirs);
                 aspects.retain(|aspect| !self.ignored.contains(aspect));
                 if aspects.is_empty() {
                     counts.identical += 1;
                     return;
                 }
                 counts.different += 1;
+                counts.higher_last_ids += u64::from(theirs.has_higher_last_id(&ours));
                 if counts.differences.len() < EXAMPLES_MAX {
-                    counts.differences.push(Difference { key: name(&key), aspects });
+                    counts.differences.push(Difference { key: key_name(&key), aspects });
                 }
             }
         }
-    }
-}
-
-fn name(key: &[u8]) -> String {
-    match key.split_at_checked(NAME_BYTES_MAX) {
-        Some((start, [_, ..])) => format!("{}...", printable(start)),
-        _ => printable(key),
     }
 }

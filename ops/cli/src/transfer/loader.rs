@@ -18,10 +18,14 @@ use weir_resp::Value;
 use weir_stream::transfer::{self, Fragment, LOAD_IDLE_MS_MAX};
 
 const KEEP_ALIVE: Duration = Duration::from_millis(LOAD_IDLE_MS_MAX / 6);
+const RUN_AGAIN: &str = "some keys may have been written, and it is safe to run the command again";
+/// The remedy when a following import ends before its cut-over.
+pub(crate) const START_OVER: &str = "the cluster lacks the source's latest writes, so do not switch to it: to start \
+    over, delete the imported keys and run the command again";
 
 pub(crate) struct LoadOptions {
     pub(crate) existing: Existing,
-    /// Nothing in the cluster expires until the load ends.
+    /// Nothing in the cluster expires until the load ends. A shard accepts one such load at a time.
     pub(crate) pause_expiry: bool,
     /// What [`Existing::Keep`] does not compare.
     pub(crate) ignored: &'static [Aspect],
@@ -65,7 +69,7 @@ enum Message {
 impl Loader {
     pub(crate) async fn open(target: &Target, options: LoadOptions) -> Result<Loader> {
         let id = weir_env::Env::system().rng.u64() >> 1;
-        let opening = target.shards().iter().map(async |&shard| {
+        let mut opening = target.shards().iter().map(async |&shard| {
             target.end_later(&end_command(shard, id));
             let mut worker = Worker {
                 link: target.link(Prefer::LeaderOf(shard)),
@@ -81,7 +85,11 @@ impl Loader {
             let slots = worker.step("OPEN", options.pause_expiry.then_some(&b"PAUSEEXPIRY"[..])).await?;
             anyhow::Ok((worker, slots))
         });
-        let (workers, slots) = try_join_all(opening).await?.into_iter().unzip();
+        // The first shard decides between two following imports. Otherwise each could be refused by a different shard.
+        let mut opened = try_join_all(opening.next()).await?;
+        opened.extend(try_join_all(opening).await?);
+        let (workers, slots) = opened.into_iter().unzip();
+        target.explain_interruption(if options.pause_expiry { START_OVER } else { RUN_AGAIN });
         Ok(Loader { target: target.clone(), id, lanes: Lanes::new(Layout::of(slots)?, workers, Worker::run) })
     }
 
@@ -100,7 +108,8 @@ impl Loader {
             self.target.shards().iter().map(|shard| end_command(*shard, self.id)).collect();
         if join_all(commands.iter().map(|command| self.target.end(command))).await.contains(&false) {
             note(&format!(
-                "all data was written, but a shard keeps the load open for {} s",
+                "all data was written, but a shard did not confirm the end, so it may put off expiry and slot \
+                 migrations for {} s",
                 LOAD_IDLE_MS_MAX / 1000
             ));
         }

@@ -37,6 +37,8 @@ struct Inner {
     cleanups: Mutex<BTreeSet<String>>,
     /// Gets the next interruption, in place of [`Target::guard`].
     claim: Mutex<Option<oneshot::Sender<()>>>,
+    /// What an interruption leaves behind, and what to do about it.
+    aftermath: Mutex<Option<&'static str>>,
 }
 
 /// Which shard serves each slot.
@@ -57,6 +59,7 @@ impl Target {
             shards: status.shards.iter().filter_map(|group| group.shard).collect(),
             cleanups: Mutex::default(),
             claim: Mutex::default(),
+            aftermath: Mutex::default(),
         })))
     }
 
@@ -76,7 +79,8 @@ impl Target {
                 _ = terminate.recv() => {}
             }
             if self.0.claim.lock().take().is_none_or(|claim| claim.send(()).is_err()) {
-                break Err(anyhow!("interrupted before the command was complete"));
+                let aftermath = self.0.aftermath.lock().map(|text| format!("; {text}")).unwrap_or_default();
+                break Err(anyhow!("interrupted before the command was complete{aftermath}"));
             }
         };
         drop(work);
@@ -128,6 +132,11 @@ impl Target {
             replies.push(self.ask(&Request::new(&format!("WEIR LOAD SLOTS {shard}"), [])).await?);
         }
         Layout::of(replies)
+    }
+
+    /// Adds `aftermath` to the error of a later interruption.
+    pub(super) fn explain_interruption(&self, aftermath: &'static str) {
+        *self.0.aftermath.lock() = Some(aftermath);
     }
 
     /// Remembers the command that ends a load or an export.

@@ -19,6 +19,8 @@ pub enum Loss {
     Functions,
     /// A string whose encoding servers disagree on; see [`weir_stream::dump::BackLengths`].
     AmbiguousLength,
+    /// The same in version 80, which both Valkey 9.0 and 9.1 load.
+    AmbiguousLengthInValkey,
 }
 
 impl Loss {
@@ -32,7 +34,7 @@ impl Loss {
             Loss::ActiveTimes => "active-times",
             Loss::StreamCounters => "stream-counters",
             Loss::Functions => "functions",
-            Loss::AmbiguousLength => "ambiguous-length",
+            Loss::AmbiguousLength | Loss::AmbiguousLengthInValkey => "ambiguous-length",
         }
     }
 
@@ -47,6 +49,7 @@ impl Loss {
             Loss::StreamCounters => "entries-added, max-deleted-entry-id and entries-read are reset",
             Loss::Functions => "function libraries are gone",
             Loss::AmbiguousLength => "Redis 8.8, Valkey 9.1 and later misread these streams",
+            Loss::AmbiguousLengthInValkey => "Valkey 9.0 misreads these streams; 9.1 and later do not",
         }
     }
 
@@ -60,6 +63,7 @@ impl Loss {
             Loss::ActiveTimes => Some("11 or later"),
             Loss::StreamCounters | Loss::Functions => Some("10 or later"),
             Loss::AmbiguousLength => Some("14 or later, or 80"),
+            Loss::AmbiguousLengthInValkey => Some("11 or earlier, for Valkey 9.0"),
         }
     }
 }

@@ -20,6 +20,7 @@ const RELEASED_OWNER: &[u8] = b"weir-released";
 pub(super) struct Stream {
     pub(super) form: StreamForm,
     back_lengths: BackLengths,
+    for_valkey: bool,
     len: u64,
     first_id: EntryId,
     info: StreamInfo,
@@ -52,6 +53,7 @@ impl Stream {
         Stream {
             form,
             back_lengths: if format.version >= 14 { BackLengths::Minimal } else { BackLengths::Padded },
+            for_valkey: format.valkey,
             len: 0,
             first_id: EntryId::MIN,
             info: StreamInfo::default(),
@@ -127,6 +129,7 @@ impl Stream {
             (Loss::Idempotence, deduplicates && lacks(StreamForm::Producers)),
             (Loss::ReleasedEntries, has_released && lacks(StreamForm::Released)),
             (Loss::AmbiguousLength, self.is_ambiguous && self.back_lengths == BackLengths::Padded),
+            (Loss::AmbiguousLengthInValkey, self.is_ambiguous && self.for_valkey),
         ]
         .into_iter()
         .filter_map(|(loss, applies)| applies.then_some(loss))

@@ -2,6 +2,7 @@
 
 use super::{PATIENCE, PLAIN, check, connect_to, import};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tempfile::TempDir;
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::connection::{Connection, show, words};
@@ -195,6 +196,27 @@ async fn each_write_is_applied_once_through_a_failover_and_a_broken_link() {
 
 #[tokio::test]
 #[ignore = "system: run by `just test-system`"]
+async fn a_second_follower_is_refused_and_a_slow_writer_is_noticed() {
+    let program = system_redis();
+    let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
+    let running = follow(&cluster, &redis.url()).await;
+    import(&cluster, &format!("{} --follow", redis.url()), 1, "another import is following").await;
+    redis.run("INCR counter").await;
+    let writing = async {
+        loop {
+            redis.run("INCR forgotten").await;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    };
+    tokio::select! {
+        output = cut_over(running) => check(&output, 0, "clients are still writing"),
+        () = writing => {}
+    }
+    script(&mut connect_to(cluster.plain_port(0)).await, "GET counter => 1").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
 async fn a_late_follower_keeps_a_key_whose_ttl_was_extended() {
     let program = system_redis();
     let (cluster, mut redis) = tokio::join!(start(1, PLAIN), Redis::start(&program, ""));
@@ -227,7 +249,9 @@ async fn a_write_that_cannot_be_carried_stops_the_import() {
     ] {
         let running = follow(&cluster, &url).await;
         redis.run(writes).await;
-        check(&running.finish().await.expect("its output"), 1, cause);
+        let output = running.finish().await.expect("its output");
+        check(&output, 1, cause);
+        check(&output, 1, "; the cluster lacks the source's latest writes");
     }
     let running = follow(&cluster, &format!("{url} --skip-unsupported")).await;
     redis.run("SELECT 1\nSET elsewhere w\nSELECT 0\nSET here v").await;

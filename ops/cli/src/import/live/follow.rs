@@ -9,7 +9,7 @@ use crate::import::Request;
 use crate::import::report::counted;
 use crate::progress::Meter;
 use crate::terminal::note;
-use crate::transfer::{Loader, Target, Write};
+use crate::transfer::{Loader, START_OVER, Target, Write};
 use anyhow::{Result, anyhow, bail};
 use futures_util::future::try_join_all;
 use indicatif::HumanBytes;
@@ -25,6 +25,10 @@ use weir_resp::{Value, encode_command};
 const ROUND_BYTES: usize = 256 << 10;
 /// Below this lag, a cut-over is quick.
 const CAUGHT_UP: Duration = Duration::from_millis(500);
+/// The source is idle after this long without a write. It is over a second, to notice a client that writes once a second.
+const QUIET: Duration = Duration::from_millis(1200);
+/// How long a cut-over waits for the source to become idle.
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A shard reports no more errors for one batch.
 const REPORTED_ERRORS_MAX: usize = 16;
 /// Groups that are corrected with one pipeline.
@@ -39,6 +43,8 @@ pub(in crate::import) struct Follower {
     /// The receivers and samplers. One ends only if it fails.
     pub(super) tasks: JoinSet<Result<()>>,
     pub(super) counts: Counts,
+    /// When a client's write was last read from a stream.
+    pub(super) last_write: Instant,
 }
 
 /// The result of a cut-over.
@@ -46,7 +52,7 @@ pub(in crate::import) struct Follower {
 pub(in crate::import) struct Followed {
     #[serde(flatten)]
     counts: Counts,
-    /// No client wrote to the source during the cut-over.
+    /// No client wrote to the source in the last [`QUIET`] of the cut-over.
     source_idle: bool,
 }
 
@@ -72,12 +78,7 @@ impl Follower {
             self.follow(&mut to).await?;
             self.cut_over(&mut to).await
         };
-        let source_idle = followed.await.map_err(|error| {
-            anyhow!(
-                "{error}\nThe cluster lacks the source's latest writes: do not switch to it. To start over, delete the \
-                 imported keys and run the command again."
-            )
-        })?;
+        let source_idle = followed.await.map_err(|error| anyhow!("{error}; {START_OVER}"))?;
         Ok(Followed { counts: self.counts, source_idle })
     }
 
@@ -97,14 +98,17 @@ impl Follower {
     /// Returns whether the source was idle.
     async fn cut_over(&mut self, to: &mut Destination<'_>) -> Result<bool> {
         self.drain(to).await?;
-        let (writes, since) = (self.counts.client_writes, Instant::now());
+        let since = Instant::now();
+        while self.last_write.elapsed() < QUIET && since.elapsed() < QUIET_WAIT_MAX {
+            self.round(to, "waiting for the source's writes to stop").await?;
+        }
         for at in 0..self.replays.len() {
             self.correct_entries_read(at, to).await?;
         }
         super::ensure_same_primaries(&self.seed, self.primaries.as_ref()).await?;
-        weir_env::time::sleep_until(since + SAMPLE_INTERVAL).await;
+        let ended = Instant::now();
         self.drain(to).await?;
-        Ok(self.counts.client_writes == writes)
+        Ok(ended.saturating_duration_since(self.last_write) >= QUIET)
     }
 
     /// Applies everything that the source has written so far.
@@ -120,11 +124,15 @@ impl Follower {
     async fn round(&mut self, to: &mut Destination<'_>, activity: &str) -> Result<()> {
         let mut batch = Batch { writes: vec![Vec::new(); to.loader.lanes()], functions: Vec::new() };
         let (share, mut arrived) = (ROUND_BYTES.div_ceil(self.replays.len()), false);
+        let client_writes = self.counts.client_writes;
         for replay in &mut self.replays {
             let read =
                 replay.read(share, to.request, &|key| to.loader.lane_of(key), &mut batch, &mut self.counts);
             arrived |=
                 read.map_err(|error| anyhow!("stopped following {}: {error}", replay.feed.server.address))?;
+        }
+        if self.counts.client_writes > client_writes {
+            self.last_write = Instant::now();
         }
         self.apply(batch, to).await?;
         self.replays.iter().for_each(|replay| replay.feed.acknowledge(replay.batched));
@@ -225,8 +233,12 @@ impl Followed {
             self.counts.left_behind.iter().map(|(what, count)| format!("Left behind: {what} ({count}).")),
         );
         lines.push(match self.source_idle {
-            true => "The cluster has all writes of the source. Point the clients at it.".to_owned(),
-            false => "Warning: clients are still writing to the source, and the cluster lacks those writes."
+            true => format!(
+                "The cluster has all writes of the source, which had none in the last {:.1} s. Point the clients at \
+                 the cluster.",
+                QUIET.as_secs_f64()
+            ),
+            false => "Warning: clients are still writing to the source, and the cluster lacks their later writes."
                 .to_owned(),
         });
         lines.join("\n")

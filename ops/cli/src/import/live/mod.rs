@@ -36,6 +36,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use weir_env::time::Instant;
 
 const DEFAULT_PORT: u16 = 6379;
 /// Redis 6.2 keeps no stream counters, so they are estimated anew from each snapshot.
@@ -125,6 +126,7 @@ impl Live {
             arrivals,
             tasks: tasks.into_inner(),
             counts: replay::Counts::default(),
+            last_write: Instant::now(),
         });
         Ok((Files::downloaded(downloads, request.database)?, follower))
     }

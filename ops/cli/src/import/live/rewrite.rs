@@ -1,6 +1,6 @@
 //! Turns a command of Redis' replication stream into writes that Weir accepts from a client, each for one shard.
 
-use crate::import::report::key_name;
+use crate::terminal::key_name;
 use crate::transfer::Write;
 use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 
 use super::server::{Refusal, Server, Wire, field};
 use super::spool::{disk_error, temporary_file};
-use crate::import::report::key_name;
+use crate::terminal::key_name;
 use crate::transfer::Throughput;
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;

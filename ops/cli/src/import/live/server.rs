@@ -80,7 +80,13 @@ impl Server {
     pub(super) async fn connect(&self) -> Result<Wire> {
         let (address, Access { user, password, .. }) = (&self.address, &*self.access);
         let dialed = timeout(CONNECT_TIMEOUT, self.dial()).await;
-        let stream = dialed.map_err(|_| anyhow!("cannot connect to the source {address}: timed out"))??;
+        // A plain port does not answer a TLS handshake.
+        let remedy = match self.access.tls {
+            Some(_) => "; if this port does not use TLS, use redis:// and no --source-tls flags",
+            None => "",
+        };
+        let stream =
+            dialed.map_err(|_| anyhow!("cannot connect to the source {address}: timed out{remedy}"))??;
         let mut wire = Wire { address: address.clone(), stream, input: BytesMut::new() };
         if user.is_some() || password.is_some() {
             let mut auth: Vec<&str> = ["AUTH"].into_iter().chain(user.as_deref()).collect();
