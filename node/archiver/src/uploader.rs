@@ -24,7 +24,7 @@ const READ_BYTES: usize = 1 << 20;
 const POLL: Duration = Duration::from_millis(200);
 const LOG_RETRY: Duration = Duration::from_secs(1);
 const BASE_RETRY: Duration = Duration::from_secs(2);
-/// Each failed base may leave parts behind, so the pause doubles up to this.
+/// A base is expensive, so the pause doubles up to this.
 const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
 /// A base is taken early after this much log, or twice the shard's size if that is more. This bounds a replay.
 const BASE_LOG_BYTES: u64 = 1 << 30;
@@ -64,6 +64,23 @@ struct Session {
     base_done: Notify,
 }
 
+/// The pause after a base that failed or was interrupted. It outlasts sessions, which end with each error of the log.
+#[derive(Default)]
+struct Backoff {
+    pause: Duration,
+    until: Option<Instant>,
+}
+
+impl Backoff {
+    /// Waits, and then counts an attempt as failed until the backoff is reset.
+    async fn attempt(&mut self) {
+        let now = Instant::now();
+        let until = *self.until.get_or_insert(now + self.pause);
+        sleep(until.saturating_duration_since(now)).await;
+        *self = Backoff { pause: (self.pause * 2).clamp(BASE_RETRY, BASE_RETRY_MAX), until: None };
+    }
+}
+
 /// Whether a shard is only waiting to be removed.
 pub(crate) fn is_retired(map: &ClusterMap, shard: ShardId) -> bool {
     map.resharding.retiring.contains(&shard) && map.is_idle(shard)
@@ -72,8 +89,9 @@ pub(crate) fn is_retired(map: &ClusterMap, shard: ShardId) -> bool {
 impl Uploader<'_> {
     /// Never returns.
     pub(crate) async fn run(self) {
+        let mut backoff = Backoff::default();
         loop {
-            let Err(interruption) = self.upload().await;
+            let Err(interruption) = self.upload(&mut backoff).await;
             if let Interruption::Failed(error) = interruption {
                 self.metrics.failures.inc();
                 if self.report(|progress| progress.log_error = Some(error.to_string())).log_error.is_none() {
@@ -88,7 +106,7 @@ impl Uploader<'_> {
         self.board.update(Some(self.shard.id()), self.term, change)
     }
 
-    async fn upload(&self) -> Result<Infallible, Interruption> {
+    async fn upload(&self, backoff: &mut Backoff) -> Result<Infallible, Interruption> {
         let writer = self.context.open(&self.archive.url).await?;
         let stored = promptly(writer.store(), writer.tail(self.shard.id().0)).await?;
         // After the listing, so that this replica has every entry that the tail can name.
@@ -109,7 +127,7 @@ impl Uploader<'_> {
         };
         tokio::select! {
             interrupted = self.upload_log(&session, tail.segment) => interrupted,
-            never = self.upload_bases(&session) => match never {},
+            never = self.upload_bases(&session, backoff) => match never {},
         }
     }
 
@@ -242,23 +260,21 @@ impl Uploader<'_> {
         }
     }
 
-    async fn upload_bases(&self, session: &Session) -> Infallible {
-        let mut retry = BASE_RETRY;
+    async fn upload_bases(&self, session: &Session, backoff: &mut Backoff) -> Infallible {
         loop {
             while !self.base_is_due(session) {
                 sleep(POLL).await;
             }
+            backoff.attempt().await;
             let error = self.upload_base(session).await.err().map(|error| error.to_string());
             self.report(|progress| progress.base_error.clone_from(&error));
             let Some(error) = error else {
-                retry = BASE_RETRY;
+                *backoff = Backoff::default();
                 sleep(POLL).await;
                 continue;
             };
             self.metrics.failures.inc();
             tracing::warn!(shard = self.shard.id().0, error, "cannot archive a base; retrying");
-            sleep(retry).await;
-            retry = BASE_RETRY_MAX.min(retry * 2);
         }
     }
 

@@ -98,10 +98,8 @@ impl Writer {
     }
 
     /// Deletes what was written.
-    pub async fn abandon(mut self) -> Result<(), Error> {
-        self.parts.settle().await;
-        let objects = self.store.list(&format!("{DIRECTORY}/{}", self.id)).await?;
-        self.store.delete(objects.into_iter().map(|object| object.name).collect()).await
+    pub async fn abandon(self) -> Result<(), Error> {
+        self.parts.abandon().await
     }
 }
 

@@ -66,9 +66,11 @@ impl Writer {
         Ok(self.stored.clone())
     }
 
-    /// Waits for the uploads in flight, whatever their outcome.
-    pub(crate) async fn settle(&mut self) {
+    /// Waits for the uploads in flight, whatever their outcome, and deletes everything in the directory.
+    pub(crate) async fn abandon(mut self) -> Result<(), Error> {
         while self.wait_until(0).await.is_err() {}
+        let objects = self.store.list(self.directory.trim_end_matches('/')).await?;
+        self.store.delete(objects.into_iter().map(|object| object.name).collect()).await
     }
 
     async fn wait_until(&mut self, in_flight: usize) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use crate::archive::{self, BaseId, Inventory, Name, Timeline, Window};
 use crate::{Error, Fault, Listed, Store, backup, parts};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An incomplete backup may still be in progress until nothing was added to it for this long.
+/// An incomplete backup or base may still be in progress until nothing was added to it for this long.
 const ABANDONED_MS: u64 = 3_600_000;
 /// Objects that are deleted between two reports of progress.
 const DELETE_BATCH: usize = 1000;
@@ -42,7 +42,7 @@ impl Plan {
     pub async fn new(store: &Store, policy: Policy, now_ms: u64) -> Result<Plan, Error> {
         let mut plan = Plan::default();
         plan.add_backups(store, policy, now_ms).await?;
-        plan.add_archive(store, policy).await?;
+        plan.add_archive(store, policy, now_ms).await?;
         Ok(plan)
     }
 
@@ -94,18 +94,23 @@ impl Plan {
         Ok(())
     }
 
-    async fn add_archive(&mut self, store: &Store, policy: Policy) -> Result<(), Error> {
+    async fn add_archive(&mut self, store: &Store, policy: Policy, now_ms: u64) -> Result<(), Error> {
         let listing = store.list(archive::DIRECTORY).await?;
         let inventory = Inventory::new(&listing);
-        let Some(cutoff_ms) = cutoff_ms(&inventory, policy) else { return Ok(()) };
-        for reach in inventory.shards.values().filter_map(|shard| shard.reach_at(cutoff_ms)) {
+        let cutoff_ms = cutoff_ms(&inventory, policy);
+        for reach in inventory.shards.values().filter_map(|shard| shard.reach_at(cutoff_ms?)) {
             let base = archive::read_base(store, reach.timeline, reach.base).await?;
             parts::check_sizes(&reach.timeline.parts_directory(reach.base), &base.parts, &listing)?;
         }
-        let needed = Needed::new(&inventory, cutoff_ms);
+        let needed = cutoff_ms.map(|ms| Needed::new(&inventory, ms));
+        let abandoned = abandoned_bases(&listing, now_ms);
+        let is_unneeded = |name: &Name| {
+            matches!(name, Name::Part(timeline, base, _) if abandoned.contains(&(*timeline, *base)))
+                || needed.as_ref().is_some_and(|needed| !needed.includes(name))
+        };
         let mut remaining = Vec::new();
         for object in listing {
-            match Name::parse(&object.name).filter(|name| !needed.includes(name)) {
+            match Name::parse(&object.name).filter(is_unneeded) {
                 Some(name) => {
                     self.archive_objects += 1;
                     self.archive_bytes += object.bytes;
@@ -120,7 +125,24 @@ impl Plan {
     }
 }
 
-/// The earliest time that must stay restorable. `None` if no time is restorable, in which case everything stays.
+/// The bases that have no manifest, and whose upload has stopped.
+fn abandoned_bases(listing: &[Listed], now_ms: u64) -> BTreeSet<(Timeline, BaseId)> {
+    let (mut written_ms, mut complete) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+    for object in listing {
+        match Name::parse(&object.name) {
+            Some(Name::Base(timeline, base)) => _ = complete.insert((timeline, base)),
+            Some(Name::Part(timeline, base, _)) => {
+                let newest = written_ms.entry((timeline, base)).or_default();
+                *newest = object.modified_ms.max(*newest);
+            }
+            _ => {}
+        }
+    }
+    written_ms.retain(|id, ms| !complete.contains(id) && now_ms >= ms.saturating_add(ABANDONED_MS));
+    written_ms.into_keys().collect()
+}
+
+/// The earliest time that must stay restorable. `None` if no time is restorable, in which case only abandoned parts go.
 fn cutoff_ms(inventory: &Inventory, policy: Policy) -> Option<u64> {
     let latest_ms = inventory.windows().last()?.until_ms;
     let by_count = policy.count.into_iter().flat_map(|count| {

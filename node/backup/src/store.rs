@@ -254,6 +254,11 @@ impl Store {
         Box::pin(async move { result.await.unwrap_or_else(|_| Err(interrupted())) })
     }
 
+    /// Starts `work` as a task that outlives the caller.
+    pub(crate) fn detach(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.env.spawn.spawn("backup cleanup", Box::pin(work));
+    }
+
     fn failed(&self, verb: &str, name: &str, error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
         Error::Store(format!(

@@ -10,8 +10,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use tempfile::TempDir;
 use weir_env::Env;
+use weir_env::time::{Duration, sleep, timeout};
 use weir_stream::transfer::{Attempt, Change, Fragment, Handover, Header, Initial, SlotSet, Transfer};
-use weir_stream::{Batch, Command, Machine, Stamp};
+use weir_stream::{Batch, Command, Machine, Slot, SlotRange, Stamp};
 
 async fn folder() -> (TempDir, Store) {
     let dir = TempDir::new().unwrap();
@@ -261,6 +262,97 @@ async fn every_moment_of_a_migration_has_each_key_once() {
     assert_eq!(windows(&store).await, [(100, 400)]);
     for at_ms in (200..220).chain([400]) {
         assert_eq!(keys_at(&store, at_ms).await, if at_ms < 210 { "a" } else { "ab" }, "at {at_ms}");
+    }
+    assert_eq!(faults(&store).await, []);
+
+    remove(&store, "archive/shard-0").await;
+    assert_eq!(faults(&store).await, [Fault::Missing.of("archive/shard-0")]);
+}
+
+async fn remove(store: &Store, directory: &str) {
+    let objects = store.list(directory).await.unwrap();
+    store.delete(objects.into_iter().map(|object| object.name).collect()).await.unwrap();
+}
+
+#[tokio::test]
+async fn verification_names_a_missing_shard() {
+    let half = |first, last| Command::SetOwnedSlots {
+        ranges: vec![SlotRange { first: Slot(first), last: Slot(last) }],
+    };
+    for (lost, slots, place) in
+        [(0, "slots 0-99 ", "(archive/shard-0 or "), (2, "slots 100-16383 ", "(one after archive/shard-0)")]
+    {
+        let (_dir, store) = folder().await;
+        // Shard 1 was removed before archiving started.
+        Shard::new(&store, 0, half(0, 99)).await.idle(200, false).await;
+        Shard::new(&store, 2, half(100, 16383)).await.idle(200, false).await;
+        assert_eq!(faults(&store).await, []);
+
+        remove(&store, &format!("archive/shard-{lost}")).await;
+        let found: Vec<_> = faults(&store).await.iter().map(Error::to_string).collect();
+        assert!(matches!(&found[..], [fault] if fault.contains(slots) && fault.contains(place)), "{found:?}");
+        remove(&store, &format!("archive/shard-{}", 2 - lost)).await;
+        assert_eq!(faults(&store).await, [Fault::Missing.of("every archive/shard-N")]);
+    }
+}
+
+#[tokio::test]
+async fn a_shard_that_was_just_added_does_not_block_earlier_times() {
+    let (_dir, store) = folder().await;
+    let mut first = Shard::owner(&store).await;
+    first.set(200, "a").await;
+    first.idle(400, false).await;
+    let timeline = Timeline { shard: 1, term: 1, index: 0 };
+    let added = Shard { writer: first.writer.clone(), timeline, machine: Machine::new(), index: 0 };
+    added.base(0).await;
+    added.idle(0, false).await;
+    assert_eq!(windows(&store).await, [(100, 400)]);
+
+    first.writer.put_shards(300, &BTreeSet::from([0, 1]), 2).await.unwrap();
+    assert_eq!(windows(&store).await, [(100, 299)]);
+    assert_eq!(keys_at(&store, 299).await, "a");
+}
+
+#[tokio::test]
+async fn a_failed_base_deletes_its_parts() {
+    let (dir, store) = folder().await;
+    let mut shard = Shard::owner(&store).await;
+    let pairs = vec![("k".into(), vec![b'v'; 5 << 20].into())];
+    shard.apply(200, Command::SetMany { pairs, only_if_absent: false }).await;
+    let id = BaseId { index: shard.index, at_ms: 300 };
+    let part = |number| dir.path().join(Name::Part(shard.timeline, id, number).to_string());
+    let disk = Env::system().disk;
+    // A directory in its place fails the second part.
+    disk.create_dir_all(&part(1)).unwrap();
+    let error = shard.writer.put_base(shard.timeline, id, shard.machine.snapshot()).await.unwrap_err();
+    assert!(error.to_string().contains("part-000001"), "{error}");
+    let deleted = async {
+        while disk.exists(&part(0)) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    assert!(timeout(Duration::from_secs(60), deleted).await.is_ok());
+    assert_eq!(keys_at(&store, 200).await, "k");
+}
+
+#[tokio::test]
+async fn pruning_deletes_the_parts_of_an_abandoned_base() {
+    for restorable in [false, true] {
+        let (_dir, store) = folder().await;
+        let shard = Shard::owner(&store).await;
+        if restorable {
+            shard.idle(400, false).await;
+        }
+        shard.base(300).await;
+        let id = BaseId { index: shard.index, at_ms: 300 };
+        store.delete(vec![Name::Base(shard.timeline, id).to_string()]).await.unwrap();
+        let (policy, now_ms) = (Policy { count: Some(1), since_ms: None }, Env::system().clock.wall_ms());
+        assert_eq!(Plan::new(&store, policy, now_ms).await.unwrap().objects(), 0);
+
+        let plan = Plan::new(&store, policy, u64::MAX).await.unwrap();
+        assert_eq!(plan.objects(), 1);
+        plan.execute(&store, drop).await.unwrap();
+        assert_eq!(store.get(&Name::Part(shard.timeline, id, 0).to_string()).await.ok(), None);
     }
 }
 

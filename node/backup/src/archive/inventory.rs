@@ -124,8 +124,14 @@ impl Shard {
 
     /// The times that this shard does not prevent from being restored.
     fn windows(&self) -> Vec<Window> {
-        let Some(first_ms) = self.first_ms() else { return vec![Window { from_ms: 0, until_ms: u64::MAX }] };
         let mut all: Vec<Window> = self.reaches().iter().map(|reach| reach.window).collect();
+        // An added shard starts with an empty base at time 0, which does not say when it was added.
+        let bases = self.timelines.values().flat_map(|log| &log.bases);
+        let seen_ms = bases.map(|base| base.at_ms).filter(|ms| *ms > 0).chain(self.added_ms).min();
+        let Some(first_ms) = seen_ms.or_else(|| all.iter().any(|window| window.until_ms > 0).then_some(0))
+        else {
+            return vec![Window { from_ms: 0, until_ms: u64::MAX }];
+        };
         all.extend(first_ms.checked_sub(1).map(|until_ms| Window { from_ms: 0, until_ms }));
         all.extend(self.removed_ms.map(|from_ms| Window { from_ms, until_ms: u64::MAX }));
         all.sort();

@@ -121,6 +121,19 @@ impl RestorePoint {
         Ok(())
     }
 
+    /// The slots that no shard owns or is handing over. Holds the state of one shard at a time.
+    pub(super) async fn missing_slots(&self, store: &Store) -> Result<SlotSet, Error> {
+        let mut missing = SlotSet::all();
+        for shard in &self.shards {
+            let machine = self.replay(store, shard, &|_: u64| {}).await?;
+            missing = missing.without(&machine.owned_slots());
+            if let Some((frozen, _)) = machine.frozen() {
+                missing = missing.without(&frozen);
+            }
+        }
+        Ok(missing)
+    }
+
     fn ambiguous(&self) -> Error {
         let at = time::format(self.at_ms);
         Error::Refused(format!(

@@ -1,15 +1,26 @@
-//! Checks every object of an archive, in constant memory.
+//! Checks every object of an archive, and that it lacks no shard.
 
+use super::Segment;
 use super::inventory::Inventory;
-use super::names::Name;
+use super::names::{Name, shard_directory};
 use super::replay::{read_base, read_catalog, read_segment};
 use crate::object::Kind;
-use crate::{Error, Fault, Store, parts};
+use crate::{Error, Fault, Store, parts, time};
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeSet;
+use weir_stream::Command;
+use weir_stream::transfer::Transfer;
 
 const OBJECTS_IN_FLIGHT_MAX: usize = 8;
+/// Shard numbers that a message offers as the missing one.
+const CANDIDATES_MAX: usize = 8;
+
+/// The source shard of a slot migration, and a time at which it had the slots.
+type Donor = (u32, u64);
 
 /// Returns the faults of the archive. `progress` gets the number of objects checked so far.
+///
+/// Replays the first and the last restorable time, so it needs as much memory as a restore.
 ///
 /// A gap between timelines is not a fault: nothing that was stored has been lost. See [`Inventory::gaps`].
 ///
@@ -26,9 +37,23 @@ pub async fn verify(
     }
     let checks = stream::iter(&inventory.objects).map(|(name, _)| check(store, *name));
     let mut checks = checks.buffered(OBJECTS_IN_FLIGHT_MAX).enumerate();
+    let mut donors = Vec::new();
     while let Some((done, result)) = checks.next().await {
         progress(done + 1);
         match result {
+            Err(fault @ Error::Bad { .. }) => faults.push(fault),
+            other => donors.extend(other?),
+        }
+    }
+    // A shard that was added and removed again leaves no other trace than the slots that it handed over.
+    let windows = inventory.windows();
+    donors.retain(|(shard, ms)| {
+        !inventory.shards.contains_key(shard) && windows.iter().any(|window| window.contains(*ms))
+    });
+    let absent: BTreeSet<u32> = donors.into_iter().map(|(shard, _)| shard).collect();
+    faults.extend(absent.into_iter().map(|shard| Fault::Missing.of(&shard_directory(shard))));
+    if let ([], Some(first), Some(last)) = (&faults[..], windows.first(), windows.last()) {
+        match check_slots(store, inventory, [last.until_ms, first.from_ms]).await {
             Err(fault @ Error::Bad { .. }) => faults.push(fault),
             other => other?,
         }
@@ -36,29 +61,55 @@ pub async fn verify(
     Ok(faults)
 }
 
-async fn check(store: &Store, name: Name) -> Result<(), Error> {
-    match name {
-        Name::Catalog(at_ms) => read_catalog(store, at_ms).await.map(drop),
-        Name::Added(..) | Name::Removed(..) => {
-            store.read::<u64>(&name.to_string(), Kind::Mark).await.map(drop)
+/// Fails unless the shards have all slots at these times. Their numbers prove nothing: the last one may be missing, and
+/// others may have been removed before archiving started.
+async fn check_slots(store: &Store, inventory: &Inventory, times: [u64; 2]) -> Result<(), Error> {
+    for at_ms in times {
+        let slots = inventory.restore_point(at_ms)?.missing_slots(store).await?;
+        if !slots.is_empty() {
+            let last = inventory.shards.keys().next_back().copied().unwrap_or(0);
+            let absent = (0..last).filter(|shard| !inventory.shards.contains_key(shard));
+            let mut candidates: Vec<String> = absent.take(CANDIDATES_MAX).map(shard_directory).collect();
+            candidates.push(format!("one after {}", shard_directory(last)));
+            let (at, candidates) = (time::format(at_ms), candidates.join(" or "));
+            return Err(Fault::Missing.of(&format!("the shard with slots {slots} at {at} ({candidates})")));
         }
+    }
+    Ok(())
+}
+
+async fn check(store: &Store, name: Name) -> Result<Vec<Donor>, Error> {
+    match name {
+        Name::Catalog(at_ms) => _ = read_catalog(store, at_ms).await?,
+        Name::Added(..) | Name::Removed(..) => _ = store.read::<u64>(&name.to_string(), Kind::Mark).await?,
         // A part is checked with its base. One without a base is the remainder of an interrupted upload.
-        Name::Part(..) => Ok(()),
+        Name::Part(..) => {}
         Name::Base(timeline, id) => {
             let base = read_base(store, timeline, id).await?;
             let mut parts = parts::read(store, timeline.parts_directory(id), Kind::Snapshot, base.parts);
             while parts.next().await.transpose()?.is_some() {}
-            Ok(())
         }
         Name::Segment(timeline, id) => match read_segment(store, timeline, id).await {
-            Ok(segment) => {
-                segment.batches.iter().try_for_each(|(_, payload)| segment.decode(payload).map(drop))
-            }
+            Ok(segment) => return donors(&segment),
             // An idle shard keeps replacing its empty segment.
-            Err(Error::Bad { fault: Fault::Missing, .. }) if id.after == id.last => Ok(()),
-            Err(error) => Err(error),
+            Err(Error::Bad { fault: Fault::Missing, .. }) if id.after == id.last => {}
+            Err(error) => return Err(error),
         },
     }
+    Ok(Vec::new())
+}
+
+/// Decodes every batch.
+fn donors(segment: &Segment) -> Result<Vec<Donor>, Error> {
+    let mut donors = Vec::new();
+    for (_, payload) in &segment.batches {
+        for command in segment.decode(payload)?.commands {
+            if let Command::Transfer(Transfer::Activate { attempt, handover, .. }) = command {
+                donors.push((attempt.source, handover.stamp_ms));
+            }
+        }
+    }
+    Ok(donors)
 }
 
 impl Inventory {
@@ -70,6 +121,9 @@ impl Inventory {
     /// Those [holes](Inventory::holes) that lie after the last base at or before a time.
     pub fn holes_after(&self, ms: u64) -> Vec<Error> {
         let mut holes = Vec::new();
+        if self.shards.is_empty() && !self.objects.is_empty() {
+            holes.push(Fault::Missing.of("every archive/shard-N"));
+        }
         for (id, shard) in &self.shards {
             for (timeline, log) in &shard.timelines {
                 let base = log.bases.iter().rfind(|base| base.at_ms <= ms).or_else(|| log.bases.first());

@@ -7,6 +7,7 @@ use crate::object::{self, Kind};
 use crate::parts::{self, PART_BYTES};
 use crate::{Error, Store};
 use std::collections::BTreeSet;
+use tokio::sync::oneshot;
 use weir_stream::Snapshot;
 
 /// Writes the archive of one cluster. Every object is immutable, so a deposed leader's late upload does no harm.
@@ -25,6 +26,37 @@ pub struct Tail {
     pub segment: SegmentId,
     /// Its newest base.
     pub base: Option<BaseId>,
+}
+
+/// The parts of a base that has no manifest yet. Dropping it deletes them in the background, if the store allows.
+struct Draft {
+    parts: Option<parts::Writer>,
+    cleaner: Option<oneshot::Sender<parts::Writer>>,
+}
+
+impl Draft {
+    fn new(store: &Store) -> Draft {
+        let (cleaner, dropped) = oneshot::channel::<parts::Writer>();
+        store.detach(async move {
+            if let Ok(parts) = dropped.await {
+                // Pruning deletes what remains.
+                let _ = parts.abandon().await;
+            }
+        });
+        Draft { parts: None, cleaner: Some(cleaner) }
+    }
+
+    fn keep(&mut self) {
+        self.cleaner = None;
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if let Some((cleaner, parts)) = self.cleaner.take().zip(self.parts.take()) {
+            drop(cleaner.send(parts));
+        }
+    }
 }
 
 impl Writer {
@@ -87,9 +119,15 @@ impl Writer {
         self.store.put(&name, object).await
     }
 
-    /// Stores a snapshot as a base.
+    /// Stores a snapshot as a base. If this fails or is cancelled before the manifest is sent, its parts are deleted.
     pub async fn put_base(&self, timeline: Timeline, id: BaseId, snapshot: Snapshot) -> Result<(), Error> {
-        let mut writer = parts::Writer::new(&self.store, timeline.parts_directory(id), Kind::Snapshot);
+        let mut draft = Draft::new(&self.store);
+        // The empty base of an added shard has the same name in every attempt, and an earlier one may have succeeded.
+        if id.at_ms == 0 {
+            draft.keep();
+        }
+        let writer =
+            draft.parts.insert(parts::Writer::new(&self.store, timeline.parts_directory(id), Kind::Snapshot));
         let mut rest = Some(snapshot);
         while let Some(mut snapshot) = rest.take() {
             let encode = move || {
@@ -105,6 +143,8 @@ impl Writer {
             writer.push(contents).await?;
         }
         let base = Base { id: (timeline, id), parts: writer.finish().await? };
+        // The manifest may arrive even if its upload reports a failure.
+        draft.keep();
         self.store.write(&Name::Base(timeline, id).to_string(), Kind::Base, &base).await
     }
 
