@@ -159,12 +159,10 @@ impl Connection {
                 "{address} rejected the user or password: the form is redis://USER:PASSWORD@HOST:PORT, with an \
                  empty USER for the default user and %25 for a percent sign; also check WEIR_PASSWORD"
             ),
-            "NOPERM" if text.contains("'weir|load'") || text.contains("'weir|export'") => {
-                format!(
-                    "{text}: use an administrator, or grant it and all keys with ACL SETUSER name +weir ~*"
-                )
-            }
-            "NOPERM" => format!("{text}: use an administrator, or grant it with ACL SETUSER name +weir"),
+            "NOPERM" => format!(
+                "{text}: use an administrator, or grant it with ACL SETUSER name {}",
+                missing_rules(text)
+            ),
             "DENIED" => {
                 format!("{address} is in protected mode: run this on its machine, or set requirepass")
             }
@@ -191,6 +189,18 @@ impl Connection {
     }
 }
 
+/// The ACL rules that would lift a refusal.
+fn missing_rules(refusal: &str) -> String {
+    if ["'weir|load'", "'weir|export'", "'weir|backup'"].iter().any(|command| refusal.contains(command)) {
+        return "+weir ~*".to_owned();
+    }
+    match refusal.rsplit_once("run the '").and_then(|(_, rest)| rest.split_once('\'')) {
+        Some((command, _)) if command.starts_with("weir|") => "+weir".to_owned(),
+        Some((command, _)) => format!("+{command}"),
+        None => "~*".to_owned(),
+    }
+}
+
 fn unreachable(address: &str, why: impl fmt::Display) -> Failure {
     Failure::Unavailable(format!(
         "cannot connect to {address}: {why}; set --url or WEIR_URL to a running node"
@@ -207,4 +217,25 @@ fn tls_failure(address: &str, error: &weir_tls::Error) -> Failure {
     };
     let text = format!("TLS with {address} failed: {error}; {remedy}");
     if error.reason == Reason::Broken { Failure::Unknown(text) } else { Failure::Refused(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_missing_permission() {
+        for (command, rules) in [
+            ("weir|status", "+weir"),
+            ("weir|load", "+weir ~*"),
+            ("time", "+time"),
+            ("acl|list", "+acl|list"),
+        ] {
+            assert_eq!(
+                missing_rules(&format!("User u has no permissions to run the '{command}' command")),
+                rules
+            );
+        }
+        assert_eq!(missing_rules("No permissions to access a key"), "~*");
+    }
 }

@@ -20,7 +20,12 @@ pub(super) fn location(matches: &ArgMatches) -> Result<Location> {
 }
 
 pub(super) async fn open(matches: &ArgMatches) -> Result<Store> {
-    Ok(Store::open(&Env::system(), &location(matches)?).await?)
+    let location = location(matches)?;
+    ensure!(
+        !matches!(&location, Location::Folder(path) if path.is_file()),
+        "{location} is a file: pass the folder of a backup, or load an RDB file with `weir import`"
+    );
+    Ok(Store::open(&Env::system(), &location).await?)
 }
 
 pub(super) struct Contents {

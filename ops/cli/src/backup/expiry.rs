@@ -46,7 +46,8 @@ impl Expiry {
         Expiry { source_ms, now_ms, keep, key: KeyState::default(), report: Report::default() }
     }
 
-    pub(super) fn examine(&mut self, Fragment { key, changes }: &mut Fragment) {
+    /// Returns `false` if the key had expired at the source's moment, and must not be restored.
+    pub(super) fn examine(&mut self, Fragment { key, changes }: &mut Fragment) -> bool {
         for change in changes {
             match change {
                 Change::Create(header, _) => {
@@ -76,6 +77,7 @@ impl Expiry {
                 _ => {}
             }
         }
+        !self.key.gone
     }
 
     fn deadline(&mut self, key: &Bytes, deadline_ms: &mut Option<u64>, what: &str) {
@@ -124,6 +126,17 @@ mod tests {
     }
 
     #[test]
+    fn every_fragment_of_a_key_that_had_expired_is_skipped() {
+        let field = HashField { name: "f".into(), value: "v".into(), deadline_ms: None };
+        let mut rest = Fragment { key: "k".into(), changes: vec![Change::Fields(vec![field])] };
+        let mut expiry = Expiry::new(2000, 9000, false);
+        for (deadline_ms, restored) in [(Some(1999), false), (None, true)] {
+            assert_eq!(expiry.examine(&mut key(deadline_ms, Initial::Hash, vec![])), restored);
+            assert_eq!(expiry.examine(&mut rest), restored);
+        }
+    }
+
+    #[test]
     fn only_what_expired_since_the_source_is_listed_and_kept() {
         let string = |deadline_ms| key(deadline_ms, Initial::String("v".into()), vec![]);
         let field = |deadline_ms| HashField { name: "f".into(), value: "v".into(), deadline_ms };
@@ -150,7 +163,7 @@ mod tests {
         ] {
             for keep in [false, true] {
                 let (mut expiry, mut edited) = (Expiry::new(2000, 9000, keep), given.clone());
-                expiry.examine(&mut edited);
+                assert_eq!(expiry.examine(&mut edited), given != string(Some(2000)), "{given:?}");
                 assert_eq!(expiry.report.keys, u64::from(kept.is_some()), "{given:?}");
                 assert_eq!(&edited, kept.as_ref().filter(|_| keep).unwrap_or(&given));
             }

@@ -26,6 +26,7 @@ const VERIFY_HELP: &str = "Examples:
   weir backup verify /var/backups/weir --backup 20260301T093000000Z-5c1e
 
 Reads every object and checks its checksum. Exits with 1 if anything is truncated, damaged, missing or incomplete.
+It also replays the archive to check that no shard is missing, which needs enough memory for the largest shard.
 Times during which the cluster did not archive are listed as gaps, and do not fail the check.";
 
 pub(super) fn commands() -> [Command; 2] {

@@ -7,7 +7,7 @@ use crate::progress::Meter;
 use crate::table::Table;
 use crate::terminal::{confirm, note, print, print_json};
 use anyhow::Result;
-use clap::{ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command};
 use indicatif::HumanBytes;
 use std::time::Duration;
 use weir_backup::prune::{Plan, Policy};
@@ -26,10 +26,18 @@ pub(super) fn command() -> Command {
         flags::option("older-than", "DURATION", "Delete what restores only older times, such as 12h or 14d");
     Command::new("prune")
         .about("Delete old backups and old parts of the archive")
-        .args([destination::argument("DEST"), keep.value_parser(value_parser!(u32).range(1..))])
+        .args([destination::argument("DEST"), keep.value_parser(parse_count)])
         .args([age.value_parser(humantime::parse_duration), flags::dry_run(), flags::yes(), flags::json()])
         .group(ArgGroup::new("policy").args(["keep", "older-than"]).required(true).multiple(true))
         .after_help(HELP)
+}
+
+fn parse_count(text: &str) -> Result<u32, &'static str> {
+    match text.parse() {
+        Ok(0) => Err("use 1 or more, because the newest backup is always kept"),
+        Ok(count) => Ok(count),
+        Err(_) => Err("expected a number of backups, such as 7"),
+    }
 }
 
 pub(super) async fn run(matches: &ArgMatches) -> Result<()> {

@@ -3,14 +3,15 @@
 use super::catalog::{Changes, MODES};
 use super::destination::{self, count};
 use super::expiry::{self, Expiry};
-use super::source::Source;
+use super::source::{ALTERNATIVES, Source};
 use crate::terminal::{confirm, note, print, print_json};
 use crate::transfer::{Aspect, Check, Comparison, LoadOptions, Loader, Sink, Target, Throughput, starts_key};
 use crate::{endpoint, flags};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{ArgAction, ArgMatches, Command};
+use indicatif::HumanCount;
 use serde::Serialize;
-use weir_backup::{Store, time};
+use weir_backup::{Error, Store, time};
 use weir_resp::Value;
 
 /// With `--keep-expired`, a repeated restore removes more deadlines than the first did.
@@ -99,10 +100,18 @@ impl Restore<'_> {
             (flag("json"), flag("dry-run"), flag("replace"), flag("keep-expired"), flag("yes"));
         let ignored = if keep { IGNORED_WITH_KEEP } else { Aspect::VOLATILE };
         let (plan, weight) =
-            self.plan(ignored).await.map_err(|error| anyhow!("{error}; nothing was changed"))?;
+            self.plan(ignored).await.map_err(|error| match error.downcast_ref::<Error>() {
+                Some(Error::Bad { .. }) => anyhow!("{error}; nothing was changed. {ALTERNATIVES}"),
+                _ => anyhow!("{error}; nothing was changed"),
+            })?;
         match dry_run && !json {
             true => print(&plan.describe(replace, keep))?,
             false => note(&plan.describe(replace, keep)),
+        }
+        if plan.keys == 0 && plan.backup.is_none() && self.matches.get_one::<u64>("at").is_none() {
+            note(
+                "The archive has no keys at its latest time. To restore deleted keys, pass an earlier time with --at.",
+            );
         }
         let existing = plan.comparison.decide(replace).map_err(|_| {
             let keys = count(plan.comparison.different, "existing key");
@@ -134,9 +143,11 @@ impl Restore<'_> {
                 &serde_json::json!({ "done": true, "restored": loaded.keys, "skipped": loaded.skipped, "plan": plan }),
             );
         }
-        let skipped =
-            if loaded.skipped > 0 { format!("; {} already there", loaded.skipped) } else { String::new() };
-        print(&format!("Restored {} as of {}{skipped}", count(loaded.keys, "key"), plan.time))
+        // With --replace, identical keys are written too.
+        let rewritten = if replace { plan.comparison.identical.min(loaded.keys) } else { 0 };
+        let (restored, same) = (loaded.keys - rewritten, loaded.skipped + rewritten);
+        let same = if same > 0 { format!("; {} already there", HumanCount(same)) } else { String::new() };
+        print(&format!("Restored {} as of {}{same}", count(restored, "key"), plan.time))
     }
 
     /// Also returns the weight of the keys.
@@ -146,7 +157,7 @@ impl Restore<'_> {
         let (source, time) = (&self.source, time::format(self.source.at_ms));
         ensure!(
             keys > 0 || !source.is_partial(),
-            "no key matches --keys at {time}: check the pattern, or choose an earlier time"
+            "no key matches --keys at {time}: check the pattern, or choose an earlier time with --at"
         );
         // In its own cluster, a missing user or library was deleted on purpose.
         let is_foreign = source.cluster_id.as_deref() != Some(self.target.cluster_id());
@@ -186,9 +197,11 @@ impl Restore<'_> {
         let mut expiry = Expiry::new(self.source.at_ms, self.now_ms, self.matches.get_flag("keep-expired"));
         let (mut keys, mut weight) = (0, 0);
         let read = self.source.read(Throughput::new(verb, total), async |mut fragment| {
-            expiry.examine(&mut fragment);
-            keys += u64::from(starts_key(&fragment));
             weight += fragment.weight() as u64;
+            if !expiry.examine(&mut fragment) {
+                return Ok(());
+            }
+            keys += u64::from(starts_key(&fragment));
             sink.push(fragment).await
         });
         read.await?;
@@ -208,10 +221,11 @@ impl Plan {
         )];
         let Comparison { missing, expired, identical, different, differences, .. } = &self.comparison;
         let (new, fate) = (missing + expired, if replace { "to replace" } else { "in conflict" });
-        lines.push(format!("Keys: {new} new, {identical} identical, {different} {fate}"));
+        let [new, same, other] = [new, *identical, *different].map(HumanCount);
+        lines.push(format!("Keys: {new} new, {same} identical, {other} {fate}"));
         lines.extend(differences.iter().map(|difference| format!("  {fate}: {difference}")));
         let more = different - differences.len() as u64;
-        lines.extend((more > 0).then(|| format!("  and {more} more")));
+        lines.extend((more > 0).then(|| format!("  and {} more", HumanCount(more))));
         lines.extend(self.users.describe("Users", "--users"));
         lines.extend(self.functions.describe("Function libraries", "--functions"));
         if self.expiring.keys > 0 {

@@ -14,6 +14,9 @@ use weir_stream::transfer::Fragment;
 /// A selection up to this weight is kept in memory, which spares reading the source a second time.
 const CACHE_WEIGHT_MAX: usize = 16 << 20;
 
+/// The remedy for a damaged source.
+pub(super) const ALTERNATIVES: &str = "`weir backup list` shows what else --backup or --at can restore";
+
 pub(super) struct Source {
     store: Store,
     origin: Origin,
@@ -121,7 +124,7 @@ async fn latest(store: &Store, mut contents: Contents) -> Result<Origin> {
     match backup.manifest(store).await {
         Ok(manifest) => Ok(Origin::Backup(backup, manifest)),
         Err(fault @ Error::Bad { .. }) if !contents.backups.is_empty() || archived_ms.is_some() => {
-            Err(anyhow!("{fault}. `weir backup list` shows what else --backup or --at can restore"))
+            Err(anyhow!("{fault}. {ALTERNATIVES}"))
         }
         Err(error) => Err(error.into()),
     }

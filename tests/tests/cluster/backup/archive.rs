@@ -86,7 +86,9 @@ async fn an_outage_and_a_failover_leave_no_gap() {
             "outside the archive",
         );
     }
-    assert_eq!(run_json(&new, &format!("restore {dest} --dry-run"), 0).await["plan"]["keys"], 0);
+    let latest = run(&new, &format!("restore {dest} --dry-run --json"), 0).await;
+    assert_has(&latest.stderr, "Restore 0 keys");
+    assert_has(&latest.stderr, "pass an earlier time with --at");
     run(&new, &format!("restore {dest} --at {before_flush} --yes"), 0).await;
     let mut c = client(&new, 0).await;
     assert_eq!(contents(&mut c).await, expected);

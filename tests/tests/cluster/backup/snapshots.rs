@@ -36,8 +36,11 @@ async fn a_backup_restores_keys_users_and_functions_into_another_shape() {
     {
         fs::write(&part, bytes).unwrap();
         assert_has(&run(&new, &format!("verify {dest}"), 1).await.stdout, fault);
-        assert_has(&run(&new, &format!("restore {dest} --replace --yes"), 1).await.stderr, fault);
+        let refusal = run(&new, &format!("restore {dest} --replace --yes"), 1).await.stderr;
+        assert_has(&refusal, fault);
+        assert_has(&refusal, "`weir backup list`");
     }
+    assert_has(&run(&new, &format!("restore {}", part.display()), 1).await.stderr, "`weir import`");
     fs::write(&part, intact).unwrap();
     script(&mut to, "DBSIZE => 1\nGET string => mine\nFUNCTION LIST => []").await;
 
@@ -47,7 +50,9 @@ async fn a_backup_restores_keys_users_and_functions_into_another_shape() {
     assert_eq!(ask(&mut to, "FCALL answer 0").await, "42");
     assert_eq!(ask(&mut to, "ACL GETUSER ann").await, ask(&mut from, "ACL GETUSER ann").await);
     assert_ne!(ask(&mut to, "ACL GETUSER bob").await, ask(&mut from, "ACL GETUSER bob").await);
-    run(&new, &format!("restore {dest} --users replace --yes"), 0).await;
+    let again = run(&new, &format!("restore {dest} --users replace --replace --yes"), 0).await.stdout;
+    assert_has(&again, "Restored 0 keys");
+    assert_has(&again, "; 6 already there");
     assert_eq!(ask(&mut to, "ACL LIST").await, ask(&mut from, "ACL LIST").await);
 
     script(&mut from, "ACL DELUSER ann => 1\nDEL list => 1").await;
