@@ -12,30 +12,24 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
         u8::from(status.is_some()),
     );
     let counters = node.archiver.metrics();
-    for (name, help, counter) in [
-        (
-            "weir_archive_log_bytes_total",
-            "Log that this node has archived, before compression.",
-            &counters.log_bytes,
-        ),
-        ("weir_archive_bases_total", "Bases that this node has archived.", &counters.bases),
-        (
-            "weir_archive_failures_total",
-            "Failed attempts of this node to write to the archive.",
-            &counters.failures,
-        ),
-        ("weir_archive_gaps_total", "Gaps that this node has had to leave in the archive.", &counters.gaps),
-    ] {
-        page.counter(name, help, &[], counter.get());
-    }
-    let Some(status) = status else { return };
-    let seconds = |ms: u64| ms as f64 / 1000.0;
-    let failing = u8::from(status.first_error().is_some());
+    let help = "Log that this node has archived, before compression.";
+    page.counter("weir_archive_log_bytes_total", help, &[], counters.log_bytes.get());
+    page.counter("weir_archive_bases_total", "Bases that this node has archived.", &[], counters.bases.get());
+    let help = "Failed attempts of this node to write to the archive.";
+    page.counter("weir_archive_failures_total", help, &[], counters.failures.get());
+    let help = "Gaps that this node has had to leave in the archive.";
+    page.counter("weir_archive_gaps_total", help, &[], counters.gaps.get());
+
+    let status = status.as_ref();
+    let seconds = |ms: Option<u64>| ms.unwrap_or(0) as f64 / 1000.0;
+    let failing = u8::from(status.is_some_and(|status| status.first_error().is_some()));
     page.gauge("weir_archive_failing", "Whether the last upload of any shard failed.", &[], failing);
-    let lag = seconds(status.lag_ms());
-    page.gauge("weir_archive_lag_seconds", "Age of the latest time that the archive can restore.", &[], lag);
-    if let Some(Some(oldest_ms)) = status.shards.iter().map(|shard| shard.base_ms).min() {
-        let age = seconds(status.now_ms.saturating_sub(oldest_ms.max(status.started_ms)));
-        page.gauge("weir_archive_base_age_seconds", "Greatest age of a shard's newest base.", &[], age);
-    }
+    let help = "Age of the latest time that the archive can restore; 0 without an archive.";
+    page.gauge("weir_archive_lag_seconds", help, &[], seconds(status.map(|status| status.lag_ms())));
+    let base_age_ms = status.and_then(|status| {
+        let oldest_ms = status.shards.iter().map(|shard| shard.base_ms.unwrap_or(0)).min()?;
+        Some(status.now_ms.saturating_sub(oldest_ms.max(status.started_ms)))
+    });
+    let help = "Greatest age of a shard's newest base; 0 without an archive.";
+    page.gauge("weir_archive_base_age_seconds", help, &[], seconds(base_age_ms));
 }
