@@ -78,10 +78,21 @@ struct Restore<'a> {
 
 pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
     let store = destination::open(matches).await?;
-    let source = Source::open(store.clone(), matches).await?;
+    let source = Source::open(store.clone(), matches).await.map_err(|error| match error.is::<Error>() {
+        true => unchanged(error),
+        false => error,
+    })?;
     let target = &Target::connect(matches).await?;
     let restore = Restore { matches, target, store, source, now_ms: cluster_time_ms(target).await? };
     target.guard(Box::pin(restore.run())).await
+}
+
+/// Words an error that occurred before the first write.
+fn unchanged(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<Error>() {
+        Some(Error::Bad { .. }) => anyhow!("{error}; nothing was changed. {ALTERNATIVES}"),
+        _ => anyhow!("{error}; nothing was changed"),
+    }
 }
 
 async fn cluster_time_ms(target: &Target) -> Result<u64> {
@@ -99,11 +110,7 @@ impl Restore<'_> {
         let (json, dry_run, replace, keep, yes) =
             (flag("json"), flag("dry-run"), flag("replace"), flag("keep-expired"), flag("yes"));
         let ignored = if keep { IGNORED_WITH_KEEP } else { Aspect::VOLATILE };
-        let (plan, weight) =
-            self.plan(ignored).await.map_err(|error| match error.downcast_ref::<Error>() {
-                Some(Error::Bad { .. }) => anyhow!("{error}; nothing was changed. {ALTERNATIVES}"),
-                _ => anyhow!("{error}; nothing was changed"),
-            })?;
+        let (plan, weight) = self.plan(ignored).await.map_err(unchanged)?;
         match dry_run && !json {
             true => print(&plan.describe(replace, keep))?,
             false => note(&plan.describe(replace, keep)),
