@@ -20,6 +20,10 @@ const ROUND_TRIP_PER_CHUNK: Duration = Duration::from_millis(10);
 const CALL_CHUNKS_MAX: usize = 16;
 /// With a rate limit, a chunk takes about this fraction of a second.
 const CHUNKS_PER_SECOND: u64 = 10;
+/// A call that takes this long, and twice as long as the fastest, indicates a congested disk or link. The initial copy
+/// then yields to client writes for as long as the call took, up to the maximum.
+const CONGESTED: Duration = Duration::from_millis(25);
+const YIELD_MAX: Duration = Duration::from_millis(500);
 /// After this many rounds of catching up, the slots are handed over however much is left.
 const ROUNDS_MAX: u32 = 16;
 /// While catching up does not converge, writers alternate between a pause that doubles and a short opening.
@@ -44,6 +48,25 @@ pub(crate) struct Run<'a> {
     pub(crate) gate: GateControl,
     /// Since when the slots have been paused for a handover.
     pub(crate) paused: Option<Instant>,
+}
+
+/// How fast chunks are sent.
+#[derive(Clone, Copy)]
+enum Pace {
+    /// Yields under congestion, and keeps to this many bytes per second unless that is 0.
+    Background(u64),
+    /// As fast as possible, so that catching up converges.
+    Full,
+}
+
+impl Pace {
+    /// The time from the start of a call until the next one.
+    fn interval(self, bytes: usize, took: Duration, fastest: Duration) -> Duration {
+        let Pace::Background(rate) = self else { return took };
+        let congested = took > CONGESTED.max(fastest * 2);
+        let limited = if rate > 0 { Duration::from_secs_f64(bytes as f64 / rate as f64) } else { took };
+        limited.max(if congested { took + took.min(YIELD_MAX) } else { took })
+    }
 }
 
 /// What the destination has staged.
@@ -114,7 +137,7 @@ impl Run<'_> {
             *progress =
                 Progress { migration, phase, started_ms, total_bytes, retries, ..Progress::default() };
         });
-        self.send(&mut staged, keys, self.migration.rate).await?;
+        self.send(&mut staged, keys, Pace::Background(self.migration.rate)).await?;
         self.report(|progress| progress.phase = Phase::CatchingUp);
         self.catch_up(&mut staged).await?;
         self.report(|progress| progress.phase = Phase::HandingOver);
@@ -127,7 +150,7 @@ impl Run<'_> {
         for round in 1..=ROUNDS_MAX {
             let weight = tokio::select! {
                 biased;
-                weight = self.send(staged, self.served(), 0) => weight?,
+                weight = self.send(staged, self.served(), Pace::Full) => weight?,
                 never = self.throttle(throttle) => match never {},
             };
             let last = round == ROUNDS_MAX;
@@ -191,8 +214,9 @@ impl Run<'_> {
         self.decide(steps).await
     }
 
-    /// Brings the staging up to `keys`, at `rate` bytes per second unless that is 0. Returns the weight sent.
-    async fn send(&self, staged: &mut Staged, keys: Pinned, rate: u64) -> Result<usize, Failure> {
+    /// Brings the staging up to `keys`. Returns the weight sent.
+    async fn send(&self, staged: &mut Staged, keys: Pinned, pace: Pace) -> Result<usize, Failure> {
+        let rate = if let Pace::Background(rate) = pace { rate } else { 0 };
         let (chunk_weight, per_call) = match usize::try_from(rate.div_ceil(CHUNKS_PER_SECOND)) {
             Ok(limit @ 1..CHUNK_WEIGHT) => (limit, 1),
             _ => {
@@ -202,7 +226,7 @@ impl Run<'_> {
         };
         let mut chunks = keys.0.changes_since(&staged.keys.0, chunk_weight);
         let mut take = || in_place(|| chunks.by_ref().take(per_call).collect::<Vec<_>>());
-        let (mut call, mut weight) = (take(), 0);
+        let (mut call, mut weight, mut fastest) = (take(), 0, Duration::MAX);
         while !call.is_empty() {
             let bytes: usize = call.iter().flatten().map(Fragment::bytes).sum();
             weight += call.iter().flatten().map(Fragment::weight).sum::<usize>();
@@ -212,8 +236,10 @@ impl Run<'_> {
             sent?;
             call = next;
             self.report(|progress| progress.sent_bytes += bytes as u64);
-            if rate > 0 {
-                let due = began + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            let took = began.elapsed();
+            fastest = fastest.min(took);
+            let due = began + pace.interval(bytes, took, fastest);
+            if due > began + took {
                 let mut changed = self.topology.changed();
                 let _ = timeout_at(due, changed.wait_for(|_| self.check_wanted().is_err())).await;
             }
@@ -266,5 +292,26 @@ impl Run<'_> {
 
     fn pin(&self, keys: Slice) -> Pinned {
         Pinned(keys, self.source.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_initial_copy_yields_and_only_under_congestion() {
+        let ms = Duration::from_millis;
+        for (pace, took, fastest, interval) in [
+            (Pace::Background(0), 20, 5, 20),
+            (Pace::Background(0), 60, 5, 120),
+            (Pace::Background(0), 2000, 5, 2500),
+            // A link that is always slow is not congested.
+            (Pace::Background(0), 150, 100, 150),
+            (Pace::Background(4000), 60, 5, 250),
+            (Pace::Full, 60, 5, 60),
+        ] {
+            assert_eq!(pace.interval(1000, ms(took), ms(fastest)), ms(interval), "{took} ms");
+        }
     }
 }
