@@ -23,7 +23,7 @@ pub struct Archive {
     pub released: BTreeMap<ShardId, u64>,
 }
 
-/// A change of [`ClusterMap::archive`].
+/// A change of the map's [`Archive`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ArchiveChange {
     /// Starts an archive. If one is running at the same URL, only its base interval changes.
