@@ -50,24 +50,19 @@ impl Worker {
     async fn read_back(&mut self, key: usize) -> LastState {
         let name = self.stage.keys[key].clone();
         let mut state = LastState::default();
-        let mut from = Id::ZERO;
+        self.read_new_entries(&name, &mut state).await;
         loop {
-            let command = words(&["XRANGE", &name, &from.to_string(), "+", "COUNT", "500"]);
-            let page = self.client.insist(&name, &command).await;
-            let page = page.and_then(|reply| {
-                self.look_for_damage(&reply);
-                read_entries(&reply)
-            });
-            let page = self.or_violation("XRANGE", page);
-            let Some(&(highest, _)) = page.last() else { break };
-            from = highest.next();
-            state.entries.extend(page);
-        }
-        for (group, named) in GROUPS.iter().enumerate() {
-            self.drain(key, group as u8).await;
-            let rows = self.pending(&name, named).await;
-            state.pending.push(rows.iter().map(|(id, (owner, _))| (*id, *owner)).collect());
-            state.deliveries.push(rows.iter().map(|(id, (_, count))| (*id, *count)).collect());
+            (state.pending, state.deliveries) = (Vec::new(), Vec::new());
+            for (group, named) in GROUPS.iter().enumerate() {
+                self.drain(key, group as u8).await;
+                let rows = self.pending(&name, named).await;
+                state.pending.push(rows.iter().map(|(id, (owner, _))| (*id, *owner)).collect());
+                state.deliveries.push(rows.iter().map(|(id, (_, count))| (*id, *count)).collect());
+            }
+            // A node may still have held a write whose client had given up.
+            if !self.read_new_entries(&name, &mut state).await {
+                break;
+            }
         }
         self.stage.trace.line(
             &self.name,
@@ -78,6 +73,25 @@ impl Worker {
             ),
         );
         state
+    }
+
+    /// Adds the entries that follow those of `state`. Returns whether there were any.
+    async fn read_new_entries(&mut self, name: &str, state: &mut LastState) -> bool {
+        let before = state.entries.len();
+        loop {
+            let from = state.entries.last_key_value().map_or(Id::ZERO, |(id, _)| id.next());
+            let command = words(&["XRANGE", name, &from.to_string(), "+", "COUNT", "500"]);
+            let page = self.client.insist(name, &command).await;
+            let page = page.and_then(|reply| {
+                self.look_for_damage(&reply);
+                read_entries(&reply)
+            });
+            let page = self.or_violation("XRANGE", page);
+            if page.is_empty() {
+                return state.entries.len() > before;
+            }
+            state.entries.extend(page);
+        }
     }
 
     fn or_violation<T: Default>(&self, what: &str, result: Result<T, String>) -> T {

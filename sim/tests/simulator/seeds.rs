@@ -47,6 +47,11 @@ fn a_learner_that_loses_power_before_it_syncs_is_not_promoted() {
 }
 
 #[test]
+fn a_write_that_lands_during_the_final_read_is_not_reported_as_invented() {
+    passes("reshard", "467..468");
+}
+
+#[test]
 fn the_wal_survives_crashes_and_disk_faults() {
     passes("wal", "1..6");
 }
