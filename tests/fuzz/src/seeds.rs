@@ -1,6 +1,8 @@
 //! `seeds DIR`: inputs for the targets to start from, made of real calls and recorded payloads.
 
 use bytes::Bytes;
+// Defines the coverage hooks that the instrumented crates call.
+use libfuzzer_sys as _;
 use std::path::Path;
 use std::{env, fs, io};
 use weir_command::{Request, parse};

@@ -24,7 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
     match parse_as(row, &args) {
         Ok(Request::Write(command, _)) => drop(SHARD.clone().apply(NOW, &command, true)),
         Ok(Request::Read(query, _)) => drop(SHARD.query(NOW.now_ms, &query)),
-        Ok(Request::Control(_) | Request::Ready(_)) => {}
+        Ok(Request::Control(_) | Request::Ready(_) | Request::Script(_)) => {}
         Err(refused) => {
             assert!(names_a_reason(&refused.0), "{}", refused.0);
             if let Some(late) = Late::of(row.name, &args, &refused) {
