@@ -146,7 +146,8 @@ async fn a_damaged_log_stops_the_node_loudly_and_the_others_serve() {
         fullest_file(&cluster.data(2).join("wal")).or_else(|| fullest_file(&cluster.data(2))).expect("a log");
     let mut bytes = std::fs::read(&log).expect("read");
     let used = bytes.iter().rposition(|&b| b != 0).expect("not empty");
-    bytes[used / 3] ^= 0x40;
+    // The zeros that align a write batch are under no checksum.
+    *bytes[used / 3..].iter_mut().find(|byte| **byte != 0).expect("data") ^= 0x40;
     std::fs::write(&log, bytes).expect("written");
     let name = log.file_name().expect("a name").to_string_lossy().into_owned();
     refuses(&cluster, 2, |_| {}, &[&name]).await;
