@@ -223,7 +223,7 @@ async fn start_refuses_unshared_folders_secrets_and_ordinary_users() {
 }
 
 #[tokio::test]
-#[ignore = "long: writes 1.6 GB"]
+#[ignore = "long: run by `just test-long`"]
 async fn a_long_outage_ends_in_a_gap_instead_of_a_full_disk() {
     let cluster = cluster(1, 1).await;
     let (dir, away) = (cluster.dir.path().join("archive"), cluster.dir.path().join("away"));
