@@ -14,7 +14,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(3);
+    pub const NEWEST: Level = Level(4);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -61,6 +61,8 @@ pub enum Feature {
     Checksums,
     /// Resharding, backup, restore, import and export.
     DataMovement,
+    /// Databases 1 to 15.
+    Databases,
 }
 
 impl Feature {
@@ -69,6 +71,7 @@ impl Feature {
         match self {
             Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
             Feature::DataMovement => Level(3),
+            Feature::Databases => Level(4),
         }
     }
 
@@ -78,6 +81,7 @@ impl Feature {
             Feature::PeerAuthentication => "peer authentication",
             Feature::Checksums => "comparing replica checksums",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
+            Feature::Databases => "a database other than 0",
         }
     }
 }
