@@ -63,6 +63,8 @@ pub enum Feature {
     DataMovement,
     /// Databases 1 to 15.
     Databases,
+    /// Settings, statistics and administration on the plain port cover all nodes.
+    OneServer,
 }
 
 impl Feature {
@@ -72,6 +74,7 @@ impl Feature {
             Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
             Feature::DataMovement => Level(3),
             Feature::Databases => Level(4),
+            Feature::OneServer => Level(4),
         }
     }
 
@@ -82,6 +85,7 @@ impl Feature {
             Feature::Checksums => "comparing replica checksums",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
             Feature::Databases => "a database other than 0",
+            Feature::OneServer => "a command for all nodes",
         }
     }
 }

@@ -52,6 +52,12 @@ calls! {
     Export = 14,
     /// Publishes the archive's progress, and probes its destination.
     Archive = 15,
+    /// Executes a node's part of a command on the plain port that covers all nodes.
+    Broadcast = 16,
+    /// As [`Rpc::Publish`], and returns the number of receivers of each message.
+    PublishCounted = 17,
+    /// As [`Rpc::Forward`], from a node that is above its `maxmemory`.
+    ForwardOutOfMemory = 18,
 }
 
 impl Rpc {

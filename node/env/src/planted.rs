@@ -76,6 +76,7 @@ bugs! {
     TwoOwners, "two-owners", "The destination activates slots that the source has not frozen";
     ThawOnTimeout, "thaw-on-timeout", "The source thaws its slots when the destination does not reply";
     RepeatLoadStep, "repeat-load-step", "A step of a restore that is sent again runs twice";
+    ForgetSharedSettings, "forget-shared-settings", "A restarted node ignores the settings in the cluster map";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -21,6 +21,7 @@ use weir_cluster::acl::directory::Directory;
 use weir_cluster::acl::log::AclLog;
 use weir_cluster::clock::StampClock;
 use weir_cluster::identity::Identity;
+use weir_cluster::level::Feature;
 use weir_cluster::topology::Topology;
 use weir_config::Config;
 use weir_config::settings::Settings;
@@ -103,6 +104,17 @@ impl Node {
     /// Whether clients of other machines are turned away: it has no password that could keep anybody out.
     pub fn is_protected(&self) -> bool {
         self.settings.protected_mode.on() && self.acl.default_user().user.nopass
+    }
+
+    /// Whether commands on the plain port may involve the other nodes, which needs format level 4.
+    pub(crate) fn is_one_server(&self) -> bool {
+        self.topology.map().level().has(Feature::OneServer)
+    }
+
+    /// Updates the services that keep a copy of a setting, and the connections that are idle.
+    pub(crate) fn settings_changed(&self) {
+        self.stamp_clock.set_step_ms_max(self.settings.clock_step_ms_max.get().unsigned_abs());
+        self.clients.wake_all();
     }
 
     /// Time since it started.

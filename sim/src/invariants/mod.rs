@@ -26,6 +26,7 @@ pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
 pub(crate) mod search;
+pub(crate) mod settings_converge;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
 pub(crate) mod stale_copies_are_fenced;
@@ -41,7 +42,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 34] = [
+pub(crate) const WORDS: [(&str, &str); 35] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -76,6 +77,10 @@ pub(crate) const WORDS: [(&str, &str); 34] = [
         "after the faults a shard with a majority of its replicas serves within four election timeouts",
     ),
     (replicas_converge::NAME, "after the faults all replicas reach the same index"),
+    (
+        settings_converge::NAME,
+        "after the faults all nodes use the last setting that a plain port acknowledged",
+    ),
     (pending_is_settled::NAME, "a consumer can reread and acknowledge its pending entries"),
     (
         requests_make_progress::NAME,

@@ -21,7 +21,7 @@ use crate::{
     invariants::{
         collections, ends_in_time, equal_state_at_equal_index, heals_in_time, linearizable,
         log_matching::{self, Logs},
-        one_lease_holder, replicas_converge, surface,
+        one_lease_holder, replicas_converge, settings_converge, surface,
     },
     operator::Operator,
     runner::{Options, Verdict},
@@ -127,6 +127,7 @@ impl Run {
                 0 => Vec::new(),
                 _ => keys_of_every_shard("lock", plan.shards.min(2), 1),
             },
+            shared_setting: Rc::default(),
             crowd: plan.crowd,
             shards: plan.shards,
             replicas: if operator.is_some() { cluster.nodes() } else { cluster.config.replicas() },
@@ -207,6 +208,7 @@ impl Run {
         self.until(READING_MAX + slowness, otherwise, || phase.get() == Phase::Finished)?;
         self.monitor = None;
         self.converge()?;
+        self.converge_settings()?;
         self.audit()
     }
 
@@ -289,6 +291,23 @@ impl Run {
                 self.step()?;
             }
         }
+    }
+
+    /// Waits until every node has applied the shared settings of the cluster map.
+    fn converge_settings(&mut self) -> Result<(), Violation> {
+        let end = self.cluster.world.now() + CONVERGING_MAX;
+        while self.plan.crowd.configurers > 0 {
+            let nodes = (0..self.cluster.nodes()).filter_map(|index| self.cluster.node(index));
+            let values: Vec<u64> = nodes.map(|node| node.settings.slowlog_max_len.size() as u64).collect();
+            match settings_converge::check(self.stage.shared_setting.get(), &values) {
+                Ok(()) => break,
+                Err(text) if self.cluster.world.now() > end => {
+                    return Err(self.cluster.violation(settings_converge::NAME, text));
+                }
+                Err(_) => self.step()?,
+            }
+        }
+        Ok(())
     }
 
     /// Reads every node's log from a copy of its disk, with the real recovery, and compares.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 50] = [
+const TOPICS: [(&str, &str); 51] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -38,6 +38,7 @@ const TOPICS: [(&str, &str); 50] = [
     ("heals_in_time", "recovery"),
     ("shards_serve_soon", "recovery"),
     ("replicas_converge", "recovery"),
+    ("settings_converge", "recovery"),
     ("equal_state_at_equal_index", "replication"),
     ("damaged_nodes_stop", "disk"),
     ("bounds_are_kept", "limits"),

@@ -40,6 +40,9 @@ pub(crate) struct Crowd {
     /// WEIR LOAD, on keys of its own. At most one.
     #[serde(default)]
     pub(crate) restorers: usize,
+    /// CONFIG SET on plain ports. At most one.
+    #[serde(default)]
+    pub(crate) configurers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

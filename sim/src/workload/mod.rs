@@ -5,6 +5,7 @@
 
 pub(crate) mod client;
 pub(crate) mod collections;
+mod configurer;
 mod consumer;
 mod crowd;
 mod leaseholder;
@@ -92,6 +93,8 @@ pub(crate) struct Stage {
     pub(crate) collections: Vec<String>,
     /// Keys that one client at a time may hold.
     pub(crate) leases: Vec<String>,
+    /// The last value that CONFIG SET acknowledged.
+    pub(crate) shared_setting: Rc<Cell<u64>>,
     pub(crate) crowd: Crowd,
     pub(crate) shards: u32,
     /// The most replicas that a shard can have.
@@ -186,6 +189,9 @@ impl Stage {
         }
         if crowd.restorers > 0 {
             workers.push(spawn_local(restorer::run(worker())));
+        }
+        if crowd.configurers > 0 {
+            workers.push(spawn_local(configurer::run(worker())));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

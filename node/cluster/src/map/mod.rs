@@ -7,6 +7,7 @@ pub mod archive;
 mod frozen;
 pub mod membership;
 pub mod migration;
+pub mod settings;
 
 use crate::acl::directory::{UserChange, Users};
 use crate::functions::{Functions, FunctionsChange};
@@ -17,6 +18,7 @@ use archive::{Archive, ArchiveChange};
 use membership::{Change, Edit, Membership, NodeDetails};
 use migration::{End, Resharding};
 use serde::{Deserialize, Serialize};
+use settings::{SettingsChange, SharedSettings};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +39,8 @@ const VERSION_FUNCTIONS: u8 = 4;
 const VERSION_MEMBERSHIP: u8 = 5;
 /// Format level 3. Adds [`Resharding`] and [`Archive`].
 const VERSION_DATA_MOVEMENT: u8 = 6;
+/// Format level 4. Adds [`SharedSettings`].
+const VERSION_LEVEL_4: u8 = 7;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +76,9 @@ pub struct ClusterMap {
     /// The continuous archive, if one is running.
     #[serde(skip)]
     pub archive: Option<Archive>,
+    /// What CONFIG SET on a plain port has changed for all nodes.
+    #[serde(skip)]
+    pub shared_settings: SharedSettings,
 }
 
 /// What version 2 added to the map. Fields are written in this order.
@@ -240,6 +247,8 @@ pub enum MetaCommand {
     EndMigration(u64, End),
     /// Starts, changes or stops the archive.
     ChangeArchive(ArchiveChange),
+    /// Changes settings of all nodes.
+    ChangeSettings(SettingsChange),
 }
 
 impl MetaCommand {
@@ -255,6 +264,7 @@ impl MetaCommand {
             }
             MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
             MetaCommand::EndMigration(..) | MetaCommand::ChangeArchive(_) => VERSION_DATA_MOVEMENT,
+            MetaCommand::ChangeSettings(_) => VERSION_LEVEL_4,
         };
         encode(version, self)
     }
@@ -276,6 +286,9 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
         let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
         let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
         let mut bytes = match map.level().has(Feature::DataMovement) {
+            true if map.level().has(Feature::OneServer) => {
+                encode(VERSION_LEVEL_4, &(parts, &map.resharding, &map.archive, &map.shared_settings))
+            }
             true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding, &map.archive)),
             false => encode(VERSION_MEMBERSHIP, &parts),
         };
@@ -331,6 +344,9 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
         map.resharding = take(&mut rest)?;
         map.archive = take(&mut rest)?;
     }
+    if version >= VERSION_LEVEL_4 {
+        map.shared_settings = take(&mut rest)?;
+    }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
     }
@@ -348,9 +364,9 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
     match bytes.split_first() {
-        Some((&version @ VERSION..=VERSION_DATA_MOVEMENT, body)) => Ok((version, body)),
+        Some((&version @ VERSION..=VERSION_LEVEL_4, body)) => Ok((version, body)),
         Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_DATA_MOVEMENT}: upgrade this node"
+            "cluster map has format version {other}, this build reads {VERSION_LEVEL_4}: upgrade this node"
         )),
         None => Err("cluster map is empty".to_owned()),
     }
@@ -398,6 +414,12 @@ impl MetaMachine {
             }
             MetaCommand::ChangeArchive(change) => {
                 if !map.change_archive(change) {
+                    return;
+                }
+                map.epoch += 1;
+            }
+            MetaCommand::ChangeSettings(change) => {
+                if !map.change_settings(change) {
                     return;
                 }
                 map.epoch += 1;
@@ -635,6 +657,6 @@ mod tests {
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
         bytes[0] = 9;
-        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 6"));
+        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 7"));
     }
 }

@@ -1,5 +1,5 @@
-//! Settings that CONFIG SET changes while the node runs: of this node alone, and until it is started again, unless CONFIG
-//! REWRITE puts them into its settings file.
+//! Settings that CONFIG SET changes while the node runs. A change applies to this node until it restarts, unless CONFIG
+//! REWRITE puts it into the settings file. On the plain port, [`Scope::Cluster`] settings change on all nodes instead.
 
 pub mod file;
 
@@ -21,11 +21,13 @@ pub struct Setting {
     value: Arc<AtomicI64>,
     /// By CONFIG SET.
     changed: Arc<AtomicBool>,
+    /// From the flags, the environment or the file.
+    initial: i64,
 }
 
 impl Setting {
     fn new(value: i64) -> Setting {
-        Setting { value: Arc::new(value.into()), changed: Arc::default() }
+        Setting { value: Arc::new(value.into()), changed: Arc::default(), initial: value }
     }
     /// The value.
     pub fn get(&self) -> i64 {
@@ -45,6 +47,15 @@ impl Setting {
     }
 }
 
+/// Which nodes CONFIG SET on the plain port changes. On the client port it always changes one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// The node that receives the command: resource limits, which depend on the machine, and access to its ports.
+    Node,
+    /// All nodes, permanently: behaviour that a client expects on each of its connections.
+    Cluster,
+}
+
 /// How a value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -57,6 +68,14 @@ enum Form {
 }
 
 impl Form {
+    fn text(self, value: i64) -> String {
+        match self {
+            Form::YesNo => if value != 0 { "yes" } else { "no" }.to_owned(),
+            Form::Number | Form::Memory => value.to_string(),
+            Form::Events => Chosen(value as u32).to_string(),
+        }
+    }
+
     fn toml(self, value: i64) -> String {
         match self {
             Form::YesNo => (value != 0).to_string(),
@@ -67,7 +86,7 @@ impl Form {
 }
 
 macro_rules! settings {
-    ($($(#[$doc:meta])* $field:ident = $key:literal, $form:ident, $range:expr;)*) => {
+    ($($(#[$doc:meta])* $field:ident = $key:literal, $form:ident, $range:expr, $scope:ident;)*) => {
         /// The settings that can change at run time. Clones share their values.
         #[derive(Debug, Clone)]
         pub struct Settings {
@@ -77,6 +96,9 @@ macro_rules! settings {
         }
 
         impl Settings {
+            /// The name and scope of each setting.
+            pub const SCOPES: &[(&str, Scope)] = &[$(($key, Scope::$scope),)*];
+
             /// As they were given at start.
             pub fn new(config: &Config) -> Settings {
                 let clients_max = Budget::of(config).clients.as_setting();
@@ -104,45 +126,45 @@ macro_rules! settings {
 
 settings! {
     /// Bytes of data above which writes that add are refused; 0 = none.
-    maxmemory = "maxmemory", Memory, 0..=i64::MAX;
+    maxmemory = "maxmemory", Memory, 0..=i64::MAX, Node;
     /// Client connections.
-    maxclients = "maxclients", Number, 1..=4_294_967_295;
+    maxclients = "maxclients", Number, 1..=4_294_967_295, Node;
     /// Idle seconds after which a connection is closed; 0 = never.
-    timeout = "timeout", Number, 0..=2_147_483_647;
+    timeout = "timeout", Number, 0..=2_147_483_647, Cluster;
     /// Idle seconds before TCP keepalive probes, for new connections; 0 = never.
-    tcp_keepalive = "tcp-keepalive", Number, 0..=2_147_483_647;
+    tcp_keepalive = "tcp-keepalive", Number, 0..=2_147_483_647, Cluster;
     /// Bytes of answers that wait.
-    client_output_buffer_limit = "client-output-buffer-limit", Memory, 1..=i64::MAX;
+    client_output_buffer_limit = "client-output-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Bytes of input that wait.
-    client_query_buffer_limit = "client-query-buffer-limit", Memory, 1..=i64::MAX;
+    client_query_buffer_limit = "client-query-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Bytes of messages that wait for a subscriber.
-    pubsub_output_buffer_limit = "pubsub-output-buffer-limit", Memory, 1..=i64::MAX;
+    pubsub_output_buffer_limit = "pubsub-output-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Bytes of messages that wait for another node.
-    pubsub_peer_buffer_limit = "pubsub-peer-buffer-limit", Memory, 1..=i64::MAX;
+    pubsub_peer_buffer_limit = "pubsub-peer-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Subscriptions of a connection.
-    subscriptions_max = "subscriptions-max", Number, 1..=i64::MAX;
+    subscriptions_max = "subscriptions-max", Number, 1..=i64::MAX, Node;
     /// What is told of keys.
-    notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX;
+    notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX, Cluster;
     /// Commands of a connection in flight.
-    pipeline_commands_max = "pipeline-commands-max", Number, 1..=1_000_000;
+    pipeline_commands_max = "pipeline-commands-max", Number, 1..=1_000_000, Node;
     /// Commands of a transaction.
-    multi_commands_max = "multi-commands-max", Number, 1..=i64::MAX;
+    multi_commands_max = "multi-commands-max", Number, 1..=i64::MAX, Node;
     /// Bytes of an argument, of connections made from now on.
-    proto_max_bulk_len = "proto-max-bulk-len", Memory, 1..=536_870_912;
+    proto_max_bulk_len = "proto-max-bulk-len", Memory, 1..=536_870_912, Node;
     /// Arguments of a command, of connections made from now on.
-    proto_max_args = "proto-max-args", Number, 1..=1_048_576;
+    proto_max_args = "proto-max-args", Number, 1..=1_048_576, Node;
     /// Microseconds from which a call goes into the slow log; 0 = all, -1 = none.
-    slowlog_log_slower_than = "slowlog-log-slower-than", Number, -1..=i64::MAX;
+    slowlog_log_slower_than = "slowlog-log-slower-than", Number, -1..=i64::MAX, Cluster;
     /// Entries of the slow log.
-    slowlog_max_len = "slowlog-max-len", Number, 0..=1_000_000;
+    slowlog_max_len = "slowlog-max-len", Number, 0..=1_000_000, Cluster;
     /// Milliseconds from which LATENCY notes an event; 0 = none.
-    latency_monitor_threshold = "latency-monitor-threshold", Number, 0..=i64::MAX;
+    latency_monitor_threshold = "latency-monitor-threshold", Number, 0..=i64::MAX, Cluster;
     /// Streams of a shard on the page of metrics.
-    metrics_streams_max = "metrics-streams-max", Number, 0..=i64::MAX;
+    metrics_streams_max = "metrics-streams-max", Number, 0..=i64::MAX, Node;
     /// Largest forward clock step, in milliseconds, that cluster time follows at once.
-    clock_step_ms_max = "clock-step-ms-max", Number, 0..=i64::MAX;
+    clock_step_ms_max = "clock-step-ms-max", Number, 0..=i64::MAX, Cluster;
     /// Without a password nobody is let in from elsewhere.
-    protected_mode = "protected-mode", YesNo, 0..=1;
+    protected_mode = "protected-mode", YesNo, 0..=1, Node;
 }
 
 trait AsSetting {
@@ -171,12 +193,17 @@ impl AsSetting for Chosen {
 
 /// A value that may be put in place.
 #[derive(Debug)]
-pub struct Checked<'a>(&'a Setting, i64);
+pub struct Checked<'a>(&'a Setting, i64, Form);
 
 impl Checked<'_> {
     /// Puts it in place.
     pub fn apply(&self) {
         self.0.set(self.1);
+    }
+
+    /// The value as CONFIG GET shows it.
+    pub fn text(&self) -> String {
+        self.2.text(self.1)
     }
 }
 
@@ -205,7 +232,7 @@ impl Settings {
                 "The operating system is not able to handle the specified number of clients, try with {}",
                 self.clients_max
             )),
-            true => Ok(Checked(setting, value)),
+            true => Ok(Checked(setting, value, form)),
             false => Err(format!("argument must be between {} and {} inclusive", range.start(), range.end())),
         }))
     }
@@ -213,18 +240,30 @@ impl Settings {
     /// The value in force, if the key is one of these.
     pub fn show(&self, key: &str) -> Option<String> {
         let (setting, form, _) = self.find(key)?;
-        Some(match (form, setting.on()) {
-            (Form::YesNo, true) => "yes".to_owned(),
-            (Form::YesNo, false) => "no".to_owned(),
-            (Form::Events, _) => Chosen(setting.get() as u32).to_string(),
-            _ => setting.get().to_string(),
-        })
+        Some(form.text(setting.get()))
+    }
+
+    /// The value that the node was started with, if the key is one of these.
+    pub fn initial(&self, key: &str) -> Option<Checked<'_>> {
+        let (setting, form, _) = self.find(key)?;
+        Some(Checked(setting, setting.initial, form))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_manual_gives_the_scope_of_every_setting() {
+        let manual = include_str!("../../../../docs/plain-port.md");
+        for (name, scope) in Settings::SCOPES {
+            let row = if *scope == Scope::Cluster { "| All nodes |" } else { "| One node |" };
+            let listed =
+                manual.lines().any(|line| line.starts_with(row) && line.contains(&format!("`{name}`")));
+            assert!(listed, "add {name} to the row {row} in docs/plain-port.md");
+        }
+    }
 
     #[test]
     fn values_are_checked_before_they_are_put_in_place() {

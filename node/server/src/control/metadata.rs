@@ -48,6 +48,8 @@ pub(crate) struct MetadataClient {
     pub(super) script_loads: Semaphore,
     /// Held while this node changes the function libraries. Concurrent changes would only invalidate each other.
     pub(crate) function_change: Mutex<()>,
+    /// Likewise for the shared settings.
+    pub(super) settings_change: Mutex<()>,
 }
 
 impl MetadataClient {
@@ -58,8 +60,18 @@ impl MetadataClient {
         group: Group,
         write_timeout: Duration,
     ) -> Self {
-        let (script_loads, function_change) = (Semaphore::new(LOADS_MAX), Mutex::default());
-        MetadataClient { env, topology, peers, group, write_timeout, script_loads, function_change }
+        let script_loads = Semaphore::new(LOADS_MAX);
+        let (function_change, settings_change) = (Mutex::default(), Mutex::default());
+        MetadataClient {
+            env,
+            topology,
+            peers,
+            group,
+            write_timeout,
+            script_loads,
+            function_change,
+            settings_change,
+        }
     }
 
     /// How long a change may take at the measured latency.

@@ -7,4 +7,5 @@ pub(crate) mod map;
 pub(crate) mod metadata;
 pub(crate) mod migration;
 pub(crate) mod scripts;
+pub(crate) mod settings;
 pub mod users;

@@ -1,13 +1,17 @@
 //! CONFIG: what is set, and changing it while the node runs.
 
 use super::{acl, info};
+use crate::control;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use weir_cluster::level::Feature;
 use weir_command::error;
+use weir_command::errors::UNKNOWN;
 use weir_command::request::acl::{AclCall, DEFAULT};
 use weir_config::Durability;
+use weir_config::settings::{Checked, Scope, Settings};
 use weir_stream::{Reply, glob};
 
 /// What tools ask and tell a Redis, and which only has one value here, with the reason.
@@ -51,13 +55,13 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
     Reply::Map(chosen.map(|(name, value)| (bulk(name), bulk(value))).collect())
 }
 
-/// CONFIG SET: all of it or nothing.
-pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)]) -> Reply {
+/// CONFIG SET: all of it or nothing. On the plain port, settings of [`Scope::Cluster`] change on all nodes.
+pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: bool) -> Reply {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let failed = |key: &str, why: &str| {
         error(format!("ERR CONFIG SET failed (possibly related to argument '{key}') - {why}"))
     };
-    let (mut checked, mut password) = (Vec::new(), None);
+    let (mut checked, mut shared, mut password) = (Vec::new(), Vec::new(), None);
     let known = node.config.pairs();
     let is_known = |key: &str| {
         key == "appendfsync"
@@ -83,9 +87,27 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)]) -> Reply {
             password = Some(value);
             continue;
         }
+        let for_all = plain_port && Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster));
+        if for_all && value.eq_ignore_ascii_case("default") {
+            if let Err(why) = node.topology.map().level().require(Feature::OneServer) {
+                return failed(&name, &why);
+            }
+            shared.push((name, None));
+            continue;
+        }
         let fixed = FIXED.iter().find(|(known, ..)| *known == name);
         match (node.settings.check(&name, &value), fixed) {
-            (Some(Ok(setting)), _) => checked.push(setting),
+            (Some(Ok(setting)), _) if for_all && node.is_one_server() => {
+                shared.push((name, Some(setting.text())))
+            }
+            (Some(Ok(setting)), _) => {
+                if for_all {
+                    tracing::warn!(
+                        "CONFIG SET {name} changes only this node until `weir upgrade finalize` has run"
+                    );
+                }
+                checked.push(setting);
+            }
             (Some(Err(why)), _) => return failed(&name, &why),
             (None, Some((_, only, _))) if only.eq_ignore_ascii_case(&value) => {}
             (None, Some((.., why))) => return failed(&name, why),
@@ -96,6 +118,10 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)]) -> Reply {
             (None, None) => return failed(&name, "can't set immutable config"),
         }
     }
+    let changes_map = !shared.is_empty();
+    if changes_map && let Err(why) = control::settings::change(&node.metadata, shared).await {
+        return error(why);
+    }
     if let Some(password) = password {
         // The users are the cluster's: all nodes take it over.
         let rules = match password.is_empty() {
@@ -105,13 +131,13 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)]) -> Reply {
         let change = AclCall::SetUser { name: Bytes::from_static(DEFAULT), rules };
         match acl::later(node, change).await {
             Reply::Ok => {}
+            // Any other error would claim that nothing has changed.
+            _ if changes_map => return error(UNKNOWN),
             refused => return refused,
         }
     }
-    checked.iter().for_each(weir_config::settings::Checked::apply);
-    node.stamp_clock.set_step_ms_max(node.settings.clock_step_ms_max.get().unsigned_abs());
-    // Those that rest look at what holds for them now.
-    node.clients.wake_all();
+    checked.iter().for_each(Checked::apply);
+    node.settings_changed();
     Reply::Ok
 }
 

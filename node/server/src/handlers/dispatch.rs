@@ -136,7 +136,7 @@ pub(crate) async fn later(
         Control::Acl(call) => acl::later(&node, call).await,
         Control::Scripting(call) => scripts::later(&node, call).await,
         Control::Function(FunctionCall::Change(change)) => functions::change(&node, change, is_whole).await,
-        Control::ConfigSet(pairs) => config::set(&node, &pairs).await,
+        Control::ConfigSet(pairs) => config::set(&node, &pairs, is_whole).await,
         Control::ConfigRewrite => config::rewrite(&node).await,
         Control::Observe(call) => diagnostics::later(&node, call).await,
         Control::Weir(call) => Box::pin(weir::execute(&node, call)).await,

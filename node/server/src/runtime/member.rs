@@ -4,7 +4,7 @@ use super::replicas::Replicas;
 use super::starter::Starter;
 use super::tasks::Stop;
 use super::{peer_rpc::RpcHandler, watch, wiring};
-use crate::control::{address, balance, map};
+use crate::control::{address, balance, map, settings};
 use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::telemetry::metrics::Metrics;
@@ -22,6 +22,7 @@ use weir_cluster::map::{ClusterMap, MetaMachine, NodeEntry};
 use weir_cluster::topology::Topology;
 use weir_cluster::{Error, credentials};
 use weir_config::Config;
+use weir_config::settings::Settings;
 use weir_env::Env;
 use weir_integrity::Witness;
 use weir_membership::{Context, Service, contacts};
@@ -137,10 +138,13 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     };
     let stored_location = Location::of(own_entry(&first_map, &identity)?);
     let location = weir_join::locate(&config, &identity, &stored_location);
+    let settings = Settings::new(&config);
     let mut apply_map = {
+        let mut shared_settings = settings::Follower::new(settings.clone());
         let (users, peers, topology) = (users.clone(), peers.clone(), topology.clone());
         move |map: &Arc<ClusterMap>| {
-            // First, so that whoever waits for the topology finds its users and peers.
+            // First, so that whoever waits for the topology finds its settings, users and peers.
+            shared_settings.follow(&map.shared_settings);
             users.set(&map.users);
             credentials::update(&peers, map, &users);
             contacts::follow(&peers, &mut known, map);
@@ -157,7 +161,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
 
     let others = first_map.nodes.len().saturating_sub(1);
     let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
-    stamp_clock.set_step_ms_max(config.clock_step_ms_max);
+    stamp_clock.set_step_ms_max(settings.clock_step_ms_max.get().unsigned_abs());
     let _ = rpc.clock.set(stamp_clock.clone());
     let shards = Shards::default();
     let metrics = Arc::new(Metrics::default());
@@ -165,6 +169,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let parts = wiring::Parts {
         env: env.clone(),
         config,
+        settings,
         identity,
         topology,
         shards,
@@ -206,6 +211,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
     stop.run(&env, "ready", watch::ready(node.clone()));
     stop.run(&env, "users", watch::users(node.clone()));
+    stop.run(&env, "settings", watch::settings(node.clone()));
     stop.run(&env, "space", watch::space(node.clone()));
     stop.run(
         &env,

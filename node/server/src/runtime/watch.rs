@@ -128,3 +128,17 @@ pub(super) async fn users(node: Arc<Node>) {
         }
     }
 }
+
+/// Passes changes of the shared settings on to the services that do not read them on each use.
+pub(super) async fn settings(node: Arc<Node>) {
+    let (mut changed, mut seen) = (node.topology.changed(), 0);
+    loop {
+        let version = node.topology.map().shared_settings.version();
+        if std::mem::replace(&mut seen, version) != version {
+            node.settings_changed();
+        }
+        if changed.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -35,6 +35,7 @@ use weir_store::Wal;
 pub(super) struct Parts {
     pub(super) env: Env,
     pub(super) config: Arc<Config>,
+    pub(super) settings: Settings,
     pub(super) identity: Identity,
     pub(super) topology: Topology,
     pub(super) shards: Shards,
@@ -51,9 +52,8 @@ pub(super) struct Parts {
 }
 
 pub(super) fn assemble(parts: Parts) -> Node {
-    let Parts { env, config, topology, shards, peers, meta, scripts, metrics, acl, .. } = parts;
+    let Parts { env, config, settings, topology, shards, peers, meta, scripts, metrics, acl, .. } = parts;
     let run_id = draw_hex(&*env.rng);
-    let settings = Settings::new(&config);
     let clients = Clients::default();
     let router = Arc::new(Router {
         config: config.clone(),

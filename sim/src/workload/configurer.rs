@@ -1,0 +1,26 @@
+//! Changes a setting for all nodes through plain ports, a few times early in the run, so that nodes restart afterwards.
+
+use rand::Rng;
+use weir_checker::reply::Fate;
+
+use super::{Worker, words};
+use crate::invariants::settings_converge::SETTING;
+
+/// Above the setting's default.
+const FIRST_VALUE: u64 = 1000;
+
+pub(super) async fn run(mut me: Worker) {
+    let last = FIRST_VALUE + me.client.rng().random_range(0..20);
+    for value in FIRST_VALUE..=last {
+        if !me.again().await {
+            return;
+        }
+        let command = words(&["CONFIG", "SET", SETTING, &value.to_string()]);
+        // The key only selects the node.
+        let fate = me.client.attempt(&value.to_string(), &command).await;
+        me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
+        if matches!(fate, Fate::Done(_)) {
+            me.stage.shared_setting.set(value);
+        }
+    }
+}
