@@ -20,10 +20,15 @@ use weir_shard::memory::ClientMemory;
 use weir_shard::{ShardHandle, Unblock};
 use weir_stream::Slot;
 
+/// A client's global id is its node's number times this, plus its number on that node.
+pub(crate) const IDS_PER_NODE: u64 = 1_000_000_000_000;
+
 /// All connections by number. Numbers rise and are never used again.
 #[derive(Debug, Default)]
 pub struct Clients {
     registry: Mutex<Registry>,
+    /// Added to a number to get the global id.
+    id_offset: u64,
     pub(crate) memory: Arc<ClientMemory>,
 }
 
@@ -38,6 +43,8 @@ struct Registry {
 pub struct Client {
     /// Its number.
     pub id: u64,
+    /// Unique in the cluster. The plain port shows this instead of `id`.
+    pub(crate) global_id: u64,
     /// Other end.
     pub addr: SocketAddr,
     /// This end.
@@ -89,6 +96,15 @@ pub struct State {
 }
 
 impl Clients {
+    pub(crate) fn of_node(number: u64) -> Clients {
+        Clients { id_offset: number * IDS_PER_NODE, ..Clients::default() }
+    }
+
+    /// Converts a global id of this node to the client's number. Other ids stay as they are.
+    pub(crate) fn local_id(&self, id: u64) -> u64 {
+        id.checked_sub(self.id_offset).filter(|number| *number < IDS_PER_NODE).unwrap_or(id)
+    }
+
     /// Registers a connection, unless `max` are open.
     pub fn register(
         &self,
@@ -106,6 +122,7 @@ impl Clients {
         registry.last_id += 1;
         let client = Arc::new(Client {
             id: registry.last_id,
+            global_id: self.id_offset + registry.last_id,
             addr,
             local_addr,
             kind,
@@ -253,7 +270,7 @@ impl Client {
     }
 
     fn fits(&self, filter: &ClientFilter, me: u64, now: Duration) -> bool {
-        filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
+        filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id) || ids.contains(&self.global_id))
             && filter.kind.is_none_or(|kind| kind == self.client_type())
             && filter.addr.as_ref().is_none_or(|addr| *addr == self.addr.to_string())
             && filter.local_addr.as_ref().is_none_or(|addr| *addr == self.local_addr.to_string())
@@ -262,8 +279,17 @@ impl Client {
             && now.saturating_sub(self.since).as_secs() >= filter.age_s_min
     }
 
+    /// The reply to CLIENT ID.
+    pub(crate) fn shown_id(&self) -> u64 {
+        if self.kind == Kind::Whole { self.global_id } else { self.id }
+    }
+
     /// One line of CLIENT LIST, with its line end.
     pub fn line(&self, now: Duration) -> String {
+        self.line_with_id(self.shown_id(), now)
+    }
+
+    pub(crate) fn line_with_id(&self, id: u64, now: Duration) -> String {
         let state = self.state();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let mut flags = String::new();
@@ -287,7 +313,7 @@ impl Client {
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db=0 sub={} psub={} ssub={} multi={} \
              watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem={} tot-mem=0 events=r \
              cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
-            self.id,
+            id,
             self.addr,
             self.local_addr,
             text(&state.name),

@@ -4,6 +4,7 @@ use super::bulk;
 use crate::node::Node;
 use crate::session::Session;
 use std::sync::Arc;
+use std::time::Duration;
 use weir_command::error;
 use weir_command::request::client::ClientCall;
 use weir_shard::Unblock;
@@ -19,7 +20,7 @@ pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
     let me = session.client.clone();
     let now = node.env.clock.mono();
     match call {
-        ClientCall::Id => Reply::Int(me.id as i64),
+        ClientCall::Id => Reply::Int(me.shown_id() as i64),
         ClientCall::Info => bulk(me.line(now)),
         ClientCall::GetName => {
             let name = me.state().name;
@@ -65,21 +66,25 @@ pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
             let how = if error { Unblock::Error } else { Unblock::Timeout };
             Reply::Int(i64::from(node.clients.unblock(id, how)))
         }
-        ClientCall::Pause { limit, writes_only } => {
-            node.pause.begin(now + limit, writes_only);
-            let waits = node.clone();
-            let end = async move {
-                weir_env::time::sleep(limit).await;
-                waits.clients.wake_all();
-            };
-            node.env.spawn.spawn("pause", Box::pin(end));
-            Reply::Ok
-        }
-        ClientCall::Unpause => {
-            node.pause.end();
-            node.clients.wake_all();
-            Reply::Ok
-        }
+        ClientCall::Pause { limit, writes_only } => pause(node, limit, writes_only),
+        ClientCall::Unpause => unpause(node),
         ClientCall::Reply(_) => Reply::Ok,
     }
+}
+
+pub(super) fn pause(node: &Arc<Node>, limit: Duration, writes_only: bool) -> Reply {
+    node.pause.begin(node.env.clock.mono() + limit, writes_only);
+    let waits = node.clone();
+    let end = async move {
+        weir_env::time::sleep(limit).await;
+        waits.clients.wake_all();
+    };
+    node.env.spawn.spawn("pause", Box::pin(end));
+    Reply::Ok
+}
+
+pub(super) fn unpause(node: &Node) -> Reply {
+    node.pause.end();
+    node.clients.wake_all();
+    Reply::Ok
 }

@@ -56,16 +56,7 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
         ObserveCall::MemoryStats => info::memory_stats(node),
         ObserveCall::MemoryDoctor => bulk(in_place(|| doctor::memory(node))),
         ObserveCall::LastSave => Reply::Int(observe.saves.last_s().max(node.started_s()) as i64),
-        ObserveCall::BgSave => {
-            let saving = node.clone();
-            let task = async move {
-                if !save(&saving).await {
-                    tracing::warn!("a requested snapshot failed or is taking long");
-                }
-            };
-            node.env.spawn.spawn("save", Box::pin(task));
-            Reply::Simple("Background saving started")
-        }
+        ObserveCall::BgSave => save_in_background(node),
         ObserveCall::Debug(args) => {
             let allowed = match node.config.enable_debug_command {
                 DebugCommand::No => false,
@@ -139,7 +130,7 @@ async fn debug(args: &[Bytes]) -> Reply {
     }
 }
 
-fn histograms(node: &Node, names: &[Bytes]) -> Reply {
+pub(super) fn histograms(node: &Node, names: &[Bytes]) -> Reply {
     let wanted = |name: &str| {
         // The name of a command stands for its subcommands too.
         let fits = |n: &Bytes| {
@@ -168,8 +159,20 @@ fn histograms(node: &Node, names: &[Bytes]) -> Reply {
     Reply::Map(chosen.map(|(name, metrics)| (bulk(*name), one(metrics))).collect())
 }
 
+/// BGSAVE.
+pub(super) fn save_in_background(node: &Arc<Node>) -> Reply {
+    let saving = node.clone();
+    let task = async move {
+        if !save(&saving).await {
+            tracing::warn!("a requested snapshot failed or is taking long");
+        }
+    };
+    node.env.spawn.spawn("save", Box::pin(task));
+    Reply::Simple("Background saving started")
+}
+
 /// SAVE waits no longer.
-const SAVE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SAVE_MAX: Duration = Duration::from_secs(60);
 
 /// Asks each replica of this node for a snapshot and waits for them; false when one did not fit or took too long.
 pub async fn save(node: &Arc<Node>) -> bool {

@@ -21,7 +21,10 @@ use weir_stream::Reply;
 /// Answers what needs no waiting; hands back what does.
 ///
 /// MULTI, EXEC, DISCARD, HIMPORT SET and CLIENT REPLY are the connection's own business.
-pub(crate) fn now(node: &Arc<Node>, session: &mut Session, call: Control) -> Result<Reply, Control> {
+pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) -> Result<Reply, Control> {
+    if let Control::Client(ClientCall::Unblock { id, .. }) = &mut call {
+        *id = node.clients.local_id(*id);
+    }
     let is_whole = session.client.kind == Kind::Whole;
     Ok(match call {
         Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
@@ -200,7 +203,7 @@ fn hello(node: &Node, session: &Session) -> Reply {
         field("server", bulk("redis")),
         field("version", bulk(REDIS_VERSION)),
         field("proto", Reply::Int(session.proto.number())),
-        field("id", Reply::Int(session.client.id as i64)),
+        field("id", Reply::Int(session.client.shown_id() as i64)),
         field("mode", bulk(if is_whole { "standalone" } else { "cluster" })),
         field("role", bulk(if is_whole { "master" } else { info::role_name(node) })),
         field("modules", Reply::Array(Vec::new())),

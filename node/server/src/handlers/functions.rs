@@ -61,7 +61,7 @@ fn list(functions: &Functions, pattern: Option<&Bytes>, with_code: bool) -> Repl
     Reply::Array(functions.libraries().iter().filter(wanted).map(library).collect())
 }
 
-fn stats(node: &Node, functions: &Functions) -> Reply {
+pub(super) fn stats(node: &Node, functions: &Functions) -> Reply {
     let running = node.scripts.running().map_or(Reply::NilBulk, |(job, steps)| {
         let name = job.source.function.clone().unwrap_or_default();
         let count = job.keys.len().to_string();

@@ -1,16 +1,20 @@
 //! INFO and ROLE. One node leads some shards and follows others; where Redis has room for one role, the role of its
 //! line in CLUSTER NODES is told (`cluster/lines.rs`).
 
+pub use super::statistics::totals;
+
 use super::cluster::lines;
+use super::statistics::Statistics;
 use crate::node::Node;
 use bytes::Bytes;
 use std::fmt::Write;
 use std::path::Path;
+use std::rc::Rc;
 use weir_cluster::map::NodeEntry;
 use weir_command::facts::REDIS_VERSION;
 use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
-use weir_stream::{Reply, Stats};
+use weir_stream::Reply;
 
 /// This program's version.
 pub const WEIR_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -37,12 +41,33 @@ const SECTIONS: [(&str, bool, Section); 13] = [
 /// INFO with the named sections; none = the default ones. Unknown names are left out, as Redis does.
 /// `whole`: for a client that knows no cluster.
 pub fn info(node: &Node, wanted: &[Bytes], whole: bool) -> String {
+    let statistics = match whole {
+        _ if !needs_statistics(wanted) => Statistics::default(),
+        true => Statistics::for_sum(node),
+        false => Statistics::of(node),
+    };
+    render(node, wanted, whole, statistics)
+}
+
+/// Whether a wanted section shows [`Statistics`].
+pub(super) fn needs_statistics(wanted: &[Bytes]) -> bool {
+    let shows = |name| matches!(name, "Clients" | "Stats" | "Commandstats" | "Errorstats" | "Keyspace");
+    SECTIONS.iter().any(|(name, by_default, _)| shows(name) && is_wanted(wanted, name, *by_default))
+}
+
+fn is_wanted(wanted: &[Bytes], section: &str, by_default: bool) -> bool {
     let named = |name: &str| wanted.iter().any(|w| w.eq_ignore_ascii_case(name.as_bytes()));
-    let all = named("all") || named("everything");
-    let default = wanted.is_empty() || named("default");
-    let mut fields = Fields { text: String::new(), whole };
+    named("all")
+        || named("everything")
+        || named(section)
+        || by_default && (wanted.is_empty() || named("default"))
+}
+
+/// As [`info`], with the statistics of this node or of several.
+pub(super) fn render(node: &Node, wanted: &[Bytes], whole: bool, statistics: Statistics) -> String {
+    let mut fields = Fields { text: String::new(), whole, statistics: Rc::new(statistics) };
     for (name, by_default, fill) in SECTIONS {
-        if all || named(name) || (default && by_default) {
+        if is_wanted(wanted, name, by_default) {
             if !fields.text.is_empty() {
                 fields.text.push_str("\r\n");
             }
@@ -57,6 +82,7 @@ struct Fields {
     text: String,
     /// For a client that knows no cluster.
     whole: bool,
+    statistics: Rc<Statistics>,
 }
 
 impl Fields {
@@ -96,16 +122,16 @@ fn server(node: &Node, out: &mut Fields) {
 }
 
 fn clients(node: &Node, out: &mut Fields) {
-    let parked: usize = node.shards.all().iter().map(|s| s.parked()).sum();
-    out.put("connected_clients", node.metrics.connections_open.get());
+    let statistics = out.statistics.clone();
+    out.put("connected_clients", statistics.connected_clients);
     out.put("cluster_connections", 2 * node.topology.map().nodes.len().saturating_sub(1));
     out.put("maxclients", node.settings.maxclients.get());
-    out.put("client_recent_max_output_buffer", node.clients.largest_backlog());
-    out.put("blocked_clients", parked);
+    out.put("client_recent_max_output_buffer", statistics.largest_output_buffer);
+    out.put("blocked_clients", statistics.blocked_clients);
     out.put("tracking_clients", 0);
-    out.put("clients_in_timeout_table", parked);
-    out.put("pubsub_clients", node.pubsub.clients());
-    out.put("held_commands", node.held.commands());
+    out.put("clients_in_timeout_table", statistics.blocked_clients);
+    out.put("pubsub_clients", statistics.pubsub_clients);
+    out.put("held_commands", statistics.held_commands);
 }
 
 fn memory(node: &Node, out: &mut Fields) {
@@ -245,44 +271,31 @@ fn unsaved(node: &Node) -> u64 {
     node.shards.all().iter().map(each).sum()
 }
 
-/// Numbers that only rise, by their names here. CONFIG RESETSTAT lets them start again.
-pub fn totals(node: &Node) -> Vec<(&'static str, u64)> {
-    let metrics = &node.metrics;
-    vec![
-        ("total_connections_received", metrics.connections_accepted.get()),
-        ("total_commands_processed", metrics.commands().iter().map(|(_, c)| c.latency.count()).sum()),
-        ("total_net_input_bytes", metrics.input_bytes.get()),
-        ("total_net_output_bytes", metrics.output_bytes.get()),
-        ("rejected_connections", metrics.connections_rejected.get()),
-        ("expired_keys", metrics.expired_keys()),
-        ("client_output_buffer_limit_disconnections", metrics.pubsub_disconnected.get()),
-        ("acl_access_denied_auth", metrics.acl_denied_auth.get()),
-        ("acl_access_denied_cmd", metrics.acl_denied_cmd.get()),
-        ("acl_access_denied_key", metrics.acl_denied_key.get()),
-        ("acl_access_denied_channel", metrics.acl_denied_channel.get()),
-        ("total_error_replies", metrics.errors().values().sum()),
-    ]
-}
-
 fn stats(node: &Node, out: &mut Fields) {
-    for (name, total) in totals(node) {
-        out.put(name, node.observe.baseline.since(name, total));
+    let statistics = out.statistics.clone();
+    for (name, total) in &statistics.totals {
+        out.put(name, total);
     }
-    let [commands, input, output] = node.observe.rates.get();
+    let [commands, input, output] = statistics.rates;
     out.put("instantaneous_ops_per_sec", commands.round() as u64);
     out.put("instantaneous_input_kbps", format_args!("{:.2}", input / 1024.0));
     out.put("instantaneous_output_kbps", format_args!("{:.2}", output / 1024.0));
     out.put("evicted_keys", 0);
     out.put("evicted_clients", 0);
-    out.put("pubsub_channels", node.pubsub.count(SubscriptionKind::Channel));
-    out.put("pubsub_patterns", node.pubsub.count(SubscriptionKind::Pattern));
-    out.put("pubsubshard_channels", node.pubsub.count(SubscriptionKind::ShardChannel));
+    out.put("pubsub_channels", statistics.names(SubscriptionKind::Channel));
+    out.put("pubsub_patterns", statistics.names(SubscriptionKind::Pattern));
+    out.put("pubsubshard_channels", statistics.names(SubscriptionKind::ShardChannel));
     out.put("latest_fork_usec", 0);
     out.put("total_forks", 0);
-    let (calls, us, us_max) = node.observe.slow.totals();
+    let (calls, us, us_max) = statistics.slow;
     out.put("slowlog_commands_count", calls);
     out.put("slowlog_commands_time_ms_max", format_args!("{:.2}", us_max as f64 / 1000.0));
     out.put("slowlog_commands_time_ms_sum", format_args!("{:.2}", us as f64 / 1000.0));
+    if out.whole {
+        let map = node.topology.map();
+        out.put("nodes_not_counted", map.nodes.len().saturating_sub(statistics.nodes));
+        out.put("shards_not_counted", statistics.shards_missing(&map));
+    }
 }
 
 fn replication(node: &Node, out: &mut Fields) {
@@ -345,8 +358,8 @@ fn cpu(node: &Node, out: &mut Fields) {
     out.put("used_cpu_user_children", "0.000000");
 }
 
-fn commandstats(node: &Node, out: &mut Fields) {
-    for (name, [calls, us, failed, rejected]) in node.observe.baseline.commands(&node.metrics) {
+fn commandstats(_: &Node, out: &mut Fields) {
+    for (name, [calls, us, failed, rejected]) in out.statistics.commands.clone() {
         let each = us as f64 / calls.max(1) as f64;
         out.put(
             format_args!("cmdstat_{name}"),
@@ -370,8 +383,8 @@ fn latencystats(node: &Node, out: &mut Fields) {
     }
 }
 
-fn errorstats(node: &Node, out: &mut Fields) {
-    for (kind, count) in node.observe.baseline.errors(&node.metrics) {
+fn errorstats(_: &Node, out: &mut Fields) {
+    for (kind, count) in out.statistics.errors.clone() {
         out.put(format_args!("errorstat_{kind}"), format_args!("count={count}"));
     }
 }
@@ -380,13 +393,13 @@ fn cluster(_: &Node, out: &mut Fields) {
     out.put("cluster_enabled", u8::from(!out.whole));
 }
 
+/// The client port has only database 0.
 fn keyspace(node: &Node, out: &mut Fields) {
-    let stats: Vec<_> =
-        node.shards.led().iter().map(|shard| shard.machine(|machine| machine.stats())).collect();
-    let sum = |of: fn(&Stats) -> u64| stats.iter().map(of).sum::<u64>();
-    let (keys, ending, in_part) = (sum(|s| s.keys), sum(|s| s.ending), sum(|s| s.ending_in_part));
-    if keys > 0 {
-        out.put("db0", format_args!("keys={keys},expires={ending},avg_ttl=0,subexpiry={in_part}"));
+    for (number, [keys, ending, in_part]) in out.statistics.databases(&node.topology.map()) {
+        if out.whole || number == 0 {
+            let counts = format_args!("keys={keys},expires={ending},avg_ttl=0,subexpiry={in_part}");
+            out.put(format_args!("db{number}"), counts);
+        }
     }
 }
 

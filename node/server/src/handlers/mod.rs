@@ -1,6 +1,7 @@
 //! Commands that a node executes itself, instead of in one shard's state machine.
 
 mod acl;
+pub(crate) mod all_nodes;
 mod backup;
 mod client;
 pub mod cluster;
@@ -14,6 +15,7 @@ pub mod info;
 mod plain_port;
 mod scan;
 mod scripts;
+mod statistics;
 mod transfer;
 mod wait;
 pub(crate) mod weir;

@@ -13,11 +13,12 @@ use crate::client::{Client, Kind};
 use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use hub::Hub;
+use outbox::Receipt;
 use std::sync::Arc;
 use weir_cluster::topology::Topology;
 use weir_command::request::pubsub::{Message, Scope};
 use weir_config::settings::Settings;
-use weir_env::{Clock, Env};
+use weir_env::{BoxFuture, Clock, Env};
 use weir_raft::{NodeId, Peers};
 use weir_stream::key_slot;
 
@@ -35,6 +36,22 @@ impl Publisher {
     /// Gives a message to the subscribers of this node and sends it to the others. Answers how many got it here, as in a
     /// Redis cluster.
     pub(crate) fn publish(self: &Arc<Self>, message: &Message) -> usize {
+        self.send(message, false).0
+    }
+
+    /// As [`Publisher::publish`], but counts the receivers on all nodes, apart from peers that do not reply in time. The
+    /// message is on its way when this returns. Needs format level 4.
+    pub(crate) fn publish_counted(self: &Arc<Self>, message: &Message) -> BoxFuture<'static, usize> {
+        let (mut receivers, receipts) = self.send(message, true);
+        Box::pin(async move {
+            for receipt in receipts {
+                receivers += receipt.receivers().await;
+            }
+            receivers
+        })
+    }
+
+    fn send(self: &Arc<Self>, message: &Message, counted: bool) -> (usize, Vec<Receipt>) {
         let here = self.deliver(message, |_| true);
         let view = self.topology.view();
         let reached: Vec<NodeId> = match message.scope {
@@ -43,11 +60,12 @@ impl Publisher {
                 view.shard_of(key_slot(&message.channel)).map_or(Vec::new(), |shard| view.holders(shard))
             }
         };
+        let mut receipts = Vec::new();
         for to in reached.into_iter().filter(|to| *to != view.me) {
-            outbox::send(self, to, message.clone(), view.reachable(to));
+            receipts.extend(outbox::send(self, to, message.clone(), view.reachable(to), counted));
         }
         self.metrics.pubsub_published.inc();
-        here
+        (here, receipts)
     }
 
     /// After each change of the map, forgets removed nodes and has shard subscribers check their channels.
@@ -65,20 +83,22 @@ impl Publisher {
         }
     }
 
-    /// Takes what another node's clients published.
+    /// Takes what another node's clients published. If `counted`, the reply has the number of receivers of each message.
     ///
     /// # Errors
     /// The bytes are no messages.
-    pub(crate) fn receive(&self, from: NodeId, payload: Bytes) -> Result<(), String> {
+    pub(crate) fn receive(&self, from: NodeId, payload: Bytes, counted: bool) -> Result<Bytes, String> {
         let batch = wire::decode(payload)?;
+        let mut counts = Vec::new();
         self.hub.in_order(from, &batch, || {
             for message in &batch.messages {
-                self.deliver(message, |client| {
+                let receivers = self.deliver(message, |client| {
                     message.scope != Scope::Keyspace || client.kind == Kind::Whole
                 });
+                counts.extend(counted.then_some(receivers));
             }
         });
-        Ok(())
+        Ok(wire::encode_counts(&counts))
     }
 
     fn deliver(&self, message: &Message, may_hear: impl Fn(&Client) -> bool) -> usize {

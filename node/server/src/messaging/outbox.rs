@@ -6,14 +6,18 @@ use super::wire::{self, Batch};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use tokio::sync::oneshot;
 use weir_cluster::rpc::Rpc;
 use weir_command::request::pubsub::Message;
+use weir_env::time::{Duration, Instant, timeout_at};
 use weir_raft::NodeId;
 
 /// A batch takes messages until it has as many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Publishers wait for a peer's count until its queue has made no progress for this long, on a fast network. A peer that
+/// hangs therefore delays the first messages, not each one.
+const STALL_MAX: Duration = Duration::from_secs(1);
 /// What a message counts for beyond its bytes.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -26,11 +30,25 @@ pub(super) struct Outbox {
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: VecDeque<Message>,
+    waiting: VecDeque<(Message, Option<CountSender>)>,
     bytes: usize,
-    /// A task is sending; it goes on until nothing waits.
-    sending: bool,
+    /// While a task is sending, which it does until nothing waits: when it started, or last got a reply.
+    progress: Option<Instant>,
     last_batch: u64,
+}
+
+type CountSender = oneshot::Sender<usize>;
+
+/// The number of receivers of one message on one peer, once it has replied.
+pub(super) struct Receipt {
+    count: oneshot::Receiver<usize>,
+    deadline: Instant,
+}
+
+impl Receipt {
+    pub(super) async fn receivers(self) -> usize {
+        timeout_at(self.deadline, self.count).await.ok().and_then(Result::ok).unwrap_or(0)
+    }
 }
 
 impl Outbox {
@@ -52,25 +70,29 @@ impl Outbox {
         dropped
     }
 
-    /// Takes what goes out next; `None` ends the sending.
-    fn next(&self, to: NodeId) -> Option<Batch> {
+    /// Takes what goes out next; `None` ends the sending. `replied`: the peer has taken the previous batch.
+    fn next(&self, to: NodeId, replied: bool) -> Option<(Batch, Vec<Option<CountSender>>)> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&to)?;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        if replied {
+            queue.progress = Some(Instant::now());
+        }
+        let (mut messages, mut senders, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < BATCH_BYTES
-            && let Some(message) = queue.waiting.pop_front()
+            && let Some((message, sender)) = queue.waiting.pop_front()
         {
             bytes += bytes_of(&message);
             messages.push(message);
+            senders.push(sender);
         }
         if messages.is_empty() {
-            queue.sending = false;
+            queue.progress = None;
             queue.waiting = VecDeque::new();
             return None;
         }
         queue.bytes -= bytes;
         queue.last_batch += 1;
-        Some(Batch { start: self.start, number: queue.last_batch, messages })
+        Some((Batch { start: self.start, number: queue.last_batch, messages }, senders))
     }
 }
 
@@ -79,29 +101,52 @@ fn bytes_of(message: &Message) -> usize {
 }
 
 /// Queues a message for a peer; dropped if the peer does not answer or too much waits for it.
-pub(super) fn send(publisher: &Arc<Publisher>, to: NodeId, message: Message, reachable: bool) {
+pub(super) fn send(
+    publisher: &Arc<Publisher>,
+    to: NodeId,
+    message: Message,
+    reachable: bool,
+    counted: bool,
+) -> Option<Receipt> {
     let mut queues = publisher.hub.outbox.queues.lock();
     let queue = queues.entry(to).or_default();
     let bytes = queue.bytes + bytes_of(&message);
     if !reachable || bytes > publisher.settings.pubsub_peer_buffer_limit.size() && !queue.waiting.is_empty() {
-        return publisher.metrics.pubsub_dropped.inc();
+        publisher.metrics.pubsub_dropped.inc();
+        return None;
     }
     queue.bytes = bytes;
-    queue.waiting.push_back(message);
-    if !std::mem::replace(&mut queue.sending, true) {
+    let (sender, count) = counted.then(oneshot::channel).unzip();
+    queue.waiting.push_back((message, sender));
+    let progress = *queue.progress.get_or_insert_with(|| {
         publisher.env.spawn.spawn("publish", Box::pin(send_all(publisher.clone(), to)));
-    }
+        Instant::now()
+    });
+    drop(queues);
+    count.map(|count| Receipt { count, deadline: progress + STALL_MAX + publisher.peers.extra_latency() * 2 })
 }
 
 async fn send_all(publisher: Arc<Publisher>, to: NodeId) {
-    while let Some(batch) = publisher.hub.outbox.next(to) {
+    let mut replied = false;
+    while let Some((batch, senders)) = publisher.hub.outbox.next(to, replied) {
         let payload =
             weir_env::in_place_if_large(batch.messages.iter().map(bytes_of).sum(), || wire::encode(&batch));
+        let rpc = if senders.iter().any(Option::is_some) { Rpc::PublishCounted } else { Rpc::Publish };
         // Not on the connection of the heartbeats, which would queue behind a large message.
-        if let Err(error) = publisher.peers.call_work(to, Rpc::Publish.number(), payload, CALL_TIMEOUT).await
-        {
-            tracing::debug!(to, %error, messages = batch.messages.len(), "Pub/Sub messages to a peer may have been dropped");
-            publisher.metrics.pubsub_dropped.add(batch.messages.len() as u64);
+        let reply = publisher.peers.call_work(to, rpc.number(), payload, CALL_TIMEOUT).await;
+        replied = reply.is_ok();
+        match reply {
+            Ok(counts) => {
+                for (sender, count) in senders.into_iter().zip(wire::decode_counts(&counts)) {
+                    if let Some(sender) = sender {
+                        let _ = sender.send(count);
+                    }
+                }
+            }
+            Err(error) => {
+                tracing::debug!(to, %error, messages = batch.messages.len(), "Pub/Sub messages to a peer may have been dropped");
+                publisher.metrics.pubsub_dropped.add(batch.messages.len() as u64);
+            }
         }
     }
 }

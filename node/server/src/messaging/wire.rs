@@ -1,7 +1,7 @@
 //! Messages between nodes, as bytes.
 //!
 //! `version u8, start u64, number u64`, then each message as `scope u8, channel length u32, payload length u32` and
-//! both. Integers are little endian.
+//! both. Integers are little endian. The reply to a counted batch is one `u32` per message: its receivers.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use weir_command::request::pubsub::{Message, Scope};
@@ -76,6 +76,14 @@ pub(super) fn decode(mut bytes: Bytes) -> Result<Batch, String> {
         messages.push(Message { scope, channel: bytes.split_to(channel), payload: bytes.split_to(payload) });
     }
     Ok(Batch { start, number, messages })
+}
+
+pub(super) fn encode_counts(counts: &[usize]) -> Bytes {
+    counts.iter().flat_map(|count| (*count as u32).to_le_bytes()).collect()
+}
+
+pub(super) fn decode_counts(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    bytes.as_chunks().0.iter().map(|count| u32::from_le_bytes(*count) as usize)
 }
 
 #[cfg(test)]

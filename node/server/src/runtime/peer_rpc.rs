@@ -2,6 +2,7 @@
 
 use crate::control::announce;
 use crate::control::metadata::has_map;
+use crate::handlers::all_nodes;
 use crate::handlers::weir::reporter;
 use crate::messaging::Publisher;
 use crate::node::Node;
@@ -100,13 +101,17 @@ impl PeerHandler for RpcHandler {
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,
-            (Rpc::Publish, _) if from.verified => match self.publisher.get() {
-                Some(publisher) => publisher.receive(from.node, payload).map(|()| Bytes::new()),
+            (Rpc::Broadcast, _) if from.verified => {
+                let node = self.node.get().and_then(Weak::upgrade).ok_or("this node is still starting")?;
+                all_nodes::serve(&node, from.node, &payload).await
+            }
+            (Rpc::Publish | Rpc::PublishCounted, _) if from.verified => match self.publisher.get() {
+                Some(publisher) => publisher.receive(from.node, payload, rpc == Rpc::PublishCounted),
                 // Nobody listens yet.
                 None => Ok(Bytes::new()),
             },
-            (Rpc::Forward, _) if from.verified => match self.forwarder.get() {
-                Some(forwarder) => forwarder.serve(&payload).await,
+            (Rpc::Forward | Rpc::ForwardOutOfMemory, _) if from.verified => match self.forwarder.get() {
+                Some(forwarder) => forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory).await,
                 None => Err("not serving yet".to_owned()),
             },
             _ => Err("not a member of this cluster yet".to_owned()),

@@ -54,7 +54,7 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts) -> Node {
     let Parts { env, config, settings, topology, shards, peers, meta, scripts, metrics, acl, .. } = parts;
     let run_id = draw_hex(&*env.rng);
-    let clients = Clients::default();
+    let clients = Clients::of_node(parts.identity.number());
     let router = Arc::new(Router {
         config: config.clone(),
         topology: topology.clone(),

@@ -8,21 +8,53 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use weir_env::time::{Duration, Instant};
+use weir_raft::NodeId;
 
 /// Bytes that a line shows of all arguments together.
 const LINE_BYTES_MAX: usize = 64 * 1024;
+
+/// A node stops collecting for a monitor on another node that has not asked for this long.
+const REMOTE_LEASE: Duration = Duration::from_secs(5);
+/// Bytes of lines that wait for a monitor on another node. Further lines are dropped.
+const REMOTE_BYTES_MAX: usize = 8 << 20;
 
 /// See the module. Lines wait in the clients' inboxes; who reads too slowly is closed.
 #[derive(Debug, Default)]
 pub struct Monitors {
     count: AtomicUsize,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    remote_count: AtomicUsize,
+    /// By node and client number.
+    remote: Mutex<BTreeMap<(NodeId, u64), Remote>>,
+}
+
+/// The lines for a monitor on the plain port of another node.
+#[derive(Debug)]
+struct Remote {
+    lines: Vec<Bytes>,
+    bytes: usize,
+    expires: Instant,
 }
 
 impl Monitors {
     /// Whether anybody looks.
     pub fn any(&self) -> bool {
-        self.count.load(Relaxed) > 0
+        self.count.load(Relaxed) + self.remote_count.load(Relaxed) > 0
+    }
+
+    /// Whether this client of this node monitors.
+    pub(crate) fn has(&self, id: u64) -> bool {
+        self.clients.lock().contains_key(&id)
+    }
+
+    /// Returns the lines that were collected for a client of another node, and renews its lease.
+    pub(crate) fn take_for(&self, node: NodeId, client: u64) -> Vec<Bytes> {
+        let mut remote = self.remote.lock();
+        let renewed = Remote { lines: Vec::new(), bytes: 0, expires: Instant::now() + REMOTE_LEASE };
+        let collected = remote.insert((node, client), renewed);
+        self.remote_count.store(remote.len(), Relaxed);
+        collected.map(|collected| collected.lines).unwrap_or_default()
     }
 
     /// Shows all calls to `client` from now on.
@@ -43,6 +75,13 @@ impl Monitors {
     pub fn show(&self, line: &Bytes, max: usize) {
         for client in self.clients.lock().values() {
             client.deliver(Delivery::Line(line.clone()), max);
+        }
+        let (mut remote, now) = (self.remote.lock(), Instant::now());
+        remote.retain(|_, remote| remote.expires > now);
+        self.remote_count.store(remote.len(), Relaxed);
+        for remote in remote.values_mut().filter(|remote| remote.bytes < REMOTE_BYTES_MAX) {
+            remote.bytes += line.len();
+            remote.lines.push(line.clone());
         }
     }
 }

@@ -1,10 +1,13 @@
 //! From one received command to a call in flight.
 
 use super::Connection;
+use super::deferred::covers_all_nodes;
 use super::imports::{self, Imports};
-use super::in_flight::{About, Done, Finish, InFlight, Job, Place, Stage, redirected, send};
+use super::in_flight::{
+    About, Done, Finish, InFlight, Job, Place, Stage, aborted_for_memory, redirected, send,
+};
 use super::subscriptions::{afterwards, pong};
-use crate::handlers::{dispatch, info};
+use crate::handlers::{all_nodes, dispatch, info};
 use crate::node::Node;
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
@@ -52,6 +55,8 @@ pub(super) enum Class {
     Reads,
     /// Scripts.
     Scripts,
+    /// Messages that are on their way, and whose receivers are being counted.
+    Publishes,
     /// One that nothing may overtake: it waits, is routed late, or looks at all before it.
     Alone,
     /// Answered here at once.
@@ -75,6 +80,7 @@ impl Call {
             Request::Read(..) => Class::Reads,
             Request::Script(_) => Class::Scripts,
             Request::Ready(_) => Class::Here,
+            Request::Control(Control::PubSub(PubSubCall::Publish(_))) => Class::Publishes,
             // The answers before these are written in the old version, or must be out before the end.
             Request::Control(Control::Hello { .. } | Control::Reset | Control::Quit) => Class::Alone,
             Request::Control(call) if call.looks_at_state() => Class::Alone,
@@ -89,6 +95,7 @@ impl Class {
         match (running, self) {
             (Class::Alone, _) => false,
             (Class::Idle, _) | (_, Class::Here) => true,
+            (Class::Publishes, class) => class != Class::Alone,
             (running, class) => running == class && class != Class::Alone,
         }
     }
@@ -123,6 +130,7 @@ impl Connection {
         if call.class(self.node.config.command_part_max).may_join(self.class)
             && !looks_first
             && !self.is_paused(&call)
+            && !self.awaits_scripts(&call.request)
         {
             self.start_seen(call);
         } else {
@@ -366,6 +374,10 @@ impl Connection {
                 }
                 _ => self.exec(row),
             },
+            Request::Control(call) if covers_all_nodes(&self.session, &call) => {
+                let reply = all_nodes::start(&self.node, &mut self.session, call);
+                self.defer(row.name, reply, Class::Alone);
+            }
             Request::Control(Control::PubSub(call)) => self.pubsub(row, call, slot),
             Request::Control(Control::Ping(text)) if let Some(pong) = pong(&self.session, text.as_ref()) => {
                 self.answer(row.name, pong)
@@ -421,6 +433,11 @@ impl Connection {
         if transaction.crosses_slots && !may_cross {
             return self.answer(row.name, redirected(&Redirect::CrossSlot, &self.session.client));
         }
+        if transaction.queued.iter().any(|(_, origin)| origin.row.is(DENYOOM))
+            && self.node.shards.out_of_memory(&self.node.settings)
+        {
+            return self.answer(row.name, aborted_for_memory());
+        }
         if transaction.broken {
             return self.answer(row.name, error(ABORTED));
         }
@@ -457,6 +474,7 @@ impl Connection {
                 Queued::Control(call @ (Control::PubSub(_) | Control::Ping(_) | Control::Fieldset(_))) => {
                     afterwards(call)
                 }
+                Queued::Control(call) if covers_all_nodes(&self.session, &call) => afterwards(call),
                 Queued::Control(_) if local_replies.is_exceeded() => Place::Known(Reply::too_large()),
                 Queued::Control(call) => {
                     let reply = self.control_in_transaction(call);
@@ -468,7 +486,10 @@ impl Connection {
         match slot {
             None => {
                 let nothing = Stage::Ready(Reply::Array(Vec::new()));
-                self.push(row.name, nothing, Class::Here, false, Some(Finish::Merged(places)));
+                // A later PUBLISH must not overtake one in the transaction.
+                let has_more = places.iter().any(|place| matches!(place, Place::Then(_)));
+                let class = if has_more { Class::Alone } else { Class::Here };
+                self.push(row.name, nothing, class, false, Some(Finish::Merged(places)));
             }
             slot => {
                 let exec = self.exec_job(watched, steps, slot);

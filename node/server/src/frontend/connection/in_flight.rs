@@ -1,6 +1,7 @@
 //! Calls that were started and not answered yet.
 
 use super::cross_slot::Crossed;
+use super::deferred::{Started, complete};
 use super::subscriptions::take_messages;
 use crate::client::{Client, Kind};
 use crate::node::Node;
@@ -18,13 +19,14 @@ use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 use weir_cluster::ShardId;
 use weir_command::error;
-use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
+use weir_command::errors::{BUSY, DISK_FULL, OUT_OF_MEMORY, UNKNOWN};
 use weir_command::late::Late;
 use weir_command::table::Row;
 use weir_env::BoxFuture;
 use weir_env::time::{Duration, Instant, sleep};
 use weir_script::Call;
 use weir_shard::backlog::Backlog;
+use weir_shard::memory::reply_limit;
 use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle};
 use weir_stream::{Command, Query, Refusal, Reply, Slot};
 
@@ -80,7 +82,7 @@ pub(super) enum Finish {
 }
 
 /// What is left to do at the end of a transaction.
-pub(super) type Then = Box<dyn FnOnce(&Arc<Node>, &mut Session) -> Reply + Send>;
+pub(super) type Then = Box<dyn FnOnce(&Arc<Node>, &mut Session) -> Started + Send>;
 
 /// Where the answer to an element of a transaction comes from.
 pub(super) enum Place {
@@ -375,14 +377,29 @@ impl InFlight {
                 // No message may come between the answers.
                 let changes = places.iter().any(|place| matches!(place, Place::Then(_)));
                 let mut messages = if changes { take_messages(session) } else { Vec::new() };
-                let answer = merged(places, done.reply, |then| then(node, session));
-                match messages.is_empty() {
+                let mut deferred = Vec::new();
+                let answer = merged(places, done.reply, |at, then| match then(node, session) {
+                    Started::Ready(reply) => reply,
+                    Started::Deferred(reply) => {
+                        deferred.push((at, reply));
+                        Reply::None
+                    }
+                });
+                let after_messages = move |answer| match messages.is_empty() {
                     true => answer,
                     false => {
                         messages.push(answer);
                         Reply::Many(messages)
                     }
+                };
+                if !deferred.is_empty() {
+                    let limit = reply_limit(node.settings.client_output_buffer_limit.size());
+                    let task =
+                        async move { Done::reply(after_messages(complete(answer, deferred, limit).await)) };
+                    self.stage = Stage::Task(Box::pin(task));
+                    return self.poll(cx, node, session, alone);
                 }
+                after_messages(answer)
             }
             Some(Finish::Late(late)) => late.answer(done.reply),
             Some(Finish::Crossed(crossed)) => crossed.answer(done.reply),
@@ -392,21 +409,28 @@ impl InFlight {
 }
 
 /// The answers of the log entry, with the others in their places. An error stands for the whole.
-fn merged(places: Vec<Place>, reply: Reply, mut now: impl FnMut(Then) -> Reply) -> Reply {
+fn merged(places: Vec<Place>, reply: Reply, mut now: impl FnMut(usize, Then) -> Reply) -> Reply {
     match reply {
         Reply::Array(answers) => {
             let mut answers = answers.into_iter();
             let mut next = || answers.next().unwrap_or(Reply::NilBulk);
-            let all = places.into_iter().map(|place| match place {
+            let all = places.into_iter().enumerate().map(|(at, place)| match place {
                 Place::Known(reply) => reply,
-                Place::Then(then) => now(then),
+                Place::Then(then) => now(at, then),
                 Place::Logged => next(),
                 Place::Late(late) => late.answer(next()),
             });
             Reply::Array(all.collect())
         }
+        // From the leader of a forwarded transaction.
+        Reply::Error(Refusal::Text(text)) if text == OUT_OF_MEMORY => aborted_for_memory(),
         other => other,
     }
+}
+
+/// The reply to EXEC when a queued command may add data and `maxmemory` has been reached.
+pub(super) fn aborted_for_memory() -> Reply {
+    error(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}"))
 }
 
 #[cfg(test)]
@@ -417,7 +441,7 @@ mod tests {
     fn known_answers_keep_their_places_in_a_transaction() {
         let places = vec![Place::Logged, Place::Known(Reply::Ok), Place::Logged];
         let answers = Reply::Array(vec![Reply::Int(1), Reply::Int(2)]);
-        let merged = |places, reply| merged(places, reply, |_| Reply::None);
+        let merged = |places, reply| merged(places, reply, |_, _| Reply::None);
         assert_eq!(merged(places, answers), Reply::Array(vec![Reply::Int(1), Reply::Ok, Reply::Int(2)]));
         assert_eq!(merged(vec![Place::Logged], error("ERR x")), error("ERR x"));
     }

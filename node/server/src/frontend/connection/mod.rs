@@ -12,6 +12,7 @@
 //! without reading. An idle connection holds no buffer.
 
 mod cross_slot;
+mod deferred;
 mod dispatch;
 mod imports;
 mod in_flight;
@@ -19,6 +20,7 @@ mod input;
 mod observed;
 mod output;
 mod permissions;
+mod script_lookup;
 mod scripts;
 mod subscriptions;
 
@@ -84,6 +86,8 @@ pub(crate) struct Connection {
     held: Option<Call>,
     /// Of a client that knows no cluster.
     lane: Option<Lane>,
+    /// Ends when the scripts that the held command needs have been looked for on the other nodes.
+    script_lookup: Option<tokio::sync::oneshot::Receiver<()>>,
     /// `timeout`: closes the connection when it was idle that long.
     idle: Option<(Duration, Pin<Box<Sleep>>)>,
 }
@@ -111,6 +115,7 @@ impl Connection {
             class: Class::Idle,
             held: None,
             lane,
+            script_lookup: None,
             idle: None,
         }
     }

@@ -1,8 +1,11 @@
 //! What a connection listens to: commands that change it, and the sending of what arrived.
 
 use super::Connection;
-use super::in_flight::Place;
-use crate::handlers::dispatch;
+use super::deferred::{Started, covers_all_nodes};
+use super::dispatch::Class;
+use super::in_flight::{InFlight, Place};
+use crate::client::Kind;
+use crate::handlers::{all_nodes, dispatch};
 use crate::node::Node;
 use crate::routing::redirect::NO_LEADER;
 use crate::routing::router::Access;
@@ -50,11 +53,12 @@ impl Connection {
                 let ends = matches!(call, PubSubCall::Unsubscribe(..));
                 let mut answers = if ends { take_messages(&self.session) } else { Vec::new() };
                 match run(&self.node, &mut self.session, call) {
-                    Reply::Many(told) => {
+                    Started::Ready(Reply::Many(told)) => {
                         answers.extend(told);
                         Reply::Many(answers)
                     }
-                    other => other,
+                    Started::Ready(reply) => reply,
+                    Started::Deferred(reply) => return self.defer(row.name, reply, Class::Publishes),
                 }
             }
             Err(redirect) => redirect,
@@ -89,7 +93,10 @@ impl Connection {
     /// Sends messages that arrived, but none before the word that it is listened to, which is among the answers that
     /// are ready.
     pub(super) fn send_messages(&mut self) -> bool {
-        if self.in_flight.front().is_some_and(|call| call.is_ready()) {
+        // On the plain port, a reply that waits for other nodes also comes before the messages that the call caused.
+        let is_deferred =
+            |call: &InFlight| self.lane.is_some() && call.is_being_sent_again() && !call.about.waits;
+        if self.in_flight.front().is_some_and(|call| call.is_ready() || is_deferred(call)) {
             return false;
         }
         let mut any = false;
@@ -148,19 +155,24 @@ fn holds(view: &View, slot: Slot) -> bool {
 /// What a transaction has of the family, and PING, whose answer depends on it: when the rest is done, and only if it is.
 pub(super) fn afterwards(call: Control) -> Place {
     Place::Then(Box::new(move |node, session| match call {
+        call if covers_all_nodes(session, &call) => Started::Deferred(all_nodes::start(node, session, call)),
         Control::PubSub(call) => run(node, session, call),
-        Control::Ping(text) if let Some(pong) = pong(session, text.as_ref()) => pong,
-        other => dispatch::now(node, session, other).unwrap_or(Reply::None),
+        Control::Ping(text) if let Some(pong) = pong(session, text.as_ref()) => Started::Ready(pong),
+        other => Started::Ready(dispatch::now(node, session, other).unwrap_or(Reply::None)),
     }))
 }
 
-fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> Reply {
-    match call {
+fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> Started {
+    Started::Ready(match call {
+        PubSubCall::Publish(message) if session.client.kind == Kind::Whole && node.is_one_server() => {
+            let receivers = node.publisher.publish_counted(&message);
+            return Started::Deferred(Box::pin(async move { Reply::Int(receivers.await as i64) }));
+        }
         PubSubCall::Subscribe(kind, names) => subscribe(node, session, kind, names),
         PubSubCall::Unsubscribe(kind, names) => unsubscribe(node, session, kind, names),
         PubSubCall::Publish(message) => Reply::Int(node.publisher.publish(&message) as i64),
         PubSubCall::Tell(question) => question.answer(&node.pubsub),
-    }
+    })
 }
 
 /// All that arrived and was not sent yet.

@@ -9,7 +9,7 @@
 //! given up in front is given up at the leader too, so that a parked reader goes with its client.
 
 pub(crate) mod lane;
-mod wire;
+pub(crate) mod wire;
 
 use super::redirect::{NO_LEADER, Redirect};
 use super::router::Router;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
+use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
 use weir_command::cost::command_grows;
 use weir_command::errors::OUT_OF_MEMORY;
@@ -248,7 +249,10 @@ impl Forwarder {
             Work::Write(..) | Work::Script(_) => Tried::Answered(Answer::Unknown),
             _ => Tried::Moved,
         };
-        match self.router.peers.call_work(leader, Rpc::Forward.number(), payload, limit).await {
+        let full = work.iter().any(is_script_without_memory)
+            && self.router.topology.map().level().has(Feature::OneServer);
+        let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward };
+        match self.router.peers.call_work(leader, rpc.number(), payload, limit).await {
             Ok(bytes)
                 if bytes.len() > REPLY_BYTES_MIN
                     && work.iter().all(Work::is_read)
@@ -280,15 +284,15 @@ impl Forwarder {
         }
     }
 
-    /// Does what another node forwards.
+    /// Does what another node forwards. If that node is `caller_full`, its scripts may not add data.
     ///
     /// # Errors
     /// The request is of another version or malformed. Nothing was done.
-    pub(crate) async fn serve(&self, payload: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve(&self, payload: &[u8], caller_full: bool) -> Result<Bytes, String> {
         let request = Request::decode(payload)?;
         // Whoever stood in front looked at its own memory alone.
         let full = self.router.shards.out_of_memory(&self.settings);
-        let (shard, work) = request.into_work(Instant::now(), self, full)?;
+        let (shard, work) = request.into_work(Instant::now(), self, full || caller_full)?;
         if full && work.iter().any(grows) {
             let refused = || {
                 let reply = Reply::Error(Refusal::Text(OUT_OF_MEMORY.to_owned()));
@@ -352,6 +356,17 @@ fn park(wait: Wait) -> Park {
 
 fn buffers_full() -> Tried {
     Tried::Answered(Answer::Reply { reply: Reply::Error(Refusal::Text(BUFFERS_FULL.to_owned())), index: 0 })
+}
+
+/// Whether a script was started while this node was above `maxmemory`.
+fn is_script_without_memory(work: &Work) -> bool {
+    match work {
+        Work::Script(Call::Script(job)) => job.out_of_memory,
+        Work::Script(Call::Exec(exec)) => {
+            exec.steps.iter().any(|step| matches!(step, weir_script::Step::Script(job) if job.out_of_memory))
+        }
+        _ => false,
+    }
 }
 
 fn grows(work: &Work) -> bool {

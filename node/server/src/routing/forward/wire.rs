@@ -217,7 +217,7 @@ pub(super) enum Told {
 
 /// A reply on its way between nodes.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Value {
+pub(crate) enum Value {
     None,
     Ok,
     Simple(String),
@@ -369,7 +369,7 @@ fn kept(text: String) -> &'static str {
     }
 }
 
-fn encode<T: Serialize>(value: &T) -> Bytes {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     // Measured first: a vector that grows would copy a large value again and reserve twice its size.
     let encoded =
         postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).and_then(|len| {
@@ -386,7 +386,7 @@ fn encode<T: Serialize>(value: &T) -> Bytes {
     }
 }
 
-fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&VERSION, body)) => in_place_if_large(body.len(), || postcard::from_bytes(body))
             .map_err(|e| format!("cannot decode forwarded commands: {e}")),
