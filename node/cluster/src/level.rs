@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use weir_stream::Format;
 
 /// A set of formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,6 +37,19 @@ impl Level {
             feature.level()
         ))
     }
+
+    /// Checks that a cluster at this level may log or forward a command or query of this format.
+    ///
+    /// # Errors
+    /// As [`Level::require`].
+    pub fn require_format(self, format: Format) -> Result<(), String> {
+        self.require(match format {
+            Format::First => return Ok(()),
+            Format::Transfers => Feature::DataMovement,
+            Format::Bits => Feature::BitCommands,
+            Format::RecordExpiry => Feature::RecordExpiry,
+        })
+    }
 }
 
 impl Default for Level {
@@ -61,6 +75,10 @@ pub enum Feature {
     Checksums,
     /// Resharding, backup, restore, import and export.
     DataMovement,
+    /// SETBIT, BITFIELD and the other bit commands.
+    BitCommands,
+    /// Leaders free the expired deduplication records of idle streams.
+    RecordExpiry,
     /// Databases 1 to 15.
     Databases,
     /// Settings, statistics and administration on the plain port cover all nodes.
@@ -73,6 +91,7 @@ impl Feature {
         match self {
             Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
             Feature::DataMovement => Level(3),
+            Feature::BitCommands | Feature::RecordExpiry => Level(4),
             Feature::Databases => Level(4),
             Feature::OneServer => Level(4),
         }
@@ -83,6 +102,8 @@ impl Feature {
             Feature::Membership => "changing nodes, their addresses or their replicas",
             Feature::PeerAuthentication => "peer authentication",
             Feature::Checksums => "comparing replica checksums",
+            Feature::BitCommands => "a bit command",
+            Feature::RecordExpiry => "freeing expired deduplication records",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
             Feature::Databases => "a database other than 0",
             Feature::OneServer => "a command for all nodes",

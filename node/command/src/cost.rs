@@ -1,7 +1,7 @@
 //! Estimates of the memory and disk space that a write needs, for admission control.
 
 use weir_stream::transfer::{Fragment, LoadStep, Transfer};
-use weir_stream::{AddId, Command, Op, SetEdit, SetMany, SortedSetEdit, StringEdit};
+use weir_stream::{AddId, BitEdit, Command, Op, SetEdit, SetMany, SortedSetEdit, StringEdit};
 
 /// What a command counts against the bounds, in bytes: its own size, roughly.
 pub fn weight(command: &Command) -> usize {
@@ -28,6 +28,7 @@ pub fn weight(command: &Command) -> usize {
         Command::Xidmprecord { add, .. } => add.producer.len() + add.iid.len(),
         Command::Set(set) => set.value.len(),
         Command::Restore { value, .. } => value.len(),
+        Command::EditBits { edit, .. } => edit.weight(),
         Command::EditHash { edit, .. } => edit.weight(),
         Command::EditSet { edit, .. } => edit.weight(),
         Command::EditSortedSet { edit, .. } => edit.weight(),
@@ -65,6 +66,7 @@ pub fn weight(command: &Command) -> usize {
 pub fn amplifies(command: &Command) -> bool {
     match command {
         Command::EditString { edit: StringEdit::SetRange { offset, .. }, .. } => *offset >= 64 << 10,
+        Command::EditBits { edit, .. } => matches!(edit, BitEdit::Combine(_)) || edit.padded_len() > 64 << 10,
         Command::Sort { .. }
         | Command::EditSet { edit: SetEdit::Store { .. }, .. }
         | Command::EditSortedSet {
@@ -82,7 +84,7 @@ pub fn command_grows(command: &Command) -> bool {
     match command {
         Command::Xadd(_) | Command::Set(_) | Command::Xidmprecord { .. } => true,
         Command::Copy { .. } | Command::SetMany { .. } | Command::SetManyIf(_) => true,
-        Command::Restore { .. } | Command::Sort { .. } => true,
+        Command::Restore { .. } | Command::Sort { .. } | Command::EditBits { .. } => true,
         Command::EditString { edit, .. } => edit.grows(),
         Command::EditHash { edit, .. } => edit.grows(),
         Command::EditSet { edit, .. } => edit.grows(),

@@ -75,6 +75,7 @@ bugs! {
     NoFence, "no-fence", "A node keeps voting after it learns that its directory was rolled back";
     TwoOwners, "two-owners", "The destination activates slots that the source has not frozen";
     ThawOnTimeout, "thaw-on-timeout", "The source thaws its slots when the destination does not reply";
+    KeepExpiredRecords, "keep-expired-records", "An idle stream keeps its expired deduplication records";
     RepeatLoadStep, "repeat-load-step", "A step of a restore that is sent again runs twice";
     ForgetSharedSettings, "forget-shared-settings", "A restarted node ignores the settings in the cluster map";
 }

@@ -6,6 +6,7 @@ use crate::progress::End;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::check;
+use weir_cluster::level::Level;
 use weir_command::cost::{command_grows, weight};
 use weir_command::errors::{DISK_FULL, OUT_OF_MEMORY};
 use weir_command::late::Late;
@@ -161,6 +162,9 @@ impl Calls {
         };
         if !named_were_checked {
             return error("ERR ACL failure in script: No permissions to access a key").into();
+        }
+        if let Err(why) = Level(self.trial.level()).require_format(request.format()) {
+            return error(format!("ERR {why}")).into();
         }
         let argument_bytes = || args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum::<usize>();
         self.kept_bytes += match &request {

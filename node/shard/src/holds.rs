@@ -65,6 +65,10 @@ impl Holds {
         {
             return false;
         }
+        // It may change any stream.
+        if matches!(command, Command::ExpireRecords { .. }) {
+            return true;
+        }
         let held = self.held.lock();
         let touches = |reach: &Reach| command.keys().any(|key| reach.meets(key_slot(key).into()));
         held.iter().any(touches)

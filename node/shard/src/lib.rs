@@ -32,6 +32,7 @@ mod pause;
 mod planted;
 mod progress;
 mod reader;
+mod record_expiry;
 mod registry;
 mod request;
 mod scripts;

@@ -105,7 +105,8 @@ impl Trials {
             let reach = if together { Reach::Shard } else { request.call.reach() };
             by_reach.entry(reach).or_default().push(request);
         }
-        let (mut ran, mut trial) = (Ran::default(), Trial::new(copy.machine, copy.now_ms));
+        let (mut ran, mut trial) =
+            (Ran::default(), Trial::new(copy.machine, copy.now_ms).at_level(self.core.level().0));
         for (reach, requests) in by_reach {
             let short = || Progress::up_to(SHORT_STEPS);
             let (group, left) = self.run_group(reach, requests, copy.term, &mut trial, short);
@@ -225,7 +226,7 @@ impl Trials {
         let later = if requests[0].alone { requests.split_off(1) } else { Vec::new() };
         let (trials, progress) = (self.clone(), progress.clone());
         let run = move || {
-            let mut trial = Trial::new(copy.machine, copy.now_ms);
+            let mut trial = Trial::new(copy.machine, copy.now_ms).at_level(trials.core.level().0);
             let again = || {
                 progress.steps.store(0, Ordering::Relaxed);
                 progress.clone()

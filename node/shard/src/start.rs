@@ -126,6 +126,8 @@ pub async fn start_above(
     let progress = Progress::new(group.clone(), options.write_timeout);
     spawn.spawn("shard-time", Box::pin(background::keep_time(core.clone(), progress, writes.downgrade())));
     spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
+    let records = crate::record_expiry::expire_records(core.clone(), writes.downgrade());
+    spawn.spawn("shard-record-expiry", Box::pin(records));
     spawn.spawn("shard-woken", Box::pin(background::serve_woken(core.clone(), writes.downgrade())));
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());

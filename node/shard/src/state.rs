@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
+use weir_cluster::level::Level;
 use weir_env::in_place;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
@@ -234,6 +235,11 @@ impl Core {
         if waiters.wake(machine, now_ms, keys) {
             self.woken.notify_one();
         }
+    }
+
+    /// The cluster's format level, as far as this node knows it.
+    pub(crate) fn level(&self) -> Level {
+        self.services.get().map_or(Level::FIRST, |services| services.topology.map().level())
     }
 
     /// The current limit on one reply.

@@ -3,7 +3,8 @@
 //! Positions of variants and fields are permanent within a version. A node refuses a version that it does not
 //! know; a new one is written only after every node can read it.
 
-use crate::{Batch, Command};
+use crate::format::newest;
+use crate::{Batch, Command, Format};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,6 +15,12 @@ use core::fmt;
 const VERSION: u8 = 7;
 /// Format level 3. Written only for a batch that moves data, so that a lower level never sees it.
 const VERSION_TRANSFER: u8 = 8;
+/// Format level 4. Written only for a batch that uses one of its commands.
+const VERSION_LEVEL_4: u8 = 9;
+/// As [`VERSION_LEVEL_4`], for a batch that also moves data.
+const VERSION_LEVEL_4_TRANSFER: u8 = 10;
+/// The newest version read.
+const VERSION_MAX: u8 = VERSION_LEVEL_4_TRANSFER;
 /// The oldest version read: what came later are variants behind the others.
 const VERSION_MIN: u8 = 1;
 
@@ -30,14 +37,20 @@ impl Batch {
     /// The form in which a batch goes into the log.
     pub fn encode(&self) -> Vec<u8> {
         let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
+        let version = match (newest(self.commands.iter().map(Command::format)) > Format::Transfers, transfers)
+        {
+            (false, false) => VERSION,
+            (false, true) => VERSION_TRANSFER,
+            (true, false) => VERSION_LEVEL_4,
+            (true, true) => VERSION_LEVEL_4_TRANSFER,
+        };
         // Writing to memory has no way to fail; were there one, the empty batch is refused when read.
-        postcard::to_extend(self, vec![if transfers { VERSION_TRANSFER } else { VERSION }])
-            .unwrap_or_default()
+        postcard::to_extend(self, vec![version]).unwrap_or_default()
     }
 
     /// Whether an encoded batch has a [`Command::Transfer`].
     pub fn moves_data(encoded: &[u8]) -> bool {
-        encoded.first() == Some(&VERSION_TRANSFER)
+        matches!(encoded.first(), Some(&(VERSION_TRANSFER | VERSION_LEVEL_4_TRANSFER)))
     }
 
     /// Reads what [`Batch::encode`] wrote.
@@ -47,7 +60,7 @@ impl Batch {
     /// entry were empty.
     pub fn decode(bytes: &[u8]) -> Result<Batch, DecodeError> {
         match bytes.split_first() {
-            Some((VERSION_MIN..=VERSION_TRANSFER, rest)) => match postcard::take_from_bytes(rest) {
+            Some((VERSION_MIN..=VERSION_MAX, rest)) => match postcard::take_from_bytes(rest) {
                 Ok((batch, [])) => Ok(batch),
                 _ => Err(DecodeError::Malformed),
             },
@@ -61,7 +74,7 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DecodeError::Version(version) => {
-                write!(f, "log entry of format version {version}, this node reads version {VERSION_TRANSFER}")
+                write!(f, "log entry of format version {version}, this node reads version {VERSION_MAX}")
             }
             DecodeError::Malformed => f.write_str("log entry is not a batch of commands"),
         }

@@ -3,12 +3,14 @@
 //! Arguments arrive parsed and range-checked; what depends on state is checked in apply.
 //! Both are encoded with postcard behind a version byte (see [`Batch`]).
 
+mod bits;
 mod hashes;
 mod lists;
 mod sets;
 mod sort;
 mod sorted_sets;
 
+pub use bits::{BitEdit, BitField, BitOperation, BitQuery, BitRange, FieldAction, Overflow};
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use lists::{End, ListEdit, ListQuery};
 pub use sets::{Combine, SetEdit, SetQuery};
@@ -133,6 +135,10 @@ pub enum Command {
     Retain { key: Key, idmp: (Option<u32>, Option<u32>), maxlen: Option<u64>, retain_s: Option<u32> },
     /// A step of a slot migration, a restore or an import. Needs format level 3.
     Transfer(Transfer),
+    /// SETBIT, BITFIELD or BITOP. Needs format level 4.
+    EditBits { keys: Vec<Key>, edit: BitEdit },
+    /// Frees up to `limit` expired deduplication records of the shard's streams. Needs format level 4.
+    ExpireRecords { limit: u32 },
 }
 
 /// A change of a string.
@@ -616,6 +622,8 @@ pub enum Query {
     OwnedSlots,
     /// An array of the replies to [`Query::OwnedSlots`] and to a query without keys. Needs format level 3.
     WithSlots(Box<Query>),
+    /// GETBIT, BITCOUNT, BITPOS or BITFIELD_RO. Needs format level 4.
+    Bits { key: Key, query: BitQuery },
 }
 
 /// What LCS tells of the longest common subsequence.

@@ -114,6 +114,7 @@ impl Heap {
             Heap::Slots(slots) => slots.drop_slice(budget, |(_, slot)| {
                 push_map(slot.keys, Heap::Keys, found);
                 push_map(slot.deadlines, Heap::Deadlines, found);
+                push_map(slot.records, Heap::Deadlines, found);
             }),
             Heap::Keys(keys) => keys.drop_slice(budget, |(item, ())| match item.into_large() {
                 Some(Value::Stream(stream)) => shed_stream(stream, found),

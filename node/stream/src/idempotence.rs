@@ -1,8 +1,8 @@
 //! Idempotent adds: what each producer added lately, so that a retry is answered with the first id.
 //!
 //! A record is forgotten once it is older than the stream's duration, when its producer has more than the
-//! stream's maximum, or when the settings change. Forgetting by age happens in passing, a few records an add, so
-//! that no command pays for many; what is too old is never found, whether it was forgotten yet or not.
+//! stream's maximum, or when the settings change. An expired record is never found. Each add frees a few of them, and
+//! the leader frees the rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
 
 use crate::cow_map::CowMap;
 use crate::{EntryId, Idempotent, Refusal};
@@ -110,7 +110,7 @@ impl Idempotence {
     /// # Errors
     /// The stream remembers as much as it may.
     pub(crate) fn make_room(&mut self, add: &Idempotent, now_ms: u64) -> Result<(), Refusal> {
-        self.forget_old(now_ms);
+        self.forget_old(now_ms, FORGOTTEN_AT_ONCE);
         let producer = self.producers.get(&add.producer[..]);
         let replaces = producer.is_some_and(|known| known.records.len() >= self.maxsize as usize);
         let new = cost(&add.iid) + if producer.is_none() { cost_of_producer(&add.producer) } else { 0 };
@@ -120,16 +120,24 @@ impl Idempotence {
         Ok(())
     }
 
-    fn forget_old(&mut self, now_ms: u64) {
-        for _ in 0..FORGOTTEN_AT_ONCE {
+    /// When the oldest record can be freed. Rounded up to a whole second, so that a busy stream rarely moves in the index.
+    pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
+        let ((at_ms, _), ()) = self.by_age.first()?;
+        Some((at_ms.div_ceil(1000) + u64::from(self.duration_s)).saturating_mul(1000))
+    }
+
+    /// Frees up to `limit` expired records, oldest first, and returns their number.
+    pub(crate) fn forget_old(&mut self, now_ms: u64, limit: usize) -> usize {
+        for freed in 0..limit {
             match self.by_age.first() {
                 Some(((at_ms, producer), ())) if self.is_old(*at_ms, now_ms) => {
                     let producer = producer.clone();
                     self.forget_oldest(&producer);
                 }
-                _ => return,
+                _ => return freed,
             }
         }
+        limit
     }
 
     fn forget_oldest(&mut self, producer: &[u8]) {

@@ -95,6 +95,7 @@ impl Command {
             | Command::EditHash { key, .. }
             | Command::Restore { key, .. } => Inner::One(key),
             Command::EditSet { keys, .. }
+            | Command::EditBits { keys, .. }
             | Command::EditSortedSet { keys, .. }
             | Command::EditList { keys, .. } => Inner::Many(keys.iter()),
             Command::SetMany { pairs, .. } | Command::SetManyIf(SetMany { pairs, .. }) => {
@@ -104,6 +105,7 @@ impl Command {
             Command::ExecWatched { watched, ops } | Command::Script { seen: watched, ops, .. } => {
                 Inner::Watched(watched.iter(), ops.iter())
             }
+            Command::ExpireRecords { .. } => Inner::None,
             Command::Exec(ops) => Inner::Ops(ops.iter(), Box::new(Keys(Inner::None))),
             Command::SetOwnedSlots { .. } | Command::Configure(_) | Command::Flush | Command::Transfer(_) => {
                 Inner::None
@@ -131,6 +133,7 @@ impl Query {
             | Query::XinfoStream { key, .. }
             | Query::XinfoGroups { key }
             | Query::XinfoConsumers { key, .. }
+            | Query::Bits { key, .. }
             | Query::Digest { key }
             | Query::Get { key }
             | Query::Hash { key, .. }

@@ -1,5 +1,7 @@
 //! All keys of a shard: slot > key > value, so that a slot can be counted, listed and cut out whole.
 
+mod record_expiry;
+
 use crate::collection::Typed;
 use crate::cow_map::{CowMap, Pair, Start};
 use crate::item::{Head, Item, Value};
@@ -11,6 +13,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
+use record_expiry::RecordIndex;
 
 /// Keys of one slot. An item has its key in itself.
 pub(crate) type SlotKeys = CowMap<Item, ()>;
@@ -26,6 +29,8 @@ pub(crate) struct SlotData {
     pub(crate) keys: SlotKeys,
     /// (next end, key)
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
+    /// (expiry of the oldest deduplication record, key)
+    pub(crate) records: CowMap<(u64, Bytes), ()>,
     stats: Stats,
 }
 
@@ -36,6 +41,7 @@ pub(crate) struct Keyspace {
     slots: CowMap<u16, SlotData>,
     /// (next end, slot)
     deadlines: CowMap<(u64, u16), ()>,
+    records: RecordIndex,
     stats: Stats,
     /// The last version given to a key.
     version: u64,
@@ -46,11 +52,13 @@ pub(crate) struct Keyspace {
 struct Indexed {
     stats: Stats,
     next_end_ms: Option<u64>,
+    record_expiry_ms: Option<u64>,
 }
 
 impl Indexed {
     fn of(item: &Item) -> Indexed {
-        Indexed { stats: item.stats(), next_end_ms: item.next_end_ms() }
+        let record_expiry_ms = item.stream().and_then(|stream| stream.idempotence.as_ref()?.next_expiry_ms());
+        Indexed { stats: item.stats(), next_end_ms: item.next_end_ms(), record_expiry_ms }
     }
 }
 
@@ -66,7 +74,9 @@ impl SlotData {
         before: &Indexed,
         after: &Indexed,
         deadlines: &mut CowMap<(u64, u16), ()>,
+        records: &mut RecordIndex,
     ) {
+        records.update(self, (slot, key), before.record_expiry_ms, after.record_expiry_ms);
         self.stats.replace(&before.stats, &after.stats);
         if before.next_end_ms == after.next_end_ms {
             return;
@@ -186,7 +196,7 @@ impl Keyspace {
         let (changed, answer) = change(item, self.version + 1)?;
         self.version += u64::from(changed);
         let after = Indexed::of(item);
-        data.reindex((slot, key), &before, &after, &mut self.deadlines);
+        data.reindex((slot, key), &before, &after, &mut self.deadlines, &mut self.records);
         self.stats.replace(&before.stats, &after.stats);
         Some(answer)
     }
@@ -215,7 +225,7 @@ impl Keyspace {
         };
         let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
         let before = old.as_ref().map(Indexed::of).unwrap_or_default();
-        data.reindex((slot, item.key()), &before, &after, &mut self.deadlines);
+        data.reindex((slot, item.key()), &before, &after, &mut self.deadlines, &mut self.records);
         self.stats.replace(&before.stats, &after.stats);
         old
     }
@@ -229,7 +239,7 @@ impl Keyspace {
         let data = self.slots.get_mut(&slot)?;
         let (item, ()) = data.keys.remove_pair(key)?;
         let before = Indexed::of(&item);
-        data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines);
+        data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines, &mut self.records);
         if data.keys.is_empty() {
             self.slots.remove(&slot);
         }
@@ -379,6 +389,7 @@ impl Keyspace {
         self.remove_slot(slot);
         self.stats.replace(&Stats::default(), &data.stats);
         data.next_end_ms().map(|at| self.deadlines.insert((at, slot), ()));
+        self.records.add_slot(slot, &data);
         self.slots.insert(slot, data);
     }
 
@@ -386,6 +397,7 @@ impl Keyspace {
         let Some(data) = self.slots.remove(&slot) else { return };
         self.stats.replace(&data.stats, &Stats::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
+        self.records.remove_slot(slot, &data);
     }
 }
 

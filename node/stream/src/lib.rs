@@ -19,6 +19,7 @@
 extern crate alloc;
 
 mod awaited;
+mod bits;
 mod block;
 mod budget;
 mod codec;
@@ -29,6 +30,7 @@ mod draw;
 pub mod dump;
 mod event;
 mod figures;
+mod format;
 mod garbage;
 pub mod glob;
 mod group;
@@ -72,6 +74,7 @@ pub use command::*;
 pub use dump::{Dump, DumpError, dump_functions, load as load_dump, load_functions};
 pub use event::{Event, EventClass};
 pub use figures::{AGES_MS, ConsumerStats, Ghosts, GroupStats, StreamStats};
+pub use format::Format;
 pub use garbage::Garbage;
 pub use keys::Keys;
 pub use lcs::Lcs;

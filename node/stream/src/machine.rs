@@ -141,6 +141,7 @@ impl Machine {
             Command::Del { keys } => self.del(unit, keys),
             Command::Set(set) => self.set(unit, set),
             Command::EditString { key, edit } => self.edit_string(unit, key, edit),
+            Command::EditBits { keys, edit } => self.edit_bits(unit, keys, edit),
             Command::EditHash { key, edit } => {
                 self.telling(unit, slice::from_ref(key), edit, |machine, unit| {
                     machine.edit_hash(unit, key, edit)
@@ -191,6 +192,7 @@ impl Machine {
                 self.xcfgset(unit, key, *duration_s, *maxsize)?;
                 Ok(self.retain(unit, key, *maxlen, *retain_s))
             }
+            Command::ExpireRecords { limit } => Ok(self.expire_records(unit, *limit)),
             Command::Xidmprecord { key, add, id } => self.xidmprecord(unit, key, add, *id),
             Command::WithRefs { refs, command } => match &**command {
                 Command::Xadd(add) => self.xadd(unit, add, *refs),
@@ -278,6 +280,7 @@ impl Machine {
             Query::GetMany { keys } => Ok(self.get_many(keys, meter)),
             Query::Strlen { key } => Ok(int(self.string(key)?.map_or(0, |value| value.len() as u64))),
             Query::GetRange { key, start, end } => self.get_range(key, *start, *end),
+            Query::Bits { key, query } => self.read_bits(key, query),
             Query::Encoding { key } => Ok(self.encoding(key)),
             Query::RefCount { key } => Ok(self.keyspace.get(key).map_or(Reply::NilBulk, |_| Reply::Int(1))),
             Query::MemoryUsage { key } => Ok(self.keyspace.memory_of(key).map_or(Reply::NilBulk, int)),

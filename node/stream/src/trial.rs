@@ -19,6 +19,7 @@ pub struct Trial {
     tried: Tried,
     /// Total length of the keys that were touched.
     key_bytes: usize,
+    level: u32,
 }
 
 /// What was tried for some keys.
@@ -37,7 +38,24 @@ impl Trial {
     /// Begins with a clone of the machine. All of the trial happens at `now_ms`, or at the last stamp if that is later.
     pub fn new(machine: Machine, now_ms: u64) -> Trial {
         let now_ms = now_ms.max(machine.last_stamp_ms());
-        Trial { before: machine.clone(), machine, now_ms, tried: Tried::default(), key_bytes: 0 }
+        Trial {
+            before: machine.clone(),
+            machine,
+            now_ms,
+            tried: Tried::default(),
+            key_bytes: 0,
+            level: u32::MAX,
+        }
+    }
+
+    /// Records the cluster's format level for the script, which must not use newer commands. The default allows all.
+    pub fn at_level(self, level: u32) -> Trial {
+        Trial { level, ..self }
+    }
+
+    /// See [`Trial::at_level`].
+    pub fn level(&self) -> u32 {
+        self.level
     }
 
     /// The one time of the trial, Unix milliseconds.

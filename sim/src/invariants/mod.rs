@@ -22,6 +22,7 @@ pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
 pub(crate) mod pending_is_settled;
+pub(crate) mod records_expire_on_time;
 pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
@@ -42,7 +43,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 35] = [
+pub(crate) const WORDS: [(&str, &str); 36] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -57,8 +58,9 @@ pub(crate) const WORDS: [(&str, &str); 35] = [
     ),
     (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),
-    (surface::NAME, "transactions, entry deletions and XNACK are linearizable"),
+    (surface::NAME, "transactions, entry deletions, XNACK and bit commands are linearizable"),
     (collections::NAME, "list, sorted set and hash commands are linearizable"),
+    (records_expire_on_time::NAME, "a deduplication record lasts for its duration and is then freed"),
     (one_lease_holder::NAME, "a lease has at most one holder at a time"),
     (ends_in_time::NAME, "a key with a TTL is readable until it expires and never afterwards"),
     (

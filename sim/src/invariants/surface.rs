@@ -54,6 +54,10 @@ pub(crate) enum Asked {
     Look,
     /// WATCH of the counter and GET, which answered this, then MULTI, SET of one more, EXEC.
     Swap { seen: i64 },
+    /// BITFIELD INCRBY of an unaligned byte, which wraps.
+    AddToField(u8),
+    /// BITCOUNT of the same string.
+    CountBits,
 }
 
 /// An answer.
@@ -87,6 +91,7 @@ pub(crate) struct State {
     entries: Vec<u64>,
     groups: [Group; 2],
     number: i64,
+    field: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -212,6 +217,11 @@ impl Model for State {
                 next.number += 1;
                 Told::Both(next.add(*id), next.number)
             }
+            Asked::AddToField(by) => {
+                next.field = next.field.wrapping_add(*by);
+                Told::Count(next.field.into())
+            }
+            Asked::CountBits => Told::Count(next.field.count_ones().into()),
             Asked::Look => Told::Look(next.entries.len() as i64, next.number),
             Asked::Swap { seen } => {
                 // The number only rises, so it is the one that was seen if nothing touched it.

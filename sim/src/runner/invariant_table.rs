@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 51] = [
+const TOPICS: [(&str, &str); 52] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -28,6 +28,7 @@ const TOPICS: [(&str, &str); 51] = [
     ("surface", "consistency"),
     ("collections", "consistency"),
     ("ends_in_time", "time"),
+    ("records_expire_on_time", "time"),
     ("one_lease_holder", "time"),
     ("wait_is_on_disk", "WAIT"),
     ("waits_are_honest", "WAIT"),

@@ -23,7 +23,7 @@ impl Bug {
             ServerBug::WaitCountsSelf | ServerBug::WaitCountsUnsynced => Scenario::Wait,
             ServerBug::NoReadIndex | ServerBug::DoneThoughOverwritten => Scenario::Partition,
             ServerBug::SnapshotWithoutPending | ServerBug::PurgeTooMuch => Scenario::SnapshotCatchUp,
-            ServerBug::SnapshotWithoutDedup => Scenario::ExactlyOnce,
+            ServerBug::SnapshotWithoutDedup | ServerBug::KeepExpiredRecords => Scenario::ExactlyOnce,
             ServerBug::VoteInMemory | ServerBug::TornTail => Scenario::PowerLoss,
             ServerBug::ServeTheGone | ServerBug::ForgetNoack | ServerBug::DeadlineStartsAgain => {
                 Scenario::Blocking
@@ -92,6 +92,7 @@ impl Bug {
             ServerBug::ClockInApply | ServerBug::UnorderedApply => {
                 &["equal_state_at_equal_index", "pipelines_keep_order", "ids_increase"]
             }
+            ServerBug::KeepExpiredRecords => &["records_expire_on_time"],
             ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
             ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],
             ServerBug::NoReadIndex => &["reads_are_fresh", "linearizable"],

@@ -10,6 +10,7 @@ use crate::{
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.repeaters = 5;
+    plan.crowd.deduplicators = 1;
     plan.crowd.producers = 1;
     plan.crowd.pause_ms_max = 150;
     plan.set("snapshot-log-bytes", rng.random_range(8..24) * 1024);

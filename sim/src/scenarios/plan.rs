@@ -77,6 +77,7 @@ impl Plan {
                 timed: 0,
                 collections: 0,
                 leaseholders: 0,
+                deduplicators: 0,
                 restorers: 0,
                 configurers: 0,
                 plain: false,

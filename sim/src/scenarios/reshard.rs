@@ -39,7 +39,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         0 => crowd.surface = 2,
         1 => crowd.collections = 2,
         2 => crowd.timed = 2,
-        3 => crowd.scratchers = 1,
+        3 => (crowd.scratchers, crowd.deduplicators) = (1, 1),
         _ => crowd.takers = 1,
     }
     if script.chance(0.4) {

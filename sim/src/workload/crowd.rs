@@ -37,6 +37,9 @@ pub(crate) struct Crowd {
     /// SET NX PX, SET IFEQ and DELEX IFEQ, as locks do.
     #[serde(default)]
     pub(crate) leaseholders: usize,
+    /// XADD with IDMP and a short duration, on a key of its own. At most one.
+    #[serde(default)]
+    pub(crate) deduplicators: usize,
     /// WEIR LOAD, on keys of its own. At most one.
     #[serde(default)]
     pub(crate) restorers: usize,

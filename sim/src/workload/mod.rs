@@ -8,6 +8,7 @@ pub(crate) mod collections;
 mod configurer;
 mod consumer;
 mod crowd;
+mod deduplicator;
 mod leaseholder;
 mod overwriter;
 mod prober;
@@ -186,6 +187,9 @@ impl Stage {
         }
         for _ in 0..crowd.leaseholders {
             workers.push(spawn_local(leaseholder::run(worker())));
+        }
+        if crowd.deduplicators > 0 {
+            workers.push(spawn_local(deduplicator::run(worker())));
         }
         if crowd.restorers > 0 {
             workers.push(spawn_local(restorer::run(worker())));

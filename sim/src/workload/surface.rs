@@ -25,7 +25,7 @@ pub(super) async fn run(me: Worker, mix: Mix) {
     while member.me.again().await {
         let key = member.me.client.rng().random_range(0..member.me.stage.surface.len());
         let unit = member.me.stage.surface[key].clone();
-        match member.me.client.rng().random_range(0..12u32) {
+        match member.me.client.rng().random_range(0..13u32) {
             0..5 if mix == Mix::Transactions => member.transact(key, &unit).await,
             5..7 if mix == Mix::Transactions => member.swap(key, &unit).await,
             11 => member.exec(key, &unit, Asked::Look).await,
@@ -84,6 +84,8 @@ impl Member {
                 Asked::GiveBack { group, back, id }
             }
             8 | 9 => Asked::Delete { refs, id },
+            12 if rng.random_bool(0.7) => Asked::AddToField(rng.random_range(1..200)),
+            12 => Asked::CountBits,
             _ => Asked::AckDelete { group, refs, id },
         }
     }
@@ -178,6 +180,10 @@ fn counter_of(unit: &str) -> String {
     format!("{{{unit}}}n")
 }
 
+fn bitmap_of(unit: &str) -> String {
+    format!("{{{unit}}}b")
+}
+
 fn refs_word(refs: Refs) -> &'static str {
     match refs {
         Refs::Keep => "KEEPREF",
@@ -221,6 +227,10 @@ fn command(unit: &str, asked: &Asked) -> Vec<String> {
             words(&["XNACK", &stream, GROUPS[*group], mode, "IDS", "1", &entry(id)])
         }
         Asked::Pending { group } => words(&["XPENDING", &stream, GROUPS[*group], "-", "+", "1000"]),
+        Asked::AddToField(by) => {
+            words(&["BITFIELD", &bitmap_of(unit), "INCRBY", "u8", "13", &by.to_string()])
+        }
+        Asked::CountBits => words(&["BITCOUNT", &bitmap_of(unit)]),
         Asked::Both(_) | Asked::Look | Asked::Swap { .. } => unreachable!("these are transactions"),
     }
 }
@@ -257,11 +267,13 @@ fn read(asked: &Asked, reply: &Value) -> Option<Told> {
             let Value::Array(rows) = stream.get(1)? else { return None };
             Told::Entries(rows.iter().map(entry).collect::<Option<_>>()?)
         }
-        (Asked::Delete { .. } | Asked::AckDelete { .. }, Value::Array(each)) => {
+        (Asked::Delete { .. } | Asked::AckDelete { .. } | Asked::AddToField(_), Value::Array(each)) => {
             let [Value::Int(count)] = each.as_slice() else { return None };
             Told::Count(*count)
         }
-        (Asked::Ack { .. } | Asked::GiveBack { .. }, Value::Int(count)) => Told::Count(*count),
+        (Asked::Ack { .. } | Asked::GiveBack { .. } | Asked::CountBits, Value::Int(count)) => {
+            Told::Count(*count)
+        }
         (Asked::Pending { .. }, Value::Array(rows)) => {
             Told::Pending(rows.iter().map(pending).collect::<Option<_>>()?)
         }

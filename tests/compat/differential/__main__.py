@@ -283,7 +283,7 @@ def bad_input_examples(ours, theirs, version, valkey):
     without = set()
     for row in ours.call("COMMAND")[1]:
         name, categories = row[1][0][1].decode(), str(row[1][6])
-        if any(family in categories for family in ("@stream", "@string", "@set", "@sortedset", "@list", "@hash", "@keyspace")) and name not in named:
+        if any(family in categories for family in ("@stream", "@string", "@bitmap", "@set", "@sortedset", "@list", "@hash", "@keyspace")) and name not in named:
             # A pop might wait for ever.
             if "@blocking" not in categories or "@stream" in categories:
                 without.add(name)

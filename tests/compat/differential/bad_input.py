@@ -19,7 +19,7 @@ STRINGS, STREAM = ("{d}t", "{d}n"), "{d}s"
 # Words that an older server does not know; of SCAN, how it reads its cursor.
 SINCE = {"HSCAN": (8, 10), "ZSCAN": (8, 10), "FIELDS": (8, 10), "AGGREGATE": (8, 8), "WITHSCORE": (7, 2),
          # Older servers take the lowest of all numbers.
-         "LPOS": (8, 0), "LREM": (8, 0),
+         "BITCOUNT": (8, 0), "BITPOS": (8, 0), "LPOS": (8, 0), "LREM": (8, 0),
          "SSCAN": (8, 10), "SORT": (8, 10), "SORT_RO": (8, 10), "SCAN": (8, 10), "KEEPREF": (8, 2), "DELREF": (8, 2), "ACKED": (8, 2), "IFEQ": (8, 4), "IFNE": (8, 4), "IFDEQ": (8, 4),
          "IFDNE": (8, 4), "CLAIM": (8, 4), "IDMP": (8, 6),
          "IDMPAUTO": (8, 6), "MAXCOUNT": (8, 10), "MAXSIZE": (8, 10)}

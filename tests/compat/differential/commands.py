@@ -1,12 +1,13 @@
 """Random commands over a few keys of one slot, so that they meet; some of them wrong."""
 
+import bits
 import hashes
 import lists
 import sets
 import sorted_sets
 import sorts
 
-FAMILIES = {"hashes": hashes, "sets": sets, "sorted-sets": sorted_sets, "lists": lists, "sorts": sorts}
+FAMILIES = {"hashes": hashes, "sets": sets, "sorted-sets": sorted_sets, "lists": lists, "sorts": sorts, "bits": bits}
 KEYS = [f"{{d}}s{n}" for n in range(5)] + [f"{{d}}t{n}" for n in range(3)]
 AUTO = KEYS[4]
 STRINGS = [f"{{d}}t{n}" for n in range(4)]

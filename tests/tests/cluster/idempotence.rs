@@ -3,7 +3,7 @@
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::{key_led_by, start};
+use weir_harness::testing::{key_led_by, start, wait_for};
 
 const WITHIN: Duration = Duration::from_secs(20);
 
@@ -46,4 +46,25 @@ async fn a_retry_gets_the_first_id_from_the_next_leader_and_from_restarted_nodes
     insist(&mut client, &key, "XADD KEY IDMP producer 20 * n 20").await;
     assert_ne!(insist(&mut client, &key, "XADD KEY IDMP producer 0 * n again").await, first[0]);
     assert_eq!(insist(&mut client, &key, "XADD KEY IDMP producer 2 * n again").await, first[2]);
+}
+
+#[tokio::test]
+async fn the_next_leader_frees_the_expired_records_of_an_idle_stream() {
+    let mut cluster = start(3, "").await;
+    let key = key_led_by(&cluster, 0).await;
+    let mut client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
+    insist(&mut client, &key, "XADD KEY * n first").await;
+    insist(&mut client, &key, "XCFGSET KEY IDMP-DURATION 1").await;
+    // More than one log entry frees.
+    let add = "for n = 1, 2500 do redis.call('XADD', KEYS[1], 'IDMP', n, 'i', '*', 'f', 'v') end \
+               return redis.call('XINFO', 'STREAM', KEYS[1])";
+    let info = client.insist(&key, &["EVAL", add, "1", &key], WITHIN).await.expect("a reply");
+    assert!(show(&info).contains("pids-tracked, 2500, iids-tracked, 2500"), "{}", show(&info));
+    cluster.kill(0).await.expect("killed");
+    let mut client = ClusterClient::new(&[cluster.address(1), cluster.address(2)], Duration::from_secs(6));
+    wait_for("the records are freed", async || {
+        let info = insist(&mut client, &key, "XINFO STREAM KEY").await;
+        info.contains("pids-tracked, 0, iids-tracked, 0").then_some(())
+    })
+    .await;
 }

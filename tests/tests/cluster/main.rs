@@ -1,6 +1,7 @@
 //! Real processes, driven as their users and operators drive them. One program, so that it is linked once.
 
 mod backup;
+mod bits;
 mod claims;
 mod client_basics;
 mod client_examples;

@@ -4,8 +4,8 @@ use super::user::{KeyPattern, Selector, User};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use weir_command::facts;
 use weir_command::table::{self, KeyUse, Keys, NO_AUTH, Row};
+use weir_command::{Request, facts};
 use weir_stream::glob;
 
 /// A user whose rules were worked out. Never changes: a change of the user makes a new one.
@@ -241,6 +241,8 @@ pub fn need(row: &Row, args: &[Bytes], ordinal: usize) -> Need {
     let mut need = Need { read: has("access"), write: has("insert") || has("update") || has("delete") };
     if row.name == "set" {
         need.read = args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"GET"));
+    } else if row.name == "bitfield" {
+        need.write = !matches!(table::parse(args), Ok((_, Request::Read(..))));
     } else if has("variable_flags") {
         need.read = true;
     }

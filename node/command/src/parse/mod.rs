@@ -4,6 +4,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod backup;
+pub(crate) mod bits;
 pub(crate) mod client;
 pub(crate) mod combinations;
 pub(crate) mod connection;

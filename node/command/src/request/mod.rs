@@ -40,6 +40,15 @@ pub enum Request {
 pub struct Block(pub Option<Duration>);
 
 impl Request {
+    /// The newest addition to the log format that it uses. A script's commands are checked as it runs them.
+    pub fn format(&self) -> weir_stream::Format {
+        match self {
+            Request::Write(command, _) => command.format(),
+            Request::Read(query, _) => query.format(),
+            Request::Script(_) | Request::Control(_) | Request::Ready(_) => weir_stream::Format::First,
+        }
+    }
+
     pub(crate) fn write(command: Command) -> Request {
         Request::Write(command, None)
     }

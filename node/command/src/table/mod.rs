@@ -4,6 +4,7 @@
 //! Subcommands are rows of their own, named `xgroup|create`.
 
 mod acl;
+mod bits;
 mod connections;
 mod hashes;
 pub mod introspect;
@@ -388,6 +389,7 @@ static SORTED: LazyLock<Vec<&'static Row>> = LazyLock::new(|| {
     let families = [
         streams::ROWS,
         keys::ROWS,
+        bits::ROWS,
         hashes::ROWS,
         sets::ROWS,
         sorted_sets::ROWS,

@@ -113,7 +113,8 @@ fn every_command_on_keys_has_an_example_of_bad_input() {
         // A pop might wait for ever.
         let exempt = ["migrate", "flushall", "flushdb", "wait", "waitaof"].contains(&row.name)
             || row.is(table::BLOCKING) && row.group != "stream";
-        let has_keys = ["stream", "string", "hash", "set", "sorted-set", "list", "generic", "transactions"];
+        let has_keys =
+            ["stream", "string", "bitmap", "hash", "set", "sorted-set", "list", "generic", "transactions"];
         if has_keys.contains(&row.group) && !exempt {
             assert!(named.iter().any(|name| name == row.name), "{}", row.name);
         }

@@ -38,11 +38,10 @@ const FAMILIES: [(&str, &str); 18] = [
 ];
 
 /// Why Weir lacks a command or what to use instead, by its name or that of what holds it, or by its family.
-const ABSENT: [(&str, &str); 25] = [
+const ABSENT: [(&str, &str); 24] = [
     ("array", "use a list, or a string with SETRANGE and GETRANGE"),
     ("backup", "there is no cluster backup; DUMP exports individual keys"),
     ("bgrewriteaof", "the log is truncated after each snapshot"),
-    ("bitmap", "use a set of numbers"),
     ("client|no-evict", "there is no client eviction"),
     ("client|no-touch", "access times are not tracked"),
     ("cluster", "use CLUSTER SHARDS and `/metrics`"),

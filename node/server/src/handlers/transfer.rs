@@ -34,6 +34,7 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
         }
     };
     let command = Command::Transfer(transfer);
+    node.topology.map().level().require_format(command.format()).map_err(|why| format!("ERR {why}"))?;
     if command_grows(&command) && node.shards.out_of_memory(&node.settings) {
         return Err(OUT_OF_MEMORY.to_owned());
     }

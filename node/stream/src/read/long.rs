@@ -6,7 +6,7 @@ use crate::list::List;
 use crate::machine::Machine;
 use crate::stream::{EntryStore, Stream};
 use crate::{
-    EntryId, HashQuery, Key, ListQuery, PendingRange, Query, ReadId, SetQuery, SortedSetQuery, Span,
+    BitQuery, EntryId, HashQuery, Key, ListQuery, PendingRange, Query, ReadId, SetQuery, SortedSetQuery, Span,
 };
 
 /// Going through more than this takes a millisecond or so.
@@ -68,6 +68,7 @@ impl Machine {
                 names.len() as u64
             }
             Query::Sort { key, sort } => self.value_steps(key).saturating_mul(1 + sort.get.len() as u64),
+            Query::Bits { query: BitQuery::Fields(fields), .. } => fields.len() as u64,
             Query::WithSlots(query) => self.steps(query),
             query if looks_at_places(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),
@@ -103,6 +104,7 @@ fn looks_at_places(query: &Query) -> bool {
         | Query::Get { .. }
         | Query::GetMany { .. }
         | Query::GetRange { .. }
+        | Query::Bits { query: BitQuery::Get { .. }, .. }
         | Query::Strlen { .. }
         | Query::Exists { .. }
         | Query::Versions { .. }

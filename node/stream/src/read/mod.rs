@@ -1,5 +1,6 @@
 //! The query half of each command, one file a command.
 
+mod bits;
 mod encoding;
 pub(crate) mod hashes;
 mod keys;

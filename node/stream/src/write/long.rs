@@ -43,6 +43,10 @@ impl Machine {
             Command::EditString { edit: StringEdit::SetRange { offset, .. }, .. } => {
                 whole().max(offset / STEP_BYTES)
             }
+            // The string is copied if a snapshot or a reply shares it.
+            Command::EditBits { edit, .. } => {
+                whole().max(edit.padded_len() / STEP_BYTES).max(edit.weight() as u64 / MEMBER_BYTES)
+            }
             Command::Xtrim { .. } => whole() / BLOCK,
             Command::WithRefs { command, .. } => self.write_steps(command).saturating_mul(BLOCK),
             Command::EditList { edit, .. } => match edit {

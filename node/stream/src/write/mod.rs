@@ -1,8 +1,10 @@
 //! The apply half of each command, one file a command.
 
+mod bits;
 mod copy;
 mod exec;
 pub(crate) mod expire;
+mod expire_records;
 mod flush;
 mod hashes;
 mod increments;

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Longest string, as in Redis.
-const STRING_MAX: u64 = 512 << 20;
+pub(super) const STRING_MAX: u64 = 512 << 20;
 
 impl Machine {
     /// The string at `key`.

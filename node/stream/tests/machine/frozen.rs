@@ -20,7 +20,12 @@ frozen! {
     Command: Xadd Xdel Xtrim Xsetid Xgroup Xreadgroup Xack Xclaim Xautoclaim Del Set Rename Expire Persist
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
-        EditSortedSet EditList Sort SetManyIf Script Retain Transfer;
+        EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords;
+    BitEdit: Set Fields Combine;
+    BitQuery: Get Count Position Fields;
+    FieldAction: Get Set Increment;
+    Overflow: Wrap Saturate Fail;
+    BitOperation: And Or Xor Not Diff Diff1 AndOr One;
     StringEdit: Append SetRange Increment GetDelete GetExpire DeleteIf IncrementFloat IncrementWithin;
     Increment: Int Float;
     KeepUntil: Forever Deadline;
@@ -39,7 +44,8 @@ frozen! {
     ExpireCondition: Always IfNone IfSome IfLater IfSooner IfSomeAndSooner;
     Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
         CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
-        RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots;
+        RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots
+        Bits;
     CommonPart: Text Length Places;
     ReadId: After Last LastEntry;
     HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist

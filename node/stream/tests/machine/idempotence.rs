@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use weir_stream::*;
 
-fn once(stream: &str, producer: &str, iid: &str) -> Command {
+pub(crate) fn once(stream: &str, producer: &str, iid: &str) -> Command {
     once_trimmed(stream, producer, iid, None)
 }
 
@@ -15,7 +15,7 @@ fn once_trimmed(stream: &str, producer: &str, iid: &str, trim: Option<Trim>) -> 
     Command::Xadd(Xadd { key: key(stream), no_mkstream: false, trim, id, fields: words("f v") })
 }
 
-fn xcfgset(stream: &str, duration_s: Option<u32>, maxsize: Option<u32>) -> Command {
+pub(crate) fn xcfgset(stream: &str, duration_s: Option<u32>, maxsize: Option<u32>) -> Command {
     Command::Xcfgset { key: key(stream), duration_s, maxsize }
 }
 
@@ -25,7 +25,7 @@ fn record(stream: &str, producer: &str, iid: &str, entry: &str) -> Command {
 }
 
 /// pids tracked, iids tracked, iids added, duplicates.
-fn tracked(shard: &Shard, stream: &str) -> [String; 4] {
+pub(crate) fn tracked(shard: &Shard, stream: &str) -> [String; 4] {
     let info = shard.ask(Query::XinfoStream { key: key(stream), full: None });
     ["pids-tracked=", "iids-tracked=", "iids-added=", "iids-duplicates="].map(|name| {
         let (_, rest) = info.split_once(name).expect(name);

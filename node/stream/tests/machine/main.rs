@@ -1,5 +1,6 @@
 //! What the machine promises, asked from outside: commands in, replies and effects out.
 
+mod bits;
 mod claims;
 mod collections;
 mod dump;
@@ -15,6 +16,7 @@ mod lists;
 mod long;
 mod model;
 mod random;
+mod record_expiry;
 mod refs;
 mod replicas;
 mod reply_limits;

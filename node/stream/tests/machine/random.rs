@@ -345,6 +345,10 @@ pub(crate) fn any_command() -> impl Strategy<Value = Command> {
             let value = load_dump(RESTORED).expect("a payload");
             Command::Restore { key, value, ends, replace }
         }),
+        1 => (any_key(), 0..20_000u32, any::<bool>()).prop_map(|(key, offset, bit)| {
+            Command::EditBits { keys: vec![key], edit: BitEdit::Set { offset, bit } }
+        }),
+        1 => (1..9u32).prop_map(|limit| Command::ExpireRecords { limit }),
         8 => any_list_edit(),
         2 => (any_key(), any_edit()).prop_map(|(key, edit)| Command::EditString { key, edit }),
         3 => (any_key(), any_hash_edit()).prop_map(|(key, edit)| Command::EditHash { key, edit }),

@@ -243,7 +243,7 @@ async fn a_write_that_cannot_be_carried_stops_the_import() {
     let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
     let url = format!("{} --replace", redis.url());
     for (writes, cause) in [
-        ("SETBIT bits 7 1", "`SETBIT bits`: Weir does not have this command"),
+        ("PFADD visitors a", "`PFADD visitors`: Weir does not have this command"),
         ("SET a 1\nRENAME a b", "different shards"),
         ("SELECT 1\nSET elsewhere v\nSELECT 0", "--skip-unsupported"),
     ] {

@@ -205,6 +205,7 @@ impl Connection {
             },
         };
         self.may_name(row, &args, &request)?;
+        self.check_level(&request)?;
         let bytes = match &request {
             Request::Write(command, _) => imports::size(command).max(bytes),
             _ => bytes,
@@ -257,7 +258,7 @@ impl Connection {
     ) -> Result<(), Reply> {
         let parsed = self.parse(row, &args);
         if let Ok(request) = &parsed
-            && let Err(refused) = self.may_name(row, &args, request)
+            && let Err(refused) = self.may_name(row, &args, request).and_then(|()| self.check_level(request))
         {
             if let Some(transaction) = &mut self.session.transaction {
                 transaction.broken = true;

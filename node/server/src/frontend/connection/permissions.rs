@@ -10,7 +10,7 @@ use weir_cluster::acl::log::{Event, Reason};
 use weir_command::table::{NO_AUTH, Row};
 use weir_command::{Control, Refused, Request, error};
 use weir_shard::Unblock;
-use weir_stream::Reply;
+use weir_stream::{Format, Reply};
 
 impl Connection {
     /// Whether the user may run this call.
@@ -50,6 +50,20 @@ impl Connection {
         match named_were_checked {
             true => Ok(()),
             false => Err(self.no_permission(Denied::Key(0), row, args).into()),
+        }
+    }
+
+    /// Refuses a request that some node of the cluster might be unable to read.
+    pub(super) fn check_level(&self, request: &Request) -> Result<(), Reply> {
+        match request.format() {
+            Format::First => Ok(()),
+            format => self
+                .node
+                .topology
+                .map()
+                .level()
+                .require_format(format)
+                .map_err(|why| error(format!("ERR {why}"))),
         }
     }
 

@@ -1,0 +1,135 @@
+//! Which addition to the log format a command or query needs.
+//!
+//! The matches are exhaustive, so a new variant does not compile until it is listed here. A node checks the result
+//! against the cluster's format level before it proposes or forwards anything.
+
+use crate::transfer::{LoadStep, Transfer};
+use crate::{Command, Op, Query};
+
+/// The additions to the log format, oldest first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    /// The commands of release 0.1.0. Level 1.
+    #[default]
+    First,
+    /// Slot migrations and loads. Level 3.
+    Transfers,
+    /// The bit commands. Level 4.
+    Bits,
+    /// Background expiry of deduplication records. Level 4.
+    RecordExpiry,
+}
+
+/// The newest of `formats`.
+pub(crate) fn newest(formats: impl Iterator<Item = Format>) -> Format {
+    formats.max().unwrap_or_default()
+}
+
+impl Command {
+    /// The newest addition that it or a command within it uses.
+    pub fn format(&self) -> Format {
+        match self {
+            Command::Exec(ops) | Command::ExecWatched { ops, .. } | Command::Script { ops, .. } => {
+                newest(ops.iter().map(Op::format))
+            }
+            Command::WithRefs { command, .. } => command.format(),
+            Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
+                newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
+            }
+            Command::Transfer(_) => Format::Transfers,
+            Command::EditBits { .. } => Format::Bits,
+            Command::ExpireRecords { .. } => Format::RecordExpiry,
+            Command::Xadd(_)
+            | Command::Xdel { .. }
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(_)
+            | Command::Xack { .. }
+            | Command::Xclaim(_)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(_)
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(_)
+            | Command::Flush
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::Xdelex { .. }
+            | Command::Xackdel { .. }
+            | Command::Xnack(_)
+            | Command::XreadgroupWithin { .. }
+            | Command::Copy { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::Restore { .. }
+            | Command::EditHash { .. }
+            | Command::EditSet { .. }
+            | Command::EditSortedSet { .. }
+            | Command::EditList { .. }
+            | Command::Sort { .. }
+            | Command::SetManyIf(_)
+            | Command::Retain { .. } => Format::First,
+        }
+    }
+}
+
+impl Query {
+    /// The newest addition that it uses. Queries are logged inside transactions, and forwarded between nodes.
+    pub fn format(&self) -> Format {
+        match self {
+            Query::Draw { query, .. } => query.format(),
+            Query::WithSlots(query) => query.format().max(Format::Transfers),
+            Query::OwnedSlots => Format::Transfers,
+            Query::Bits { .. } => Format::Bits,
+            Query::Xlen { .. }
+            | Query::Xrange { .. }
+            | Query::Xread { .. }
+            | Query::Xpending { .. }
+            | Query::XinfoStream { .. }
+            | Query::XinfoGroups { .. }
+            | Query::XinfoConsumers { .. }
+            | Query::Get { .. }
+            | Query::Exists { .. }
+            | Query::Type { .. }
+            | Query::Ttl { .. }
+            | Query::Dump { .. }
+            | Query::CountKeysInSlot { .. }
+            | Query::GetKeysInSlot { .. }
+            | Query::KeyCount
+            | Query::XreadWithin { .. }
+            | Query::Versions { .. }
+            | Query::GetMany { .. }
+            | Query::Strlen { .. }
+            | Query::GetRange { .. }
+            | Query::Encoding { .. }
+            | Query::RefCount { .. }
+            | Query::MemoryUsage { .. }
+            | Query::Scan { .. }
+            | Query::HaveGroup { .. }
+            | Query::Digest { .. }
+            | Query::Hash { .. }
+            | Query::Sets { .. }
+            | Query::SortedSets { .. }
+            | Query::List { .. }
+            | Query::Sort { .. }
+            | Query::Lcs { .. } => Format::First,
+        }
+    }
+}
+
+impl Op {
+    /// The newest addition that it uses.
+    pub fn format(&self) -> Format {
+        match self {
+            Op::Command(command) => command.format(),
+            Op::Query(query) => query.format(),
+            Op::Answer(_) => Format::First,
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! SETBIT, BITFIELD and BITOP.
+
+use super::strings::STRING_MAX;
+use crate::item::Value;
+use crate::machine::{Machine, int};
+use crate::unit::Unit;
+use crate::{BitEdit, BitField, BitOperation, EventClass, FieldAction, Key, Overflow, Refusal, Reply, bits};
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::iter::repeat_n;
+
+/// The most spare capacity of a growing string. It keeps ascending offsets from reallocating on every write.
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
+/// A string and the bytes that a command has changed in it so far.
+struct Draft<'a> {
+    string: &'a [u8],
+    changed: BTreeMap<usize, u8>,
+    /// Whether a write did not fail with OVERFLOW FAIL.
+    written: bool,
+}
+
+impl Draft<'_> {
+    fn byte_at(&self, at: usize) -> u8 {
+        self.changed.get(&at).or(self.string.get(at)).copied().unwrap_or(0)
+    }
+
+    fn run(&mut self, field: BitField, action: FieldAction) -> Reply {
+        let old = field.read(|at| self.byte_at(at));
+        let new = match action {
+            FieldAction::Get => return Reply::Int(old),
+            FieldAction::Set(value, overflow) if field.signed => field.fit(value.into(), overflow),
+            // As in Redis, a negative value is too large for an unsigned field, not too small.
+            FieldAction::Set(value, overflow) => field.fit(value.cast_unsigned().into(), overflow),
+            FieldAction::Increment(by, overflow) => field.fit(i128::from(old) + i128::from(by), overflow),
+        };
+        let Some(new) = new else { return Reply::NilBulk };
+        self.written = true;
+        if new != old {
+            let bytes = field.write(new, &|at| self.byte_at(at));
+            self.changed.extend(bytes);
+        }
+        Reply::Int(if matches!(action, FieldAction::Set(..)) { old } else { new })
+    }
+}
+
+impl Machine {
+    pub(crate) fn edit_bits(
+        &mut self,
+        unit: &mut Unit,
+        keys: &[Key],
+        edit: &BitEdit,
+    ) -> Result<Reply, Refusal> {
+        let (key, sources) = keys.split_first().ok_or_else(|| Refusal::wrong_arity("bitop"))?;
+        match edit {
+            BitEdit::Set { offset, bit } => self.write_fields(unit, key, edit.padded_len(), |draft| {
+                draft.run(BitField::bit(*offset), FieldAction::Set((*bit).into(), Overflow::Wrap))
+            }),
+            BitEdit::Fields(fields) => self.write_fields(unit, key, edit.padded_len(), |draft| {
+                Reply::Array(fields.iter().map(|(field, action)| draft.run(*field, *action)).collect())
+            }),
+            BitEdit::Combine(operation) => self.combine_bits(unit, *operation, key, sources),
+        }
+    }
+
+    /// Pads the string to `len` bytes and applies `write`. A write that changes nothing keeps the key's version.
+    fn write_fields(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        len: u64,
+        write: impl FnOnce(&mut Draft<'_>) -> Reply,
+    ) -> Result<Reply, Refusal> {
+        let string = self.string(key)?.unwrap_or_default();
+        if len > STRING_MAX {
+            return Err(Refusal::string_too_long());
+        }
+        let mut draft = Draft { string, changed: BTreeMap::new(), written: false };
+        let reply = write(&mut draft);
+        let Draft { changed, written, .. } = draft;
+        if len as usize > string.len() || !changed.is_empty() {
+            self.patch_string(key, len as usize, changed);
+            if written {
+                unit.event(EventClass::String, "setbit", key);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Changes the string in place, unless a snapshot, a script or a reply still refers to it.
+    fn patch_string(&mut self, key: &Key, len: usize, changed: BTreeMap<usize, u8>) {
+        let item = self.keyspace.remove(key);
+        let deadline_ms = item.as_ref().and_then(|item| item.deadline_ms());
+        let mut string = match item.map(|item| item.into_value()) {
+            Some(Value::String(string)) => Vec::from(string),
+            _ => vec![0; len],
+        };
+        if len > string.capacity() {
+            string.reserve_exact(len - string.len() + (len / 8).min(SPARE_BYTES_MAX));
+        }
+        string.resize(len.max(string.len()), 0);
+        changed.into_iter().for_each(|(at, byte)| string[at] = byte);
+        self.keyspace.put(key, Value::String(string.into()), deadline_ms);
+    }
+
+    fn combine_bits(
+        &mut self,
+        unit: &mut Unit,
+        operation: BitOperation,
+        destination: &Key,
+        sources: &[Key],
+    ) -> Result<Reply, Refusal> {
+        let (first, others) = sources.split_first().ok_or_else(|| Refusal::wrong_arity("bitop"))?;
+        let mut occurrences = BTreeMap::<&Key, usize>::new();
+        others.iter().for_each(|key| *occurrences.entry(key).or_default() += 1);
+        let mut strings = Vec::new();
+        for (key, count) in occurrences {
+            // Beyond two occurrences only the parity matters, so the work is bounded by the data.
+            strings.extend(repeat_n(self.string(key)?.unwrap_or_default(), count.min(2 + count % 2)));
+        }
+        let result = bits::combine(operation, self.string(first)?.unwrap_or_default(), &strings);
+        let len = result.len() as u64;
+        if result.is_empty() {
+            self.delete_key(unit, destination);
+        } else {
+            if let Some(old) = self.keyspace.put(destination, Value::String(result.into()), None) {
+                unit.removed(destination, old);
+            }
+            unit.event(EventClass::String, "set", destination);
+        }
+        Ok(int(len))
+    }
+}
