@@ -2,7 +2,8 @@
 //! assume of it. Recorded from a server, by name, subcommands as `container|sub`, so that rules about commands which Weir
 //! lacks are understood too.
 //!
-//! Each line of the file: name, categories, for each key specification its flags, the first version, the family, and tips.
+//! Each line of the file: name, categories, for each key specification its flags, the first version, the family, tips, and
+//! the flags of the command.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -64,6 +65,8 @@ pub struct Fact {
     pub group: &'static str,
     /// Which nodes to ask, and how to put their answers together.
     pub tips: Vec<&'static str>,
+    /// As COMMAND INFO shows them.
+    pub flags: Vec<&'static str>,
 }
 
 static FACTS: LazyLock<BTreeMap<&'static str, Fact>> = LazyLock::new(|| {
@@ -77,7 +80,17 @@ static FACTS: LazyLock<BTreeMap<&'static str, Fact>> = LazyLock::new(|| {
         let keys = columns.next().unwrap_or_default().split(';').filter(|keys| !keys.is_empty());
         let keys = keys.map(words).collect();
         let mut more = || columns.next().unwrap_or_default();
-        (name, Fact { categories, keys, since: more(), group: more(), tips: words(more()) })
+        (
+            name,
+            Fact {
+                categories,
+                keys,
+                since: more(),
+                group: more(),
+                tips: words(more()),
+                flags: words(more()),
+            },
+        )
     };
     RECORDED.lines().map(line).collect()
 });
@@ -115,6 +128,19 @@ pub const REDIS_VERSION: &str = "8.10.0";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_flags_that_weir_acts_on_are_those_of_redis() {
+        use crate::table::{ADMIN, DENYOOM, FLAG_NAMES, NOSCRIPT, READONLY, WRITE, rows};
+        for row in rows().iter().flat_map(|row| row.subs.iter().chain([*row])) {
+            let Some(fact) = of(row.name) else { continue };
+            for (flag, name) in FLAG_NAMES {
+                if flag & (WRITE | READONLY | DENYOOM | ADMIN | NOSCRIPT) != 0 {
+                    assert_eq!(row.is(flag), fact.flags.contains(&name), "{name} of {}", row.name);
+                }
+            }
+        }
+    }
 
     #[test]
     fn every_recorded_category_is_known_and_names_are_in_order() {

@@ -170,7 +170,7 @@ impl Argument {
             .filter_map(|(set, name)| set.then_some(Reply::Simple(name)))
             .collect();
         if !flags.is_empty() {
-            map.push((bulk("flags"), Reply::Array(flags)));
+            map.push((bulk("flags"), Reply::Set(flags)));
         }
         if let Some(inner) = inner {
             map.push((bulk("arguments"), Reply::Array(inner.iter().map(Argument::reply).collect())));

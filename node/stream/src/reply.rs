@@ -65,6 +65,11 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// Text for people, such as that of INFO: a verbatim string in RESP3.
+    pub fn text(text: impl Into<Bytes>) -> Reply {
+        Reply::Verbatim(Bytes::from_static(b"txt"), text.into())
+    }
+
     /// Makes its stream entries reference-counted, so that cloning or sending the reply need not copy them.
     pub fn share(&mut self) {
         match self {

@@ -113,7 +113,7 @@ pub(crate) fn memory_purge(_: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn memory_malloc_stats(_: &[Bytes]) -> Parsed {
-    Ok(Request::Ready(Reply::Bulk(Bytes::from_static(b"Stats not supported for the current allocator"))))
+    Ok(Request::Ready(Reply::text("Stats not supported for the current allocator")))
 }
 
 pub(crate) fn lastsave(_: &[Bytes]) -> Parsed {

@@ -249,15 +249,16 @@ fn pop(args: &[Bytes], end: ScoreEnd) -> Parsed {
 // What depends on chance or on a cursor.
 
 pub(crate) fn zrandmember(args: &[Bytes]) -> Parsed {
-    let count = args.get(2).map(|count| draws(count)).transpose()?;
+    let count = args.get(2).map(|count| int(count)).transpose()?;
     let with_scores = match args.get(3..) {
         None | Some([]) => false,
         Some([option]) if is(option, "WITHSCORES") => true,
-        Some(_) => return Err(Refused::from(SYNTAX)),
+        Some(_) => return draws(&args[2]).and(Err(Refused::from(SYNTAX))),
     };
-    if with_scores && count.is_some_and(|count| count > i64::MAX / 2) {
+    if with_scores && count.is_some_and(|count| count != i64::MIN && count.abs() > i64::MAX / 2) {
         return Err(Refused::from("ERR value is out of range"));
     }
+    let count = args.get(2).map(|count| draws(count)).transpose()?;
     query(args, SortedSetQuery::Draw { count, with_scores })
 }
 

@@ -20,7 +20,7 @@ fn bulk(text: &str) -> Reply {
 }
 
 fn words(words: impl IntoIterator<Item = &'static str>) -> Reply {
-    Reply::Array(words.into_iter().map(Reply::Simple).collect())
+    Reply::Set(words.into_iter().map(Reply::Simple).collect())
 }
 
 /// COMMAND.
@@ -59,7 +59,7 @@ pub(super) fn list(args: &[Bytes]) -> Parsed<Reply> {
         Reply::Array(names)
     };
     match args {
-        [] => Ok(Reply::Array(table::rows().iter().map(|row| bulk(row.name)).collect())),
+        [] => Ok(names(&|_| true)),
         [filter, by, what] if is(filter, "FILTERBY") => match by {
             _ if is(by, "MODULE") => Ok(Reply::Array(Vec::new())),
             _ if is(by, "ACLCAT") => {
@@ -139,15 +139,26 @@ fn describe(row: &'static Row) -> Reply {
     Reply::Array(vec![
         bulk(row.name),
         Reply::Int(i64::from(row.arity)),
-        words(FLAG_NAMES.iter().filter(|(flag, _)| row.is(*flag)).map(|(_, name)| *name)),
+        flags(row),
         Reply::Int(first),
         Reply::Int(last),
         Reply::Int(step),
         words(row.categories()),
-        Reply::Array(tips(row).iter().map(|tip| bulk(tip)).collect()),
-        Reply::Array(key_specifications(row)),
-        Reply::Array(row.subs.iter().map(describe).collect()),
+        Reply::Set(tips(row).iter().map(|tip| bulk(tip)).collect()),
+        Reply::Set(key_specifications(row)),
+        match row.subs {
+            [] => Reply::Set(Vec::new()),
+            subs => Reply::Array(subs.iter().map(describe).collect()),
+        },
     ])
+}
+
+/// The flags that Redis shows, or for Weir's own commands those of the table.
+fn flags(row: &Row) -> Reply {
+    match facts::of(row.name) {
+        Some(fact) => words(fact.flags.iter().copied()),
+        None => words(FLAG_NAMES.iter().filter(|(flag, _)| row.is(*flag)).map(|(_, name)| *name)),
+    }
 }
 
 /// What cluster clients may assume: whom to ask, and how to put answers together.
@@ -208,23 +219,33 @@ fn key_specifications(row: &Row) -> Vec<Reply> {
             (bulk("find_keys"), find),
         ])
     };
+    let keyword = |word: &str, start: i64| {
+        spec("keyword", vec![("keyword", bulk(word)), ("startfrom", Reply::Int(start))])
+    };
+    let recorded = facts::of(row.name).map_or(&[][..], |fact| &fact.keys);
     let (begin, find) = match row.keys {
         Keys::None => return Vec::new(),
-        // Keys of different use, each by itself.
-        Keys::Range { first, last: 2, step: 1 } if facts::of(row.name).is_some_and(|f| f.keys.len() == 2) => {
-            let keys = facts::of(row.name).into_iter().flat_map(|fact| &fact.keys).zip(first..);
-            return keys.map(|(flags, at)| whole(flags.clone(), index(at), range(0, 1, 0))).collect();
+        // The positions of the keys that patterns and STORE name cannot be described.
+        _ if matches!(row.name, "sort" | "sort_ro") => {
+            let unknown = || spec("unknown", Vec::new());
+            let others = recorded.iter().skip(1).map(|flags| whole(flags.clone(), unknown(), unknown()));
+            return std::iter::once(whole(key_flags(row), index(1), range(0, 1, 0))).chain(others).collect();
+        }
+        // The first key is used differently from the rest.
+        Keys::Range { first, last, step: 1 } if let [of_first, of_rest] = recorded => {
+            let (begin, last) = match row.name {
+                "migrate" => (keyword("KEYS", -2), -1),
+                _ => (index(first + 1), last.min(0) as i64),
+            };
+            let first = whole(of_first.clone(), index(first), range(0, 1, 0));
+            return vec![first, whole(of_rest.clone(), begin, range(last, 1, 0))];
         }
         Keys::Range { first, last, step } => {
             // Relative to the first key.
             let last = if last < 0 { last as i64 } else { last as i64 - first as i64 };
             (index(first), range(last, step as i64, 0))
         }
-        Keys::Sorted => {
-            // Where the others stand cannot be told in general.
-            let elsewhere = whole(key_flags(row), spec("unknown", Vec::new()), spec("unknown", Vec::new()));
-            return vec![whole(vec!["RO", "access"], index(1), range(0, 1, 0)), elsewhere];
-        }
+        Keys::Sorted => (index(1), range(0, 1, 0)),
         Keys::Counted { count, target } => {
             if !target {
                 return vec![whole(key_flags(row), index(count), counted(1))];
@@ -233,13 +254,7 @@ fn key_specifications(row: &Row) -> Vec<Reply> {
             return vec![target, whole(vec!["RO", "access"], index(count), counted(1))];
         }
         Keys::CountedPairs => (index(1), counted(2)),
-        Keys::Streams => {
-            let start = if row.is(table::WRITE) { 4 } else { 1 };
-            (
-                spec("keyword", vec![("keyword", bulk("STREAMS")), ("startfrom", Reply::Int(start))]),
-                range(-1, 1, 2),
-            )
-        }
+        Keys::Streams => (keyword("STREAMS", if row.is(table::WRITE) { 4 } else { 1 }), range(-1, 1, 2)),
     };
     vec![whole(key_flags(row), begin, find)]
 }

@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
         "Shows every call to this node, passwords left out, until the connection ends.",
         "",
     ),
-    plain("lastsave", 1, LOADING | STALE | FAST | ADMIN, observe::lastsave).doc(
+    plain("lastsave", 1, LOADING | STALE | FAST, observe::lastsave).doc(
         SERVER,
         "1.0.0",
         "O(1)",

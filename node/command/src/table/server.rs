@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Row] = &[
         "Describes the node, section by section.",
         "[section [section ...]]",
     ),
-    plain("role", 1, NOSCRIPT | LOADING | STALE | FAST | ADMIN, server::role).doc(
+    plain("role", 1, NOSCRIPT | LOADING | STALE | FAST, server::role).doc(
         SERVER,
         "2.8.12",
         "O(1)",
@@ -228,9 +228,9 @@ const CLUSTER_SUBS: &[Row] = &[
     cluster("cluster|myid", 2, "3.0.0", "Answers the id of this node.", ""),
     cluster("cluster|myshardid", 2, "7.2.0", "Answers the id of this node's shard.", ""),
     cluster("cluster|nodes", 2, "3.0.0", "Lists the nodes, one a line.", ""),
-    cluster("cluster|replicas", 3, "5.0.0", "Lists the replicas of a node.", "node-id"),
+    operate("cluster|replicas", 3, "5.0.0", "Lists the replicas of a node.", "node-id"),
     cluster("cluster|shards", 2, "7.0.0", "Lists the shards with their slots and nodes.", ""),
-    cluster("cluster|slaves", 3, "3.0.0", "Lists the replicas of a node.", "node-id"),
+    operate("cluster|slaves", 3, "3.0.0", "Lists the replicas of a node.", "node-id"),
     cluster(
         "cluster|slot-stats",
         -4,
@@ -263,7 +263,7 @@ const CLUSTER_SUBS: &[Row] = &[
         "subcommand argument [argument ...]",
     ),
     operate("cluster|replicate", 3, "3.0.0", REFUSED, "node-id"),
-    operate("cluster|reset", -2, "3.0.0", REFUSED, "[HARD|SOFT]"),
+    Row { flags: ADMIN | STALE | NOSCRIPT, ..operate("cluster|reset", -2, "3.0.0", REFUSED, "[HARD|SOFT]") },
     operate("cluster|set-config-epoch", 3, "3.0.0", REFUSED, "config-epoch"),
     operate("cluster|setslot", -4, "3.0.0", REFUSED, "slot state [node-id]"),
     operate("cluster|syncslots", -3, "8.4.0", REFUSED, "argument [argument ...]"),

@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Row] = &[
         "Sets the last id of a stream, and on request its counters.",
         "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
     ),
-    row("xcfgset", -2, WRITE | DENYOOM | FAST, ONE, Update, idempotence::xcfgset).doc(
+    row("xcfgset", -2, WRITE | FAST, ONE, Update, idempotence::xcfgset).doc(
         STREAM,
         "8.6.0",
         "O(1); O(N) if it makes the stream forget N idempotent ids",

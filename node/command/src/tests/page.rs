@@ -40,7 +40,7 @@ const FAMILIES: [(&str, &str); 18] = [
 /// Why Weir lacks a command or what to use instead, by its name or that of what holds it, or by its family.
 const ABSENT: [(&str, &str); 24] = [
     ("array", "use a list, or a string with SETRANGE and GETRANGE"),
-    ("backup", "there is no cluster backup; DUMP exports individual keys"),
+    ("backup", "use `weir backup`"),
     ("bgrewriteaof", "the log is truncated after each snapshot"),
     ("client|no-evict", "there is no client eviction"),
     ("client|no-touch", "access times are not tracked"),
@@ -61,7 +61,7 @@ const ABSENT: [(&str, &str); 24] = [
     ("slaveof", "replication uses Raft"),
     ("sorted-set", "use ZRANGE"),
     ("sync", "replication uses Raft"),
-    ("trimslots", "slot assignments are fixed"),
+    ("trimslots", "a migration deletes the keys that it has moved"),
     ("vector", "there is no vector type"),
 ];
 
