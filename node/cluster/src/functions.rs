@@ -5,11 +5,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What scripts may say of themselves after `flags=`, and functions with `flags`. Weir goes by [`NO_WRITES`] alone.
+/// What scripts may say of themselves after `flags=`, and functions with `flags`.
 pub const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// It writes nothing.
 pub const NO_WRITES: &str = FLAGS[0];
+
+/// It may add data although `maxmemory` is exceeded.
+pub const ALLOW_OOM: &str = FLAGS[1];
+/// It must not run on a cluster.
+pub const NO_CLUSTER: &str = FLAGS[3];
 
 /// Most bytes of the texts of all libraries.
 const BYTES_MAX: usize = 4 << 20;

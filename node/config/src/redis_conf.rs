@@ -211,6 +211,7 @@ fn meaning(name: &str, values: &[String]) -> Option<(Setting, String)> {
         },
         ("loglevel", "nothing") => ("log", "error".to_owned()),
         ("loglevel", _) => ("log", all),
+        ("lua-time-limit", _) => ("busy-reply-threshold", all),
         ("tls-replication", _) => ("tls-cluster", all),
         _ if LEFT_OUT.iter().any(|(known, _)| *known == name) => return None,
         _ => (name, all),

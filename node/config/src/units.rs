@@ -23,7 +23,7 @@ impl Unit {
         let has = |word| key.split('-').any(|part| part == word);
         match key {
             "timeout" | "tcp-keepalive" => Unit::Seconds,
-            "latency-monitor-threshold" => Unit::Millis,
+            "latency-monitor-threshold" | "busy-reply-threshold" => Unit::Millis,
             "slowlog-log-slower-than" => Unit::Micros,
             "maxmemory" | "proto-max-bulk-len" => Unit::Bytes,
             _ if has("ms") => Unit::Millis,

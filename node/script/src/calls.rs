@@ -6,6 +6,7 @@ use crate::progress::End;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::check;
+use weir_cluster::functions::ALLOW_OOM;
 use weir_cluster::level::Level;
 use weir_command::cost::{command_grows, weight};
 use weir_command::errors::{DISK_FULL, OUT_OF_MEMORY};
@@ -115,7 +116,7 @@ impl Calls {
         if row.is(WRITE) && (self.job.read_only || self.job.source.no_writes) {
             return error("ERR Write commands are not allowed from read-only scripts.").into();
         }
-        if row.is(DENYOOM) && self.job.out_of_memory {
+        if row.is(DENYOOM) && self.job.out_of_memory && !self.job.source.has_flag(ALLOW_OOM) {
             return self.refuse(OUT_OF_MEMORY).into();
         }
         match self.reaches(row, args) {
@@ -196,6 +197,9 @@ impl Calls {
                 let text = |n: u64| Reply::Bulk(n.to_string().into());
                 Reply::Array(vec![text(now_ms / 1000), text(now_ms % 1000 * 1000)])
             }
+            // Nothing waits inside a script, and no replica has its writes yet.
+            Control::Wait { .. } => Reply::Int(0),
+            Control::WaitAof { .. } => Reply::Array(vec![Reply::Int(0), Reply::Int(0)]),
             Control::Fieldset(call) => self.fieldsets.change(call, OUTPUT_BYTES_MAX),
             Control::PubSub(PubSubCall::Publish(message)) => {
                 self.messages.push(message);

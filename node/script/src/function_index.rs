@@ -32,6 +32,7 @@ impl Index {
                     text: library.text.clone(),
                     no_writes,
                     function: Some(function.name.clone()),
+                    flags: Some(function.flags().collect()),
                 };
                 (function.name.to_ascii_lowercase(), Arc::new(source))
             })

@@ -14,7 +14,7 @@ use weir_cluster::functions::Functions;
 use weir_cluster::scripts::Library;
 use weir_command::error;
 use weir_command::request::pubsub::Message;
-use weir_env::Clock;
+use weir_env::{Clock, in_place};
 use weir_stream::{Query, Reply, Trial};
 
 /// Luas that are kept for the next script.
@@ -22,6 +22,8 @@ const IDLE_MAX: usize = 4;
 /// Texts that EVAL left here, and their bytes. The oldest are forgotten first; clients send them again.
 const CACHED_MAX: usize = 1000;
 const CACHED_BYTES_MAX: usize = 32 << 20;
+/// Longer scripts may take a millisecond or more to compile.
+const COMPILE_INLINE_BYTES_MAX: usize = 8 << 10;
 
 /// What scripts need from their node.
 pub trait Services: Send + Sync {
@@ -177,12 +179,44 @@ impl Host {
     /// # Errors
     /// The error line for a first line that makes no sense.
     pub fn remember(&self, text: &bytes::Bytes, library: &Library) -> Result<Arc<Source>, String> {
-        let source = Arc::new(Source::new(text.clone())?);
+        Ok(self.cache(Source::new(text.clone())?, library))
+    }
+
+    /// As [`Host::remember`], for a text from a client: a new one is compiled first, and is not cached if that fails.
+    ///
+    /// # Errors
+    /// The error line for a malformed first line or a syntax error.
+    pub fn admit(&self, text: &bytes::Bytes, library: &Library) -> Result<Arc<Source>, String> {
+        let source = Source::new(text.clone())?;
+        if let Some(known) = self.lookup(&source.sha, library) {
+            return Ok(known);
+        }
+        self.check_syntax(&source)?;
+        Ok(self.cache(source, library))
+    }
+
+    /// Compiles a script without caching it. One that takes very long to compile passes, and fails when it runs.
+    ///
+    /// # Errors
+    /// The error line for a syntax error.
+    pub fn check_syntax(&self, source: &Source) -> Result<(), String> {
+        let check = || self.with_vm(|vm| vm.check_syntax(source)).flatten();
+        if source.text.len() <= COMPILE_INLINE_BYTES_MAX { check() } else { in_place(check) }
+    }
+
+    fn lookup(&self, sha: &str, library: &Library) -> Option<Arc<Source>> {
+        let mut cached = self.cached.lock();
+        cached.heed(library);
+        cached.by_sha.get(sha).cloned()
+    }
+
+    fn cache(&self, source: Source, library: &Library) -> Arc<Source> {
         let mut cached = self.cached.lock();
         cached.heed(library);
         if let Some(known) = cached.by_sha.get(&source.sha) {
-            return Ok(known.clone());
+            return known.clone();
         }
+        let source = Arc::new(source);
         cached.bytes += source.text.len();
         cached.order.push_back(source.sha.clone());
         cached.by_sha.insert(source.sha.clone(), source.clone());
@@ -190,18 +224,13 @@ impl Host {
             let Some(oldest) = cached.order.pop_front() else { break };
             cached.bytes -= cached.by_sha.remove(&oldest).map_or(0, |source| source.text.len());
         }
-        Ok(source)
+        source
     }
 
     /// The script of this name, whatever its case, if this node or the cluster knows it.
     pub fn find(&self, sha: &[u8], library: &Library) -> Option<Arc<Source>> {
         let sha = std::str::from_utf8(sha).ok()?.to_ascii_lowercase();
-        let known = {
-            let mut cached = self.cached.lock();
-            cached.heed(library);
-            cached.by_sha.get(&sha).cloned()
-        };
-        known.or_else(|| self.remember(library.find(&sha)?, library).ok())
+        self.lookup(&sha, library).or_else(|| self.remember(library.find(&sha)?, library).ok())
     }
 
     /// The function of this name, whatever its case.

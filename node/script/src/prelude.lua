@@ -4,7 +4,7 @@
 -- to be written to. `...` of this file: host.
 local host = ...
 local error, next, rawset, select, setmetatable, tostring, type = error, next, rawset, select, setmetatable, tostring, type
-local raw_pcall, raw_xpcall, loadstring, raw_collect = pcall, xpcall, loadstring, collectgarbage
+local raw_pcall, raw_xpcall, loadstring, raw_next = pcall, xpcall, loadstring, host.raw_next
 local resume, create, concat = coroutine.resume, coroutine.create, table.concat
 
 local covers = {}
@@ -14,6 +14,7 @@ local function cover(table)
     covers[#covers + 1] = shown
     return setmetatable(shown, {
         __index = table,
+        __weir_contents = table,
         __newindex = function() error('Attempt to modify a readonly table', 2) end,
         __metatable = false,
     })
@@ -64,8 +65,7 @@ local globals = {
             return handler(explained(e))
         end))
     end,
-    -- The collector is everybody's.
-    collectgarbage = function(what) return what == 'count' and raw_collect('count') or 0 end,
+    collectgarbage = collectgarbage,
     string = cover(string), table = cover(table), os = cover({clock = host.clock}),
 }
 
@@ -80,6 +80,9 @@ globals.coroutine = cover({
         return function(...) return raised(resume(co, ...)) end
     end,
 })
+
+-- The metatable of decoded JSON arrays. `cjson.encode` knows it by its identity.
+host.set_array_metatable(cover({__is_cjson_array = true}))
 
 for name, library in next, host.libraries do globals[name] = cover(library) end
 
@@ -144,7 +147,7 @@ local function clean()
     globals.KEYS, globals.ARGV, library.__index = nil, nil, globals
     for i = 1, #covers do
         local shown = covers[i]
-        for name in next, shown do rawset(shown, name, nil) end
+        for name in raw_next, shown do rawset(shown, name, nil) end
     end
 end
 

@@ -7,8 +7,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// Instructions that take about a second. Commands and library calls are converted to instructions.
 pub const STEPS_PER_SECOND: u64 = 50_000_000;
-/// The time limit of a script.
+/// The lowest time limit of a script.
 pub const LONG_STEPS: u64 = 5 * STEPS_PER_SECOND;
+
+/// Instructions that take about this many milliseconds.
+pub fn steps_in(ms: usize) -> u64 {
+    (ms as u64).saturating_mul(STEPS_PER_SECOND / 1000)
+}
+
+/// The time limit of a script. None is stopped before `busy-reply-threshold`.
+pub fn steps_max(busy_threshold_ms: usize) -> u64 {
+    steps_in(busy_threshold_ms).max(LONG_STEPS)
+}
+
 /// How far a script is, and when it is ended.
 #[derive(Debug)]
 pub struct Progress {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use sha1::{Digest, Sha1};
-use weir_cluster::functions::{FLAGS, NO_WRITES};
+use weir_cluster::functions::{ALLOW_OOM, FLAGS, NO_WRITES};
 
 /// Names of places in scripts and in functions.
 pub(crate) const SCRIPT: &str = "user_script";
@@ -19,6 +19,9 @@ pub struct Source {
     pub no_writes: bool,
     /// The text is a library, and this function of it is meant.
     pub function: Option<String>,
+    /// The flags of a function or of a script that starts with `#!lua`. `None` for other scripts, which are checked
+    /// command by command.
+    pub flags: Option<Vec<&'static str>>,
 }
 
 impl Source {
@@ -28,13 +31,29 @@ impl Source {
     /// The error line for a first line that makes no sense.
     pub fn new(text: Bytes) -> Result<Source, String> {
         let sha = sha1_hex(&text);
-        let no_writes = text.starts_with(b"#!") && says_no_writes(&text)?;
-        Ok(Source { sha, text, no_writes, function: None })
+        let flags = text.starts_with(b"#!").then(|| shebang_flags(&text)).transpose()?;
+        let no_writes = flags.as_ref().is_some_and(|flags| flags.contains(&NO_WRITES));
+        Ok(Source { sha, text, no_writes, function: None, flags })
     }
 
     /// A function of the library with this text.
     pub fn function(library: Bytes, name: String, no_writes: bool) -> Source {
-        Source { sha: sha1_hex(&library), text: library, no_writes, function: Some(name) }
+        Source { sha: sha1_hex(&library), text: library, no_writes, function: Some(name), flags: None }
+    }
+
+    /// Whether it declares this flag.
+    pub fn has_flag(&self, flag: &str) -> bool {
+        self.flags.as_ref().is_some_and(|flags| flags.contains(&flag))
+    }
+
+    /// Whether it declares flags, and `no-writes` is not among them.
+    pub fn declares_writes(&self) -> bool {
+        self.flags.is_some() && !self.no_writes
+    }
+
+    /// Whether it is refused as a whole while `maxmemory` is exceeded.
+    pub fn needs_memory(&self) -> bool {
+        self.declares_writes() && !self.has_flag(ALLOW_OOM)
     }
 
     /// What errors call it.
@@ -57,7 +76,7 @@ impl Source {
     }
 }
 
-fn says_no_writes(text: &[u8]) -> Result<bool, String> {
+fn shebang_flags(text: &[u8]) -> Result<Vec<&'static str>, String> {
     let end = text.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?;
     let line = String::from_utf8_lossy(&text[..end]).into_owned();
     let mut words = line.split_ascii_whitespace();
@@ -65,19 +84,20 @@ fn says_no_writes(text: &[u8]) -> Result<bool, String> {
     if engine != "#!lua" {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
-    let mut no_writes = false;
+    let mut declared = Vec::new();
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
             return Err(format!("ERR Unknown lua shebang option: {word}"));
         };
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
-            if !FLAGS.contains(&flag) {
-                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
+            match FLAGS.into_iter().find(|known| *known == flag) {
+                Some(known) if declared.contains(&known) => {}
+                Some(known) => declared.push(known),
+                None => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
             }
-            no_writes |= flag == NO_WRITES;
         }
     }
-    Ok(no_writes)
+    Ok(declared)
 }
 
 /// The name that the first line of a library gives it.

@@ -29,6 +29,8 @@ const MEMORY_KEPT_MAX: usize = 16 << 20;
 const COMPILED_MAX: usize = 1000;
 /// A library that takes longer to register its functions is refused.
 const STEPS_TO_REGISTER: u64 = STEPS_PER_SECOND;
+/// Limits a syntax check, which SCRIPT KILL cannot reach.
+const STEPS_TO_CHECK: u64 = STEPS_PER_SECOND / 10;
 
 /// See the module.
 pub struct Vm {
@@ -68,10 +70,12 @@ impl Vm {
 
     pub(crate) fn sharing(resources: Arc<Resources>) -> Result<Vm> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let raw_next: Function = lua.globals().raw_get("next")?;
         native::install(&lua)?;
         let now = Now::default();
         let host = redis::host(&lua, &now)?;
-        host.raw_set("libraries", libraries::all(&lua, &now)?)?;
+        host.raw_set("raw_next", raw_next)?;
+        libraries::install(&lua, &now, &host)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
         let given: Table = prelude.call(host)?;
         lua.set_globals(given.raw_get("environment")?)?;
@@ -113,6 +117,13 @@ impl Vm {
         let budget = Budget::start(&self.resources, &Progress::up_to(LONG_STEPS), Usage::default());
         let compiled = self.load(source);
         conclude(compiled, budget.finish().1).map_err(|Reason(_, text)| text)?
+    }
+
+    /// As [`Vm::compile`], but gives up after [`STEPS_TO_CHECK`], and fails only for a syntax error.
+    pub(crate) fn check_syntax(&mut self, source: &Source) -> std::result::Result<(), String> {
+        let budget = Budget::start(&self.resources, &Progress::up_to(STEPS_TO_CHECK), Usage::default());
+        let compiled = self.load(source);
+        conclude(compiled, budget.finish().1).map_or(Ok(()), |compiled| compiled.map(drop))
     }
 
     /// Compiles within the current budget. The inner error is the reply for a syntax error.

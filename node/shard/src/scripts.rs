@@ -11,12 +11,10 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 use weir_command::error;
 use weir_script::Reach;
-use weir_script::progress::{LONG_STEPS, Progress, STEPS_PER_SECOND};
+use weir_script::progress::{Progress, steps_in, steps_max};
 
 /// Scripts that run in one go.
 const ROUND_MAX: usize = 128;
-/// After this, scripts that would wait for a long one are refused.
-const BUSY_STEPS: u64 = STEPS_PER_SECOND;
 
 const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 
@@ -42,9 +40,10 @@ struct Busy {
 }
 
 impl Busy {
-    fn is_too_long(&self) -> bool {
+    /// Whether scripts that would have to wait are refused. A threshold of 0 lets them wait.
+    fn is_too_long(&self, threshold_ms: usize) -> bool {
         let steps = |progress: &Arc<Progress>| progress.steps.load(Ordering::Relaxed);
-        self.progress.as_ref().map_or(0, steps) > BUSY_STEPS
+        threshold_ms > 0 && self.progress.as_ref().map_or(0, steps) > steps_in(threshold_ms)
     }
 }
 
@@ -84,9 +83,9 @@ impl Runner {
 
     /// Lets a script run, or wait for those that may touch the same keys.
     fn admit(&mut self, request: ScriptRequest) {
-        let reach = request.call.reach();
+        let (reach, threshold_ms) = (request.call.reach(), self.trials.busy_threshold_ms());
         if !self.whole.is_empty() || (reach == Reach::Shard && !self.busy.is_empty()) {
-            match self.busy.values().any(Busy::is_too_long) {
+            match self.busy.values().any(|busy| busy.is_too_long(threshold_ms)) {
                 true => refuse(request),
                 false => self.whole.push_back(request),
             }
@@ -95,7 +94,7 @@ impl Runner {
         let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { reach };
         match self.busy.get_mut(&met) {
             None => self.ready.push_back(request),
-            Some(busy) if busy.is_too_long() => refuse(request),
+            Some(busy) if busy.is_too_long(threshold_ms) => refuse(request),
             Some(busy) => busy.behind.push_back(request),
         }
     }
@@ -122,7 +121,7 @@ impl Runner {
     /// The first of these scripts is long, or all were overtaken.
     fn go_apart(&mut self, reach: Reach, mut requests: VecDeque<ScriptRequest>) {
         let busy = self.busy.entry(reach).or_default();
-        let progress = Progress::up_to(LONG_STEPS);
+        let progress = Progress::up_to(steps_max(self.trials.busy_threshold_ms()));
         busy.progress = Some(progress.clone());
         if !requests.iter().any(|request| request.overtaken) {
             busy.behind.extend(requests.split_off(requests.len().min(1)));

@@ -88,6 +88,12 @@ impl Trials {
         }
     }
 
+    /// `busy-reply-threshold`.
+    pub(crate) fn busy_threshold_ms(&self) -> usize {
+        const DEFAULT: usize = 1000;
+        self.core.services.get().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
+    }
+
     /// Runs all, those of each slot on a copy of their own.
     pub(crate) async fn run_short(self: Arc<Self>, requests: Vec<ScriptRequest>) -> Ran {
         let Some(copy) = self.copy() else {

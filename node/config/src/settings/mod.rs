@@ -149,6 +149,8 @@ settings! {
     pipeline_commands_max = "pipeline-commands-max", Number, 1..=1_000_000, Node;
     /// Commands of a transaction.
     multi_commands_max = "multi-commands-max", Number, 1..=i64::MAX, Node;
+    /// Milliseconds after which scripts that would wait for a running one get BUSY; 0 = never.
+    busy_reply_threshold = "busy-reply-threshold", Number, 0..=i64::MAX, Cluster;
     /// Bytes of an argument, of connections made from now on.
     proto_max_bulk_len = "proto-max-bulk-len", Memory, 1..=536_870_912, Node;
     /// Arguments of a command, of connections made from now on.

@@ -186,9 +186,11 @@ fn others(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
         Ok(())
     };
     redis.raw_set("setresp", lua.create_function(setresp)?)?;
-    // Writes always go to all replicas; who asks for less is told nothing, as nothing he can see depends on it.
     let set_repl = |_: &Lua, args: Variadic<Value>| match &args[..] {
-        [Value::Integer(0..=3)] => Ok(()),
+        [Value::Integer(3)] => Ok(()),
+        [Value::Integer(0..=2)] => {
+            refuse("ERR redis.set_repl() accepts only REPL_ALL: every write is logged and replicated")
+        }
         [_] => refuse("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."),
         _ => refuse("ERR redis.set_repl() requires one argument."),
     };

@@ -12,6 +12,7 @@
 //! * A slice of a Lua string is used only while that string is on the stack or in an upvalue.
 
 mod load;
+mod read_only;
 mod strings;
 mod tables;
 
@@ -28,6 +29,8 @@ type State = *mut ffi::lua_State;
 pub(crate) fn install(lua: &Lua) -> Result<()> {
     let guards: &[(&str, &[&str], lua_CFunction)] = &[
         ("_G", &["loadstring"], load::loadstring),
+        ("_G", &["collectgarbage"], collectgarbage),
+        ("_G", &["next", "rawget"], read_only::reader),
         ("_G", &["unpack"], tables::unpack),
         ("_G", &["tonumber"], strings::linear),
         // A new coroutine counts instructions from zero, so a tree of short ones would never reach the hook.
@@ -52,6 +55,7 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
             library.raw_set(name, wrap(lua, library.raw_get(name)?, guard)?)?;
         }
     }
+    lua.globals().raw_set("pairs", wrap(lua, lua.globals().raw_get("next")?, read_only::pairs)?)?;
     // SAFETY: the stack is not touched. Coroutines inherit the hook.
     unsafe {
         lua.exec_raw((), |state| {
@@ -83,6 +87,23 @@ unsafe extern "C-unwind" fn hook(state: State, _: *mut ffi::lua_Debug) {
 unsafe extern "C-unwind" fn checked(state: State) -> c_int {
     unsafe {
         spend(state, CHECK_INTERVAL);
+        original(state)
+    }
+}
+
+/// Scripts share the collector, so they may run it but not tune or stop it.
+unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
+    unsafe {
+        let option = if ffi::lua_isnoneornil(state, 1) != 0 { b"collect" } else { bytes_at(state, 1) };
+        // Lua compares the option as a C string.
+        match option.split(|byte| *byte == 0).next().unwrap_or_default() {
+            b"stop" | b"setpause" | b"setstepmul" => raise(
+                state,
+                "collectgarbage cannot stop or tune the collector: use 'collect', 'step' or 'count'",
+            ),
+            b"collect" | b"step" => spend(state, (ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) as usize) << 10),
+            _ => {}
+        }
         original(state)
     }
 }

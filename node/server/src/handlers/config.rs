@@ -19,12 +19,25 @@ const FIXED: [(&str, &str, &str); 8] = [
     ("appendonly", "yes", "every write goes through a log"),
     ("cluster-enabled", "yes", "can't set immutable config"),
     ("databases", "1", "can't set immutable config"),
-    ("latency-tracking", "yes", "latencies are always counted"),
-    ("list-max-listpack-size", "-2", "there are no lists"),
-    ("maxmemory-policy", "noeviction", "nothing is evicted: writes that add are refused instead"),
+    ("latency-tracking", "yes", "latency is always tracked"),
+    ("list-max-listpack-size", "-2", "the size of list nodes is fixed"),
+    (
+        "maxmemory-policy",
+        "noeviction",
+        "keys are never evicted: writes that add data are refused at maxmemory",
+    ),
     ("replica-read-only", "yes", "followers never write"),
     ("save", "", "snapshots follow from snapshot-log-bytes"),
 ];
+
+/// Older names of settings.
+const ALIASES: [(&str, &str); 1] = [("lua-time-limit", "busy-reply-threshold")];
+
+/// The setting that a client means by `key`.
+fn setting_name(key: &[u8]) -> String {
+    let name = String::from_utf8_lossy(key).to_ascii_lowercase();
+    ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, key)| (*key).to_owned())
+}
 
 fn bulk(text: impl Into<String>) -> Reply {
     Reply::Bulk(Bytes::from(text.into()))
@@ -49,8 +62,9 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
         "cluster-enabled" if whole => (key, "no".to_owned()),
         _ => (key, value.to_owned()),
     });
+    let aliases = ALIASES.map(|(alias, key)| (alias, node.settings.show(key).unwrap_or_default()));
     let synced = ("appendfsync", synced(node.config.durability).to_owned());
-    let all = node.config.pairs().into_iter().map(shown).chain([synced]).chain(fixed);
+    let all = node.config.pairs().into_iter().map(shown).chain([synced]).chain(aliases).chain(fixed);
     let chosen = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::fits(pattern, name.as_bytes())));
     Reply::Map(chosen.map(|(name, value)| (bulk(name), bulk(value))).collect())
 }
@@ -70,19 +84,19 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
     };
     // As in Redis: names first, then values.
     for (at, (key, _)) in pairs.iter().enumerate() {
-        let name = text(key).to_ascii_lowercase();
+        let name = setting_name(key);
         if !is_known(&name) {
             return error(format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
                 text(key)
             ));
         }
-        if pairs[..at].iter().any(|(other, _)| other.eq_ignore_ascii_case(key)) {
+        if pairs[..at].iter().any(|(other, _)| setting_name(other) == name) {
             return failed(&text(key), "duplicate parameter");
         }
     }
     for (key, value) in pairs {
-        let (name, value) = (text(key).to_ascii_lowercase(), text(value));
+        let (name, value) = (setting_name(key), text(value));
         if name == "requirepass" {
             password = Some(value);
             continue;

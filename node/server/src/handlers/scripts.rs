@@ -10,6 +10,8 @@ use weir_command::request::scripts::{ScriptCache, Scripting, Text};
 use weir_script::Source;
 use weir_stream::Reply;
 
+pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
 /// Answers what needs no other node; hands back what does.
 pub(super) fn now(node: &Node, call: Scripting) -> Result<Reply, Scripting> {
     Ok(match call {
@@ -41,7 +43,7 @@ pub(super) async fn later(node: &Arc<Node>, call: Scripting) -> Reply {
 }
 
 async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, String> {
-    let source = node.scripts.remember(text, &node.topology.map().scripts)?;
+    let source = Arc::new(Source::new(text.clone())?);
     let (done, ended) = oneshot::channel();
     let (scripts, compiled) = (node.scripts.clone(), source.clone());
     let compile = move || {
@@ -49,6 +51,7 @@ async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, String> {
     };
     node.env.spawn.blocking("script", Box::new(compile));
     ended.await.map_err(|_| "ERR the script could not be compiled")??;
+    node.scripts.remember(text, &node.topology.map().scripts)?;
     scripts::load(&node.metadata, &source).await?;
     Ok(Reply::Bulk(source.sha.clone().into()))
 }
@@ -58,11 +61,10 @@ impl ScriptCache for Node {
 
     fn resolve(&self, text: &Text) -> Result<Arc<Source>, Reply> {
         match text {
-            Text::Given(text) => self.scripts.remember(text, &self.topology.map().scripts).map_err(error),
-            Text::Named(sha) => self
-                .scripts
-                .find(sha, &self.topology.map().scripts)
-                .ok_or_else(|| error("NOSCRIPT No matching script. Please use EVAL.")),
+            Text::Given(text) => self.scripts.admit(text, &self.topology.map().scripts).map_err(error),
+            Text::Named(sha) => {
+                self.scripts.find(sha, &self.topology.map().scripts).ok_or_else(|| error(NO_SCRIPT))
+            }
             Text::Function(name) => self
                 .scripts
                 .function(name, &self.topology.map().functions)

@@ -1,115 +1,42 @@
-//! `cjson`: values to JSON, and what can be set about it. Settings hold for the script that makes them.
+//! `cjson`: the library's table, and values to JSON.
 
-use super::{add, add_variadic, bad_argument, json_text, lua_type, string, whole};
-use crate::api::context::Now;
+use super::json_settings::{self, Config, Instance, InvalidNumbers};
+use super::{ARRAY_METATABLE, add, add_variadic, bad_argument, json_text, lua_type, string, whole};
 use crate::budget::{self, STEP};
 use crate::values::Values;
-use mlua::{Error, Lua, MultiValue, Result, Table, Value, Variadic};
+use mlua::{Error, Lua, Result, Table, Value, Variadic};
+use std::sync::Arc;
 
-/// What scripts set.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Config {
-    /// Significant digits of a number.
-    precision: usize,
-    encode_depth_max: usize,
-    pub(super) decode_depth_max: usize,
-    /// Arrays with too many holes become objects instead of errors.
-    sparse_is_object: bool,
-    /// An array has too many holes if it is this many times as long as what is in it ...
-    sparse_ratio: usize,
-    /// ... and longer than this.
-    sparse_safe: usize,
-}
+/// Memory outside the Lua heap of the functions of one `cjson.new()`.
+const INSTANCE_BYTES: usize = 2048;
 
-impl Default for Config {
-    fn default() -> Config {
-        Config {
-            precision: 14,
-            encode_depth_max: 1000,
-            decode_depth_max: 1000,
-            sparse_is_object: false,
-            sparse_ratio: 2,
-            sparse_safe: 10,
-        }
-    }
-}
-
-pub(super) fn library(lua: &Lua, now: &Now) -> Result<Table> {
+pub(super) fn library(lua: &Lua, instance: Instance) -> Result<Table> {
     let cjson = lua.create_table()?;
     cjson.raw_set("_NAME", "cjson")?;
     cjson.raw_set("_VERSION", "2.1.0")?;
     cjson.raw_set("null", Value::NULL)?;
-    let config = config_of(now);
+    json_settings::add_to(lua, &cjson, &instance)?;
+    let encoder = instance.clone();
     let encode = move |lua: &Lua, args: Variadic<Value>| {
         let [value] = &args[..] else { return Err(bad_argument(1, "encode", "expected 1 argument")) };
         let mut out = Vec::new();
-        write(lua, value.clone(), &config(), &mut out)?;
+        write(lua, value.clone(), &encoder.config(), &mut out)?;
         lua.create_string(out)
     };
     add(lua, &cjson, "encode", encode)?;
-    let config = config_of(now);
     let decode = move |lua: &Lua, args: Values| {
         if args.len() != 1 {
             return Err(bad_argument(1, "decode", "expected 1 argument"));
         }
-        json_text::read(lua, &string(lua, &args, 1, "decode")?, config().decode_depth_max)
+        json_text::read(lua, &string(lua, &args, 1, "decode")?, &instance.config())
     };
     add_variadic(lua, &cjson, "decode", decode)?;
-    settings(lua, now, &cjson)?;
-    let copied = cjson.clone();
-    let new = move |lua: &Lua, _: MultiValue| {
-        let copy = lua.create_table()?;
-        copied.for_each(|name: Value, value: Value| copy.raw_set(name, value))?;
-        Ok(copy)
+    let new = |lua: &Lua, ()| {
+        budget::retain(INSTANCE_BYTES)?;
+        library(lua, Instance::Own(Arc::default()))
     };
     add(lua, &cjson, "new", new)?;
     Ok(cjson)
-}
-
-fn config_of(now: &Now) -> impl Fn() -> Config + Send + 'static {
-    let now = now.clone();
-    move || now.lock().as_ref().map(|running| running.json).unwrap_or_default()
-}
-
-/// Functions that change a setting if they are given one, and answer it.
-fn settings(lua: &Lua, now: &Now, cjson: &Table) -> Result<()> {
-    type Set = fn(&mut Config, &[Value]) -> Vec<Value>;
-    fn set(place: &mut usize, value: Option<&Value>) -> Value {
-        if let Some(n) = value.and_then(whole).and_then(|n| usize::try_from(n).ok()) {
-            *place = n;
-        }
-        Value::Integer(*place as i64)
-    }
-    let all: [(&str, Set); 8] = [
-        ("encode_number_precision", |config, args| {
-            let digits = set(&mut config.precision, args.first());
-            config.precision = config.precision.clamp(1, 16);
-            vec![digits]
-        }),
-        ("encode_max_depth", |config, args| vec![set(&mut config.encode_depth_max, args.first())]),
-        ("decode_max_depth", |config, args| vec![set(&mut config.decode_depth_max, args.first())]),
-        ("encode_sparse_array", |config, args| {
-            if let Some(Value::Boolean(yes)) = args.first() {
-                config.sparse_is_object = *yes;
-            }
-            let ratio = set(&mut config.sparse_ratio, args.get(1));
-            vec![Value::Boolean(config.sparse_is_object), ratio, set(&mut config.sparse_safe, args.get(2))]
-        }),
-        // What these would change is as it is.
-        ("encode_invalid_numbers", |_, _| vec![Value::Boolean(false)]),
-        ("decode_invalid_numbers", |_, _| vec![Value::Boolean(true)]),
-        ("encode_keep_buffer", |_, _| vec![Value::Boolean(true)]),
-        ("decode_array_with_array_mt", |_, _| vec![Value::Boolean(false)]),
-    ];
-    for (name, set) in all {
-        let now = now.clone();
-        let function = move |_: &Lua, args: Variadic<Value>| {
-            let answers = now.lock().as_mut().map(|running| set(&mut running.json, &args));
-            Ok(Variadic::from_iter(answers.unwrap_or_default()))
-        };
-        add(lua, cjson, name, function)?;
-    }
-    Ok(())
 }
 
 /// Deeper objects keep their fields in a Lua table, so that all open objects together hold few references.
@@ -162,7 +89,9 @@ fn write(lua: &Lua, value: Value, config: &Config, out: &mut Vec<u8>) -> Result<
 }
 
 fn begin(lua: &Lua, table: Table, depth: usize, config: &Config, out: &mut Vec<u8>) -> Result<Open> {
-    let array = array_length(&table, config)?.map(|length| (0, length));
+    let length =
+        if is_marked_array(lua, &table)? { Some(table.raw_len()) } else { array_length(&table, config)? };
+    let array = length.map(|length| (0, length));
     let mut fields = Values::new();
     if array.is_none() {
         if depth > INLINE_DEPTH_MAX {
@@ -218,10 +147,14 @@ fn next(open: &mut Open, config: &Config, out: &mut Vec<u8>) -> Result<Option<Va
 }
 
 fn write_number(number: f64, config: &Config, out: &mut Vec<u8>) -> Result<()> {
-    if !number.is_finite() {
-        return Err(Error::runtime("Cannot serialise number: must not be NaN or Inf"));
+    match config.encode_invalid_numbers {
+        _ if number.is_finite() => out.extend(general(number, config.precision).into_bytes()),
+        InvalidNumbers::Refused => {
+            return Err(Error::runtime("Cannot serialise number: must not be NaN or Inf"));
+        }
+        InvalidNumbers::Written => out.extend(number.to_string().to_ascii_lowercase().into_bytes()),
+        InvalidNumbers::Null => out.extend(b"null"),
     }
-    out.extend(general(number, config.precision).into_bytes());
     Ok(())
 }
 
@@ -264,6 +197,13 @@ fn escape(text: &[u8], out: &mut Vec<u8>) {
             _ => out.push(*byte),
         }
     }
+}
+
+/// Whether its metatable has a true `__is_cjson_array`, as that of a decoded array can.
+fn is_marked_array(lua: &Lua, table: &Table) -> Result<bool> {
+    let Some(metatable) = table.metatable() else { return Ok(false) };
+    Ok(metatable.raw_get::<bool>("__is_cjson_array")?
+        || metatable == lua.named_registry_value::<Table>(ARRAY_METATABLE)?)
 }
 
 /// The length of a table that is an array: it has something, and all keys are places.

@@ -1,13 +1,18 @@
 //! JSON to values.
 
+use super::ARRAY_METATABLE;
+use super::json_settings::Config;
 use crate::budget::{self, STEP};
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 /// Reads one value.
-pub(super) fn read(lua: &Lua, text: &[u8], depth_max: usize) -> Result<Value> {
+pub(super) fn read(lua: &Lua, text: &[u8], config: &Config) -> Result<Value> {
     budget::spend(text.len())?;
-    let mut reader = Reader { lua, text, at: 0 };
-    let value = reader.value(depth_max)?;
+    let array_metatable =
+        config.mark_arrays.then(|| lua.named_registry_value(ARRAY_METATABLE)).transpose()?;
+    let mut reader =
+        Reader { lua, text, at: 0, invalid_numbers: config.decode_invalid_numbers, array_metatable };
+    let value = reader.value(config.decode_depth_max)?;
     match reader.token() {
         (Token::End, _) => Ok(value),
         other => Err(unexpected("the end", &other)),
@@ -18,6 +23,8 @@ struct Reader<'a> {
     lua: &'a Lua,
     text: &'a [u8],
     at: usize,
+    invalid_numbers: bool,
+    array_metatable: Option<Table>,
 }
 
 /// An array, or an object with the key whose value comes next.
@@ -75,28 +82,24 @@ impl Reader<'_> {
                 Ok(text) => (Token::String(text), at),
                 Err((why, place)) => (Token::Bad(why), place + 1),
             },
-            b'-' | b'0'..=b'9' => match self.number() {
-                Some(number) => (Token::Number(number), at),
-                None => (Token::Bad("invalid number"), at),
-            },
+            b'-' | b'0'..=b'9' if !self.invalid_numbers && is_invalid_number(&self.text[start..]) => {
+                (Token::Bad("invalid number"), at)
+            }
+            b'-' | b'0'..=b'9' => self.number_token(at),
+            b'+' | b'i' | b'I' | b'n' | b'N'
+                if self.invalid_numbers && is_invalid_number(&self.text[start..]) =>
+            {
+                self.number_token(at)
+            }
             _ => (self.word(), at),
         }
     }
 
     fn word(&mut self) -> Token {
-        let rest = &self.text[self.at..];
-        let words = [
-            ("true", Token::Boolean(true)),
-            ("false", Token::Boolean(false)),
-            ("null", Token::Null),
-            ("nan", Token::Number(f64::NAN)),
-            ("infinity", Token::Number(f64::INFINITY)),
-            ("inf", Token::Number(f64::INFINITY)),
-        ];
-        for (word, token) in words {
-            let is_number = matches!(token, Token::Number(_));
-            let Some(start) = rest.get(..word.len()) else { continue };
-            if start == word.as_bytes() || (is_number && start.eq_ignore_ascii_case(word.as_bytes())) {
+        for (word, token) in
+            [("true", Token::Boolean(true)), ("false", Token::Boolean(false)), ("null", Token::Null)]
+        {
+            if self.text[self.at..].starts_with(word.as_bytes()) {
                 self.at += word.len();
                 return token;
             }
@@ -104,11 +107,26 @@ impl Reader<'_> {
         Token::Bad("invalid token")
     }
 
+    fn number_token(&mut self, at: usize) -> At {
+        (self.number().map_or(Token::Bad("invalid number"), Token::Number), at)
+    }
+
     /// As lenient as `strtod` with what comes first.
     fn number(&mut self) -> Option<f64> {
         let rest = &self.text[self.at..];
-        let (negative, digits) = rest.strip_prefix(b"-").map_or((false, rest), |digits| (true, digits));
-        let sign = if negative { -1.0 } else { 1.0 };
+        let (sign, digits) = match rest {
+            [b'-', digits @ ..] => (-1.0, digits),
+            [b'+', digits @ ..] | digits => (1.0, digits),
+        };
+        for (word, number) in [("infinity", f64::INFINITY), ("inf", f64::INFINITY), ("nan", f64::NAN)] {
+            if starts_with_word(digits, word) {
+                self.at = self.text.len() - digits.len() + word.len();
+                return Some(number.copysign(sign));
+            }
+        }
+        if matches!(digits.first(), Some(b'+' | b'-')) {
+            return None;
+        }
         if let Some(hex) = digits.strip_prefix(b"0x").or_else(|| digits.strip_prefix(b"0X")) {
             let len = hex.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
             let value = hex[..len]
@@ -201,11 +219,13 @@ impl Reader<'_> {
                         )));
                     }
                     let table = self.lua.create_table()?;
+                    if token == Token::Mark(b'[') && self.array_metatable.is_some() {
+                        table.set_metatable(self.array_metatable.clone())?;
+                    }
                     let (before, next) = (self.at, self.token());
                     match (token, next) {
-                        (Token::Mark(b'['), (Token::Mark(b']'), _)) | (_, (Token::Mark(b'}'), _)) => {
-                            Value::Table(table)
-                        }
+                        (Token::Mark(b'['), (Token::Mark(b']'), _))
+                        | (Token::Mark(b'{'), (Token::Mark(b'}'), _)) => Value::Table(table),
                         (Token::Mark(b'['), _) => {
                             self.at = before;
                             open.push(Open { table, key: None });
@@ -252,6 +272,18 @@ impl Reader<'_> {
             other => Err(unexpected("colon", &other)),
         }
     }
+}
+
+/// Whether the text starts with a number that `strtod` reads but JSON does not allow.
+fn is_invalid_number(text: &[u8]) -> bool {
+    match text.strip_prefix(b"-").unwrap_or(text) {
+        [b'0', b'x' | b'X' | b'0'..=b'9', ..] => true,
+        rest => text.starts_with(b"+") || starts_with_word(rest, "inf") || starts_with_word(rest, "nan"),
+    }
+}
+
+fn starts_with_word(text: &[u8], word: &str) -> bool {
+    text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 fn hex_digit(byte: u8) -> Option<u8> {

@@ -2,25 +2,33 @@
 
 mod bit;
 mod json;
+mod json_settings;
 mod json_text;
 mod msgpack;
 mod packing;
 
-pub(crate) use json::Config as JsonConfig;
+pub(crate) use json_settings::Config as JsonConfig;
 
 use super::context::Now;
 use super::redis::{add, add_variadic};
 use crate::values::Values;
+use json_settings::Instance;
 use mlua::{BorrowedBytes, Error, Lua, Result, Table, Value};
 
-/// All of them, by name.
-pub(crate) fn all(lua: &Lua, now: &Now) -> Result<Table> {
+/// Registry key of the read-only metatable that `cjson.decode_array_with_array_mt` gives to arrays.
+const ARRAY_METATABLE: &str = "cjson array";
+
+/// Gives the prelude all of them, by name.
+pub(crate) fn install(lua: &Lua, now: &Now, host: &Table) -> Result<()> {
     let libraries = lua.create_table()?;
-    libraries.raw_set("cjson", json::library(lua, now)?)?;
+    libraries.raw_set("cjson", json::library(lua, Instance::Global(now.clone()))?)?;
     libraries.raw_set("cmsgpack", msgpack::library(lua)?)?;
     libraries.raw_set("struct", packing::library(lua)?)?;
     libraries.raw_set("bit", bit::library(lua)?)?;
-    Ok(libraries)
+    host.raw_set("libraries", libraries)?;
+    let set_array_metatable =
+        |lua: &Lua, metatable: Table| lua.set_named_registry_value(ARRAY_METATABLE, metatable);
+    host.raw_set("set_array_metatable", lua.create_function(set_array_metatable)?)
 }
 
 fn bad_argument(at: usize, function: &str, why: &str) -> Error {

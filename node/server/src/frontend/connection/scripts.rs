@@ -9,11 +9,13 @@ use crate::session::{Queued, Transaction};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use weir_cluster::functions::NO_CLUSTER;
 use weir_command::error;
+use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::scripts::ScriptCall;
 use weir_command::table::Row;
 use weir_env::time::Instant;
-use weir_script::progress::{End, LONG_STEPS, Progress};
+use weir_script::progress::{End, Progress, steps_max};
 use weir_script::{Call, Exec, Reach, Step};
 use weir_stream::{Command, Machine, Op, Reply, Slot, Trial};
 
@@ -44,7 +46,14 @@ impl Connection {
         slot: Option<Slot>,
     ) -> Result<Arc<weir_script::Job>, Reply> {
         let source = call.text.source(&self.node)?;
-        if call.read_only && source.function.is_some() && !source.no_writes {
+        let out_of_memory = self.node.shards.out_of_memory(&self.node.settings);
+        if out_of_memory && source.needs_memory() {
+            return Err(error(OUT_OF_MEMORY));
+        }
+        if source.has_flag(NO_CLUSTER) && self.lane.is_none() {
+            return Err(error("ERR Can not run script on cluster, 'no-cluster' flag is set."));
+        }
+        if call.read_only && source.declares_writes() {
             return Err(error("ERR Can not execute a script with write flag using *_ro command."));
         }
         let reach = match slot {
@@ -59,7 +68,7 @@ impl Connection {
             read_only: call.read_only,
             user: self.session.user.clone(),
             reach,
-            out_of_memory: self.node.shards.out_of_memory(&self.node.settings),
+            out_of_memory,
         }))
     }
 }
@@ -116,8 +125,9 @@ async fn without_keys(
 ) -> Done {
     let (done, ended) = oneshot::channel();
     let (scripts, running, now_ms) = (node.scripts.clone(), job.clone(), node.stamp_clock.now_ms());
+    let steps_max = steps_max(node.settings.busy_reply_threshold.size());
     let run = move || {
-        let progress = Progress::up_to(LONG_STEPS);
+        let progress = Progress::up_to(steps_max);
         scripts.show(&progress);
         // No slot is here.
         let mut trial = Trial::new(Machine::new(), now_ms);
