@@ -160,17 +160,18 @@ pub enum Control {
 }
 
 impl Control {
-    /// Whether it can be answered inside a transaction: nothing waits there, and no other shard is asked.
+    /// Whether it changes users, scripts, functions or settings. Inside a transaction, it runs after the log entry.
+    pub fn changes_metadata(&self) -> bool {
+        match self {
+            Control::Acl(call) => call.changes(),
+            Control::Scripting(call) => call.changes(),
+            Control::Function(call) => matches!(call, FunctionCall::Change(_)),
+            _ => matches!(self, Control::ConfigSet(_) | Control::ConfigRewrite),
+        }
+    }
+
+    /// Whether it can be part of a transaction: nothing waits there, and no other shard is asked.
     pub fn fits_transaction(&self) -> bool {
-        if let Control::Acl(call) = self {
-            return !call.changes();
-        }
-        if let Control::Scripting(call) = self {
-            return !call.changes();
-        }
-        if let Control::Function(call) = self {
-            return !matches!(call, FunctionCall::Change(_));
-        }
         if let Control::Observe(call) = self {
             return !call.waits() && !matches!(call, ObserveCall::Monitor);
         }
@@ -178,8 +179,6 @@ impl Control {
             self,
             Control::Cluster(_)
                 | Control::Weir(_)
-                | Control::ConfigSet(_)
-                | Control::ConfigRewrite
                 | Control::DbSize
                 | Control::Scan(_)
                 | Control::Keys(_)

@@ -2,7 +2,6 @@
 
 use crate::control::users::{Edit, change};
 use crate::node::Node;
-use crate::session::Session;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::check::{self, Checked};
@@ -22,9 +21,9 @@ fn word(text: &'static str) -> Reply {
 }
 
 /// Answers what needs no other node; hands back what does.
-pub(super) fn now(node: &Node, session: &Session, call: AclCall) -> Result<Reply, AclCall> {
+pub(super) fn now(node: &Node, user: &Bytes, call: AclCall) -> Result<Reply, AclCall> {
     Ok(match call {
-        AclCall::WhoAmI => Reply::Bulk(session.user.name.clone()),
+        AclCall::WhoAmI => Reply::Bulk(user.clone()),
         AclCall::List => {
             let line =
                 |user: &Arc<Checked>| bulk([&b"user "[..], &user.name, b" ", &user.user.describe()].concat());

@@ -1,6 +1,5 @@
 //! CLIENT.
 
-use super::bulk;
 use crate::node::Node;
 use crate::session::Session;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
     let now = node.env.clock.mono();
     match call {
         ClientCall::Id => Reply::Int(me.shown_id() as i64),
-        ClientCall::Info => bulk(me.line(now)),
+        ClientCall::Info => Reply::text(me.line(now)),
         ClientCall::GetName => {
             let name = me.state().name;
             if name.is_empty() { Reply::NilBulk } else { Reply::Bulk(name) }
@@ -38,7 +37,7 @@ pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
             me.update(|state| state.library_version = version);
             Reply::Ok
         }
-        ClientCall::List(filter) => bulk(
+        ClientCall::List(filter) => Reply::text(
             node.clients
                 .matching(&filter, me.id, now)
                 .iter()

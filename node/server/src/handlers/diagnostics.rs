@@ -37,7 +37,7 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
         ObserveCall::Latest => observe.latency.latest(),
         ObserveCall::History(event) => observe.latency.history(&event),
         ObserveCall::Graph(event) => match observe.latency.graph(&event, node.env.clock.wall_ms() / 1000) {
-            Some(graph) => bulk(graph),
+            Some(graph) => Reply::text(graph),
             None => {
                 let event = String::from_utf8_lossy(&event);
                 error(format!("ERR No samples available for event '{event}'"))
@@ -45,7 +45,7 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
         },
         ObserveCall::LatencyReset(events) => Reply::Int(observe.latency.reset(&events) as i64),
         ObserveCall::LatencyDoctor => {
-            bulk(observe.latency.doctor(node.settings.latency_monitor_threshold.get()))
+            Reply::text(observe.latency.doctor(node.settings.latency_monitor_threshold.get()))
         }
         ObserveCall::Histogram(names) => histograms(node, &names),
         ObserveCall::Monitor => {
@@ -54,7 +54,7 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
             Reply::Ok
         }
         ObserveCall::MemoryStats => info::memory_stats(node),
-        ObserveCall::MemoryDoctor => bulk(in_place(|| doctor::memory(node))),
+        ObserveCall::MemoryDoctor => Reply::text(in_place(|| doctor::memory(node))),
         ObserveCall::LastSave => Reply::Int(observe.saves.last_s().max(node.started_s()) as i64),
         ObserveCall::BgSave => save_in_background(node),
         ObserveCall::Debug(args) => {

@@ -50,7 +50,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             let user = user.unwrap_or(Bytes::from_static(DEFAULT));
             log_in(node, session, "AUTH", user, &password).err().unwrap_or(Reply::Ok)
         }
-        Control::Acl(call) => match acl::now(node, session, call) {
+        Control::Acl(call) => match acl::now(node, &session.user.name, call) {
             Ok(reply) => reply,
             Err(call) => return Err(Control::Acl(call)),
         },
@@ -94,7 +94,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             session.watched.clear();
             Reply::Ok
         }
-        // No slot is ever half moved yet, so there is nothing to ask for.
+        // Slots move atomically, so there is no ASK redirect to follow.
         Control::Asking => Reply::Ok,
         Control::Time => {
             let now = node.env.clock.wall_ms();
@@ -134,7 +134,7 @@ pub(crate) async fn later(
         written.append(&resolved);
     }
     let reply = match call {
-        Control::Info(sections) => bulk(info::info(&node, &sections, is_whole)),
+        Control::Info(sections) => Reply::text(info::info(&node, &sections, is_whole)),
         Control::Cluster(args) => cluster::execute(&node, &args, kind == Kind::Tls).await,
         Control::Acl(call) => acl::later(&node, call).await,
         Control::Scripting(call) => scripts::later(&node, call).await,
@@ -166,6 +166,21 @@ pub(crate) async fn later(
         other => error(format!("ERR {other:?} cannot be answered here")),
     };
     (reply, resolved)
+}
+
+/// Executes ACL, SCRIPT, FUNCTION or CONFIG for `user`, without the connection's session.
+pub(crate) async fn metadata(node: Arc<Node>, call: Control, user: Bytes, kind: Kind) -> Reply {
+    let now = match call {
+        Control::Acl(call) => acl::now(&node, &user, call).map_err(Control::Acl),
+        Control::Scripting(call) => scripts::now(&node, call).map_err(Control::Scripting),
+        Control::Function(call) => functions::now(&node, call).map_err(Control::Function),
+        Control::ConfigGet(patterns) => Ok(config::get(&node, &patterns, kind == Kind::Whole)),
+        call => Err(call),
+    };
+    match now {
+        Ok(reply) => reply,
+        Err(call) => Box::pin(later(node, call, Written::default(), kind)).await.0,
+    }
 }
 
 /// Changes the user of the connection, or refuses.

@@ -14,7 +14,7 @@ mod functions;
 pub mod info;
 mod plain_port;
 mod scan;
-mod scripts;
+pub(crate) mod scripts;
 mod statistics;
 mod transfer;
 mod wait;

@@ -7,16 +7,25 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use weir_command::request::pubsub::{Message, Scope, Subscribers, SubscriptionKind};
 use weir_raft::NodeId;
 use weir_stream::glob;
 
 type Listeners = BTreeMap<Bytes, BTreeMap<u64, Arc<Client>>>;
 
+/// The name, and its entries in the hub and in the session.
+fn subscription_bytes(name: &[u8]) -> usize {
+    name.len() + 256
+}
+
 /// The subscribers of this node. Messages are given out under one lock, so that all subscribers see one order.
 #[derive(Debug, Default)]
 pub struct Hub {
     listeners: Mutex<[Listeners; 3]>,
+    /// Estimated memory of all subscriptions.
+    bytes: AtomicUsize,
     /// Of each other node: which start of it was heard last, and its last batch.
     heard: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     pub(super) outbox: super::outbox::Outbox,
@@ -30,7 +39,15 @@ impl Hub {
 
     /// From now on `client` gets what fits.
     pub fn subscribe(&self, kind: SubscriptionKind, name: Bytes, client: Arc<Client>) {
-        self.listeners.lock()[kind as usize].entry(name).or_default().insert(client.id, client);
+        let bytes = subscription_bytes(&name);
+        if self.listeners.lock()[kind as usize].entry(name).or_default().insert(client.id, client).is_none() {
+            self.bytes.fetch_add(bytes, Relaxed);
+        }
+    }
+
+    /// Estimated memory of all subscriptions, once there is also one for each of `names`.
+    pub fn bytes_with(&self, names: &[Bytes]) -> usize {
+        self.bytes.load(Relaxed) + names.iter().map(|name| subscription_bytes(name)).sum::<usize>()
     }
 
     /// From now on the client with this number does not.
@@ -38,7 +55,9 @@ impl Hub {
         let mut all = self.listeners.lock();
         let of_kind = &mut all[kind as usize];
         if let Some(listeners) = of_kind.get_mut(name) {
-            listeners.remove(&client);
+            if listeners.remove(&client).is_some() {
+                self.bytes.fetch_sub(subscription_bytes(name), Relaxed);
+            }
             if listeners.is_empty() {
                 of_kind.remove(name);
             }

@@ -185,3 +185,14 @@ async fn a_subscriber_that_does_not_read_is_closed() {
     let info = c.ask("INFO stats").await;
     assert!(info.contains("client_output_buffer_limit_disconnections:1\r\n"), "{info}");
 }
+
+#[tokio::test]
+async fn subscriptions_count_towards_maxmemory() {
+    let server = Server::start_with(&[("maxmemory", "15000")]).await;
+    let (mut first, mut second) = (server.connect().await, server.connect().await);
+    let name = "x".repeat(10_000);
+    assert!(first.ask(&format!("SUBSCRIBE {name}")).await.starts_with("[subscribe "));
+    assert!(second.ask(&format!("PSUBSCRIBE {name}")).await.starts_with("-OOM "));
+    first.ask("UNSUBSCRIBE").await;
+    assert!(second.ask(&format!("PSUBSCRIBE {name}")).await.starts_with("[psubscribe "));
+}

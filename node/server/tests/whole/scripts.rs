@@ -5,14 +5,14 @@ use std::time::Duration;
 use weir_env::time::{sleep, timeout};
 use weir_resp::encode_command;
 
-async fn ask(c: &mut Client, args: &[&str]) -> String {
+pub(crate) async fn ask(c: &mut Client, args: &[&str]) -> String {
     let mut bytes = Vec::new();
     encode_command(args, &mut bytes);
     c.send_bytes(&bytes).await;
     c.answers(1).await.remove(0)
 }
 
-async fn eval(c: &mut Client, script: &str, key: &str) -> String {
+pub(crate) async fn eval(c: &mut Client, script: &str, key: &str) -> String {
     ask(c, &["EVAL", script, "1", key]).await
 }
 

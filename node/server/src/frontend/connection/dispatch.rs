@@ -6,6 +6,7 @@ use super::imports::{self, Imports};
 use super::in_flight::{
     About, Done, Finish, InFlight, Job, Place, Stage, aborted_for_memory, redirected, send,
 };
+use super::metadata_changes;
 use super::subscriptions::{afterwards, pong};
 use crate::handlers::{all_nodes, dispatch, info};
 use crate::node::Node;
@@ -442,6 +443,10 @@ impl Connection {
         if transaction.broken {
             return self.answer(row.name, error(ABORTED));
         }
+        if let Err(refused) = metadata_changes::check(&transaction) {
+            return self.answer(row.name, refused);
+        }
+        let mut plan = metadata_changes::Plan::default();
         let slot = transaction.slot.or(watched_slot).or_else(|| self.slot_for_scripts(&transaction));
         let mut steps = Vec::new();
         let mut places = Vec::with_capacity(transaction.queued.len());
@@ -460,13 +465,15 @@ impl Connection {
                     steps.push(Step::Op(op));
                     Place::Logged
                 }
-                Queued::Script(call) => match self.script_job(*call, slot) {
-                    Ok(job) => {
-                        steps.push(Step::Script(job));
-                        Place::Logged
+                Queued::Script(mut call) => {
+                    match plan.resolve(&mut call.text).and_then(|()| self.script_job(*call, slot)) {
+                        Ok(job) => {
+                            steps.push(Step::Script(job));
+                            Place::Logged
+                        }
+                        Err(refused) => Place::Known(refused),
                     }
-                    Err(refused) => Place::Known(refused),
-                },
+                }
                 Queued::Late(late) => {
                     steps.push(Step::Op(Op::Query(late.query.clone())));
                     Place::Late(late)
@@ -475,6 +482,7 @@ impl Connection {
                 Queued::Control(call @ (Control::PubSub(_) | Control::Ping(_) | Control::Fieldset(_))) => {
                     afterwards(call)
                 }
+                Queued::Control(call) if plan.defers(&self.session, &call) => plan.defer(call),
                 Queued::Control(call) if covers_all_nodes(&self.session, &call) => afterwards(call),
                 Queued::Control(_) if local_replies.is_exceeded() => Place::Known(Reply::too_large()),
                 Queued::Control(call) => {
@@ -497,7 +505,7 @@ impl Connection {
                 self.submit(row, slot, exec, imports.bytes, Some(Finish::Merged(places)))
             }
         }
-        if imports.prepares {
+        if imports.prepares || plan.has_deferred() {
             // The next command may need what is prepared when this is done.
             self.class = Class::Alone;
         }
@@ -507,7 +515,7 @@ impl Connection {
         match dispatch::now(&self.node, &mut self.session, call) {
             Ok(reply) => reply,
             Err(Control::Info(sections)) => {
-                Reply::Bulk(info::info(&self.node, &sections, self.lane.is_some()).into())
+                Reply::text(info::info(&self.node, &sections, self.lane.is_some()))
             }
             Err(_) => error("ERR this command is not supported inside a transaction"),
         }

@@ -17,6 +17,7 @@ mod dispatch;
 mod imports;
 mod in_flight;
 mod input;
+mod metadata_changes;
 mod observed;
 mod output;
 mod permissions;

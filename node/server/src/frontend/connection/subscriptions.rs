@@ -13,6 +13,7 @@ use crate::session::Session;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::topology::View;
+use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::table::Row;
 use weir_command::{Control, error};
@@ -184,6 +185,10 @@ fn subscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: 
     let max = node.settings.subscriptions_max.size();
     if session.subscriptions.count(None) + names.len() > max {
         return error("ERR too many subscriptions (subscriptions-max)");
+    }
+    let maxmemory = node.settings.maxmemory.size();
+    if maxmemory > 0 && node.shards.data_bytes() as usize + node.pubsub.bytes_with(&names) > maxmemory {
+        return error(OUT_OF_MEMORY);
     }
     let mut answers = Vec::with_capacity(names.len());
     for name in names {

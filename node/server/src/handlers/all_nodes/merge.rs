@@ -13,7 +13,7 @@ pub(super) fn replies(request: &Request, replies: Vec<Reply>, slowlog_max_len: u
         Request::Channels(..) => Reply::Array(distinct(replies).into_iter().map(Reply::Bulk).collect()),
         Request::Patterns => Reply::Int(distinct(replies).len() as i64),
         Request::Subscribers(..) => subscribers(replies),
-        Request::ListClients(_) => text(replies.iter().map(bytes).collect::<Vec<_>>().concat()),
+        Request::ListClients(_) => Reply::text(replies.iter().map(bytes).collect::<Vec<_>>().concat()),
         Request::KillClients(_) | Request::Unblock { .. } => Reply::Int(sum),
         Request::KillScripts => prefer(replies, |reply| *reply == Reply::Ok),
         Request::FunctionStats => {
@@ -37,11 +37,6 @@ pub(super) fn replies(request: &Request, replies: Vec<Reply>, slowlog_max_len: u
         | Request::BackgroundSave => prefer(replies, |reply| matches!(reply, Reply::Error(_))),
         Request::Statistics | Request::FindScripts { .. } | Request::Monitor(_) => Reply::Array(replies),
     }
-}
-
-/// Text for people: a verbatim string in RESP3.
-pub(super) fn text(text: impl Into<Bytes>) -> Reply {
-    Reply::Verbatim(Bytes::from_static(b"txt"), text.into())
 }
 
 pub(super) fn int(reply: &Reply) -> i64 {

@@ -82,7 +82,7 @@ async fn info(node: Arc<Node>, sections: Vec<Bytes>) -> Reply {
             }
         }
     }
-    merge::text(info::render(&node, &sections, true, total))
+    Reply::text(info::render(&node, &sections, true, total))
 }
 
 async fn kill_clients(node: Arc<Node>, request: Request, here: Reply, by_address: bool) -> Reply {

@@ -32,9 +32,9 @@ pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
             report_replicas(&node.topology, &node.shards);
             slots::shards(&node.topology.view())
         }
-        "nodes" => bulk(lines::nodes(&view, node.env.clock.wall_ms(), tls)),
+        "nodes" => Reply::text(lines::nodes(&view, node.env.clock.wall_ms(), tls)),
         "replicas" | "slaves" => replicas(&view, &rest[0], node.env.clock.wall_ms(), tls),
-        "info" => bulk(info(&view)),
+        "info" => Reply::text(info(&view)),
         "myid" => bulk(node.identity.id.clone()),
         "myshardid" => bulk(lines::shard_hex(&view, view.me)),
         "links" => links(node, &view),
