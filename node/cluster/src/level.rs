@@ -46,6 +46,7 @@ impl Level {
         self.require(match format {
             Format::First => return Ok(()),
             Format::Transfers => Feature::DataMovement,
+            Format::Databases => Feature::Databases,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })

@@ -1,7 +1,7 @@
 //! Estimates of the memory and disk space that a write needs, for admission control.
 
 use weir_stream::transfer::{Fragment, LoadStep, Transfer};
-use weir_stream::{AddId, BitEdit, Command, Op, SetEdit, SetMany, SortedSetEdit, StringEdit};
+use weir_stream::{AddId, BitEdit, Command, Condition, Op, SetEdit, SetMany, SortedSetEdit, StringEdit};
 
 /// What a command counts against the bounds, in bytes: its own size, roughly.
 pub fn weight(command: &Command) -> usize {
@@ -43,6 +43,14 @@ pub fn weight(command: &Command) -> usize {
         Command::Xclaim(claim) => claim.group.len() + claim.consumer.len() + claim.ids.len() * 16,
         Command::Xautoclaim { group, consumer, .. } => group.len() + consumer.len(),
         Command::WithRefs { command, .. } => return FIXED + weight(command),
+        Command::InDatabase { command, .. } => return weight(command),
+        Command::Checked { conditions, command } => {
+            let key = |condition: &Condition| match condition {
+                Condition::Version(_, key, _) | Condition::State(_, key, _) => key.len(),
+                Condition::Fingerprint(..) => 0,
+            };
+            return weight(command) + conditions.iter().map(|one| key(one) + 16).sum::<usize>();
+        }
         Command::Xdelex { ids, .. } => ids.len() * 16,
         Command::Xackdel { group, ids, .. } => group.len() + ids.iter().map(|id| id.len() + 8).sum::<usize>(),
         Command::Xnack(nack) => nack.group.len() + nack.ids.len() * 16,
@@ -73,6 +81,7 @@ pub fn amplifies(command: &Command) -> bool {
             edit: SortedSetEdit::StoreRange(_) | SortedSetEdit::StoreCombined(_),
             ..
         } => true,
+        Command::InDatabase { command, .. } | Command::Checked { command, .. } => amplifies(command),
         Command::Exec(ops) => ops.iter().any(|op| matches!(op, Op::Command(command) if amplifies(command))),
         _ => false,
     }
@@ -83,14 +92,18 @@ pub fn command_grows(command: &Command) -> bool {
     use weir_stream::{GroupChange, Op};
     match command {
         Command::Xadd(_) | Command::Set(_) | Command::Xidmprecord { .. } => true,
-        Command::Copy { .. } | Command::SetMany { .. } | Command::SetManyIf(_) => true,
         Command::Restore { .. } | Command::Sort { .. } | Command::EditBits { .. } => true,
+        Command::Copy { .. } | Command::CopyTo { .. } | Command::SetMany { .. } | Command::SetManyIf(_) => {
+            true
+        }
         Command::EditString { edit, .. } => edit.grows(),
         Command::EditHash { edit, .. } => edit.grows(),
         Command::EditSet { edit, .. } => edit.grows(),
         Command::EditSortedSet { edit, .. } => edit.grows(),
         Command::EditList { edit, .. } => edit.grows(),
-        Command::WithRefs { command, .. } => command_grows(command),
+        Command::WithRefs { command, .. }
+        | Command::InDatabase { command, .. }
+        | Command::Checked { command, .. } => command_grows(command),
         Command::Xnack(nack) => nack.force,
         Command::Transfer(
             Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },

@@ -44,3 +44,7 @@ pub const DISK_FULL: &str = "OOM disk full";
 
 /// The reply to a write that adds data while the node is over `maxmemory`.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// Follows an error on the plain port that comes from database 0 being sharded.
+pub const SHARDED_REMEDIES: &str = "Select a database from 1 to 15 (end the URL in /1), give the keys a common {hash tag}, \
+                                    or run a single shard (--shards 1)";

@@ -16,5 +16,6 @@ pub mod table;
 mod tests;
 
 pub use errors::{Refused, error};
+pub use parse::standalone::Standalone;
 pub use request::{Block, Control, Request, ScanCall};
 pub use table::{parse, parse_as};

@@ -9,18 +9,20 @@ use weir_cluster::acl::check;
 use weir_cluster::functions::ALLOW_OOM;
 use weir_cluster::level::Level;
 use weir_command::cost::{command_grows, weight};
-use weir_command::errors::{DISK_FULL, OUT_OF_MEMORY};
+use weir_command::errors::{DISK_FULL, OUT_OF_MEMORY, SHARDED_REMEDIES};
 use weir_command::late::Late;
 use weir_command::request::import::Fieldsets;
 use weir_command::request::pubsub::{Message, PubSubCall};
 use weir_command::table::{self, DENYOOM, NOSCRIPT, Row, WRITE};
-use weir_command::{Control, Request, error, parse_as};
-use weir_stream::{Reply, Trial, key_slot};
+use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
+use weir_stream::{Database, Reply, Trial, key_slot};
 
 /// What a script does to the world, until it is known whether it counts.
 pub(crate) struct Calls {
     pub(crate) job: Arc<Job>,
     pub(crate) trial: Trial,
+    /// The selected database.
+    database: Database,
     /// HIMPORT PREPARE.
     fieldsets: Fieldsets,
     /// Messages to send once it counts.
@@ -63,6 +65,7 @@ const ARGUMENT_BYTES: usize = 24;
 impl Calls {
     pub(crate) fn new(job: Arc<Job>, trial: Trial, disk_full: bool) -> Calls {
         Calls {
+            database: job.database.unwrap_or_default(),
             job,
             initial_bytes: trial.memory_bytes(),
             initial_mark: trial.mark(),
@@ -128,31 +131,48 @@ impl Calls {
     /// Whether the script may touch all keys of the call.
     fn reaches(&self, row: &Row, args: &[Bytes]) -> Result<(), Called> {
         let mut slots = row.key_positions(args).map(|at| key_slot(&args[at]).0);
-        let Some(first) = slots.next().filter(|_| self.job.reach != Reach::Shard) else { return Ok(()) };
+        let sharded = self.job.reach != Reach::Shard && self.database == Database::ZERO;
+        let Some(first) = slots.next().filter(|_| sharded) else { return Ok(()) };
         if slots.any(|slot| slot != first) {
             let text = format!(
                 "ERR Command '{}' in script attempted to access keys that don't hash to the same slot",
                 row.name
             );
-            return Err(error(text).into());
+            return Err(self.with_remedies(&text).into());
         }
         match self.job.reach {
-            Reach::Slot(slot) if slot != first => {
-                Err(error("ERR Script attempted to access keys that do not hash to the same slot").into())
-            }
+            Reach::Slot(slot) if slot != first => Err(self
+                .with_remedies("ERR Script attempted to access keys that do not hash to the same slot")
+                .into()),
             Reach::Unknown => Err(Called::Elsewhere(first)),
             _ => Ok(()),
         }
     }
 
+    fn with_remedies(&self, text: &str) -> Reply {
+        match self.job.database {
+            Some(_) => error(format!("{text}. {SHARDED_REMEDIES}")),
+            None => error(text.to_owned()),
+        }
+    }
+
+    fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+        if self.job.database.is_none() {
+            return parse_as(row, args);
+        }
+        let one_shard = self.job.reach == Reach::Shard;
+        Standalone { database: self.database, one_shard, atomic: true, together: &|_, _| false }
+            .parse(row, args)
+    }
+
     fn run(&mut self, row: &'static Row, args: &[Bytes]) -> Called {
-        let request = match parse_as(row, args).and_then(|request| self.fieldsets.resolve(request)) {
+        let request = match self.parse(row, args).and_then(|request| self.fieldsets.resolve(request)) {
             Ok(request) => request,
             Err(refused) => {
                 let Some(late) = Late::of(row.name, args, &refused) else {
                     return Reply::from(refused).into();
                 };
-                let found = self.trial.read(&late.query);
+                let found = self.trial.read(&late.query.clone().in_database(self.database));
                 return late.answer(found).into();
             }
         };
@@ -177,8 +197,8 @@ impl Calls {
         match request {
             // Nothing waits inside a script.
             Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
-            Request::Write(command, _) => self.trial.write(command),
-            Request::Read(query, _) => self.trial.read(&query),
+            Request::Write(command, _) => self.trial.write(command.in_database(self.database)),
+            Request::Read(query, _) => self.trial.read(&query.in_database(self.database)),
             Request::Ready(reply) => reply,
             // The table says that it is not for scripts.
             Request::Script(_) => error(NOT_ALLOWED),
@@ -205,6 +225,20 @@ impl Calls {
                 self.messages.push(message);
                 // Who will listen when it is sent nobody knows yet.
                 Reply::Int(0)
+            }
+            Control::Select(database) if database == self.database || self.job.reach == Reach::Shard => {
+                self.database = database;
+                Reply::Ok
+            }
+            Control::Select(_) => error(
+                "ERR a script can select another database only in a cluster with one shard: SELECT before the call",
+            ),
+            Control::DbSize | Control::Keys(_) | Control::Scan(_) | Control::RandomKey | Control::FlushDb
+                if self.job.database.is_some() =>
+            {
+                error(format!(
+                    "{NOT_ALLOWED} while database 0 is sharded. Select a database from 1 to 15 (end the URL in /1)"
+                ))
             }
             _ => error(NOT_ALLOWED),
         }

@@ -129,6 +129,8 @@ impl Host {
         let mut replies = Vec::with_capacity(exec.steps.len());
         for step in &exec.steps {
             let reply = match step {
+                Step::Check(conditions) if trial.check(conditions) => continue,
+                Step::Check(_) => return (Ok(Reply::NilArray), messages),
                 Step::Op(op) => within_limit(trial.op(op), usage),
                 Step::Script(job) => {
                     // The time limit applies to each script, but a short attempt has to be short as a whole.

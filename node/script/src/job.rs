@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::check::Checked;
 use weir_command::cost::weight;
-use weir_stream::{Op, Slot};
+use weir_stream::{Condition, Database, Op, Slot};
 
 /// One call of a script.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub struct Job {
     pub reach: Reach,
     /// There was no memory left when it began: what adds data is refused.
     pub out_of_memory: bool,
+    /// The database that it starts in. `None` on the client port and below format level 4, where there is only 0.
+    pub database: Option<Database>,
 }
 
 /// What is done on one copy of the state.
@@ -53,12 +55,14 @@ pub enum Step {
     Op(Op),
     /// A script.
     Script(Arc<Job>),
+    /// WATCH outside database 0. It comes first, and has no reply.
+    Check(Vec<Condition>),
 }
 
 /// Which keys a script may touch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum Reach {
-    /// Those of one slot.
+    /// Those of one slot, and of the database whose home it is.
     Slot(u16),
     /// All of the shard: the client knows no cluster, and there is one shard.
     Shard,
@@ -127,6 +131,7 @@ impl Step {
         match self {
             Step::Op(Op::Command(command)) => weight(command),
             Step::Op(_) => 64,
+            Step::Check(conditions) => 64 * conditions.len(),
             Step::Script(job) => job.weight(),
         }
     }

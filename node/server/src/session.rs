@@ -18,7 +18,7 @@ use weir_command::request::scripts::ScriptCall;
 use weir_command::table::Row;
 use weir_command::{Control, Refused};
 use weir_resp::Proto;
-use weir_stream::{Op, Reply, Slot};
+use weir_stream::{Condition, Database, Op, Reply, Slot, key_slot};
 
 /// See the module. Changed by the connection's own task alone.
 #[derive(Debug)]
@@ -29,10 +29,14 @@ pub struct Session {
     pub proto: Proto,
     /// READONLY: followers may answer reads.
     pub readonly: bool,
+    /// SELECT.
+    pub database: Database,
     /// Between MULTI and EXEC.
     pub transaction: Option<Transaction>,
     /// WATCH: keys of one slot, and the versions that they had.
     pub watched: Vec<(Bytes, u64)>,
+    /// Likewise, outside database 0.
+    pub watched_elsewhere: Vec<Condition>,
     /// HIMPORT PREPARE.
     pub fieldsets: Fieldsets,
     /// What it listens to.
@@ -67,6 +71,8 @@ impl Session {
             readonly: false,
             transaction: None,
             watched: Vec::new(),
+            watched_elsewhere: Vec::new(),
+            database: Database::ZERO,
             fieldsets: Fieldsets::default(),
             subscriptions: Subscriptions::default(),
             written: Written::default(),
@@ -120,7 +126,8 @@ impl Session {
         self.set_readonly(false);
         self.transaction = None;
         self.fieldsets = Fieldsets::default();
-        self.watched.clear();
+        self.unwatch();
+        self.select(Database::ZERO);
         self.reply_mode = ReplyMode::On;
         self.skip_next = false;
         self.client.update(|state| {
@@ -134,6 +141,27 @@ impl Session {
     pub fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
         self.client.update(|state| state.proto = proto.number());
+    }
+
+    /// SELECT.
+    pub fn select(&mut self, database: Database) {
+        self.database = database;
+        self.client.update(|state| state.database = database);
+    }
+
+    /// UNWATCH.
+    pub fn unwatch(&mut self) {
+        self.watched.clear();
+        self.watched_elsewhere.clear();
+    }
+
+    /// The slot of the watched keys. With one shard, they may have others too.
+    pub fn watched_slot(&self) -> Option<Slot> {
+        match (self.watched.first(), self.watched_elsewhere.first()) {
+            (Some((key, _)), _) => Some(key_slot(key)),
+            (None, Some(Condition::Version(database, ..))) => database.home_slot(),
+            _ => None,
+        }
     }
 
     /// READONLY and READWRITE.
@@ -169,7 +197,13 @@ impl Session {
             // Nothing has this version, so that EXEC would do nothing.
             _ => u64::MAX,
         };
-        self.watched.extend(keys.into_iter().zip(versions.iter().map(version)));
+        let watched = keys.into_iter().zip(versions.iter().map(version));
+        match self.database {
+            Database::ZERO => self.watched.extend(watched),
+            database => self
+                .watched_elsewhere
+                .extend(watched.map(|(key, was)| Condition::Version(database, key, was))),
+        }
         Reply::Ok
     }
 
@@ -311,6 +345,8 @@ pub struct Transaction {
     pub broken: bool,
     /// Two commands have keys of different slots: EXEC does nothing.
     pub crosses_slots: bool,
+    /// The database of the last queued SELECT.
+    pub database: Option<Database>,
     /// Slot of all keys so far.
     pub slot: Option<Slot>,
     /// In order, each with the call that it came from, since rights may change before EXEC.
@@ -359,6 +395,9 @@ impl Transaction {
         if let Some(slot) = slot {
             self.crosses_slots |= self.slot.is_some_and(|known| known != slot);
             self.slot = Some(slot);
+        }
+        if let Queued::Control(Control::Select(database)) = queued {
+            self.database = Some(database);
         }
         self.bytes += bytes;
         self.queued.push((queued, origin));

@@ -5,7 +5,7 @@ use crate::request::Waiting;
 use crate::snapshots;
 use crate::state::{Core, State};
 use crate::types::Answer;
-use crate::waiters::{Waiter, WaiterKind};
+use crate::waiters::{AwaitedKey, Waiter, WaiterKind, awaited};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
-use weir_stream::{Batch, Command, Effect, Reply};
+use weir_stream::{Batch, Command, Database, Effect, Reply};
 
 /// Apply hands its thread's other tasks over once it has run for this long.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
@@ -115,7 +115,7 @@ impl Applier {
         payload: Bytes,
         nonce: Option<Nonce>,
         started: Instant,
-        wake: &mut BTreeSet<Bytes>,
+        wake: &mut BTreeSet<AwaitedKey>,
     ) {
         let began = Instant::now();
         let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
@@ -159,10 +159,8 @@ impl Applier {
             for effect in outcome.effects {
                 match effect {
                     // Whoever comes later sees what was applied.
-                    Effect::Wake(key) if !state.waiters.is_awaited(&key) => {}
-                    Effect::Wake(key) => {
-                        wake.insert(key);
-                    }
+                    Effect::Wake(key) => wake.extend(state.waiters.if_awaited((Database::ZERO, key))),
+                    Effect::WakeIn(database, key) => wake.extend(state.waiters.if_awaited((database, key))),
                     Effect::WakeAll => wake.append(&mut state.waiters.keys()),
                     Effect::Garbage(garbage) => {
                         // The task is gone only while the process ends.
@@ -181,7 +179,7 @@ impl Applier {
             }
             if client.as_ref().is_some_and(|client| client.woken) {
                 // More may be left than the wake-up counted, or than this one took.
-                wake.extend(command.awaited_keys().cloned());
+                wake.extend(awaited(command));
             }
             if let Some(client) = client {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);

@@ -6,7 +6,9 @@ use crate::progress::Progress;
 use crate::request::{Submission, submit};
 use crate::state::Core;
 use crate::types::Answer;
+use std::iter::repeat;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_env::planted::{Bug, planted};
@@ -14,7 +16,7 @@ use weir_env::time::{self, Instant};
 use weir_env::{Spawn, in_place};
 use weir_raft::GroupStatus;
 use weir_stream::transfer::Transfer;
-use weir_stream::{Command, Garbage, Settings, SlotRange};
+use weir_stream::{Command, Garbage, Machine, Settings, SlotRange};
 
 /// How often deadlines are looked at when nothing earlier is due.
 const TICK: Duration = Duration::from_millis(100);
@@ -69,6 +71,7 @@ pub(crate) async fn expire_keys(core: Arc<Core>, writes: mpsc::WeakUnboundedSend
         let now_ms = core.clock.now_ms();
         let overdue_ms = |at_ms: u64| at_ms.checked_sub(core.lock().machine.next_due_ms()?);
         if core.serving()
+            && core.holds.over_all_keys.load(Ordering::Acquire) == 0
             && let Some(before) = overdue_ms(now_ms)
             && expire_round(&core, &writes, now_ms, limit).await
             && overdue_ms(now_ms).is_some()
@@ -91,20 +94,28 @@ async fn expire_round(
     now_ms: u64,
     limit: usize,
 ) -> bool {
+    let due_keys = |machine: &Machine| -> Vec<_> {
+        let due = |(database, _)| (database, machine.in_database(database).due_keys(now_ms, limit));
+        machine.stats_by_database().map(due).filter(|(_, keys)| !keys.is_empty()).collect()
+    };
     let due = if limit > EXPIRE_BATCH {
         let view = core.lock().machine.clone();
-        in_place(move || view.due_keys(now_ms, limit))
+        in_place(move || due_keys(&view))
     } else {
-        core.lock().machine.due_keys(now_ms, limit)
+        due_keys(&core.lock().machine)
     };
-    let commands = due.chunks(EXPIRE_BATCH).map(|keys| async move {
-        let answer = submit(writes, Command::ExpireDue { keys: keys.to_vec() }).await;
-        let applied = matches!(answer, Some(Answer::Reply { .. }));
-        if applied {
-            core.metrics.expired.add(keys.len() as u64);
-        }
-        applied
-    });
+    let chunks = due.iter().flat_map(|(database, keys)| keys.chunks(EXPIRE_BATCH).zip(repeat(*database)));
+    let commands: Vec<_> = chunks
+        .map(|(keys, database)| async move {
+            let answer =
+                submit(writes, Command::ExpireDue { keys: keys.to_vec() }.in_database(database)).await;
+            let applied = matches!(answer, Some(Answer::Reply { .. }));
+            if applied {
+                core.metrics.expired.add(keys.len() as u64);
+            }
+            applied
+        })
+        .collect();
     !due.is_empty() && !futures_util::future::join_all(commands).await.contains(&false)
 }
 

@@ -11,6 +11,7 @@ use crate::limits::Limits;
 use crate::request::{Submission, Waiting};
 use crate::state::Core;
 use crate::types::Answer;
+use crate::waiters::awaited;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,12 +134,12 @@ impl Batcher {
                 // Its client closed the connection: what is delivered to it would be stranded in the PEL, or lost.
                 // Whoever stands behind it may have what it was woken for.
                 if woken {
-                    self.core.wake(&command.awaited_keys().cloned().collect());
+                    self.core.wake(&awaited(&command).collect());
                 }
             } else {
-                if somebody_waits && let Command::Xadd(add) = &command {
+                if somebody_waits && let Command::Xadd(add) = command.inner() {
                     // Delivered in the entry that adds it: a second round would double the way to the consumer.
-                    let readers = self.core.lock().waiters.take_for(&add.key);
+                    let readers = self.core.lock().waiters.take_for(&(command.database(), add.key.clone()));
                     let (held, free) =
                         readers.into_iter().partition::<Vec<_>, _>(|r| self.core.holds.stops(&r.command));
                     self.held.waiting.extend(held);

@@ -3,13 +3,14 @@
 use crate::types::Answer;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use weir_stream::{Command, Entries, EntryId, GroupReadId, Key, Reply, Xreadgroup};
+use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Reply, Xreadgroup};
 
 /// An XREADGROUP that may find more than one part delivers.
 #[derive(Debug)]
 pub(crate) struct Reading {
     /// What is left of it: the keys that may have more, and how many entries may still come from each.
     rest: Xreadgroup,
+    database: Database,
     found: Vec<(Key, Entries)>,
     /// Some key is read with `>`, so the reply must not be dropped.
     pub(crate) delivers_new: bool,
@@ -23,13 +24,20 @@ impl Reading {
     pub(crate) fn of(command: &Command, part_max: usize) -> Option<Reading> {
         let read = Reading::begins_with(command, part_max)?;
         let delivers_new = read.keys.iter().any(|(_, from)| takes_new(*from));
-        Some(Reading { delivers_new, rest: read.clone(), found: Vec::new(), part_max, index: 0 })
+        Some(Reading {
+            delivers_new,
+            rest: read.clone(),
+            database: command.database(),
+            found: Vec::new(),
+            part_max,
+            index: 0,
+        })
     }
 
     /// `None`: one part will do. What a claim or a bound over all streams leaves for a second part cannot be told from the answer
     /// to the first, so such reads stay whole.
     pub(crate) fn begins_with(command: &Command, part_max: usize) -> Option<&Xreadgroup> {
-        let Command::Xreadgroup(read) = command else { return None };
+        let Command::Xreadgroup(read) = command.inner() else { return None };
         let many = read.count.is_none_or(|count| count == 0 || count > part_max as u64);
         let names_twice = || {
             let mut seen = BTreeSet::new();
@@ -42,6 +50,7 @@ impl Reading {
     pub(crate) fn part(&self) -> Command {
         let left = self.rest.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         Command::Xreadgroup(Xreadgroup { count: Some(left.min(self.part_max as u64)), ..self.rest.clone() })
+            .in_database(self.database)
     }
 
     /// Takes in what a part answered. Breaks with the answer to the whole if there is nothing more to read.

@@ -105,7 +105,11 @@ impl ShardHandle {
     /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
     pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let pass = self.0.core.gate.pass(|slots| park.is_none() && slots.has_any(command.keys()));
+        let pass = self
+            .0
+            .core
+            .gate
+            .pass(|slots| park.is_none() && command.find_slot(|slot| slots.contains(slot)).is_some());
         let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
@@ -153,7 +157,11 @@ impl ShardHandle {
         backlog: Option<Arc<Backlog>>,
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let pass = self.0.core.gate.pass(|slots| park.is_none() && slots.has_any(query.keys()));
+        let pass = self
+            .0
+            .core
+            .gate
+            .pass(|slots| park.is_none() && query.find_slot(|slot| slots.contains(slot)).is_some());
         let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));

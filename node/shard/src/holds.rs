@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use weir_script::Reach;
-use weir_stream::{Command, key_slot};
+use weir_stream::Command;
 
 /// What is held now. The batcher looks here at each command that it takes.
 #[derive(Default)]
@@ -14,6 +14,8 @@ pub(crate) struct Holds {
     held: Mutex<Vec<Reach>>,
     /// Holds that ended.
     ended: AtomicUsize,
+    /// Scripts that depend on every key of a database and are running again. Background expiry waits for them.
+    pub(crate) over_all_keys: AtomicUsize,
 }
 
 /// Writes that the batcher took and put aside.
@@ -61,7 +63,8 @@ impl Holds {
     /// Whether the command has to wait. Scripts take turns among themselves, and a key that ends does so once.
     pub(crate) fn stops(&self, command: &Command) -> bool {
         if self.count.load(Ordering::Acquire) == 0
-            || matches!(command, Command::Script { .. } | Command::ExpireDue { .. })
+            || command.is_script()
+            || matches!(command.inner(), Command::ExpireDue { .. })
         {
             return false;
         }
@@ -70,7 +73,7 @@ impl Holds {
             return true;
         }
         let held = self.held.lock();
-        let touches = |reach: &Reach| command.keys().any(|key| reach.meets(key_slot(key).into()));
+        let touches = |reach: &Reach| command.find_slot(|slot| reach.meets(slot.into())).is_some();
         held.iter().any(touches)
     }
 }

@@ -194,7 +194,9 @@ impl Apart {
                 }
                 Looked::Due(keys) => keys,
             };
-            let Some(Answer::Reply { .. }) = self.propose(Command::ExpireDue { keys }).await else {
+            let Some(Answer::Reply { .. }) =
+                self.propose(Command::ExpireDue { keys }.in_database(request.query.database())).await
+            else {
                 request.sender.send(Answer::Moved);
                 return;
             };
@@ -211,7 +213,7 @@ impl Apart {
         let Some(Services { memory, settings, .. }) = self.core.services.get() else {
             return look(ReplyLimit::DEFAULT);
         };
-        if matches!(request.query, Query::Get { .. } | Query::GetRange { .. }) {
+        if matches!(request.query.inner(), Query::Get { .. } | Query::GetRange { .. }) {
             // The reply refers to the stored value and takes no memory of its own.
             return look(self.core.reply_limit());
         }
@@ -270,7 +272,7 @@ fn finish(core: &Core, state: &mut State, request: ReadRequest, reply: Reply) {
         request.sender.send(Answer::Moved);
         return;
     }
-    let keys = state.machine.resolve_read(keys);
+    let keys = state.machine.in_database(request.query.database()).resolve_read(keys);
     let kind = WaiterKind::Plain { query: request.query.with_read_ids(keys), follower };
     core.park(state, Waiter { ticket: request.ticket, park, sender: request.sender, kind });
 }

@@ -221,7 +221,7 @@ impl Trials {
         progress: &Arc<Progress>,
     ) -> Vec<ScriptRequest> {
         let _hold = match requests.iter().any(|request| request.overtaken) {
-            true => Some(self.hold(reach).await),
+            true => Some(self.hold(reach, requests.iter().any(|request| request.over_all_keys)).await),
             false => None,
         };
         let Some(copy) = self.copy() else {
@@ -246,9 +246,10 @@ impl Trials {
     }
 
     /// Lets writes to these keys wait, and returns once all that were before them are applied.
-    async fn hold(&self, reach: Reach) -> Hold {
+    async fn hold(&self, reach: Reach, over_all_keys: bool) -> Hold {
         self.core.holds.hold(reach);
-        let hold = Hold { reach, core: self.core.clone() };
+        self.core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
+        let hold = Hold { reach, over_all_keys, core: self.core.clone() };
         // It does nothing but come after them. If it fails this node does not lead, and that is seen next.
         self.propose(Command::ExpireDue { keys: Vec::new() }).await;
         hold
@@ -279,9 +280,10 @@ impl Trials {
         if ran.is_empty() {
             return Vec::new();
         }
+        let over_all_keys = tried.depends_on_all_keys();
         let answer = match tried.foreign_slot() {
             Some(slot) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
-            None if tried.has_written() => self.log(tried.into_command(now_ms)).await,
+            None if tried.needs_log_entry() => self.log(tried.into_command(now_ms)).await,
             None => self.prove(&tried, term).await,
         };
         match answer {
@@ -294,9 +296,10 @@ impl Trials {
                 }
                 Vec::new()
             }
-            Some(Answer::Reply { reply: Reply::NilArray, .. }) => {
-                ran.into_iter().map(|(request, _)| request.again(false)).collect()
-            }
+            Some(Answer::Reply { reply: Reply::NilArray, .. }) => ran
+                .into_iter()
+                .map(|(request, _)| ScriptRequest { over_all_keys, ..request.again(false) })
+                .collect(),
             // Together they are more than a log entry can hold.
             Some(Answer::TooLarge) if ran.len() > 1 => {
                 ran.into_iter().map(|(request, _)| request.again(true)).collect()
@@ -380,11 +383,13 @@ pub(crate) struct ScriptRequest {
     pub(crate) overtaken: bool,
     /// It does not fit into one log entry with others.
     pub(crate) alone: bool,
+    /// It was overtaken in a run that depended on every key of a database.
+    over_all_keys: bool,
 }
 
 impl ScriptRequest {
     pub(crate) fn new(call: Call, sender: AnswerSender, charge: Charge) -> Self {
-        ScriptRequest { call, sender, _charge: charge, overtaken: false, alone: false }
+        ScriptRequest { call, sender, _charge: charge, overtaken: false, alone: false, over_all_keys: false }
     }
 
     /// To run once more, while others wait. `alone`: in a log entry of its own.
@@ -396,12 +401,14 @@ impl ScriptRequest {
 /// Ends with its drop; what waited goes on in its order.
 pub(crate) struct Hold {
     reach: Reach,
+    over_all_keys: bool,
     core: Arc<Core>,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
         self.core.holds.release(self.reach);
+        self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
         // The batcher looks again.
         self.core.proposal_ended();
     }

@@ -8,8 +8,7 @@ use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
 use crate::services::{EventSink, Services};
 use crate::types::Answer;
-use crate::waiters::{Waiter, Waiters};
-use bytes::Bytes;
+use crate::waiters::{AwaitedKey, Waiter, Waiters};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -228,7 +227,7 @@ impl Core {
     }
 
     /// Serves parked plain readers at once; takers are proposed again by the shard's own task.
-    pub(crate) fn wake(&self, keys: &BTreeSet<Bytes>) {
+    pub(crate) fn wake(&self, keys: &BTreeSet<AwaitedKey>) {
         let mut state = self.lock();
         let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
         let State { machine, waiters } = &mut *state;

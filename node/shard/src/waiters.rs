@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_command::cost::weight;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
-use weir_stream::{Awaited, Command, Key, Machine, Query, Ready, Refusal, Reply, ReplyLimit, Slot, key_slot};
+use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Ready, Refusal, Reply, ReplyLimit, Slot};
 
 /// One blocked command.
 pub(crate) struct Waiter {
@@ -28,20 +28,35 @@ pub(crate) enum WaiterKind {
     Taker(Command),
 }
 
+/// A key that clients wait on, with its database.
+pub(crate) type AwaitedKey = (Database, Key);
+
+/// The keys that `command` waits on.
+pub(crate) fn awaited(command: &Command) -> impl Iterator<Item = AwaitedKey> {
+    command.awaited_keys().map(|key| (command.database(), key.clone()))
+}
+
 impl WaiterKind {
-    fn keys(&self) -> impl Iterator<Item = &Key> {
-        let (plain, taker) = match self {
-            WaiterKind::Plain { query, .. } => (query.stream_read().unwrap_or_default(), None),
-            WaiterKind::Taker(command) => (&[][..], Some(command.awaited_keys())),
+    fn keys(&self) -> impl Iterator<Item = AwaitedKey> {
+        let (database, plain, taker) = match self {
+            WaiterKind::Plain { query, .. } => {
+                (query.database(), query.stream_read().unwrap_or_default(), None)
+            }
+            WaiterKind::Taker(command) => (command.database(), &[][..], Some(awaited(command))),
         };
-        plain.iter().map(|(key, _)| key).chain(taker.into_iter().flatten())
+        plain.iter().map(move |(key, _)| (database, key.clone())).chain(taker.into_iter().flatten())
     }
+
+    fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.keys().map(|(database, key)| database.slot_of(&key))
+    }
+
     /// Key, group and age of the pending entries that it waits for too.
-    fn claims(&self) -> Vec<(Key, Bytes, u64)> {
+    fn claims(&self) -> Vec<(AwaitedKey, Bytes, u64)> {
         match self {
             WaiterKind::Taker(command) => match command.awaits() {
                 Some(Awaited::Entries { group, claim_min_idle_ms: Some(age) }) => {
-                    command.awaited_keys().map(|key| (key.clone(), group.clone(), age)).collect()
+                    awaited(command).map(|key| (key, group.clone(), age)).collect()
                 }
                 _ => Vec::new(),
             },
@@ -80,11 +95,11 @@ fn new_entries(machine: &Machine, now_ms: u64, query: &Query, limit: ReplyLimit)
 /// All parked clients of one shard on this node.
 pub(crate) struct Waiters {
     by_ticket: BTreeMap<u64, Waiter>,
-    by_key: BTreeMap<Key, BTreeSet<u64>>,
+    by_key: BTreeMap<AwaitedKey, BTreeSet<u64>>,
     deadlines: BTreeSet<(Instant, u64)>,
     by_client: BTreeMap<u64, u64>,
     /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
-    claims: BTreeMap<(Key, Bytes, u64), usize>,
+    claims: BTreeMap<(AwaitedKey, Bytes, u64), usize>,
     /// Woken takers, ready to be proposed again.
     ready: Vec<Submission>,
     most: usize,
@@ -107,13 +122,13 @@ impl Waiters {
         self.by_ticket.len()
     }
 
-    /// Whether somebody waits on `key`.
-    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
-        self.by_key.contains_key(key)
+    /// Returns `key` if a client waits on it.
+    pub(crate) fn if_awaited(&self, key: AwaitedKey) -> Option<AwaitedKey> {
+        self.by_key.contains_key(&key).then_some(key)
     }
 
     /// Every key somebody waits on.
-    pub(crate) fn keys(&self) -> BTreeSet<Bytes> {
+    pub(crate) fn keys(&self) -> BTreeSet<AwaitedKey> {
         self.by_key.keys().cloned().collect()
     }
 
@@ -130,7 +145,7 @@ impl Waiters {
             return end(waiter, Reply::NilArray);
         }
         for key in waiter.kind.keys() {
-            self.by_key.entry(key.clone()).or_default().insert(waiter.ticket);
+            self.by_key.entry(key).or_default().insert(waiter.ticket);
         }
         if let Some(at) = waiter.park.deadline {
             self.deadlines.insert((at, waiter.ticket));
@@ -145,10 +160,10 @@ impl Waiters {
     fn remove(&mut self, ticket: u64) -> Option<Waiter> {
         let waiter = self.by_ticket.remove(&ticket)?;
         for key in waiter.kind.keys() {
-            if let Some(queue) = self.by_key.get_mut(key) {
+            if let Some(queue) = self.by_key.get_mut(&key) {
                 queue.remove(&ticket);
                 if queue.is_empty() {
-                    self.by_key.remove(key);
+                    self.by_key.remove(&key);
                 }
             }
         }
@@ -237,7 +252,7 @@ impl Waiters {
         let gone: Vec<u64> = self
             .by_ticket
             .iter()
-            .filter(|(_, w)| w.kind.keys().any(|key| key_slot(key) == slot))
+            .filter(|(_, w)| w.kind.slots().any(|one| one == slot))
             .map(|(ticket, _)| *ticket)
             .collect();
         for ticket in gone {
@@ -247,8 +262,7 @@ impl Waiters {
 
     /// Sends away the clients whose slots have left the shard. An XREAD takes its resolved IDs along.
     pub(crate) fn end_unowned(&mut self, machine: &Machine) {
-        let foreign =
-            |waiter: &Waiter| waiter.kind.keys().map(|key| key_slot(key)).find(|slot| !machine.owns(*slot));
+        let foreign = |waiter: &Waiter| waiter.kind.slots().find(|slot| !machine.owns(*slot));
         let gone: Vec<_> =
             self.by_ticket.values().filter_map(|waiter| Some((waiter.ticket, foreign(waiter)?))).collect();
         for (ticket, slot) in gone {
@@ -271,14 +285,14 @@ impl Waiters {
     /// Looks again on behalf of everybody who waits on `keys`. Plain readers are answered here; takers that can be
     /// served move to the ready list (true: there are some). One wake takes as many of them as there are entries for
     /// their group, or elements, so that a burst is delivered in one commit round.
-    pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<Bytes>) -> bool {
+    pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<AwaitedKey>) -> bool {
         for key in keys {
             let Some(queue) = self.by_key.get(key) else { continue };
             let tickets: Vec<u64> = queue.iter().copied().collect();
             let mut supply: Supply = BTreeMap::new();
-            let mut shared = Vec::new();
+            let (machine, mut shared) = (machine.in_database(key.0), Vec::new());
             for ticket in tickets {
-                self.wake_one(machine, now_ms, key, ticket, &mut supply, &mut shared);
+                self.wake_one(&machine, now_ms, &key.1, ticket, &mut supply, &mut shared);
             }
         }
         !self.ready.is_empty()
@@ -286,10 +300,10 @@ impl Waiters {
 
     /// Keys on which pending entries have become old enough for readers that wait for that, and how long it takes
     /// until there are more, in ms.
-    pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<Bytes>, Option<u64>) {
+    pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<AwaitedKey>, Option<u64>) {
         let (mut due, mut next) = (BTreeSet::new(), None::<u64>);
         for (key, group, age) in self.claims.keys() {
-            match machine.claim_due_ms(key, group, *age) {
+            match machine.in_database(key.0).claim_due_ms(&key.1, group, *age) {
                 Some(at) if at <= now_ms => {
                     due.insert(key.clone());
                 }
@@ -376,7 +390,7 @@ impl Waiters {
 
     /// Readers that an entry which is about to be added to `key` will serve: of each group the one that waits longest. They go into
     /// the log right behind it, with whoever is woken already.
-    pub(crate) fn take_for(&mut self, key: &[u8]) -> Vec<Submission> {
+    pub(crate) fn take_for(&mut self, key: &AwaitedKey) -> Vec<Submission> {
         let Some(queue) = self.by_key.get(key) else { return Vec::new() };
         let mut groups = BTreeSet::new();
         let mut is_next = |ticket: &u64| match self.by_ticket.get(ticket).map(|waiter| &waiter.kind) {
@@ -453,7 +467,13 @@ mod tests {
             .map(|((group, key), ticket)| park(&mut waiters, ticket, group, key))
             .collect::<Vec<_>>();
         drop(gone);
-        let mut taken = || waiters.take_for(b"k").iter().map(|rider| rider.ticket).collect::<Vec<_>>();
+        let mut taken = || {
+            waiters
+                .take_for(&(Database::ZERO, "k".into()))
+                .iter()
+                .map(|rider| rider.ticket)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(taken(), [2], "one of group a; that of group b has gone");
         assert_eq!(taken(), [3], "the next entry is for the next reader");
         assert!(taken().is_empty());

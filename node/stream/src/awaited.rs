@@ -5,7 +5,7 @@ use crate::keys::Keys;
 use crate::list::List;
 use crate::machine::Machine;
 use crate::sorted_set::SortedSet;
-use crate::{Command, Key, ListEdit, Refusal, Reply, key_slot};
+use crate::{Command, Key, ListEdit, Refusal, Reply};
 use bytes::Bytes;
 
 /// What a command waits for at its keys.
@@ -43,7 +43,7 @@ impl Ready {
 impl Command {
     /// What it waits for when it finds nothing and was asked to block; `None`: nothing can be waited for.
     pub fn awaits(&self) -> Option<Awaited> {
-        match self {
+        match self.inner() {
             Command::EditList { edit: ListEdit::MoveMany { count, exactly: true, .. }, .. } => {
                 Some(Awaited::Elements(*count))
             }
@@ -58,7 +58,7 @@ impl Command {
 
     /// The keys at which it waits.
     pub fn awaited_keys(&self) -> Keys<'_> {
-        match self {
+        match self.inner() {
             // Where elements go to may be empty.
             Command::EditList { keys, edit: ListEdit::Move { .. } | ListEdit::MoveMany { .. } } => {
                 Keys::many(&keys[..keys.len().min(1)])
@@ -75,7 +75,7 @@ impl Machine {
         if self.is_due(key, now_ms) {
             return Ready::Nothing;
         }
-        let slot = key_slot(key);
+        let slot = self.keyspace.selected().slot_of(key);
         if !self.owned.contains(slot) {
             return Ready::Gone(Reply::Error(Refusal::NotOwned(slot)));
         }

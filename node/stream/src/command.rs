@@ -4,6 +4,7 @@
 //! Both are encoded with postcard behind a version byte (see [`Batch`]).
 
 mod bits;
+mod databases;
 mod hashes;
 mod lists;
 mod sets;
@@ -11,6 +12,7 @@ mod sort;
 mod sorted_sets;
 
 pub use bits::{BitEdit, BitField, BitOperation, BitQuery, BitRange, FieldAction, Overflow};
+pub use databases::{Condition, ScanPage};
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use lists::{End, ListEdit, ListQuery};
 pub use sets::{Combine, SetEdit, SetQuery};
@@ -21,7 +23,7 @@ pub use sorted_sets::{
 };
 
 use crate::transfer::Transfer;
-use crate::{EntryId, Extended, SlotRange, Stamp};
+use crate::{Database, EntryId, Extended, SlotRange, Stamp};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -139,6 +141,18 @@ pub enum Command {
     EditBits { keys: Vec<Key>, edit: BitEdit },
     /// Frees up to `limit` expired deduplication records of the shard's streams. Needs format level 4.
     ExpireRecords { limit: u32 },
+    /// A command in a database that the shard holds whole. This and all later variants need format level 4.
+    InDatabase { database: Database, command: Box<Command> },
+    /// A transaction or script, or nothing and a nil array if a condition does not hold.
+    Checked { conditions: Vec<Condition>, command: Box<Command> },
+    /// MOVE. 1 or 0.
+    Move { key: Key, database: Database },
+    /// COPY to another database. 1 or 0.
+    CopyTo { from: Key, to: Key, database: Database, replace: bool },
+    /// SWAPDB.
+    SwapDatabases(Database, Database),
+    /// Deletes the shard's keys in all databases, where [`Command::Flush`] empties one.
+    FlushAll,
 }
 
 /// A change of a string.
@@ -228,16 +242,24 @@ pub enum KeepUntil {
 impl Command {
     /// The group read that this is, and the age in ms of the pending entries that it claims.
     pub fn group_read(&self) -> Option<(&Xreadgroup, Option<u64>)> {
-        match self {
+        match self.inner() {
             Command::Xreadgroup(read) => Some((read, None)),
             Command::XreadgroupWithin { read, claim_min_idle_ms, .. } => Some((read, *claim_min_idle_ms)),
             _ => None,
         }
     }
 
+    /// Whether it holds the writes of a script.
+    pub fn is_script(&self) -> bool {
+        match self {
+            Command::Checked { command, .. } => command.is_script(),
+            command => matches!(command, Command::Script { .. }),
+        }
+    }
+
     /// The same group read, asked again for a reader that was woken.
     pub fn woken(mut self) -> Command {
-        if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut self {
+        if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = self.inner_mut() {
             read.woken = true;
         }
         self
@@ -624,6 +646,14 @@ pub enum Query {
     WithSlots(Box<Query>),
     /// GETBIT, BITCOUNT, BITPOS or BITFIELD_RO. Needs format level 4.
     Bits { key: Key, query: BitQuery },
+    /// A query in a database that the shard holds whole. This and all later variants need format level 4.
+    InDatabase { database: Database, query: Box<Query> },
+    /// KEYS.
+    Keys { pattern: Bytes },
+    /// SCAN, with the reply that the client gets.
+    ScanPage(ScanPage),
+    /// RANDOMKEY.
+    RandomKey,
 }
 
 /// What LCS tells of the longest common subsequence.
@@ -647,7 +677,12 @@ impl Query {
     /// alone all draws of a moment would be one.
     pub fn with_luck(self, luck: u64) -> Query {
         match self {
-            Query::Sets { query: SetQuery::Draw { .. }, .. }
+            Query::InDatabase { database, mut query } => {
+                *query = query.with_luck(luck);
+                Query::InDatabase { database, query }
+            }
+            Query::RandomKey
+            | Query::Sets { query: SetQuery::Draw { .. }, .. }
             | Query::SortedSets { query: SortedSetQuery::Draw { .. }, .. }
             | Query::Hash { query: HashQuery::Draw { .. }, .. } => {
                 Query::Draw { luck, query: Box::new(self) }
@@ -658,7 +693,7 @@ impl Query {
 
     /// The stream read that this is: its keys.
     pub fn stream_read(&self) -> Option<&[(Key, ReadId)]> {
-        match self {
+        match self.inner() {
             Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } => Some(keys),
             _ => None,
         }
@@ -666,7 +701,7 @@ impl Query {
 
     /// The same stream read with other places to start from.
     pub fn with_read_ids(mut self, ids: Vec<(Key, ReadId)>) -> Query {
-        if let Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } = &mut self {
+        if let Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } = self.inner_mut() {
             *keys = ids;
         }
         self

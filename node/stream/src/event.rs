@@ -21,6 +21,8 @@ pub struct Event {
     pub name: &'static str,
     /// The key.
     pub key: Key,
+    /// The key's database.
+    pub database: crate::Database,
 }
 
 /// What an event is about: clients choose by it.

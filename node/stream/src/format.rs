@@ -3,7 +3,7 @@
 //! The matches are exhaustive, so a new variant does not compile until it is listed here. A node checks the result
 //! against the cluster's format level before it proposes or forwards anything.
 
-use crate::transfer::{LoadStep, Transfer};
+use crate::transfer::{Fragment, LoadStep, Transfer};
 use crate::{Command, Op, Query};
 
 /// The additions to the log format, oldest first.
@@ -18,6 +18,8 @@ pub enum Format {
     Bits,
     /// Background expiry of deduplication records. Level 4.
     RecordExpiry,
+    /// Numbered databases, and commands on a whole database. Level 4.
+    Databases,
 }
 
 /// The newest of `formats`.
@@ -36,6 +38,17 @@ impl Command {
             Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
                 newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
             }
+            Command::Transfer(
+                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
+            ) if fragments.iter().any(Fragment::names_database) => Format::Databases,
+            Command::InDatabase { command, .. } | Command::Checked { command, .. } => {
+                command.format().max(Format::Databases)
+            }
+            Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll
+            | Command::Transfer(Transfer::FlushAll) => Format::Databases,
             Command::Transfer(_) => Format::Transfers,
             Command::EditBits { .. } => Format::Bits,
             Command::ExpireRecords { .. } => Format::RecordExpiry,
@@ -87,6 +100,8 @@ impl Query {
             Query::WithSlots(query) => query.format().max(Format::Transfers),
             Query::OwnedSlots => Format::Transfers,
             Query::Bits { .. } => Format::Bits,
+            Query::InDatabase { query, .. } => query.format().max(Format::Databases),
+            Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => Format::Databases,
             Query::Xlen { .. }
             | Query::Xrange { .. }
             | Query::Xread { .. }

@@ -1,4 +1,4 @@
-//! The keys that a command or query names: for routing, for the ownership check, for expiry.
+//! The keys that a command or query names, in whichever database. `scope.rs` has them with their databases and slots.
 
 use crate::{Command, GroupReadId, Key, Op, Query, ReadId, SetMany};
 use alloc::boxed::Box;
@@ -72,7 +72,9 @@ impl Command {
             Command::Xclaim(claim) => Inner::One(&claim.key),
             Command::Xnack(nack) => Inner::One(&nack.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
-            Command::WithRefs { command, .. } => return command.keys(),
+            Command::WithRefs { command, .. }
+            | Command::InDatabase { command, .. }
+            | Command::Checked { command, .. } => return command.keys(),
             Command::Set(set) => Inner::One(&set.key),
             Command::Xdel { key, .. }
             | Command::Xtrim { key, .. }
@@ -82,6 +84,7 @@ impl Command {
             | Command::Xautoclaim { key, .. }
             | Command::Expire { key, .. }
             | Command::Persist { key }
+            | Command::Move { key, .. }
             | Command::Xcfgset { key, .. }
             | Command::Retain { key, .. }
             | Command::Xdelex { key, .. }
@@ -90,6 +93,7 @@ impl Command {
             | Command::TouchConsumer { key, .. } => Inner::One(key),
             Command::Rename { from, to, .. }
             | Command::Copy { from, to, .. }
+            | Command::CopyTo { from, to, .. }
             | Command::Sort { from, to, .. } => Inner::Two(from, to),
             Command::EditString { key, .. }
             | Command::EditHash { key, .. }
@@ -107,9 +111,12 @@ impl Command {
             }
             Command::ExpireRecords { .. } => Inner::None,
             Command::Exec(ops) => Inner::Ops(ops.iter(), Box::new(Keys(Inner::None))),
-            Command::SetOwnedSlots { .. } | Command::Configure(_) | Command::Flush | Command::Transfer(_) => {
-                Inner::None
-            }
+            Command::SetOwnedSlots { .. }
+            | Command::Configure(_)
+            | Command::Flush
+            | Command::FlushAll
+            | Command::SwapDatabases(..)
+            | Command::Transfer(_) => Inner::None,
         })
     }
 }
@@ -119,7 +126,7 @@ impl Query {
     pub fn keys(&self) -> Keys<'_> {
         Keys(match self {
             Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } => Inner::Read(keys.iter()),
-            Query::Draw { query, .. } => return query.keys(),
+            Query::Draw { query, .. } | Query::InDatabase { query, .. } => return query.keys(),
             Query::Exists { keys }
             | Query::Versions { keys }
             | Query::GetMany { keys }
@@ -151,6 +158,9 @@ impl Query {
             | Query::GetKeysInSlot { .. }
             | Query::KeyCount
             | Query::OwnedSlots
+            | Query::Keys { .. }
+            | Query::ScanPage(_)
+            | Query::RandomKey
             | Query::WithSlots(_)
             | Query::Scan { .. } => Inner::None,
         })

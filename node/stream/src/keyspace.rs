@@ -1,9 +1,10 @@
-//! All keys of a shard: slot > key > value, so that a slot can be counted, listed and cut out whole.
+//! A shard's keys of one database: slot > key > value, so that a slot can be counted, listed and cut out whole.
 
 mod record_expiry;
 
 use crate::collection::Typed;
 use crate::cow_map::{CowMap, Pair, Start};
+use crate::draw::Draw;
 use crate::item::{Head, Item, Value};
 use crate::slot_set::SlotSet;
 use crate::stream::Stream;
@@ -32,6 +33,7 @@ pub(crate) struct SlotData {
     /// (expiry of the oldest deduplication record, key)
     pub(crate) records: CowMap<(u64, Bytes), ()>,
     stats: Stats,
+    fingerprint: u64,
 }
 
 /// Invariants: no slot without keys; `deadlines` holds the first deadline of each slot; `stats` is the sum over all
@@ -43,6 +45,8 @@ pub(crate) struct Keyspace {
     deadlines: CowMap<(u64, u16), ()>,
     records: RecordIndex,
     stats: Stats,
+    /// The sum of a hash of each item's version.
+    fingerprint: u64,
     /// The last version given to a key.
     version: u64,
 }
@@ -51,6 +55,7 @@ pub(crate) struct Keyspace {
 #[derive(Default)]
 struct Indexed {
     stats: Stats,
+    fingerprint: u64,
     next_end_ms: Option<u64>,
     record_expiry_ms: Option<u64>,
 }
@@ -58,11 +63,26 @@ struct Indexed {
 impl Indexed {
     fn of(item: &Item) -> Indexed {
         let record_expiry_ms = item.stream().and_then(|stream| stream.idempotence.as_ref()?.next_expiry_ms());
-        Indexed { stats: item.stats(), next_end_ms: item.next_end_ms(), record_expiry_ms }
+        let fingerprint = Draw::new(state_of(item), 0).next();
+        Indexed { stats: item.stats(), fingerprint, next_end_ms: item.next_end_ms(), record_expiry_ms }
+    }
+
+    /// Updates a sum after an item or a slot has changed from `self` to `after`.
+    fn replace_in(&self, stats: &mut Stats, fingerprint: &mut u64, after: &Indexed) {
+        stats.replace(&self.stats, &after.stats);
+        *fingerprint = fingerprint.wrapping_sub(self.fingerprint).wrapping_add(after.fingerprint);
     }
 }
 
+fn state_of(item: &Item) -> u64 {
+    item.stream().map_or(0, |stream| stream.version).max(item.version())
+}
+
 impl SlotData {
+    fn indexed(&self) -> Indexed {
+        Indexed { stats: self.stats, fingerprint: self.fingerprint, ..Indexed::default() }
+    }
+
     fn next_end_ms(&self) -> Option<u64> {
         self.deadlines.first().map(|((at, _), ())| *at)
     }
@@ -77,7 +97,7 @@ impl SlotData {
         records: &mut RecordIndex,
     ) {
         records.update(self, (slot, key), before.record_expiry_ms, after.record_expiry_ms);
-        self.stats.replace(&before.stats, &after.stats);
+        before.replace_in(&mut self.stats, &mut self.fingerprint, after);
         if before.next_end_ms == after.next_end_ms {
             return;
         }
@@ -96,6 +116,18 @@ impl SlotData {
 }
 
 impl Keyspace {
+    pub(crate) fn empty() -> &'static Keyspace {
+        static EMPTY: Keyspace = Keyspace {
+            slots: CowMap::EMPTY,
+            deadlines: CowMap::EMPTY,
+            records: RecordIndex::EMPTY,
+            stats: Stats::ZERO,
+            fingerprint: 0,
+            version: 0,
+        };
+        &EMPTY
+    }
+
     pub(crate) fn stats(&self) -> Stats {
         let memory_bytes = self.stats.memory_bytes + self.slots.len() as u64 * SLOT_BYTES;
         Stats { memory_bytes, ..self.stats }
@@ -197,7 +229,7 @@ impl Keyspace {
         self.version += u64::from(changed);
         let after = Indexed::of(item);
         data.reindex((slot, key), &before, &after, &mut self.deadlines, &mut self.records);
-        self.stats.replace(&before.stats, &after.stats);
+        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
         Some(answer)
     }
 
@@ -226,7 +258,7 @@ impl Keyspace {
         let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
         let before = old.as_ref().map(Indexed::of).unwrap_or_default();
         data.reindex((slot, item.key()), &before, &after, &mut self.deadlines, &mut self.records);
-        self.stats.replace(&before.stats, &after.stats);
+        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
         old
     }
 
@@ -243,7 +275,7 @@ impl Keyspace {
         if data.keys.is_empty() {
             self.slots.remove(&slot);
         }
-        self.stats.replace(&before.stats, &Stats::default());
+        before.replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
         Some(item)
     }
 
@@ -317,8 +349,12 @@ impl Keyspace {
 
     /// As [`Keyspace::version_of`], but it rises with every change of a stream, its groups included. For scripts.
     pub(crate) fn state_of(&self, key: &[u8]) -> u64 {
-        let Some(item) = self.get(key) else { return 0 };
-        item.stream().map_or(0, |stream| stream.version).max(item.version())
+        self.get(key).map_or(0, state_of)
+    }
+
+    /// Changes whenever a key is created, changed or deleted, except with a probability of 2^-64. For scripts.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 
     /// The last version given to a key.
@@ -349,7 +385,7 @@ impl Keyspace {
     }
 
     /// A copy with only these slots.
-    pub(crate) fn select(&self, slots: &SlotSet) -> Keyspace {
+    pub(crate) fn copy_of_slots(&self, slots: &SlotSet) -> Keyspace {
         let mut selected = Keyspace::default();
         for range in slots.ranges() {
             let within = self
@@ -361,15 +397,13 @@ impl Keyspace {
         selected
     }
 
-    /// Takes these slots out.
-    pub(crate) fn cut(&mut self, slots: &SlotSet) -> Keyspace {
-        let cut = self.select(slots);
-        cut.slots.iter().for_each(|(slot, _)| self.remove_slot(*slot));
-        cut
+    /// Removes the slots that `other` has.
+    pub(crate) fn remove_slots_of(&mut self, other: &Keyspace) {
+        other.slots.iter().for_each(|(slot, _)| self.remove_slot(*slot));
     }
 
     /// Puts the slots of `other` in place of its own.
-    pub(crate) fn adopt(&mut self, other: &Keyspace) {
+    pub(crate) fn put_slots_of(&mut self, other: &Keyspace) {
         other.slots.iter().for_each(|(slot, data)| self.put_slot(*slot, data.clone()));
     }
 
@@ -387,7 +421,7 @@ impl Keyspace {
 
     fn put_slot(&mut self, slot: u16, data: SlotData) {
         self.remove_slot(slot);
-        self.stats.replace(&Stats::default(), &data.stats);
+        Indexed::default().replace_in(&mut self.stats, &mut self.fingerprint, &data.indexed());
         data.next_end_ms().map(|at| self.deadlines.insert((at, slot), ()));
         self.records.add_slot(slot, &data);
         self.slots.insert(slot, data);
@@ -395,14 +429,26 @@ impl Keyspace {
 
     fn remove_slot(&mut self, slot: u16) {
         let Some(data) = self.slots.remove(&slot) else { return };
-        self.stats.replace(&data.stats, &Stats::default());
+        data.indexed().replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
         self.records.remove_slot(slot, &data);
     }
 }
 
 impl Stats {
-    fn replace(&mut self, before: &Stats, after: &Stats) {
+    const ZERO: Stats = Stats {
+        keys: 0,
+        streams: 0,
+        entries: 0,
+        groups: 0,
+        consumers: 0,
+        pending: 0,
+        memory_bytes: 0,
+        ending: 0,
+        ending_in_part: 0,
+    };
+
+    pub(crate) fn replace(&mut self, before: &Stats, after: &Stats) {
         let swap =
             |sum: &mut u64, before: u64, after: u64| *sum = sum.wrapping_sub(before).wrapping_add(after);
         swap(&mut self.keys, before.keys, after.keys);

@@ -8,7 +8,7 @@
 //! Time is always passed in: `stamp.now_ms` for writes, `now_ms` for queries.
 //!
 //! Reading order: `command.rs` (what can be asked), `machine.rs` (one match for writes, one for reads), then a
-//! command in `write/` or `read/`. State, from outside in: `keyspace.rs` > `item.rs` > `stream.rs` > `block.rs` for entries
+//! command in `write/` or `read/`. State, from outside in: `databases.rs` > `keyspace.rs` > `item.rs` > `stream.rs` > `block.rs` for entries
 //! and `group.rs` > `pending.rs` for delivery. All of it lies in `cow_map.rs`, so a clone is O(1) and no command
 //! copies more than the path to what it changes; `snapshot.rs` turns such a clone into bytes.
 //!
@@ -26,6 +26,7 @@ mod codec;
 mod collection;
 mod command;
 mod cow_map;
+mod databases;
 mod draw;
 pub mod dump;
 mod event;
@@ -55,6 +56,7 @@ mod reply;
 mod reply_buffer;
 mod reply_size;
 mod retention;
+mod scope;
 mod set;
 mod slot_set;
 mod snapshot;
@@ -81,10 +83,10 @@ pub use lcs::Lcs;
 pub use machine::{Answer, Machine, Stats};
 pub use number::Extended;
 pub use outcome::{Effect, Effects, Outcome};
-pub use read::scan_position;
+pub use read::{cursor_position, scan_position, short_cursor};
 pub use reply::{Entries, EntryRef, FieldIter, Refusal, Reply};
 pub use reply_size::{ReplyLimit, ReplyMeter, ReplySize};
 pub use snapshot::{Restore, RestoreError, Snapshot};
 pub use stamp::Stamp;
 pub use trial::{Trial, Tried};
-pub use weir_types::{EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};
+pub use weir_types::{Database, EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};

@@ -2,22 +2,26 @@
 
 use crate::collection::Collection;
 use crate::cow_map::Start;
+use crate::databases::Databases;
 use crate::group::Group;
 use crate::hash::Hash;
 use crate::item::Item;
 use crate::keyspace::{Keyspace, owned_keys};
+use crate::scope::{Touch, Visitor};
 use crate::slot_set::SlotSet;
 use crate::snapshot::{Restore, Snapshot};
 use crate::stream::Stream;
 use crate::transfer::Transfers;
 use crate::unit::Unit;
 use crate::{
-    Command, EntryId, EventClass, Key, Outcome, Query, ReadId, ReadLimits, ReadyAnswer, Refs, Refusal, Reply,
-    ReplyLimit, ReplyMeter, Settings, Slot, SlotRange, Stamp, key_slot,
+    Command, Database, EntryId, EventClass, Key, Outcome, Query, ReadId, ReadLimits, ReadyAnswer, Refs,
+    Refusal, Reply, ReplyLimit, ReplyMeter, Settings, Slot, SlotRange, Stamp,
 };
+use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 use core::slice;
 
 /// The state of one shard. Cloning is O(1): clones share everything until one of them changes it.
@@ -25,7 +29,7 @@ use core::slice;
 /// A new machine owns no slots; [`Command::SetOwnedSlots`] is the first entry of a shard's log.
 #[derive(Clone, Default)]
 pub struct Machine {
-    pub(crate) keyspace: Keyspace,
+    pub(crate) keyspace: Databases,
     pub(crate) owned: SlotSet,
     pub(crate) settings: Settings,
     pub(crate) last_stamp_ms: u64,
@@ -101,19 +105,25 @@ impl Machine {
         want_events: bool,
     ) -> Outcome {
         self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms).max(command.stamp_floor_ms());
-        let in_exec =
-            matches!(command, Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. });
+        let in_exec = matches!(
+            command,
+            Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. }
+        );
         let mut unit = Unit::new(self.last_stamp_ms, limit, in_exec);
         unit.want_events = want_events;
-        let result = match self.foreign_slot(command.keys()) {
+        let result = match self.foreign_slot(|visit| command.visit(Database::ZERO, visit)) {
             // Expiry is housekeeping: what moved away in the meantime is passed over there.
-            Some(slot) if !matches!(command, Command::ExpireDue { .. }) => Err(Refusal::NotOwned(slot)),
+            Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. }) => {
+                Err(Refusal::NotOwned(slot))
+            }
             _ => {
-                self.expire_due(&mut unit, command.keys());
-                if self.reply_will_overflow(&unit, command) {
-                    unit.meter.exceed();
-                }
-                self.execute(&mut unit, command)
+                self.expire_due(&mut unit, command);
+                self.with_database(&mut unit, command.database(), |machine, unit| {
+                    if machine.reply_will_overflow(unit, command.inner()) {
+                        unit.meter.exceed();
+                    }
+                    machine.execute(unit, command.inner())
+                })
             }
         };
         let reply = unit.reply(|| match unit.meter.is_exceeded() {
@@ -163,7 +173,7 @@ impl Machine {
             }
             Command::SetMany { pairs, only_if_absent } => self.set_many(unit, pairs, *only_if_absent),
             Command::SetManyIf(set) => self.set_many_if(unit, set),
-            Command::Copy { from, to, replace } => self.copy(unit, from, to, *replace),
+            Command::Copy { from, to, replace } => Ok(self.copy(unit, from, (unit.database, to), *replace)),
             Command::Restore { key, value, ends, replace } => {
                 self.restore_value(unit, key, value, *ends, *replace)
             }
@@ -206,6 +216,19 @@ impl Machine {
                 self.xreadgroup(unit, read, *claim_min_idle_ms, *limits)
             }
             Command::Transfer(transfer) => self.transfer(unit, transfer),
+            Command::InDatabase { database, command } => {
+                self.with_database(unit, *database, |machine, unit| machine.execute(unit, command))
+            }
+            Command::Checked { conditions, command } => match conditions.iter().all(|one| self.holds(one)) {
+                true => self.execute(unit, command),
+                false => Ok(Reply::NilArray),
+            },
+            Command::Move { key, database } => Ok(self.move_key(unit, key, *database)),
+            Command::CopyTo { from, to, database, replace } => {
+                Ok(self.copy(unit, from, (*database, to), *replace))
+            }
+            Command::SwapDatabases(first, second) => Ok(self.swap_databases(unit, *first, *second)),
+            Command::FlushAll => self.flush_all(unit),
         }
     }
 
@@ -218,8 +241,9 @@ impl Machine {
     /// As [`Machine::query`]; past `limit` the reply is [`Reply::too_large`].
     pub fn query_within(&self, now_ms: u64, query: &Query, limit: ReplyLimit) -> Answer {
         let now_ms = now_ms.max(self.last_stamp_ms);
-        let mut due = query.keys().filter(|key| self.is_due(key, now_ms)).peekable();
-        if due.peek().is_some() && self.foreign_slot(query.keys()).is_none() {
+        let database = self.database_of(query);
+        let mut due = query.keys().filter(|key| self.is_due_in(database, key, now_ms)).peekable();
+        if due.peek().is_some() && self.foreign_slot(|visit| query.visit(database, visit)).is_none() {
             return Answer::Due(owned_keys(due));
         }
         Answer::Reply(self.query_as_logged_within(now_ms, query, limit))
@@ -233,7 +257,7 @@ impl Machine {
 
     /// As [`Machine::query_as_logged`]; past `limit` the reply is [`Reply::too_large`].
     pub fn query_as_logged_within(&self, now_ms: u64, query: &Query, limit: ReplyLimit) -> Reply {
-        if let Some(slot) = self.foreign_slot(query.keys()) {
+        if let Some(slot) = self.foreign_slot(|visit| query.visit(self.keyspace.selected(), visit)) {
             return Reply::Error(Refusal::NotOwned(slot));
         }
         self.look_within(now_ms.max(self.last_stamp_ms), query, limit)
@@ -301,7 +325,24 @@ impl Machine {
             Query::WithSlots(query) => {
                 Ok(Reply::Array(alloc::vec![self.owned.to_reply(), self.look(now_ms, query, meter)?]))
             }
+            Query::InDatabase { database, query } => self.in_database(*database).look(now_ms, query, meter),
+            Query::Keys { pattern } => Ok(self.keys_matching(now_ms, pattern, meter)),
+            Query::ScanPage(page) => Ok(self.scan_page(now_ms, page, meter)),
+            Query::RandomKey => Ok(self.random_key(now_ms)),
         }
+    }
+
+    /// A read-only view of one database, for the methods that take or return keys. O(1).
+    pub fn in_database(&self, database: Database) -> Cow<'_, Machine> {
+        if database == self.keyspace.selected() {
+            return Cow::Borrowed(self);
+        }
+        let (owned, transfers) = (self.owned.clone(), self.transfers.clone());
+        Cow::Owned(Machine { keyspace: self.keyspace.only(database), owned, transfers, ..*self })
+    }
+
+    fn database_of(&self, query: &Query) -> Database {
+        if let Query::InDatabase { database, .. } = query { *database } else { self.keyspace.selected() }
     }
 
     /// Resolves `$`, and `+` on a stream without entries, against the state: what a reader that parks waits
@@ -333,12 +374,13 @@ impl Machine {
             return Vec::new();
         }
         let due = self.keyspace.due(now_ms.max(self.last_stamp_ms));
-        owned_keys(due.filter(|key| self.owned.contains(key_slot(key))).take(limit))
+        owned_keys(due.filter(|key| self.owned.contains(self.keyspace.selected().slot_of(key))).take(limit))
     }
 
-    /// The earliest deadline of a key or a part of one, Unix milliseconds.
+    /// The earliest deadline of a key or a part of one in any database, Unix milliseconds.
     pub fn next_due_ms(&self) -> Option<u64> {
-        self.keyspace.next_deadline_ms().filter(|_| !self.transfers.pauses_expiry())
+        let deadlines = self.keyspace.in_use().filter_map(|(_, keys)| keys.next_deadline_ms());
+        deadlines.min().filter(|_| !self.transfers.pauses_expiry())
     }
 
     /// Whether this shard serves the slot.
@@ -356,9 +398,14 @@ impl Machine {
         self.settings
     }
 
-    /// What the shard serves. The memory includes keys that are staged or frozen. O(1).
+    /// What the shard serves of each database that has keys here. O(1).
+    pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
+        self.keyspace.in_use().map(|(database, keys)| (database, keys.stats()))
+    }
+
+    /// What the shard serves, in all databases. The memory includes keys that are staged or frozen. O(1).
     pub fn stats(&self) -> Stats {
-        let stats = self.keyspace.stats();
+        let stats = self.keyspace.total();
         let moving: u64 = self.transfers.slices().map(|slice| slice.stats().memory_bytes).sum();
         Stats { memory_bytes: stats.memory_bytes + moving, ..stats }
     }
@@ -386,7 +433,7 @@ impl Machine {
     /// Gives the whole state up, to be freed in slices.
     pub fn discard(self) -> crate::Garbage {
         let moving = self.transfers.slices().map(|slice| slice.clone().discard());
-        moving.fold(crate::Garbage::of_keyspace(self.keyspace), crate::Garbage::and)
+        moving.fold(self.keyspace.discard(), crate::Garbage::and)
     }
 
     /// Builds a machine from the chunks of a snapshot.
@@ -400,26 +447,41 @@ impl Machine {
         self.snapshot().hash()
     }
 
-    pub(crate) fn foreign_slot<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Option<Slot> {
+    /// The first slot that the shard does not serve, among those that `touches` visits.
+    pub(crate) fn foreign_slot<'a>(
+        &self,
+        touches: impl FnOnce(Visitor<'a, '_>) -> ControlFlow<Slot>,
+    ) -> Option<Slot> {
         if self.owned.is_all() {
             return None;
         }
-        keys.map(|key| key_slot(key)).find(|slot| !self.owned.contains(*slot))
+        touches(&mut |touch| touch.find_slot(&mut |slot| !self.owned.contains(slot))).break_value()
     }
 
     pub(crate) fn is_due(&self, key: &[u8], now_ms: u64) -> bool {
-        // Most shards have no deadline that has passed; that is one look.
-        self.keyspace.next_deadline_ms().is_some_and(|next| next <= now_ms)
-            && !self.transfers.pauses_expiry()
-            && self.keyspace.get(key).and_then(Item::next_end_ms).is_some_and(|end| end <= now_ms)
+        self.is_due_in(self.keyspace.selected(), key, now_ms)
     }
 
-    pub(crate) fn expire_due<'a>(&mut self, unit: &mut Unit, keys: impl Iterator<Item = &'a Key>) {
-        for key in keys {
-            if self.is_due(key, unit.now_ms) && self.owned.contains(key_slot(key)) {
-                self.remove_due(unit, key);
+    pub(crate) fn is_due_in(&self, database: Database, key: &[u8], now_ms: u64) -> bool {
+        // Most shards have no deadline that has passed; that is one look.
+        let passed = |keys: &&Keyspace| keys.next_deadline_ms().is_some_and(|next| next <= now_ms);
+        self.keyspace.database(database).filter(passed).is_some_and(|keys| {
+            !self.transfers.pauses_expiry()
+                && keys.get(key).and_then(Item::next_end_ms).is_some_and(|end| end <= now_ms)
+        })
+    }
+
+    /// Deletes what is due of the keys that `command` names.
+    pub(crate) fn expire_due(&mut self, unit: &mut Unit, command: &Command) {
+        let _ = command.visit(unit.database, &mut |touch| {
+            if let Touch::Key(database, key) = touch
+                && self.is_due_in(database, key, unit.now_ms)
+                && self.owned.contains(database.slot_of(key))
+            {
+                self.with_database(unit, database, |machine, unit| machine.remove_due(unit, key));
             }
-        }
+            ControlFlow::Continue(())
+        });
     }
 
     /// Deletes a key and tells so; false if it is not there.

@@ -1,6 +1,6 @@
 //! What applying a command leaves behind: a reply for the client and work for the shell.
 
-use crate::{Event, Garbage, Reply, Slot};
+use crate::{Database, Event, Garbage, Reply, Slot};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -32,4 +32,6 @@ pub enum Effect {
     SlotMoved(Slot),
     /// A migration froze slots: readers that are blocked on their keys must be sent elsewhere.
     SlotsLeft,
+    /// As [`Effect::Wake`], in a database other than 0.
+    WakeIn(Database, Bytes),
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 impl Command {
     /// How many ids it names, if it does the same in parts: the answers of parts, in their order, make up its own. 0 otherwise.
     pub fn divisible_ids(&self) -> usize {
-        match self {
+        match self.inner() {
             Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => ids.len(),
             Command::Xack { ids, .. } | Command::Xackdel { ids, .. } => ids.len(),
             Command::Xclaim(claim) => claim.ids.len(),
@@ -54,6 +54,9 @@ impl Command {
                 let ids = core::mem::take(&mut nack.ids);
                 let part = |ids: &[EntryId]| Command::Xnack(Xnack { ids: ids.to_vec(), ..nack.clone() });
                 ids.chunks(ids_max).map(part).collect()
+            }
+            Command::InDatabase { database, command } => {
+                command.into_parts(ids_max).into_iter().map(|part| part.in_database(database)).collect()
             }
             whole => Vec::from([whole]),
         }

@@ -1,6 +1,6 @@
 //! A set of hash slots, such as those that a shard serves.
 
-use crate::{Keys, Reply, SLOT_COUNT, Slot, SlotRange, key_slot};
+use crate::{Reply, SLOT_COUNT, Slot, SlotRange};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -52,11 +52,6 @@ impl SlotSet {
     pub fn contains(&self, slot: Slot) -> bool {
         let at = self.ranges.partition_point(|range| range.last < slot);
         self.ranges.get(at).is_some_and(|range| range.contains(slot))
-    }
-
-    /// Whether it has the slot of any of `keys`.
-    pub fn has_any(&self, mut keys: Keys<'_>) -> bool {
-        keys.any(|key| self.contains(key_slot(key)))
     }
 
     /// Its ranges, in ascending order.

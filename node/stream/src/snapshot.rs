@@ -23,19 +23,21 @@
 //! | 12 | run | bound, number of items, their bytes (layout in `packed/`) |
 //! | 13 | transfers | the state of migrations and loads, in postcard (`transfer/state.rs`); after the shard record |
 //! | 14 | section | as the end record, for the keys so far; the keys of the next staged or frozen slice follow |
+//! | 15 | database | its number, if not 0; its keys follow, up to the next such record or the end of the section |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
 //! versions of whole streams, version 6 places instead of members in large sorted sets. All versions are read.
 //! Version 7 adds the records 13 and 14, and is written only for a shard that has moved data (format level 3).
+//! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 
 use crate::block::Block;
 use crate::collection::Collection;
 use crate::cow_map::Start;
+use crate::databases::Databases;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Producer, Record};
 use crate::item::{Head, Item, Value};
-use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::packed::Run;
 use crate::pending::Nack;
@@ -43,7 +45,7 @@ use crate::retention::Retention;
 use crate::slot_set::SlotSet;
 use crate::stream::{EntryStore, Stream};
 use crate::varint::{self, put_str, put_u64};
-use crate::{EntryId, Key, Settings, Slot, SlotRange};
+use crate::{Database, EntryId, Key, Settings, Slot, SlotRange};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -52,6 +54,7 @@ use core::fmt;
 const MAGIC: &[u8] = b"WEIRSHRD";
 const VERSION: u8 = 6;
 const VERSION_TRANSFER: u8 = 7;
+const VERSION_DATABASES: u8 = 8;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
@@ -73,13 +76,14 @@ const COLLECTION: u8 = 11;
 const RUN: u8 = 12;
 const TRANSFERS: u8 = 13;
 const SECTION: u8 = 14;
+const DATABASE: u8 = 15;
 
 /// A frozen view of a machine that turns into bytes bit by bit, while the machine goes on.
 pub struct Snapshot {
     /// Its keyspace is the section that is being written.
     machine: Machine,
     /// The keyspaces of the sections before it.
-    written: Vec<Keyspace>,
+    written: Vec<Databases>,
     at: At,
     scratch: Vec<u8>,
 }
@@ -122,6 +126,8 @@ enum At {
         group: Bytes,
         from: EntryId,
     },
+    /// The next database with keys, if there is one.
+    Database,
     End,
     Done,
 }
@@ -151,7 +157,7 @@ impl Snapshot {
         let (tag, next) = match core::mem::replace(&mut self.at, At::Done) {
             At::Head => {
                 out.extend_from_slice(MAGIC);
-                out.push(if machine.transfers.is_unused() { VERSION } else { VERSION_TRANSFER });
+                out.push(version_of(machine));
                 put_shard(payload, machine);
                 (Some(SHARD), At::Transfers)
             }
@@ -161,7 +167,7 @@ impl Snapshot {
                 (Some(TRANSFERS), At::Key { after: None })
             }
             At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
-                None => (None, At::End),
+                None => (None, At::Database),
                 Some(item) => {
                     let Head { key, deadline_ms, version } = item.head();
                     put_str(payload, key);
@@ -263,8 +269,21 @@ impl Snapshot {
                     (Some(ROWS), next)
                 }
             },
+            At::Database => {
+                let written = machine.keyspace.selected();
+                let next =
+                    machine.keyspace.in_use().map(|(database, _)| database).find(|next| *next > written);
+                match next {
+                    Some(database) => {
+                        self.machine.keyspace.select(database);
+                        payload.push(database.number());
+                        (Some(DATABASE), At::Key { after: None })
+                    }
+                    None => (None, At::End),
+                }
+            }
             At::End => {
-                let stats = machine.keyspace.stats();
+                let stats = machine.keyspace.total();
                 [stats.keys, stats.entries, stats.pending].iter().for_each(|n| put_u64(payload, *n));
                 let next = machine.transfers.slices().nth(self.written.len()).cloned();
                 match next {
@@ -299,6 +318,17 @@ impl Snapshot {
             buffer.drain(..whole);
         }
         hash ^ (hash >> 32)
+    }
+}
+
+/// The oldest version that can hold the state.
+fn version_of(machine: &Machine) -> u8 {
+    if machine.keyspace.has_numbered() || machine.transfers.slices().any(|slice| slice.0.has_numbered()) {
+        VERSION_DATABASES
+    } else if machine.transfers.is_unused() {
+        VERSION
+    } else {
+        VERSION_TRANSFER
     }
 }
 
@@ -425,7 +455,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION_TRANSFER}")
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_DATABASES}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -441,7 +471,7 @@ pub struct Restore {
     rest: Vec<u8>,
     machine: Machine,
     /// The keyspaces of the finished sections.
-    sections: Vec<Keyspace>,
+    sections: Vec<Databases>,
     /// The stream that blocks and groups belong to, and the key that it goes to.
     stream: Option<Stream>,
     item: Option<Begun>,
@@ -543,7 +573,7 @@ impl Restore {
                     self.rest = bytes;
                     return Ok(());
                 }
-                Some(VERSION_MIN..=VERSION_TRANSFER) => left = &left[MAGIC.len() + 1..],
+                Some(VERSION_MIN..=VERSION_DATABASES) => left = &left[MAGIC.len() + 1..],
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             self.progress = Progress::Records;
@@ -586,6 +616,7 @@ impl Restore {
             ROWS => self.rows(Payload(payload, "pending rows")),
             END => self.end(Payload(payload, "end")),
             SECTION => self.section(Payload(payload, "section")),
+            DATABASE => self.database(Payload(payload, "database")),
             TRANSFERS => {
                 let transfers =
                     postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("transfers"))?;
@@ -733,9 +764,17 @@ impl Restore {
         from.end()
     }
 
+    fn database(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        let next = Database::new(from.number()?).filter(|next| *next > self.machine.keyspace.selected());
+        self.machine.keyspace.select(next.ok_or_else(|| from.damaged())?);
+        from.end()
+    }
+
     fn section(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
         self.close_value();
-        let stats = self.machine.keyspace.stats();
+        self.machine.keyspace.select(Database::ZERO);
+        let stats = self.machine.keyspace.total();
         if [from.u64()?, from.u64()?, from.u64()?] != [stats.keys, stats.entries, stats.pending] {
             return Err(from.damaged());
         }

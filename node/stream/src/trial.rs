@@ -4,11 +4,14 @@
 //! still are like that, so every reply that the script got is the true one.
 
 use crate::machine::{Machine, ready};
+use crate::scope::{Touch, Visitor};
 use crate::unit::Unit;
-use crate::{Command, Key, Op, Query, Reply, SetEdit, Slot, Stamp};
+use crate::{Command, Condition, Database, Key, Op, Query, Reply, SetEdit, Slot, Stamp};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 /// See the module.
 pub struct Trial {
@@ -26,10 +29,14 @@ pub struct Trial {
 #[derive(Default)]
 pub struct Tried {
     /// Touched keys as they were before.
-    seen: BTreeMap<Key, u64>,
+    seen: BTreeMap<(Database, Key), u64>,
+    /// The fingerprints, before the trial, of the databases in which unnamed keys were touched.
+    fingerprints: BTreeMap<Database, u64>,
     writes: Vec<Op>,
     /// Touched keys that were due, and whose end is not in the log yet.
     due: Vec<Key>,
+    /// Likewise, in the other databases.
+    due_elsewhere: Vec<(Database, Key)>,
     /// The slot of a touched key that the shard did not serve.
     foreign: Option<Slot>,
 }
@@ -70,7 +77,7 @@ impl Trial {
 
     /// What the command answers after all that was tried before.
     pub fn write(&mut self, command: Command) -> Reply {
-        self.see(command.keys());
+        self.see(|visit| command.visit(Database::ZERO, visit));
         let reply = self.apply(&command);
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
         reply
@@ -78,7 +85,7 @@ impl Trial {
 
     /// What the query answers after all that was tried before.
     pub fn read(&mut self, query: &Query) -> Reply {
-        self.see(query.keys());
+        self.see(|visit| query.visit(Database::ZERO, visit));
         self.machine.query_as_logged(self.now_ms, query)
     }
 
@@ -91,6 +98,12 @@ impl Trial {
         }
     }
 
+    /// Whether the conditions hold after all that was tried before.
+    pub fn check(&mut self, conditions: &[Condition]) -> bool {
+        self.see(|visit| conditions.iter().try_for_each(|condition| visit(condition.touch())));
+        conditions.iter().all(|condition| self.machine.holds(condition))
+    }
+
     /// To go back to with [`Trial::undo`].
     pub fn mark(&self) -> usize {
         self.tried.writes.len()
@@ -101,6 +114,9 @@ impl Trial {
         self.machine = self.before.clone();
         self.tried.writes.truncate(mark);
         self.apply(&Command::ExpireDue { keys: self.tried.due.clone() });
+        for (database, key) in self.tried.due_elsewhere.clone() {
+            self.expire(database, key);
+        }
         for op in core::mem::take(&mut self.tried.writes) {
             if let Op::Command(command) = &op {
                 self.apply(command);
@@ -114,19 +130,46 @@ impl Trial {
         core::mem::take(&mut self.tried)
     }
 
-    fn see<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
-        for key in keys {
-            if self.tried.seen.contains_key(key) {
-                continue;
+    fn see<'a>(&mut self, touches: impl Fn(Visitor<'a, '_>) -> ControlFlow<Slot>) {
+        self.tried.foreign = self.tried.foreign.or_else(|| self.machine.foreign_slot(&touches));
+        let mut zero_is_whole = false;
+        let _ = touches(&mut |touch| {
+            match touch {
+                Touch::Key(database, key) => self.see_key(database, key),
+                Touch::Whole(database) => zero_is_whole |= database == Database::ZERO,
+                // A fingerprint needs the whole database in this shard.
+                Touch::AnyKey(Database::ZERO) if !zero_is_whole => {}
+                Touch::AnyKey(database) => {
+                    let before = self.before.keyspace.database(database).map_or(0, |keys| keys.fingerprint());
+                    self.tried.fingerprints.insert(database, before);
+                }
             }
-            if self.machine.is_due(key, self.now_ms) {
-                self.tried.due.push(key.clone());
-                self.apply(&Command::ExpireDue { keys: vec![key.clone()] });
-            }
-            self.tried.foreign = self.tried.foreign.or_else(|| self.machine.foreign_slot([key].into_iter()));
-            self.key_bytes += key.len();
-            self.tried.seen.insert(key.clone(), self.machine.keyspace.state_of(key));
+            ControlFlow::Continue(())
+        });
+    }
+
+    fn see_key(&mut self, database: Database, key: &Key) {
+        let name = (database, key.clone());
+        if self.tried.seen.contains_key(&name) {
+            return;
         }
+        if self.machine.is_due_in(database, key, self.now_ms) {
+            match database {
+                Database::ZERO => self.tried.due.push(key.clone()),
+                _ => self.tried.due_elsewhere.push(name.clone()),
+            }
+            self.expire(database, key.clone());
+        } else if self.tried.fingerprints.contains_key(&database) {
+            // The fingerprint covers it, and a flush or a swap may have changed it already.
+            return;
+        }
+        self.key_bytes += key.len();
+        let state = self.machine.keyspace.database(database).map_or(0, |keys| keys.state_of(key));
+        self.tried.seen.insert(name, state);
+    }
+
+    fn expire(&mut self, database: Database, key: Key) {
+        self.apply(&Command::ExpireDue { keys: vec![key] }.in_database(database));
     }
 
     fn apply(&mut self, command: &Command) -> Reply {
@@ -136,16 +179,27 @@ impl Trial {
 
 /// The command with what it drew in the place of the draw: changes of other keys would turn the luck.
 fn without_luck(command: Command, reply: &Reply) -> Command {
-    let Command::EditSet { keys, edit: SetEdit::Pop { .. } } = command else { return command };
+    let Command::EditSet { keys, edit: SetEdit::Pop { .. } } = command.inner() else { return command };
     let replies = if let Reply::Set(members) = reply { &members[..] } else { core::slice::from_ref(reply) };
     let member = |reply: &Reply| if let Reply::Bulk(member) = reply { Some(member.clone()) } else { None };
-    Command::EditSet { keys, edit: SetEdit::Take { members: replies.iter().filter_map(member).collect() } }
+    let edit = SetEdit::Take { members: replies.iter().filter_map(member).collect() };
+    Command::EditSet { keys: keys.clone(), edit }.in_database(command.database())
 }
 
 impl Tried {
     /// Whether something was written.
     pub fn has_written(&self) -> bool {
         !self.writes.is_empty()
+    }
+
+    /// Whether it counts only through [`Tried::into_command`]. Otherwise expiring [`Tried::due_keys`] is enough.
+    pub fn needs_log_entry(&self) -> bool {
+        self.has_written() || !self.due_elsewhere.is_empty()
+    }
+
+    /// Whether a change to any key of a database keeps it from counting.
+    pub fn depends_on_all_keys(&self) -> bool {
+        !self.fingerprints.is_empty()
     }
 
     /// The slot of a key that had left the shard. The replies that the trial got are then meaningless.
@@ -160,7 +214,21 @@ impl Tried {
 
     /// Makes it count, as if it were `at_ms`, if the keys are still as they were.
     pub fn into_command(self, at_ms: u64) -> Command {
-        Command::Script { at_ms, seen: self.seen.into_iter().collect(), ops: self.writes }
+        let whole =
+            self.fingerprints.into_iter().map(|(database, was)| Condition::Fingerprint(database, was));
+        let (mut seen, mut conditions) = (Vec::new(), Vec::from_iter(whole));
+        for ((database, key), state) in self.seen {
+            match database {
+                Database::ZERO => seen.push((key, state)),
+                _ => conditions.push(Condition::State(database, key, state)),
+            }
+        }
+        let script = Command::Script { at_ms, seen, ops: self.writes };
+        if conditions.is_empty() {
+            script
+        } else {
+            Command::Checked { conditions, command: Box::new(script) }
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::garbage::Garbage;
 use crate::item::Item;
 use crate::machine::Machine;
-use crate::{Effect, Effects, EntryId, Event, EventClass, Key, Reply, ReplyLimit, ReplyMeter};
+use crate::{Database, Effect, Effects, EntryId, Event, EventClass, Key, Reply, ReplyLimit, ReplyMeter};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -20,10 +20,12 @@ pub(crate) struct Unit {
     pub(crate) want_events: bool,
     /// Whether this is an EXEC: what one command added, a later one may take away.
     pub(crate) in_exec: bool,
+    /// The selected database.
+    pub(crate) database: Database,
     /// Keys whose readers have to look again.
-    wakes: SmallVec<[Key; 1]>,
+    wakes: SmallVec<[(Database, Key); 1]>,
     /// Keys that got entries, with the first id: readers look again if something of it is left at the end.
-    added: Vec<(Key, EntryId)>,
+    added: Vec<(Database, Key, EntryId)>,
     effects: Effects,
 }
 
@@ -35,6 +37,7 @@ impl Unit {
             meter: ReplyMeter::new(reply.unwrap_or(const { ReplyLimit::strict(0) })),
             want_events: false,
             in_exec,
+            database: Database::ZERO,
             wakes: SmallVec::new(),
             added: Vec::new(),
             effects: Effects::new(),
@@ -43,15 +46,15 @@ impl Unit {
 
     /// Readers of `key` have to look again after the unit.
     pub(crate) fn wake(&mut self, key: &Key) {
-        self.wakes.push(key.clone());
+        self.wakes.push((self.database, key.clone()));
     }
 
     /// An entry came; `may_be_gone`: the same command may have trimmed it away again.
     pub(crate) fn entry_added(&mut self, key: &Key, id: EntryId, may_be_gone: bool) {
         if may_be_gone || self.in_exec {
-            self.added.push((key.clone(), id));
+            self.added.push((self.database, key.clone(), id));
         } else {
-            self.wakes.push(key.clone());
+            self.wake(key);
         }
     }
 
@@ -62,7 +65,12 @@ impl Unit {
     /// Tells what became of a key.
     pub(crate) fn event(&mut self, class: EventClass, name: &'static str, key: &Key) {
         if self.want_events {
-            self.effects.push(Effect::Event(Event { class, name, key: key.clone() }));
+            self.effects.push(Effect::Event(Event {
+                class,
+                name,
+                key: key.clone(),
+                database: self.database,
+            }));
         }
     }
 
@@ -80,17 +88,22 @@ impl Unit {
 
     /// Everything the server has to act on.
     pub(crate) fn finish(mut self, machine: &Machine) -> Effects {
-        for (key, id) in core::mem::take(&mut self.added) {
-            let last = machine.keyspace.stream(&key).ok().flatten().and_then(|s| s.entries.last_live());
-            if last.is_some_and(|last| last >= id) {
-                self.wakes.push(key);
+        for (database, key, id) in core::mem::take(&mut self.added) {
+            let stream =
+                machine.keyspace.database(database).and_then(|keys| keys.stream(&key).ok().flatten());
+            if stream.and_then(|stream| stream.entries.last_live()).is_some_and(|last| last >= id) {
+                self.wakes.push((database, key));
             }
         }
         if self.wakes.len() > 1 {
             self.wakes.sort_unstable();
             self.wakes.dedup();
         }
-        let mut effects: Effects = self.wakes.into_iter().map(Effect::Wake).collect();
+        let wake = |(database, key)| match database {
+            Database::ZERO => Effect::Wake(key),
+            database => Effect::WakeIn(database, key),
+        };
+        let mut effects: Effects = self.wakes.into_iter().map(wake).collect();
         effects.append(&mut self.effects);
         effects
     }

@@ -1,11 +1,13 @@
-//! Hash slots and stream entry IDs, shared by the Weir server and client.
+//! Hash slots, database numbers and stream entry IDs, shared by the Weir server and client.
 //!
 //! The replicated state machine depends on this crate, so it is `no_std` and deterministic.
-//! [`EntryId`], [`Slot`] and [`SlotRange`] are stored on disk: their serialized form must not change.
+//! [`Database`], [`EntryId`], [`Slot`] and [`SlotRange`] are stored on disk: their serialized form must not change.
 #![no_std]
 
+mod database;
 mod entry_id;
 mod slot;
 
+pub use database::Database;
 pub use entry_id::{EntryId, IdParseError, parse_u64};
 pub use slot::{SLOT_COUNT, Slot, SlotRange, hash_tag, key_slot};

@@ -266,7 +266,7 @@ pub fn named_keys_were_checked<'a>(
     args: &[Bytes],
     mut named: impl Iterator<Item = &'a Bytes>,
 ) -> bool {
-    row.keys != Keys::None && named.all(|key| row.key_positions(args).any(|at| args[at] == key))
+    named.all(|key| row.key_positions(args).any(|at| args[at] == key))
 }
 
 /// The words of a refusal, without their prefix. `told` also names the key or channel, for DRYRUN.

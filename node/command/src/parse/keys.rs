@@ -114,22 +114,32 @@ pub(crate) fn pexpiretime(args: &[Bytes]) -> Parsed {
     time_left(args, false, true)
 }
 
-pub(crate) fn copy(args: &[Bytes]) -> Parsed {
-    let mut replace = false;
+/// The options DB and REPLACE of COPY.
+pub(super) fn copy_options<D>(
+    args: &[Bytes],
+    database: impl Fn(&Bytes) -> Parsed<D>,
+) -> Parsed<(Option<D>, bool)> {
+    let (mut to, mut replace) = (None, false);
     let mut at = 3;
     while let Some(option) = args.get(at) {
         match args.get(at + 1) {
             _ if is(option, "REPLACE") => replace = true,
-            Some(db) if is(option, "DB") => {
-                if int32(db)? != 0 {
-                    return Err(Refused::from("ERR DB index is out of range"));
-                }
+            Some(number) if is(option, "DB") => {
+                to = Some(database(number)?);
                 at += 1;
             }
             _ => return Err(Refused::from(SYNTAX)),
         }
         at += 1;
     }
+    Ok((to, replace))
+}
+
+pub(crate) fn copy(args: &[Bytes]) -> Parsed {
+    let (_, replace) = copy_options(args, |number| match int32(number)? {
+        0 => Ok(()),
+        _ => Err(Refused::from("ERR DB index is out of range")),
+    })?;
     let (from, to) = (args[1].clone(), args[2].clone());
     if from == to {
         return Err(Refused::from("ERR source and destination objects are the same"));

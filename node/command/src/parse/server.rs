@@ -56,6 +56,10 @@ pub(crate) fn flush(args: &[Bytes]) -> Parsed {
     }
 }
 
+pub(crate) fn flushdb(args: &[Bytes]) -> Parsed {
+    flush(args).and(control(Control::FlushDb))
+}
+
 pub(crate) fn wait(args: &[Bytes]) -> Parsed {
     let replicas = not_negative(int(&args[1])?) as usize;
     control(Control::Wait { replicas, timeout: timeout_ms(&args[2])? })

@@ -1,26 +1,39 @@
 //! SORT.
 
 use super::*;
-use weir_stream::{Command, Query, Slot, Sort, key_slot};
+use weir_stream::{Command, Database, Query, Slot, Sort, key_slot};
 
 pub(crate) fn sort(args: &[Bytes]) -> Parsed {
-    let (sort, to) = options(args, true)?;
-    let key = args[1].clone();
-    Ok(match to {
-        Some(to) => Request::write(Command::Sort { from: key, to, sort }),
-        None => Request::read(Query::Sort { key, sort }),
-    })
+    Ok(request(args, options(args, true, Some(key_slot(&args[1])))?))
 }
 
 pub(crate) fn sort_ro(args: &[Bytes]) -> Parsed {
-    let (sort, _) = options(args, false)?;
-    Ok(Request::read(Query::Sort { key: args[1].clone(), sort }))
+    Ok(request(args, options(args, false, Some(key_slot(&args[1])))?))
 }
 
-/// With the key of STORE.
-fn options(args: &[Bytes], may_store: bool) -> Parsed<(Sort, Option<Bytes>)> {
+/// SORT in a database that one shard holds, where patterns may name any key.
+pub(super) fn in_whole_database(args: &[Bytes], may_store: bool, database: Database) -> Parsed {
+    let (sort, to) = options(args, may_store, None)?;
+    let whole = sort.has_patterns();
+    Ok(match request(args, (sort, to)) {
+        Request::Write(command, _) if whole => Request::write(command.in_whole_database(database)),
+        Request::Read(query, _) if whole => Request::read(query.in_whole_database(database)),
+        request => request,
+    })
+}
+
+fn request(args: &[Bytes], (sort, to): (Sort, Option<Bytes>)) -> Request {
+    let key = args[1].clone();
+    match to {
+        Some(to) => Request::write(Command::Sort { from: key, to, sort }),
+        None => Request::read(Query::Sort { key, sort }),
+    }
+}
+
+/// Also returns the key of STORE. With `slot`, the patterns must stay within it.
+fn options(args: &[Bytes], may_store: bool, slot: Option<Slot>) -> Parsed<(Sort, Option<Bytes>)> {
     let (mut sort, mut to) = (Sort::default(), None);
-    let here = Some(key_slot(&args[1]));
+    let is_local = |pattern: &[u8]| slot.is_none() || slot_of_pattern(pattern) == slot;
     let mut rest = &args[2..];
     loop {
         rest = match rest {
@@ -45,7 +58,7 @@ fn options(args: &[Bytes], may_store: bool) -> Parsed<(Sort, Option<Bytes>)> {
             [word, pattern, rest @ ..] if is(word, "BY") => {
                 if !pattern.contains(&b'*') {
                     sort.unsorted = true;
-                } else if slot_of_pattern(pattern) == here {
+                } else if is_local(pattern) {
                     sort.by = Some(pattern.clone());
                 } else {
                     return Err(elsewhere("BY"));
@@ -53,7 +66,7 @@ fn options(args: &[Bytes], may_store: bool) -> Parsed<(Sort, Option<Bytes>)> {
                 rest
             }
             [word, pattern, rest @ ..] if is(word, "GET") => {
-                if &pattern[..] != b"#" && slot_of_pattern(pattern) != here {
+                if &pattern[..] != b"#" && !is_local(pattern) {
                     return Err(elsewhere("GET"));
                 }
                 sort.get.push(pattern.clone());

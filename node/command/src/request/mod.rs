@@ -135,8 +135,12 @@ pub enum Control {
     Keys(Bytes),
     /// RANDOMKEY.
     RandomKey,
-    /// FLUSHALL and FLUSHDB.
+    /// FLUSHALL.
     Flush,
+    /// FLUSHDB in database 0.
+    FlushDb,
+    /// SELECT on the plain port.
+    Select(weir_stream::Database),
     /// TIME.
     Time,
     /// WAIT.
@@ -184,6 +188,7 @@ impl Control {
                 | Control::Keys(_)
                 | Control::RandomKey
                 | Control::Flush
+                | Control::FlushDb
                 | Control::Wait { .. }
                 | Control::WaitAof { .. }
         )
@@ -214,6 +219,7 @@ impl Control {
                 | Control::Keys(_)
                 | Control::RandomKey
                 | Control::Flush
+                | Control::FlushDb
                 | Control::Wait { .. }
                 | Control::WaitAof { .. }
                 | Control::Client(

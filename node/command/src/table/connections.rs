@@ -40,7 +40,7 @@ pub(super) const ROWS: &[Row] = &[
         CONNECTION,
         "1.0.0",
         "O(1)",
-        "Chooses the database; a cluster has only number 0.",
+        "Selects a database: 0 to 15 on the plain port, 0 on the client port.",
         "index",
     ),
     plain("hello", -1, ANYTIME | FAST | NO_AUTH, connection::hello).doc(

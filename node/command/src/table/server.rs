@@ -60,14 +60,14 @@ pub(super) const ROWS: &[Row] = &[
         SERVER,
         "1.0.0",
         "O(S), S being the shards led here; memory is freed afterwards",
-        "Removes every key of the shards that this node leads.",
+        "Removes the keys of all databases; on the client port, from the shards that this node leads.",
         "[ASYNC|SYNC]",
     ),
-    plain("flushdb", -1, WRITE | DANGEROUS, server::flush).doc(
+    plain("flushdb", -1, WRITE | DANGEROUS, server::flushdb).doc(
         SERVER,
         "1.0.0",
         "O(S), S being the shards led here; memory is freed afterwards",
-        "Removes every key of the shards that this node leads.",
+        "Removes the selected database's keys; on the client port, from the shards that this node leads.",
         "[ASYNC|SYNC]",
     ),
     plain("wait", 3, BLOCKING, server::wait).doc(

@@ -3,16 +3,16 @@
 use super::page::{Labels, Page};
 use crate::node::Node;
 use weir_shard::ShardHandle;
-use weir_stream::{AGES_MS, GroupStats, Machine, StreamStats};
+use weir_stream::{AGES_MS, Database, GroupStats, Key, Machine, StreamStats};
 
 pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
     let id = shard.id().0;
     let labels: &Labels<'_> = &[("shard", &id)];
-    let streams_max = node.settings.metrics_streams_max.size();
+    let mut streams_left = node.settings.metrics_streams_max.size();
     let now_ms = shard.now_ms();
     // Of a copy: what is counted here must not hold up the shard.
     let machine = shard.machine(Machine::clone);
-    let (stats, streams) = (machine.stats(), machine.stream_stats(now_ms, None, streams_max));
+    let stats = machine.stats();
     page.gauge("weir_keys", "Keys in the shard.", labels, stats.keys);
     page.gauge("weir_streams", "Streams in the shard.", labels, stats.streams);
     page.gauge("weir_entries", "Stream entries in the shard.", labels, stats.entries);
@@ -23,18 +23,27 @@ pub(super) fn shard(node: &Node, page: &mut Page, shard: &ShardHandle) {
     if !shard.serving() {
         return;
     }
-    for (key, stats) in &streams {
+    for (database, _) in machine.stats_by_database() {
+        let streams = machine.in_database(database).stream_stats(now_ms, None, streams_left);
+        streams_left -= streams.len();
+        let labels: &Labels<'_> = &[("shard", &id), ("db", &database)];
+        // Database 0 has no label of its own.
+        list_streams(page, if database == Database::ZERO { &labels[..1] } else { labels }, &streams, now_ms);
+    }
+}
+
+fn list_streams(page: &mut Page, labels: &Labels<'_>, streams: &[(Key, StreamStats)], now_ms: u64) {
+    for (key, stats) in streams {
         let key = String::from_utf8_lossy(key);
-        let labels: &Labels<'_> = &[("shard", &id), ("stream", &key)];
+        let labels = &[labels, &[("stream", &key)]].concat();
         stream(page, labels, stats);
         for stats in &stats.groups {
             let name = String::from_utf8_lossy(&stats.name);
-            let labels: &Labels<'_> = &[("shard", &id), ("stream", &key), ("group", &name)];
+            let labels = &[&labels[..], &[("group", &name)]].concat();
             group(page, labels, stats, now_ms);
             for member in &stats.members {
                 let consumer = String::from_utf8_lossy(&member.name);
-                let labels: &Labels<'_> =
-                    &[("shard", &id), ("stream", &key), ("group", &name), ("consumer", &consumer)];
+                let labels = &[&labels[..], &[("consumer", &consumer)]].concat();
                 page.gauge(
                     "weir_consumer_pending",
                     "Entries pending for the consumer.",

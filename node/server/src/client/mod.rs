@@ -81,6 +81,8 @@ pub struct State {
     pub queued: Option<usize>,
     /// READONLY.
     pub readonly: bool,
+    /// SELECT.
+    pub database: weir_stream::Database,
     /// MONITOR.
     pub monitors: bool,
     /// Channels, patterns and shard channels that it listens to.
@@ -310,7 +312,7 @@ impl Client {
         let mut line = String::new();
         let _ = writeln!(
             line,
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db=0 sub={} psub={} ssub={} multi={} \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} \
              watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem={} tot-mem=0 events=r \
              cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
             id,
@@ -319,6 +321,7 @@ impl Client {
             text(&state.name),
             now.saturating_sub(self.since).as_secs(),
             now.saturating_sub(state.active).as_secs(),
+            state.database,
             state.subscriptions[0],
             state.subscriptions[1],
             state.subscriptions[2],

@@ -10,6 +10,7 @@ use crate::session::{Session, Written};
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::log::{Event, Reason};
+use weir_cluster::level::Feature;
 use weir_command::facts::REDIS_VERSION;
 use weir_command::request::acl::DEFAULT;
 use weir_command::request::client::ClientCall;
@@ -90,8 +91,12 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             session.set_readonly(readonly);
             Reply::Ok
         }
+        Control::Select(database) => {
+            session.select(database);
+            Reply::Ok
+        }
         Control::Unwatch => {
-            session.watched.clear();
+            session.unwatch();
             Reply::Ok
         }
         // Slots move atomically, so there is no ASK redirect to follow.
@@ -150,8 +155,10 @@ pub(crate) async fn later(
         Control::Client(ClientCall::Unblock { id, error }) => {
             plain_port::unblock(&node, id, if error { Unblock::Error } else { Unblock::Timeout }).await
         }
-        Control::Flush if is_whole => return plain_port::flush(&node).await,
-        Control::Flush => return flush(&node).await,
+        Control::Flush | Control::FlushDb => {
+            let all = matches!(call, Control::Flush) && node.topology.map().level().has(Feature::Databases);
+            return if is_whole { plain_port::flush(&node, all).await } else { flush(&node, all).await };
+        }
         Control::Wait { replicas, .. } if is_whole || written.has_migrated() => {
             Reply::Int(plain_port::wait(&node, &written, replicas, until).await)
         }

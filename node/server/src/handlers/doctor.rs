@@ -2,7 +2,7 @@
 
 use super::info;
 use crate::node::Node;
-use weir_stream::{Ghosts, Machine};
+use weir_stream::{Database, Ghosts, Machine};
 
 /// Below this nothing can be told from what the process itself needs.
 const LITTLE_BYTES: u64 = 5 << 20;
@@ -43,15 +43,21 @@ fn of_process(node: &Node, data: u64) -> impl Iterator<Item = &'static str> {
 /// Groups that remember entries which are gone. Looks at clones, so that no shard waits for it.
 fn ghosts(node: &Node) -> Vec<String> {
     let clones = node.shards.all().into_iter().map(|shard| shard.machine(Machine::clone));
-    let mut all: Vec<Ghosts> = clones.flat_map(|machine| machine.ghosts()).collect();
-    all.sort_by_key(|ghosts| std::cmp::Reverse(ghosts.gone));
+    let mut all = Vec::new();
+    for machine in clones {
+        for (database, _) in machine.stats_by_database() {
+            all.extend(machine.in_database(database).ghosts().into_iter().map(|ghosts| (database, ghosts)));
+        }
+    }
+    all.sort_by_key(|(_, ghosts)| std::cmp::Reverse(ghosts.gone));
     all.iter().take(NAMED_MAX).map(in_words).collect()
 }
 
-fn in_words(Ghosts { key, group, pending, gone }: &Ghosts) -> String {
+fn in_words((database, Ghosts { key, group, pending, gone }): &(Database, Ghosts)) -> String {
+    let place = if *database == Database::ZERO { String::new() } else { format!(" in database {database}") };
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     format!(
-        "Stream '{key}', group '{group}': {gone} of {pending} pending entries have left the stream. They were \
+        "Stream '{key}'{place}, group '{group}': {gone} of {pending} pending entries have left the stream. They were \
          trimmed or deleted before they were acknowledged, and no consumer can finish them: more consumers do not help. \
          XAUTOCLAIM takes them out of the list; then keep more of the stream, or acknowledge sooner."
     )

@@ -18,12 +18,13 @@ const LEADS_NOTHING: &str = "READONLY You can't write against a read only replic
 /// Pause before a shard that is led here and does not serve is asked again.
 const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// One log entry for each shard led here.
-pub(super) async fn flush(node: &Node) -> (Reply, Written) {
+/// Empties database 0, or `all` databases: one log entry for each shard led here.
+pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
+    let command = if all { Command::FlushAll } else { Command::Flush };
     let until = Instant::now() + node.router.hold_max();
     let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
     let answers = loop {
-        let round = join_all(led.iter().map(|shard| flush_shard(shard, until))).await;
+        let round = join_all(led.iter().map(|shard| flush_shard(shard, &command, until))).await;
         let (mut answers, handovers): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         // A handover may have taken keys to a shard that was already empty.
         if !handovers.contains(&true) || flush_end(&answers).is_err() {
@@ -74,10 +75,10 @@ fn is_leader(shard: &ShardHandle) -> bool {
 }
 
 /// Empties one shard; asks again while it is led here and cannot serve. Also returns whether it waited for a handover.
-async fn flush_shard(shard: &ShardHandle, until: Instant) -> (Answer, bool) {
+async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> (Answer, bool) {
     let mut handover = false;
     loop {
-        let answer = match shard.write(Command::Flush, None, None).await {
+        let answer = match shard.write(command.clone(), None, None).await {
             Answer::Reply { reply: Reply::Error(_), .. } => {
                 handover = true;
                 Answer::Moved

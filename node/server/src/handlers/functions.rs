@@ -178,6 +178,7 @@ async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary)
         user: node.acl.default_user(),
         reach: Reach::Unknown,
         out_of_memory: false,
+        database: None,
     });
     let (done, ended) = oneshot::channel();
     let scripts = node.scripts.clone();

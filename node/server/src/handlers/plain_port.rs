@@ -88,11 +88,12 @@ pub(super) async fn db_size(node: &Arc<Node>, whole: bool) -> Reply {
     Reply::Int(counts.iter().map(count).sum())
 }
 
-/// FLUSHALL: one log entry for each shard of the cluster, and more if slots move meanwhile.
-pub(super) async fn flush(node: &Arc<Node>) -> (Reply, Written) {
+/// Empties database 0, or `all` databases: one log entry for each shard, and more if slots move meanwhile.
+pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
     let until = Instant::now() + node.router.hold_max();
     let reports_slots = node.topology.map().level().has(Feature::DataMovement);
-    let command = if reports_slots { Command::Transfer(Transfer::Flush) } else { Command::Flush };
+    let transfer = if all { Transfer::FlushAll } else { Transfer::Flush };
+    let command = if reports_slots { Command::Transfer(transfer) } else { Command::Flush };
     let (mut answers, mut written, mut left) = (Vec::new(), Written::default(), SlotSet::all());
     loop {
         let map = node.topology.map();

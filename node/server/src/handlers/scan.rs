@@ -9,7 +9,7 @@ use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_command::ScanCall;
-use weir_stream::{Query, Reply, glob, scan_position};
+use weir_stream::{Query, Reply, cursor_position, glob, scan_position, short_cursor};
 
 /// Keys that one call looks at, whatever COUNT asks for: COUNT is a hint, and a long look holds up its shards.
 const COUNT_MAX: u64 = 10_000;
@@ -22,7 +22,7 @@ struct Stretch {
 }
 
 pub(super) async fn scan(node: &Arc<Node>, call: &ScanCall, whole: bool) -> Reply {
-    let stretch = match stretch(node, call.cursor, call.count.min(COUNT_MAX), whole).await {
+    let stretch = match page(node, call.cursor, call.count.min(COUNT_MAX), whole).await {
         Ok(stretch) => stretch,
         Err(refused) => return refused,
     };
@@ -65,6 +65,24 @@ pub(super) async fn random_key(node: &Arc<Node>, whole: bool) -> Reply {
         }
     }
     Reply::NilBulk
+}
+
+/// As [`stretch`], but the plain port's cursors are short.
+async fn page(node: &Arc<Node>, cursor: u64, mut count: u64, whole: bool) -> Result<Stretch, Reply> {
+    if !whole {
+        return stretch(node, cursor, count, whole).await;
+    }
+    let start = cursor_position(cursor);
+    loop {
+        let Stretch { mut keys, next } = stretch(node, start, count, whole).await?;
+        let end = cursor_position(short_cursor(next));
+        if next == 0 || end > start {
+            keys.retain(|(key, _)| next == 0 || scan_position(key) < end);
+            return Ok(Stretch { keys, next: short_cursor(next) });
+        }
+        // These keys all have the same short cursor.
+        count = count.saturating_mul(2);
+    }
 }
 
 /// About `count` keys from `cursor` on, in order.

@@ -17,15 +17,15 @@ impl EventSink for Publisher {
         let name = Bytes::from_static(event.name.as_bytes());
         // A copy: the key is a slice of a whole log record, which must not be kept alive.
         let key = Bytes::copy_from_slice(&event.key);
-        let publish = |prefix: &[u8], about: &Bytes, payload: Bytes| {
-            let channel = [prefix, about].concat().into();
+        let publish = |kind: &str, about: &Bytes, payload: Bytes| {
+            let channel = [format!("__{kind}@{}__:", event.database).as_bytes(), about].concat().into();
             self.publish(&Message { scope: Scope::Keyspace, channel, payload });
         };
         if chosen.by_key() {
-            publish(b"__keyspace@0__:", &key, name.clone());
+            publish("keyspace", &key, name.clone());
         }
         if chosen.by_event() {
-            publish(b"__keyevent@0__:", &name, key);
+            publish("keyevent", &name, key);
         }
     }
 }

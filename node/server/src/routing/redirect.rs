@@ -1,5 +1,6 @@
 //! Error replies that send a client elsewhere or ask it to retry.
 
+use weir_command::errors::SHARDED_REMEDIES;
 use weir_raft::NodeId;
 use weir_stream::Slot;
 
@@ -28,6 +29,14 @@ pub enum Redirect {
 }
 
 impl Redirect {
+    /// The error line for a client of the plain port.
+    pub fn plain_line(&self) -> String {
+        match self {
+            Redirect::CrossSlot => format!("{self}. {SHARDED_REMEDIES}"),
+            other => other.to_string(),
+        }
+    }
+
     /// The error line that a client sees, with its prefix.
     pub fn line(&self, tls: bool) -> String {
         match self {

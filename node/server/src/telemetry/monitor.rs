@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use weir_env::time::{Duration, Instant};
 use weir_raft::NodeId;
+use weir_stream::Database;
 
 /// Bytes that a line shows of all arguments together.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -88,7 +89,13 @@ impl Monitors {
 
 /// A call as a line: when, from where, and the arguments in quotes.
 pub fn line(wall_us: u64, addr: &str, args: &[Bytes]) -> Bytes {
-    let mut line = format!("{}.{:06} [0 {addr}]", wall_us / 1_000_000, wall_us % 1_000_000).into_bytes();
+    line_in(Database::ZERO, wall_us, addr, args)
+}
+
+/// As [`line()`], for a call in `database`.
+pub fn line_in(database: Database, wall_us: u64, addr: &str, args: &[Bytes]) -> Bytes {
+    let mut line =
+        format!("{}.{:06} [{database} {addr}]", wall_us / 1_000_000, wall_us % 1_000_000).into_bytes();
     for arg in args {
         line.push(b' ');
         if line.len() > LINE_BYTES_MAX {

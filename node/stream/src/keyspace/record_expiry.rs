@@ -12,6 +12,8 @@ use bytes::Bytes;
 pub(super) struct RecordIndex(CowMap<(u64, u16), ()>);
 
 impl RecordIndex {
+    pub(super) const EMPTY: RecordIndex = RecordIndex(CowMap::EMPTY);
+
     /// Moves a key whose oldest record's expiry has changed.
     pub(super) fn update(
         &mut self,
@@ -71,7 +73,7 @@ impl Keyspace {
         })?;
         let after = Indexed::of(item);
         data.reindex((slot, &key), &before, &after, &mut self.deadlines, &mut self.records);
-        self.stats.replace(&before.stats, &after.stats);
+        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
         Some(freed)
     }
 }

@@ -69,6 +69,9 @@ impl Machine {
             }
             Query::Sort { key, sort } => self.value_steps(key).saturating_mul(1 + sort.get.len() as u64),
             Query::Bits { query: BitQuery::Fields(fields), .. } => fields.len() as u64,
+            Query::InDatabase { database, query } => self.in_database(*database).steps(query),
+            Query::Keys { .. } => self.keyspace.stats().keys,
+            Query::ScanPage(page) => page.count.min(self.keyspace.stats().keys),
             Query::WithSlots(query) => self.steps(query),
             query if looks_at_places(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),

@@ -10,9 +10,10 @@ mod scan;
 mod sets;
 mod sort;
 pub(crate) mod sorted_sets;
+mod whole;
 mod xinfo;
 mod xpending;
 mod xrange;
 mod xread;
 
-pub use scan::scan_position;
+pub use scan::{cursor_position, scan_position, short_cursor};

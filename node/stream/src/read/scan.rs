@@ -5,7 +5,6 @@ use crate::item::Item;
 use crate::machine::{Machine, int};
 use crate::read::sets::bulk;
 use crate::{Reply, SLOT_COUNT, key_slot};
-use alloc::vec;
 use alloc::vec::Vec;
 
 /// Bits of a position below the slot.
@@ -20,6 +19,20 @@ const FEW_BYTES: usize = 64 << 10;
 /// Where a key stands in the order of SCAN: its slot, then a hash of its name.
 pub fn scan_position(key: &[u8]) -> u64 {
     (u64::from(key_slot(key).0) << HASH_BITS) | hash(key)
+}
+
+/// Low bits of a position that a short cursor omits.
+const OMITTED_BITS: u32 = 16;
+
+/// The cursor that the plain port returns for a position, rounded down. It has at most 14 digits, so that it survives
+/// a conversion to a number and back in Lua and JavaScript.
+pub fn short_cursor(position: u64) -> u64 {
+    position >> OMITTED_BITS
+}
+
+/// The position of a [`short_cursor`]. A longer cursor is a position already.
+pub fn cursor_position(cursor: u64) -> u64 {
+    if cursor > short_cursor(u64::from(SLOT_COUNT) << HASH_BITS) { cursor } else { cursor << OMITTED_BITS }
 }
 
 /// Up to [`HASH_BITS`] bits.
@@ -66,6 +79,19 @@ impl Machine {
     /// About `count` keys from `cursor` on, each followed by its type; before them the next cursor, 0 at the end.
     /// Keys with one position come together. Keys that are due are left out.
     pub(crate) fn scan(&self, now_ms: u64, cursor: u64, count: u64) -> Reply {
+        let (next, items) = self.scan_items(now_ms, cursor, count, |position| position);
+        let row = |item: &Item| [bulk(item.key()), Reply::Simple(item.type_name())];
+        Reply::Array(core::iter::once(int(next)).chain(items.into_iter().flat_map(row)).collect())
+    }
+
+    /// The next position and about `count` keys from the position `cursor` on. `round` coarsens the positions.
+    pub(super) fn scan_items(
+        &self,
+        now_ms: u64,
+        cursor: u64,
+        count: u64,
+        round: fn(u64) -> u64,
+    ) -> (u64, Vec<&Item>) {
         let count = usize::try_from(count).unwrap_or(usize::MAX).max(1);
         let first = u16::try_from(cursor >> HASH_BITS).unwrap_or(SLOT_COUNT);
         let mut found: Vec<(u64, &Item)> = Vec::new();
@@ -73,7 +99,7 @@ impl Machine {
         for (_, keys) in self.keyspace.slots_from(first) {
             let mut here: Vec<_> = keys
                 .iter()
-                .map(|(item, ())| (scan_position(item.key()), item))
+                .map(|(item, ())| (round(scan_position(item.key())), item))
                 .filter(|(position, _)| *position >= cursor)
                 .collect();
             if found.len() >= count {
@@ -93,9 +119,6 @@ impl Machine {
                 break;
             }
         }
-        let mut rows = vec![int(next)];
-        let row = |item: &Item| [bulk(item.key()), Reply::Simple(item.type_name())];
-        rows.extend(found.into_iter().flat_map(|(_, item)| row(item)));
-        Reply::Array(rows)
+        (next, found.into_iter().map(|(_, item)| item).collect())
     }
 }

@@ -32,6 +32,8 @@ pub enum Transfer {
     EndLoad { id: u64 },
     /// [`Command::Flush`], but it returns the slots that it emptied as [`Query::OwnedSlots`](crate::Query::OwnedSlots) does.
     Flush,
+    /// Likewise for [`Command::FlushAll`]. Needs format level 4.
+    FlushAll,
 }
 
 /// Identifies an attempt of a migration. Each source numbers its attempts in ascending order.

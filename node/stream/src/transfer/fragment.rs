@@ -4,7 +4,7 @@
 
 use crate::block::Block;
 use crate::packed::Run;
-use crate::{EntryId, Key};
+use crate::{Database, EntryId, Key, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Changes to one key, in order.
 ///
 /// A whole key is a fragment that starts with [`Change::Create`], followed by any number of fragments that add to it.
+/// Each fragment of a key outside database 0 ends with [`Change::Database`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Fragment {
     /// The key.
@@ -71,6 +72,8 @@ pub enum Change {
     Pending { group: Bytes, entries: Vec<PendingEntry> },
     /// Removes pending entries.
     RemovePending { group: Bytes, ids: Vec<EntryId> },
+    /// Changes nothing. As the last change, it names the fragment's database. Needs format level 4.
+    Database(Database),
 }
 
 /// What every key has besides its value.
@@ -241,6 +244,28 @@ pub struct PendingEntry {
 }
 
 impl Fragment {
+    /// The key's database.
+    pub fn database(&self) -> Database {
+        if let Some(Change::Database(database)) = self.changes.last() { *database } else { Database::ZERO }
+    }
+
+    /// The same changes for the key in `database`.
+    pub fn in_database(mut self, database: Database) -> Fragment {
+        self.changes.retain(|change| !matches!(change, Change::Database(_)));
+        self.changes.extend((database != Database::ZERO).then_some(Change::Database(database)));
+        self
+    }
+
+    /// The slot whose owner stores the key.
+    pub fn slot(&self) -> Slot {
+        self.database().slot_of(&self.key)
+    }
+
+    /// Whether it needs format level 4.
+    pub fn names_database(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::Database(_)))
+    }
+
     /// Its approximate size in bytes, plus an allowance for the work of applying each element.
     pub fn weight(&self) -> usize {
         self.key.len() + self.changes.iter().map(Change::weight).sum::<usize>()
@@ -276,6 +301,7 @@ impl Change {
             Change::Create(..)
             | Change::Header(_)
             | Change::Delete
+            | Change::Database(_)
             | Change::Stream(_)
             | Change::Deduplication(_) => (0, 0),
             Change::Fields(fields) => sum(fields, |field| field.name.len() + field.value.len()),
@@ -299,7 +325,8 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    postcard::to_extend(fragments, alloc::vec![VERSION]).unwrap_or_default()
+    let version = if fragments.iter().any(Fragment::names_database) { VERSION_DATABASES } else { VERSION };
+    postcard::to_extend(fragments, alloc::vec![version]).unwrap_or_default()
 }
 
 /// Reads the result of [`encode`]. The contents are checked when they are applied.
@@ -308,7 +335,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION | VERSION_DATABASES), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -318,3 +345,4 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
 }
 
 const VERSION: u8 = 1;
+const VERSION_DATABASES: u8 = 2;

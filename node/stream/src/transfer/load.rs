@@ -3,9 +3,10 @@
 use super::state::{Load, discard, refused};
 use super::{LoadStep, Slice};
 use crate::item::{Item, Value};
+use crate::keyspace::Keyspace;
 use crate::machine::{Machine, int};
 use crate::unit::Unit;
-use crate::{Command, EventClass, Key, Refusal, Reply, ReplyLimit, ReplyMeter};
+use crate::{Command, Database, EventClass, Key, Refusal, Reply, ReplyLimit, ReplyMeter};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -121,17 +122,33 @@ impl Machine {
     }
 
     fn merge(&mut self, unit: &mut Unit, staged: &Slice, replace: bool) -> Result<(), Refusal> {
-        for key in staged.0.items_after(None).map(Item::key) {
-            let slot = crate::key_slot(key);
-            if !self.owned.contains(slot) {
-                return Err(Refusal::NotOwned(slot));
-            }
-            if !replace && self.keyspace.get(key).is_some() && !self.is_due(key, unit.now_ms) {
-                let shown = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
-                return Err(Refusal::Text(format!("BUSYKEY the key \"{shown}\" already exists")));
-            }
+        for (database, keys) in staged.0.in_use() {
+            let served = self.in_database(database);
+            keys.items_after(None).try_for_each(|item| served.may_merge(item.key(), unit.now_ms, replace))?;
         }
-        for item in staged.0.items_after(None) {
+        for (database, keys) in staged.0.in_use() {
+            self.with_database(unit, database, |machine, unit| machine.merge_keys(unit, keys));
+        }
+        Ok(())
+    }
+
+    fn may_merge(&self, key: &[u8], now_ms: u64, replace: bool) -> Result<(), Refusal> {
+        let database = self.keyspace.selected();
+        let slot = database.slot_of(key);
+        if !self.owned.contains(slot) {
+            return Err(Refusal::NotOwned(slot));
+        }
+        if !replace && self.keyspace.get(key).is_some() && !self.is_due(key, now_ms) {
+            let shown = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
+            let place =
+                if database == Database::ZERO { String::new() } else { format!(" in database {database}") };
+            return Err(Refusal::Text(format!("BUSYKEY the key \"{shown}\" already exists{place}")));
+        }
+        Ok(())
+    }
+
+    fn merge_keys(&mut self, unit: &mut Unit, staged: &Keyspace) {
+        for item in staged.items_after(None) {
             let (key, mut value) = (Key::copy_from_slice(item.key()), item.value());
             match &mut value {
                 Value::Stream(stream) => {
@@ -159,7 +176,6 @@ impl Machine {
             }
             unit.event(EventClass::Generic, "restore", &key);
         }
-        Ok(())
     }
 
     fn run(
@@ -167,7 +183,9 @@ impl Machine {
         unit: &mut Unit,
         commands: &[(Option<u64>, Command)],
     ) -> Result<Vec<(u32, String)>, Refusal> {
-        if let Some(slot) = self.foreign_slot(commands.iter().flat_map(|(_, command)| command.keys())) {
+        if let Some(slot) = self
+            .foreign_slot(|visit| commands.iter().try_for_each(|(_, one)| one.visit(Database::ZERO, visit)))
+        {
             return Err(Refusal::NotOwned(slot));
         }
         if !commands.iter().all(|(_, command)| is_plain_write(command)) {
@@ -180,7 +198,7 @@ impl Machine {
         let mut errors = Vec::new();
         for (at, (at_ms, command)) in (0..).zip(commands) {
             (unit.now_ms, unit.meter) = (at_ms.unwrap_or(now_ms), ReplyMeter::new(ReplyLimit::strict(0)));
-            self.expire_due(unit, command.keys());
+            self.expire_due(unit, command);
             if let Err(refusal) = self.execute(unit, command)
                 && errors.len() < ERRORS_MAX
             {
@@ -194,8 +212,11 @@ impl Machine {
 
 fn is_plain_write(command: &Command) -> bool {
     match command {
-        Command::WithRefs { command, .. } => is_plain_write(command),
-        Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } => false,
-        command => matches!(command, Command::Flush) || command.keys().next().is_some(),
+        Command::WithRefs { command, .. } | Command::InDatabase { command, .. } => is_plain_write(command),
+        Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. } => {
+            false
+        }
+        Command::Flush | Command::FlushAll | Command::SwapDatabases(..) => true,
+        command => command.keys().next().is_some(),
     }
 }

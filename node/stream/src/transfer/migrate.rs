@@ -200,12 +200,13 @@ impl Machine {
         if incoming.stage == (Stage::Staging { next: sequence })
             && free
             && incoming.keys.totals() == handover.totals
-            && incoming.keys.0.slot_stats().all(|(slot, _)| slots.contains(slot))
+            && incoming.keys.0.slot_bytes().all(|(slot, _)| slots.contains(slot))
         {
             incoming.stage = Stage::Activated { stamp_ms };
             let keys = take(&mut incoming.keys);
             self.keyspace.adopt(&keys.0);
-            self.keyspace.set_version(self.keyspace.version().max(handover.version));
+            let version = self.keyspace.version().max(handover.version);
+            self.keyspace.set_version(version);
             self.owned = self.owned.with(&slots);
         }
         self.abort(unit, attempt)

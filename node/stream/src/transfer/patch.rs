@@ -27,6 +27,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Applied {
     for change in &fragment.changes {
         match change {
             Change::Delete => state = None,
+            Change::Database(_) => {}
             Change::Create(header, initial) => state = Some((*header, create(initial))),
             Change::Header(header) => state.as_mut().ok_or(NO_KEY)?.0 = *header,
             change => edit(&mut state.as_mut().ok_or(NO_KEY)?.1, change)?,

@@ -1,24 +1,31 @@
 //! Keys outside the served keyspace: a view of some slots, or keys that are being staged.
 
 use super::{Fragment, SlotSet, diff, patch};
+use crate::databases::Databases;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
-use crate::{Garbage, Key, Slot, Stats};
+use crate::{Database, Garbage, Key, Slot, Stats};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// A set of keys with their values. It shares memory with the state that it was taken from, and cloning is O(1).
 #[derive(Clone, Default)]
-pub struct Slice(pub(crate) Keyspace);
+pub struct Slice(pub(crate) Databases);
 
 impl Slice {
     /// What it holds.
     pub fn stats(&self) -> Stats {
-        self.0.stats()
+        self.0.total()
     }
 
-    /// All keys in order of slot and key, in chunks of about `weight_max` ([`Fragment::weight`]).
+    /// What it holds of each database that has keys.
+    pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
+        self.0.in_use().map(|(database, keys)| (database, keys.stats()))
+    }
+
+    /// All keys in order of database, slot and key, in chunks of about `weight_max` ([`Fragment::weight`]).
     pub fn chunks(&self, weight_max: usize) -> impl Iterator<Item = Vec<Fragment>> + Send + '_ {
-        chunks(diff::keyspace(None, &self.0), weight_max)
+        chunks(differences(None, &self.0), weight_max)
     }
 
     /// The changes that turn `older` into this slice. If both come from the same shard, only the parts that were
@@ -28,7 +35,7 @@ impl Slice {
         older: &'a Slice,
         weight_max: usize,
     ) -> impl Iterator<Item = Vec<Fragment>> + Send + 'a {
-        chunks(diff::keyspace(Some(&older.0), &self.0), weight_max)
+        chunks(differences(Some(&older.0), &self.0), weight_max)
     }
 
     /// Applies fragments, which may come from anywhere.
@@ -36,12 +43,16 @@ impl Slice {
     /// # Errors
     /// A change is malformed or does not fit its key. The slice is then incomplete.
     pub fn apply(&mut self, fragments: &[Fragment]) -> Result<(), &'static str> {
-        fragments.iter().try_for_each(|fragment| patch::apply(&mut self.0, fragment))
+        fragments.chunk_by(|a, b| a.database() == b.database()).try_for_each(|run| {
+            self.0.change(run[0].database(), |keys| {
+                run.iter().try_for_each(|fragment| patch::apply(keys, fragment))
+            })
+        })
     }
 
     /// Gives it up, to be freed where nobody waits.
     pub fn discard(self) -> Garbage {
-        Garbage::of_keyspace(self.0)
+        self.0.discard()
     }
 
     /// See [`Handover::totals`](super::Handover::totals).
@@ -51,27 +62,40 @@ impl Slice {
     }
 }
 
+/// A key and its database.
+type Name<'a> = (Database, &'a [u8]);
+
+fn differences<'a>(
+    old: Option<&'a Databases>,
+    new: &'a Databases,
+) -> impl Iterator<Item = (Name<'a>, diff::Changes<'a>)> + Send + 'a {
+    Database::all().flat_map(move |database| {
+        let keys = |all: &'a Databases| all.database(database).unwrap_or(Keyspace::empty());
+        diff::keyspace(old.map(keys), keys(new)).map(move |(key, changes)| ((database, key), changes))
+    })
+}
+
 fn chunks<'a>(
-    mut keys: impl Iterator<Item = (&'a [u8], diff::Changes<'a>)> + Send + 'a,
+    mut keys: impl Iterator<Item = (Name<'a>, diff::Changes<'a>)> + Send + 'a,
     weight_max: usize,
 ) -> impl Iterator<Item = Vec<Fragment>> + Send + 'a {
     let mut unfinished = None;
     core::iter::from_fn(move || {
         let (mut chunk, mut weight) = (Vec::new(), 0);
         while weight < weight_max.max(1)
-            && let Some((key, mut changes)) = unfinished.take().or_else(|| keys.next())
+            && let Some(((database, key), mut changes)) = unfinished.take().or_else(|| keys.next())
         {
             let mut taken = Vec::new();
             while let Some(change) = changes.next() {
                 weight += change.weight() + if taken.is_empty() { key.len() } else { 0 };
                 taken.push(change);
                 if weight >= weight_max {
-                    unfinished = Some((key, changes));
+                    unfinished = Some(((database, key), changes));
                     break;
                 }
             }
             if !taken.is_empty() {
-                chunk.push(Fragment { key: Key::copy_from_slice(key), changes: taken });
+                chunk.push(Fragment { key: Key::copy_from_slice(key), changes: taken }.in_database(database));
             }
         }
         (!chunk.is_empty()).then_some(chunk)
@@ -79,15 +103,16 @@ fn chunks<'a>(
 }
 
 impl Machine {
-    /// The served keys of `slots`, in time proportional to the number of slots.
+    /// The served keys of `slots` and of the databases whose home they are, in time proportional to the number of slots.
     pub fn slice(&self, slots: &SlotSet) -> Slice {
-        Slice(self.keyspace.select(&slots.without(&slots.without(&self.owned))))
+        Slice(self.keyspace.copy_slots(&slots.without(&slots.without(&self.owned))))
     }
 
     /// One served key, if it exists.
     pub fn slice_of_key(&self, key: &[u8]) -> Option<Slice> {
         let mut slice = Slice::default();
-        slice.0.put_item(self.keyspace.get(key)?.clone());
+        let item = self.keyspace.get(key)?.clone();
+        slice.0.change(self.keyspace.selected(), |keys| keys.put_item(item));
         Some(slice)
     }
 
@@ -96,8 +121,10 @@ impl Machine {
         self.owned.clone()
     }
 
-    /// The slots that hold keys, and their estimated memory.
+    /// The slots that hold keys, and their estimated memory. A database counts for its home slot.
     pub fn bytes_by_slot(&self) -> impl Iterator<Item = (Slot, u64)> + '_ {
-        self.keyspace.slot_stats().map(|(slot, stats)| (slot, stats.memory_bytes))
+        let mut sums = BTreeMap::new();
+        self.keyspace.slot_bytes().for_each(|(slot, bytes)| *sums.entry(slot).or_default() += bytes);
+        sums.into_iter()
     }
 }

@@ -128,6 +128,7 @@ impl Machine {
             }
             Transfer::Load { id, sequence, step } => self.load(unit, *id, *sequence, step),
             Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
+            Transfer::FlushAll => self.flush_all(unit).map(|_| self.owned.to_reply()),
             Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
         }
     }
@@ -138,7 +139,7 @@ impl Machine {
 }
 
 pub(super) fn discard(unit: &mut Unit, keys: Slice) {
-    unit.discard((!keys.0.is_empty()).then(|| keys.discard()));
+    unit.discard((keys.stats().keys > 0).then(|| keys.discard()));
 }
 
 pub(super) fn refused(why: &str) -> Refusal {

@@ -2,29 +2,38 @@
 
 use crate::machine::Machine;
 use crate::unit::Unit;
-use crate::{EventClass, Key, Refusal, Reply};
+use crate::{Database, EventClass, Key, Reply};
 
 impl Machine {
-    /// Copies a value with its end, its groups and what it remembers. What it holds is shared until one changes.
-    pub(crate) fn copy(
+    pub(crate) fn copy(&mut self, unit: &mut Unit, from: &Key, to: (Database, &Key), replace: bool) -> Reply {
+        let copied = self.copy_value(unit, from, to, replace);
+        if copied {
+            self.with_database(unit, to.0, |_, unit| unit.event(EventClass::Generic, "copy_to", to.1));
+        }
+        Reply::Int(copied.into())
+    }
+
+    /// Copies a value with its expiry, groups and deduplication records. Both share their memory until one changes.
+    pub(super) fn copy_value(
         &mut self,
         unit: &mut Unit,
         from: &Key,
-        to: &Key,
+        (database, to): (Database, &Key),
         replace: bool,
-    ) -> Result<Reply, Refusal> {
-        let Some(item) = self.keyspace.get(from) else { return Ok(Reply::Int(0)) };
+    ) -> bool {
+        let Some(item) = self.keyspace.get(from) else { return false };
         let (value, deadline_ms) = (item.value(), item.deadline_ms());
-        if !replace && self.keyspace.get(to).is_some() {
-            return Ok(Reply::Int(0));
-        }
-        if value.is_awaited() {
-            unit.wake(to);
-        }
-        if let Some(overwritten) = self.keyspace.put(to, value, deadline_ms) {
-            unit.removed(to, overwritten);
-        }
-        unit.event(EventClass::Generic, "copy_to", to);
-        Ok(Reply::Int(1))
+        self.with_database(unit, database, |machine, unit| {
+            if !replace && machine.keyspace.get(to).is_some() {
+                return false;
+            }
+            if value.is_awaited() {
+                unit.wake(to);
+            }
+            if let Some(overwritten) = machine.keyspace.put(to, value, deadline_ms) {
+                unit.removed(to, overwritten);
+            }
+            true
+        })
     }
 }

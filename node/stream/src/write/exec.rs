@@ -81,7 +81,7 @@ impl Machine {
 
 /// Whether the reply may be the client's only chance to get the values in it.
 fn consumes(command: &Command) -> bool {
-    match command {
+    match command.inner() {
         Command::EditList { edit: ListEdit::Pop { .. } | ListEdit::PopAny { .. }, .. }
         | Command::EditSet { edit: SetEdit::Pop { .. }, .. }
         | Command::EditSortedSet {

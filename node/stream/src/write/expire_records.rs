@@ -3,21 +3,31 @@
 use crate::Reply;
 use crate::machine::{Machine, int};
 use crate::unit::Unit;
+use alloc::vec::Vec;
 
 impl Machine {
     /// When [`Command::ExpireRecords`](crate::Command::ExpireRecords) will next free something, in Unix milliseconds.
     pub fn next_record_expiry_ms(&self) -> Option<u64> {
-        self.keyspace.next_record_expiry_ms().filter(|_| !self.transfers.pauses_expiry())
+        self.keyspace
+            .in_use()
+            .filter_map(|(_, keys)| keys.next_record_expiry_ms())
+            .min()
+            .filter(|_| !self.transfers.pauses_expiry())
     }
 
     /// Returns the number of records freed.
     pub(crate) fn expire_records(&mut self, unit: &Unit, limit: u32) -> Reply {
         let limit = if self.transfers.pauses_expiry() { 0 } else { limit as usize };
         let mut freed = 0;
-        while freed < limit
-            && let Some(more @ 1..) = self.keyspace.expire_records(unit.now_ms, limit - freed)
-        {
-            freed += more;
+        let in_use: Vec<_> = self.keyspace.in_use().map(|(database, _)| database).collect();
+        for database in in_use {
+            self.keyspace.change(database, |keys| {
+                while freed < limit
+                    && let Some(more @ 1..) = keys.expire_records(unit.now_ms, limit - freed)
+                {
+                    freed += more;
+                }
+            });
         }
         int(freed as u64)
     }

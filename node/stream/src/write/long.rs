@@ -47,6 +47,10 @@ impl Machine {
             Command::EditBits { edit, .. } => {
                 whole().max(edit.padded_len() / STEP_BYTES).max(edit.weight() as u64 / MEMBER_BYTES)
             }
+            Command::InDatabase { database, command } => self.in_database(*database).write_steps(command),
+            Command::Checked { conditions, command } => {
+                self.write_steps(command).saturating_add(conditions.len() as u64)
+            }
             Command::Xtrim { .. } => whole() / BLOCK,
             Command::WithRefs { command, .. } => self.write_steps(command).saturating_mul(BLOCK),
             Command::EditList { edit, .. } => match edit {

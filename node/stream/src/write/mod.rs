@@ -2,6 +2,7 @@
 
 mod bits;
 mod copy;
+mod databases;
 mod exec;
 pub(crate) mod expire;
 mod expire_records;

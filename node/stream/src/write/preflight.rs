@@ -14,7 +14,7 @@ impl Machine {
         }
         let limit = unit.meter.limit();
         let mut trial = Unit::new(unit.now_ms, Some(limit), unit.in_exec);
-        trial.meter = ReplyMeter::first_pass(limit);
+        (trial.meter, trial.database) = (ReplyMeter::first_pass(limit), unit.database);
         self.clone().execute(&mut trial, command).is_ok() && trial.meter.is_exceeded()
     }
 

@@ -1,4 +1,5 @@
-//! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`.
+//! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, and
+//! level 4 the variants after it.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -20,12 +21,14 @@ frozen! {
     Command: Xadd Xdel Xtrim Xsetid Xgroup Xreadgroup Xack Xclaim Xautoclaim Del Set Rename Expire Persist
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
-        EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords;
+        EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
+        Checked Move CopyTo SwapDatabases FlushAll;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
     FieldAction: Get Set Increment;
     Overflow: Wrap Saturate Fail;
     BitOperation: And Or Xor Not Diff Diff1 AndOr One;
+    Condition: Version State Fingerprint;
     StringEdit: Append SetRange Increment GetDelete GetExpire DeleteIf IncrementFloat IncrementWithin;
     Increment: Int Float;
     KeepUntil: Forever Deadline;
@@ -45,7 +48,7 @@ frozen! {
     Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
         CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
         RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots
-        Bits;
+        Bits InDatabase Keys ScanPage RandomKey;
     CommonPart: Text Length Places;
     ReadId: After Last LastEntry;
     HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist
@@ -65,11 +68,11 @@ frozen! {
     SetOperation: Union Intersection Difference;
     Aggregate: Sum Min Max Count;
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
-    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush;
+    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll;
     LoadStep: Open Stage Merge Run;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
-        RemovePending;
+        RemovePending Database;
     Initial: String Stream Hash Set SortedSet List;
 }
 

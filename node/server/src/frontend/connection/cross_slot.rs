@@ -2,8 +2,7 @@
 
 use super::Connection;
 use super::dispatch::ABORTED;
-use super::in_flight::{Finish, Job};
-use crate::client::Kind;
+use super::in_flight::{Finish, Job, redirected};
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
 use bytes::Bytes;
@@ -17,7 +16,8 @@ pub(super) struct Crossed {
     versions: Vec<u64>,
     /// A command was refused when it was queued.
     broken: bool,
-    tls: bool,
+    /// The reply if nothing has changed.
+    crossed: Reply,
 }
 
 impl Crossed {
@@ -28,7 +28,7 @@ impl Crossed {
             |(reply, known): (&Reply, &u64)| matches!(reply, Reply::Int(n) if n.unsigned_abs() == *known);
         let unchanged = found.len() == self.versions.len() && found.iter().zip(&self.versions).all(same);
         match (unchanged, self.broken) {
-            (true, _) => error(Redirect::CrossSlot.line(self.tls)),
+            (true, _) => self.crossed,
             (false, true) => error(ABORTED),
             (false, false) => Reply::NilArray,
         }
@@ -50,7 +50,8 @@ impl Connection {
     pub(super) fn refuse_crossed(&mut self, row: &'static Row, watched: Vec<(Bytes, u64)>, broken: bool) {
         let (keys, versions): (Vec<Bytes>, Vec<u64>) = watched.into_iter().unzip();
         let slot = keys.first().map(|key| key_slot(key));
-        let crossed = Crossed { versions, broken, tls: self.session.client.kind == Kind::Tls };
+        let crossed =
+            Crossed { versions, broken, crossed: redirected(&Redirect::CrossSlot, &self.session.client) };
         let look = Job::Read(Query::Versions { keys }, Access::Read, None);
         self.submit(row, slot, look, 0, Some(Finish::Crossed(Box::new(crossed))));
     }
@@ -63,7 +64,8 @@ mod tests {
     #[test]
     fn a_changed_key_is_said_before_the_slots() {
         let answer = |broken, found: Vec<Reply>| {
-            Crossed { versions: vec![3, 4], broken, tls: false }.answer(Reply::Array(found))
+            Crossed { versions: vec![3, 4], broken, crossed: error(Redirect::CrossSlot.to_string()) }
+                .answer(Reply::Array(found))
         };
         let same = || vec![Reply::Int(3), Reply::Int(4)];
         let crossed = error(Redirect::CrossSlot.to_string());

@@ -1,7 +1,8 @@
 //! From one received command to a call in flight.
 
 use super::Connection;
-use super::deferred::covers_all_nodes;
+use super::databases::slot_without_keys;
+use super::deferred::{Started, covers_all_nodes};
 use super::imports::{self, Imports};
 use super::in_flight::{
     About, Done, Finish, InFlight, Job, Place, Stage, aborted_for_memory, redirected, send,
@@ -21,12 +22,12 @@ use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::table::{self, DENYOOM, Keys, LEADER_ONLY, Row, WRITE};
-use weir_command::{Block, Control, Refused, Request, error, parse_as};
+use weir_command::{Block, Control, Refused, Request, error};
 use weir_env::time::Instant;
 use weir_script::Step;
 use weir_shard::memory::reply_limit;
 use weir_shard::{Park, chunked};
-use weir_stream::{Command, Op, Query, Reply, ReplyMeter, Slot, key_slot};
+use weir_stream::{Command, Database, Op, Query, Reply, ReplyMeter, Slot, key_slot};
 
 /// Preparing a longer transaction may take milliseconds.
 const EXEC_INLINE_COMMANDS_MAX: usize = 4096;
@@ -169,7 +170,10 @@ impl Connection {
         if let Err(refused) = self.may(row, &args) {
             return Err(self.refuse_queueing(&args, refused));
         }
-        let slot = match slot_of(row, &args, self.one_shard()) {
+        let slot = match self
+            .home_slot(row)
+            .map_or_else(|| slot_of(row, &args, self.one_shard()), |home| Ok(Some(home)))
+        {
             Ok(slot) => slot,
             Err(redirect) => {
                 if let Some(transaction) = &mut self.session.transaction {
@@ -207,6 +211,7 @@ impl Connection {
         };
         self.may_name(row, &args, &request)?;
         self.check_level(&request)?;
+        let slot = slot.or_else(|| slot_without_keys(&request));
         let bytes = match &request {
             Request::Write(command, _) => imports::size(command).max(bytes),
             _ => bytes,
@@ -216,22 +221,14 @@ impl Connection {
         Ok(Some(Call { row, request, slot, bytes, late, origin, args }))
     }
 
-    fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
-        let alone = |refused: Refused| match self.lane.is_some() && refused.0.ends_with(IN_CLUSTER_MODE) {
-            // As a Redis with `databases 1`.
-            true => Refused::from("ERR DB index is out of range"),
-            false => refused,
-        };
-        parse_as(row, args).map_err(alone)
-    }
-
     /// Watched keys are compared in one log entry, so they share a slot; and they are not too many.
     fn may_watch(&self, slot: Option<Slot>, keys: usize) -> Result<(), Reply> {
-        let watched = &self.session.watched;
-        if !self.one_shard() && watched.first().is_some_and(|(key, _)| Some(key_slot(key)) != slot) {
-            return Err(redirected(&Redirect::CrossSlot, &self.session.client));
+        if !self.one_shard() && self.session.watched_slot().is_some_and(|watched| Some(watched) != slot) {
+            return Err(self.crossed(self.session.database != Database::ZERO));
         }
-        if watched.len() + keys > self.node.settings.multi_commands_max.size() {
+        if self.session.watched.len() + self.session.watched_elsewhere.len() + keys
+            > self.node.settings.multi_commands_max.size()
+        {
             return Err(error("ERR too many watched keys (multi-commands-max)"));
         }
         Ok(())
@@ -266,6 +263,7 @@ impl Connection {
             }
             return Err(refused);
         }
+        let slot = slot.or_else(|| slot_without_keys(parsed.as_ref().ok()?));
         // A reply that is already known waits in the transaction too.
         let bytes = match &parsed {
             Ok(Request::Ready(reply)) => bytes + 2 * size_of::<Reply>() * (reply.size().elements - 1),
@@ -279,7 +277,9 @@ impl Connection {
         let bytes_max = self.node.settings.client_query_buffer_limit.size();
         let out_of_memory = row.is(DENYOOM)
             && (self.node.shards.out_of_memory(&self.node.settings)
-                || parsed.as_ref().is_ok_and(|request| stores_too_much(&self.node, request)));
+                || parsed
+                    .as_ref()
+                    .is_ok_and(|request| stores_too_much(&self.node, self.database(), request)));
         let Some(transaction) = &mut self.session.transaction else { return Ok(()) };
         let refusal = if let Some(redirect) = elsewhere {
             Some(redirected(&redirect, &self.session.client))
@@ -328,7 +328,8 @@ impl Connection {
     pub(super) fn start(&mut self, call: Call) {
         let Call { row, request, slot, bytes, late, origin, args: _ } = call;
         if row.is(DENYOOM)
-            && (self.node.shards.out_of_memory(&self.node.settings) || stores_too_much(&self.node, &request))
+            && (self.node.shards.out_of_memory(&self.node.settings)
+                || stores_too_much(&self.node, self.database(), &request))
         {
             return self.answer(row.name, error(OUT_OF_MEMORY));
         }
@@ -336,7 +337,7 @@ impl Connection {
             Request::Ready(reply) => self.answer(row.name, reply),
             Request::Write(command, block) => {
                 let Ok(park) = self.park(block) else { return self.answer(row.name, too_many_blocked()) };
-                self.submit(row, slot, Job::Write(command, park), bytes, None);
+                self.submit(row, slot, Job::Write(command.in_database(self.database()), park), bytes, None);
                 self.remember(origin);
             }
             Request::Read(query, block) => {
@@ -345,7 +346,13 @@ impl Connection {
                     false => Access::Read,
                 };
                 let Ok(park) = self.park(block) else { return self.answer(row.name, too_many_blocked()) };
-                self.submit(row, slot, Job::Read(query, access, park), bytes, late.map(Finish::Late));
+                self.submit(
+                    row,
+                    slot,
+                    Job::Read(query.in_database(self.database()), access, park),
+                    bytes,
+                    late.map(Finish::Late),
+                );
                 self.remember(origin);
             }
             Request::Script(call) => self.script(row, *call, slot, bytes),
@@ -362,7 +369,7 @@ impl Connection {
             Request::Control(Control::Discard) => {
                 let reply = match self.end_transaction() {
                     Some(_) => {
-                        self.session.watched.clear();
+                        self.session.unwatch();
                         Reply::Ok
                     }
                     // What is watched stays watched.
@@ -424,16 +431,19 @@ impl Connection {
         let Some(transaction) = self.end_transaction() else {
             return self.answer(row.name, error("ERR EXEC without MULTI"));
         };
+        let watched_slot = self.session.watched_slot();
         let watched = std::mem::take(&mut self.session.watched);
-        let watched_slot = watched.first().map(|(key, _)| key_slot(key));
+        let conditions = std::mem::take(&mut self.session.watched_elsewhere);
+        let mut database = self.session.database;
         let slots_differ =
             transaction.slot.is_some_and(|slot| watched_slot.is_some_and(|other| other != slot));
         let may_cross = self.one_shard();
         if (transaction.crosses_slots || slots_differ) && !may_cross && !watched.is_empty() {
             return self.refuse_crossed(row, watched, transaction.broken);
         }
-        if transaction.crosses_slots && !may_cross {
-            return self.answer(row.name, redirected(&Redirect::CrossSlot, &self.session.client));
+        if (transaction.crosses_slots || slots_differ) && !may_cross {
+            return self
+                .answer(row.name, self.crossed(transaction.database.is_some() || !conditions.is_empty()));
         }
         if transaction.queued.iter().any(|(_, origin)| origin.row.is(DENYOOM))
             && self.node.shards.out_of_memory(&self.node.settings)
@@ -448,7 +458,7 @@ impl Connection {
         }
         let mut plan = metadata_changes::Plan::default();
         let slot = transaction.slot.or(watched_slot).or_else(|| self.slot_for_scripts(&transaction));
-        let mut steps = Vec::new();
+        let mut steps = Vec::from_iter((!conditions.is_empty()).then_some(Step::Check(conditions)));
         let mut places = Vec::with_capacity(transaction.queued.len());
         let bytes_max = self.node.settings.client_query_buffer_limit.size();
         let mut imports = Imports::new(self.session.fieldsets.clone(), transaction.bytes, bytes_max);
@@ -462,11 +472,11 @@ impl Connection {
             }
             places.push(match imports.resolve(queued, &origin) {
                 Queued::Op(op) => {
-                    steps.push(Step::Op(op));
+                    steps.push(Step::Op(op.in_database(database)));
                     Place::Logged
                 }
                 Queued::Script(mut call) => {
-                    match plan.resolve(&mut call.text).and_then(|()| self.script_job(*call, slot)) {
+                    match plan.resolve(&mut call.text).and_then(|()| self.script_job(*call, slot, database)) {
                         Ok(job) => {
                             steps.push(Step::Script(job));
                             Place::Logged
@@ -475,7 +485,7 @@ impl Connection {
                     }
                 }
                 Queued::Late(late) => {
-                    steps.push(Step::Op(Op::Query(late.query.clone())));
+                    steps.push(Step::Op(Op::Query(late.query.clone().in_database(database))));
                     Place::Late(late)
                 }
                 Queued::Ready(reply) => Place::Known(reply),
@@ -484,6 +494,13 @@ impl Connection {
                 }
                 Queued::Control(call) if plan.defers(&self.session, &call) => plan.defer(call),
                 Queued::Control(call) if covers_all_nodes(&self.session, &call) => afterwards(call),
+                Queued::Control(Control::Select(selected)) => {
+                    database = selected;
+                    Place::Then(Box::new(move |_, session| {
+                        session.select(selected);
+                        Started::Ready(Reply::Ok)
+                    }))
+                }
                 Queued::Control(_) if local_replies.is_exceeded() => Place::Known(Reply::too_large()),
                 Queued::Control(call) => {
                     let reply = self.control_in_transaction(call);
@@ -505,8 +522,8 @@ impl Connection {
                 self.submit(row, slot, exec, imports.bytes, Some(Finish::Merged(places)))
             }
         }
-        if imports.prepares || plan.has_deferred() {
-            // The next command may need what is prepared when this is done.
+        if imports.prepares || plan.has_deferred() || transaction.database.is_some() {
+            // The next command may need what is prepared or selected when this is done.
             self.class = Class::Alone;
         }
     }
@@ -543,7 +560,7 @@ impl Connection {
         let Some(slot) = slot else { return self.answer(row.name, error("ERR command without a key")) };
         let waits = job.park().is_some();
         let watched = match &job {
-            Job::Read(Query::Versions { keys }, ..) => keys.clone(),
+            Job::Read(query, ..) if let Query::Versions { keys } = query.inner() => keys.clone(),
             _ => Vec::new(),
         };
         let class = match &job {
@@ -648,9 +665,6 @@ impl Connection {
 
 pub(super) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-/// How the refusal of a command for other databases ends.
-const IN_CLUSTER_MODE: &str = " is not allowed in cluster mode";
-
 fn too_many_blocked() -> Reply {
     error("ERR too many blocked clients (blocked-clients-max)")
 }
@@ -680,15 +694,19 @@ fn is_http(word: &[u8]) -> bool {
 
 /// Whether `request` is a SORT STORE whose patterns alone would take more than `maxmemory`. Apply cannot refuse it, so
 /// it is estimated beforehand from the local replica, if there is one.
-pub(crate) fn stores_too_much(node: &Node, request: &Request) -> bool {
-    let Request::Write(Command::Sort { from, sort, .. }, _) = request else { return false };
+pub(crate) fn stores_too_much(node: &Node, database: Database, request: &Request) -> bool {
+    let Request::Write(command, _) = request else { return false };
+    let Command::Sort { from, sort, .. } = command.inner() else { return false };
     let maxmemory = node.settings.maxmemory.size();
     if maxmemory == 0 || sort.get.is_empty() && sort.by.is_none() {
         return false;
     }
-    let shard = node.topology.view().shard_of(key_slot(from)).and_then(|shard| node.shards.get(shard.id));
+    let shard =
+        node.topology.view().shard_of(database.slot_of(from)).and_then(|shard| node.shards.get(shard.id));
     shard.is_some_and(|shard| {
-        weir_env::in_place(|| shard.machine(Clone::clone).sort_exceeds(from, sort, maxmemory))
+        weir_env::in_place(|| {
+            shard.machine(Clone::clone).in_database(database).sort_exceeds(from, sort, maxmemory)
+        })
     })
 }
 

@@ -269,7 +269,11 @@ pub(super) async fn elsewhere(node: Arc<Node>, client: Arc<Client>, slot: Slot, 
 
 /// The redirect as an answer for this client.
 pub(super) fn redirected(redirect: &Redirect, client: &Client) -> Reply {
-    error(redirect.line(client.kind == Kind::Tls))
+    error(if client.kind == Kind::Whole {
+        redirect.plain_line()
+    } else {
+        redirect.line(client.kind == Kind::Tls)
+    })
 }
 
 /// What has to be sent again.

@@ -12,6 +12,7 @@
 //! without reading. An idle connection holds no buffer.
 
 mod cross_slot;
+mod databases;
 mod deferred;
 mod dispatch;
 mod imports;

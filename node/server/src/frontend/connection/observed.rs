@@ -39,7 +39,12 @@ impl Connection {
             return;
         }
         let us = self.node.env.clock.wall_ms() * 1000;
-        let line = monitor::line(us, &self.session.client.addr.to_string(), &without_secrets(row, args));
+        let line = monitor::line_in(
+            self.session.database,
+            us,
+            &self.session.client.addr.to_string(),
+            &without_secrets(row, args),
+        );
         monitors.show(&line, self.node.settings.pubsub_output_buffer_limit.size());
     }
 

@@ -17,12 +17,12 @@ use weir_command::table::Row;
 use weir_env::time::Instant;
 use weir_script::progress::{End, Progress, steps_max};
 use weir_script::{Call, Exec, Reach, Step};
-use weir_stream::{Command, Machine, Op, Reply, Slot, Trial};
+use weir_stream::{Command, Database, Machine, Op, Reply, Slot, Trial};
 
 impl Connection {
     /// Starts a script where its keys are.
     pub(super) fn script(&mut self, row: &'static Row, call: ScriptCall, slot: Option<Slot>, bytes: usize) {
-        let job = match self.script_job(call, slot) {
+        let job = match self.script_job(call, slot, self.session.database) {
             Ok(job) => job,
             Err(refused) => return self.answer(row.name, refused),
         };
@@ -44,6 +44,7 @@ impl Connection {
         &self,
         call: ScriptCall,
         slot: Option<Slot>,
+        database: Database,
     ) -> Result<Arc<weir_script::Job>, Reply> {
         let source = call.text.source(&self.node)?;
         let out_of_memory = self.node.shards.out_of_memory(&self.node.settings);
@@ -68,6 +69,7 @@ impl Connection {
             read_only: call.read_only,
             user: self.session.user.clone(),
             reach,
+            database: self.has_databases().then_some(database),
             out_of_memory,
         }))
     }
@@ -102,16 +104,22 @@ impl Connection {
             };
             return Job::Script(Call::Exec(Arc::new(Exec { watched, steps, reach })));
         }
-        let op = |step| match step {
-            Step::Op(op) => Some(op),
-            Step::Script(_) => None,
-        };
-        let ops: Vec<Op> = steps.into_iter().filter_map(op).collect();
+        let (mut ops, mut conditions) = (Vec::<Op>::with_capacity(steps.len()), Vec::new());
+        for step in steps {
+            match step {
+                Step::Op(op) => ops.push(op),
+                Step::Check(watched) => conditions = watched,
+                Step::Script(_) => {}
+            }
+        }
         let command = match watched.is_empty() {
             true => Command::Exec(ops),
             false => Command::ExecWatched { watched, ops },
         };
-        Job::Write(command, None)
+        match conditions.is_empty() {
+            true => Job::Write(command, None),
+            false => Job::Write(Command::Checked { conditions, command: Box::new(command) }, None),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use weir_cluster::ShardId;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
-use weir_stream::{Query, Refusal, Reply, Slot, key_slot};
+use weir_stream::{Query, Refusal, Reply, Slot};
 
 /// Most commands of one call.
 const TOGETHER_MAX: usize = 256;
@@ -251,10 +251,10 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
             }
             // It was accepted while the cluster had one shard.
             (_, End::NotOwned(slot)) if spans_shards(slot, item.slot) => {
-                item.refuse(&Redirect::CrossSlot.to_string())
+                item.refuse(&Redirect::CrossSlot.plain_line())
             }
-            (_, End::Resume(query)) if query.keys().any(|key| spans_shards(key_slot(key), item.slot)) => {
-                item.refuse(&Redirect::CrossSlot.to_string());
+            (_, End::Resume(query)) if query.find_slot(|slot| spans_shards(slot, item.slot)).is_some() => {
+                item.refuse(&Redirect::CrossSlot.plain_line());
             }
             (_, End::Resume(resolved)) => {
                 if let Work::Read(query, _) = &mut item.work {

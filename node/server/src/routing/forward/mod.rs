@@ -94,7 +94,7 @@ impl Work {
     fn begins_at_the_end(&self) -> bool {
         let last = |keys: &[(Bytes, ReadId)]| keys.iter().any(|(_, id)| *id == ReadId::Last);
         match self {
-            Work::Read(Query::Xread { keys, .. } | Query::XreadWithin { keys, .. }, Some(_)) => last(keys),
+            Work::Read(query, Some(_)) => query.stream_read().is_some_and(last),
             _ => false,
         }
     }
@@ -102,8 +102,8 @@ impl Work {
     /// Whether it may touch a key in `slots`.
     fn touches(&self, slots: &SlotSet) -> bool {
         match self {
-            Work::Write(command, _) => slots.has_any(command.keys()),
-            Work::Read(query, _) => slots.has_any(query.keys()),
+            Work::Write(command, _) => command.find_slot(|slot| slots.contains(slot)).is_some(),
+            Work::Read(query, _) => query.find_slot(|slot| slots.contains(slot)).is_some(),
             Work::Script(call) => call.reach().meets_any(slots),
             Work::Replicas { .. } | Work::Unblock { .. } => false,
         }

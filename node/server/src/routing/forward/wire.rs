@@ -13,7 +13,7 @@ use weir_env::time::Instant;
 use weir_env::{in_place, in_place_if_large};
 use weir_script::{Call, Reach};
 use weir_shard::{Answer, Unblock};
-use weir_stream::{Command, Entries, EntryId, Op, Query, Refusal, Reply, Slot};
+use weir_stream::{Command, Condition, Database, Entries, EntryId, Op, Query, Refusal, Reply, Slot};
 
 const VERSION: u8 = 1;
 
@@ -28,11 +28,20 @@ pub(super) struct Request {
 enum Job {
     Write(Command, Option<Within>),
     Read(Query, Option<Within>),
-    Replicas { index: u64, wanted: u64, ms: Option<u64> },
-    Unblock { waiter: u64, error: bool },
+    Replicas {
+        index: u64,
+        wanted: u64,
+        ms: Option<u64>,
+    },
+    Unblock {
+        waiter: u64,
+        error: bool,
+    },
     Script(Script),
     Exec(Exec),
     Function(Bytes, Script),
+    /// From format level 4 on: a script, or the named function, with its database.
+    InDatabase(Database, Option<Bytes>, Script),
 }
 
 /// A transaction with scripts in it.
@@ -48,6 +57,9 @@ enum Step {
     Op(Op),
     Script(Script),
     Function(Bytes, Script),
+    /// This and the next need format level 4.
+    InDatabase(Database, Option<Bytes>, Script),
+    Check(Vec<Condition>),
 }
 
 /// A script, or the library of a function, with the name of its user, whose rights are looked up where it runs.
@@ -84,17 +96,20 @@ impl Request {
                 Job::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
             }
             Work::Unblock { waiter, how } => Job::Unblock { waiter: *waiter, error: *how == Unblock::Error },
-            Work::Script(Call::Script(job)) => match &job.source.function {
-                Some(name) => Job::Function(name.clone().into(), Script::of(job)),
-                None => Job::Script(Script::of(job)),
+            Work::Script(Call::Script(job)) => match (job.database, function_of(job)) {
+                (Some(database), function) => Job::InDatabase(database, function, Script::of(job)),
+                (None, Some(name)) => Job::Function(name, Script::of(job)),
+                (None, None) => Job::Script(Script::of(job)),
             },
             Work::Script(Call::Exec(exec)) => {
                 let step = |step: &weir_script::Step| match step {
                     weir_script::Step::Op(op) => Step::Op(op.clone()),
-                    weir_script::Step::Script(job) => match &job.source.function {
-                        Some(name) => Step::Function(name.clone().into(), Script::of(job)),
-                        None => Step::Script(Script::of(job)),
+                    weir_script::Step::Script(job) => match (job.database, function_of(job)) {
+                        (Some(database), function) => Step::InDatabase(database, function, Script::of(job)),
+                        (None, Some(name)) => Step::Function(name, Script::of(job)),
+                        (None, None) => Step::Script(Script::of(job)),
                     },
+                    weir_script::Step::Check(conditions) => Step::Check(conditions.clone()),
                 };
                 let steps = exec.steps.iter().map(step).collect();
                 Job::Exec(Exec { watched: exec.watched.clone(), steps, reach: exec.reach })
@@ -117,22 +132,35 @@ impl Request {
         let wait = |within: Within| Wait { until: until(within.ms), waiter: within.waiter };
         let work = |job| -> Result<Work, String> {
             Ok(match job {
-                Job::Script(script) => Work::Script(Call::Script(script.into_job(None, forwarder, full)?)),
-                Job::Function(name, library) => {
-                    Work::Script(Call::Script(library.into_job(Some(&name), forwarder, full)?))
+                Job::Script(script) => {
+                    Work::Script(Call::Script(script.into_job(None, None, forwarder, full)?))
                 }
+                Job::Function(name, library) => {
+                    Work::Script(Call::Script(library.into_job(None, Some(&name), forwarder, full)?))
+                }
+                Job::InDatabase(database, name, script) => Work::Script(Call::Script(script.into_job(
+                    Some(database),
+                    name.as_ref(),
+                    forwarder,
+                    full,
+                )?)),
                 Job::Exec(exec) => {
-                    let step = |step| {
-                        Ok::<_, String>(match step {
-                            Step::Op(op) => weir_script::Step::Op(op),
-                            Step::Script(script) => {
-                                weir_script::Step::Script(script.into_job(None, forwarder, full)?)
-                            }
-                            Step::Function(name, library) => {
-                                weir_script::Step::Script(library.into_job(Some(&name), forwarder, full)?)
-                            }
-                        })
-                    };
+                    let step =
+                        |step| {
+                            Ok::<_, String>(match step {
+                                Step::Op(op) => weir_script::Step::Op(op),
+                                Step::Check(conditions) => weir_script::Step::Check(conditions),
+                                Step::InDatabase(database, name, script) => weir_script::Step::Script(
+                                    script.into_job(Some(database), name.as_ref(), forwarder, full)?,
+                                ),
+                                Step::Script(script) => {
+                                    weir_script::Step::Script(script.into_job(None, None, forwarder, full)?)
+                                }
+                                Step::Function(name, library) => weir_script::Step::Script(
+                                    library.into_job(None, Some(&name), forwarder, full)?,
+                                ),
+                            })
+                        };
                     let steps = exec.steps.into_iter().map(step).collect::<Result<_, _>>()?;
                     let exec = weir_script::Exec { watched: exec.watched, steps, reach: exec.reach };
                     Work::Script(Call::Exec(Arc::new(exec)))
@@ -160,6 +188,10 @@ impl Request {
     }
 }
 
+fn function_of(job: &weir_script::Job) -> Option<Bytes> {
+    job.source.function.clone().map(Bytes::from)
+}
+
 impl Script {
     fn of(job: &weir_script::Job) -> Script {
         Script {
@@ -174,6 +206,7 @@ impl Script {
 
     fn into_job(
         self,
+        database: Option<Database>,
         function: Option<&Bytes>,
         forwarder: &Forwarder,
         full: bool,
@@ -198,6 +231,7 @@ impl Script {
             user: forwarder.acl.get(&self.user).ok_or("the user is gone")?,
             reach: self.reach,
             out_of_memory: full,
+            database,
         }))
     }
 }

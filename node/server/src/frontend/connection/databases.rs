@@ -1,0 +1,69 @@
+//! Numbered databases on the plain port: parsing in the selected database, and the slot that routes a command.
+
+use super::Connection;
+use super::in_flight::redirected;
+use crate::routing::redirect::Redirect;
+use bytes::Bytes;
+use weir_cluster::level::Feature;
+use weir_command::table::{Keys, PUBSUB, Row};
+use weir_command::{Refused, Request, Standalone, error, parse_as};
+use weir_stream::{Database, Reply, Slot};
+
+/// How the client port's errors for other databases end.
+const IN_CLUSTER_MODE: &str = " is not allowed in cluster mode";
+
+impl Connection {
+    /// The database of the next command. Inside MULTI, that of the last queued SELECT.
+    pub(super) fn database(&self) -> Database {
+        let queued = self.session.transaction.as_ref().and_then(|transaction| transaction.database);
+        queued.unwrap_or(self.session.database)
+    }
+
+    /// Whether this is the plain port of a cluster whose format level has databases.
+    pub(super) fn has_databases(&self) -> bool {
+        self.lane.is_some() && self.node.topology.map().level().has(Feature::Databases)
+    }
+
+    pub(super) fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+        if self.lane.is_none() {
+            return parse_as(row, args);
+        }
+        let map = self.node.topology.map();
+        if let Err(upgrade) = map.level().require(Feature::Databases) {
+            return parse_as(row, args).map_err(|refused| match refused.0.ends_with(IN_CLUSTER_MODE) {
+                true => Refused::from(format!("ERR DB index is out of range: {upgrade}")),
+                false => refused,
+            });
+        }
+        let shard = |database: Database| map.shard_of(database.home_slot()?).map(|shard| shard.id);
+        let atomic = self.session.transaction.is_some();
+        let together = &|first, second| !atomic && shard(first) == shard(second);
+        Standalone { database: self.database(), one_shard: map.shards.len() == 1, atomic, together }
+            .parse(row, args)
+    }
+
+    /// The slot of all keys of a command outside database 0. Channels belong to no database.
+    pub(super) fn home_slot(&self, row: &Row) -> Option<Slot> {
+        self.database().home_slot().filter(|_| row.keys != Keys::None && !row.is(PUBSUB))
+    }
+
+    /// The error for a transaction or WATCH whose keys are in several slots, perhaps of several `databases`.
+    pub(super) fn crossed(&self, databases: bool) -> Reply {
+        match databases {
+            true => error(format!(
+                "{}. With several shards, a transaction and its watched keys stay in one database from 1 to 15, or in one slot of database 0",
+                Redirect::CrossSlot
+            )),
+            false => redirected(&Redirect::CrossSlot, &self.session.client),
+        }
+    }
+}
+
+/// The slot of a request that names no key, but needs a whole database.
+pub(super) fn slot_without_keys(request: &Request) -> Option<Slot> {
+    match request {
+        Request::Write(command, _) => command.find_slot(|_| true),
+        Request::Read(query, _) => query.find_slot(|_| true),
+        _ => None,
+    }
+}
