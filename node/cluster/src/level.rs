@@ -47,6 +47,7 @@ impl Level {
             Format::First => return Ok(()),
             Format::Transfers => Feature::DataMovement,
             Format::Databases => Feature::Databases,
+            Format::StreamSettings => Feature::StreamSettings,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -80,6 +81,8 @@ pub enum Feature {
     BitCommands,
     /// Leaders free the expired deduplication records of idle streams.
     RecordExpiry,
+    /// `stream-idmp-*`, and changing `stream-node-max-*` at run time.
+    StreamSettings,
     /// Databases 1 to 15.
     Databases,
     /// Settings, statistics and administration on the plain port cover all nodes.
@@ -93,7 +96,7 @@ impl Feature {
             Feature::Membership | Feature::PeerAuthentication | Feature::Checksums => Level(2),
             Feature::DataMovement => Level(3),
             Feature::BitCommands | Feature::RecordExpiry => Level(4),
-            Feature::Databases => Level(4),
+            Feature::Databases | Feature::StreamSettings => Level(4),
             Feature::OneServer => Level(4),
         }
     }
@@ -103,6 +106,7 @@ impl Feature {
             Feature::Membership => "changing nodes, their addresses or their replicas",
             Feature::PeerAuthentication => "peer authentication",
             Feature::Checksums => "comparing replica checksums",
+            Feature::StreamSettings => "changing a stream setting",
             Feature::BitCommands => "a bit command",
             Feature::RecordExpiry => "freeing expired deduplication records",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",

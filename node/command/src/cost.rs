@@ -42,7 +42,9 @@ pub fn weight(command: &Command) -> usize {
         Command::Xack { group, ids, .. } => group.len() + ids.iter().map(|id| id.len() + 8).sum::<usize>(),
         Command::Xclaim(claim) => claim.group.len() + claim.consumer.len() + claim.ids.len() * 16,
         Command::Xautoclaim { group, consumer, .. } => group.len() + consumer.len(),
-        Command::WithRefs { command, .. } => return FIXED + weight(command),
+        Command::WithRefs { command, .. } | Command::WithSettings { command, .. } => {
+            return FIXED + weight(command);
+        }
         Command::InDatabase { command, .. } => return weight(command),
         Command::Checked { conditions, command } => {
             let key = |condition: &Condition| match condition {
@@ -102,6 +104,7 @@ pub fn command_grows(command: &Command) -> bool {
         Command::EditSortedSet { edit, .. } => edit.grows(),
         Command::EditList { edit, .. } => edit.grows(),
         Command::WithRefs { command, .. }
+        | Command::WithSettings { command, .. }
         | Command::InDatabase { command, .. }
         | Command::Checked { command, .. } => command_grows(command),
         Command::Xnack(nack) => nack.force,

@@ -101,6 +101,14 @@ impl Config {
                 return fail(format!("{key} = 0 is out of range; choose at least 1"));
             }
         }
+        for (key, value, max) in [
+            ("stream-idmp-duration", self.stream_idmp_duration, 86_400),
+            ("stream-idmp-maxsize", self.stream_idmp_maxsize, 10_000),
+        ] {
+            if !(1..=max).contains(&value) {
+                return fail(format!("{key} = {value} is out of range; choose 1..={max}"));
+            }
+        }
         if self.write_timeout_ms == 0 {
             return fail(
                 "write-timeout-ms = 0 would make every write return UNKNOWN; choose at least 1".into(),

@@ -5,7 +5,7 @@ use weir_stream::EventClass;
 
 /// Classes that can be chosen, in the order in which they are shown. Those without a class of ours have no events here:
 /// nothing is evicted, and there are no modules and no arrays.
-const CLASSES: [(char, Option<EventClass>); 11] = [
+const CLASSES: [(char, Option<EventClass>); 14] = [
     ('g', Some(EventClass::Generic)),
     ('$', Some(EventClass::String)),
     ('l', Some(EventClass::List)),
@@ -17,15 +17,18 @@ const CLASSES: [(char, Option<EventClass>); 11] = [
     ('t', Some(EventClass::Stream)),
     ('d', None),
     ('a', None),
+    ('n', Some(EventClass::New)),
+    ('o', Some(EventClass::Overwritten)),
+    ('c', Some(EventClass::TypeChanged)),
 ];
 /// `K`: a channel for each key.
 const BY_KEY: u32 = 1 << CLASSES.len();
 /// `E`: a channel for each event.
 const BY_EVENT: u32 = BY_KEY << 1;
-/// `A`.
-const ALL: u32 = BY_KEY - 1;
+/// `A`: the classes before `n`.
+const ALL: u32 = (1 << 11) - 1;
 /// What Redis has besides.
-const ABSENT: &str = "mnocSTIV";
+const ABSENT: &str = "mSTIV";
 
 /// What is told, as bits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -60,7 +63,7 @@ impl TryFrom<String> for Chosen {
             _ => match CLASSES.iter().position(|(known, _)| *known == letter) {
                 Some(at) => Ok(1 << at),
                 None if ABSENT.contains(letter) => {
-                    Err(format!("there are no events of the class '{letter}' here"))
+                    Err(format!("the event class '{letter}' is not supported"))
                 }
                 None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".to_owned()),
             },
@@ -73,7 +76,8 @@ impl std::fmt::Display for Chosen {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let has = |bits| self.0 & bits == bits;
         let all = has(ALL).then_some('A');
-        let some = CLASSES.iter().enumerate().filter(|(at, _)| !has(ALL) && has(1 << at));
+        let some =
+            CLASSES.iter().enumerate().filter(|(at, _)| has(1 << at) && !(has(ALL) && ALL & 1 << at != 0));
         let ways = [(BY_KEY, 'K'), (BY_EVENT, 'E')].into_iter().filter(|(bit, _)| has(*bit));
         let letters =
             all.into_iter().chain(some.map(|(_, (letter, _))| *letter)).chain(ways.map(|(_, way)| way));
@@ -95,6 +99,7 @@ mod tests {
             ("KEg$lshzxetda", "AKE"),
             ("KEtz$", "$ztKE"),
             ("K", "K"),
+            ("EcnA", "AncE"),
         ] {
             assert_eq!(shown(given).as_deref(), Ok(wanted), "{given}");
         }

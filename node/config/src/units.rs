@@ -22,7 +22,7 @@ impl Unit {
     pub(crate) fn of(key: &str) -> Unit {
         let has = |word| key.split('-').any(|part| part == word);
         match key {
-            "timeout" | "tcp-keepalive" => Unit::Seconds,
+            "timeout" | "tcp-keepalive" | "stream-idmp-duration" => Unit::Seconds,
             "latency-monitor-threshold" | "busy-reply-threshold" => Unit::Millis,
             "slowlog-log-slower-than" => Unit::Micros,
             "maxmemory" | "proto-max-bulk-len" => Unit::Bytes,

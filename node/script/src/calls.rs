@@ -197,7 +197,10 @@ impl Calls {
         match request {
             // Nothing waits inside a script.
             Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
-            Request::Write(command, _) => self.trial.write(command.in_database(self.database)),
+            Request::Write(command, _) => {
+                let command = self.trial.stream_settings().attach(command);
+                self.trial.write(command.in_database(self.database))
+            }
             Request::Read(query, _) => self.trial.read(&query.in_database(self.database)),
             Request::Ready(reply) => reply,
             // The table says that it is not for scripts.

@@ -137,7 +137,7 @@ impl Batcher {
                     self.core.wake(&awaited(&command).collect());
                 }
             } else {
-                if somebody_waits && let Command::Xadd(add) = command.inner() {
+                if somebody_waits && let Command::Xadd(add) = command.inner().without_settings() {
                     // Delivered in the entry that adds it: a second round would double the way to the consumer.
                     let readers = self.core.lock().waiters.take_for(&(command.database(), add.key.clone()));
                     let (held, free) =

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use weir_cluster::level::Feature;
 use weir_command::request::pubsub::Message;
 use weir_env::{Env, Spawn};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
@@ -111,8 +112,7 @@ impl Trials {
             let reach = if together { Reach::Shard } else { request.call.reach() };
             by_reach.entry(reach).or_default().push(request);
         }
-        let (mut ran, mut trial) =
-            (Ran::default(), Trial::new(copy.machine, copy.now_ms).at_level(self.core.level().0));
+        let (mut ran, mut trial) = (Ran::default(), self.trial(copy.machine, copy.now_ms));
         for (reach, requests) in by_reach {
             let short = || Progress::up_to(SHORT_STEPS);
             let (group, left) = self.run_group(reach, requests, copy.term, &mut trial, short);
@@ -232,7 +232,7 @@ impl Trials {
         let later = if requests[0].alone { requests.split_off(1) } else { Vec::new() };
         let (trials, progress) = (self.clone(), progress.clone());
         let run = move || {
-            let mut trial = Trial::new(copy.machine, copy.now_ms).at_level(trials.core.level().0);
+            let mut trial = trials.trial(copy.machine, copy.now_ms);
             let again = || {
                 progress.steps.store(0, Ordering::Relaxed);
                 progress.clone()
@@ -262,6 +262,13 @@ impl Trials {
             let now_ms = self.core.clock.stamp_ms();
             Copy { machine: self.core.lock().machine.clone(), now_ms, term }
         })
+    }
+
+    fn trial(&self, machine: Machine, now_ms: u64) -> Trial {
+        let level = self.core.level();
+        let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
+        let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
+        Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings)
     }
 
     /// Does work that may take long where it holds up no task. `None`: it panicked.

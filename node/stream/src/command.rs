@@ -153,6 +153,8 @@ pub enum Command {
     SwapDatabases(Database, Database),
     /// Deletes the shard's keys in all databases, where [`Command::Flush`] empties one.
     FlushAll,
+    /// A stream command with settings other than the shard's. Needs format level 4.
+    WithSettings { settings: crate::StreamSettings, command: Box<Command> },
 }
 
 /// A change of a string.

@@ -44,6 +44,12 @@ pub enum EventClass {
     Expired,
     /// Streams.
     Stream,
+    /// Keys that were created.
+    New,
+    /// Keys whose whole value was replaced.
+    Overwritten,
+    /// Keys whose value was replaced by one of another type.
+    TypeChanged,
 }
 
 /// A change of collections, as events tell it.

@@ -20,6 +20,8 @@ pub enum Format {
     RecordExpiry,
     /// Numbered databases, and commands on a whole database. Level 4.
     Databases,
+    /// Stream commands that carry settings. Level 4.
+    StreamSettings,
 }
 
 /// The newest of `formats`.
@@ -35,6 +37,7 @@ impl Command {
                 newest(ops.iter().map(Op::format))
             }
             Command::WithRefs { command, .. } => command.format(),
+            Command::WithSettings { .. } => Format::StreamSettings,
             Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
                 newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
             }

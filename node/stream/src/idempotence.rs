@@ -69,6 +69,9 @@ impl Default for Idempotence {
 }
 
 impl Idempotence {
+    /// Duration and maximum size of a stream without settings of its own.
+    pub(crate) const DEFAULTS: (u32, u32) = (DURATION_S_DEFAULT, MAXSIZE_DEFAULT);
+
     pub(crate) fn new(duration_s: u32, maxsize: u32) -> Idempotence {
         Idempotence {
             duration_s,

@@ -73,6 +73,7 @@ impl Command {
             Command::Xnack(nack) => Inner::One(&nack.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
             Command::WithRefs { command, .. }
+            | Command::WithSettings { command, .. }
             | Command::InDatabase { command, .. }
             | Command::Checked { command, .. } => return command.keys(),
             Command::Set(set) => Inner::One(&set.key),

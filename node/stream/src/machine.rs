@@ -134,7 +134,17 @@ impl Machine {
     }
 
     pub(crate) fn execute(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
+        match unit.want_events {
+            true => self.execute_with_lifecycle(unit, command),
+            false => self.dispatch(unit, command),
+        }
+    }
+
+    pub(crate) fn dispatch(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
         match command {
+            Command::WithSettings { settings, command } => {
+                self.execute_with_settings(unit, settings, command)
+            }
             Command::Xadd(add) => self.xadd(unit, add, Refs::Keep),
             Command::Xdel { key, ids } => self.xdel(unit, key, ids),
             Command::Xtrim { key, trim } => self.xtrim(unit, key, trim, Refs::Keep),
@@ -207,7 +217,7 @@ impl Machine {
             Command::WithRefs { refs, command } => match &**command {
                 Command::Xadd(add) => self.xadd(unit, add, *refs),
                 Command::Xtrim { key, trim } => self.xtrim(unit, key, trim, *refs),
-                other => self.execute(unit, other),
+                other => self.dispatch(unit, other),
             },
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),

@@ -5,6 +5,7 @@
 
 use crate::machine::{Machine, ready};
 use crate::scope::{Touch, Visitor};
+use crate::stream_settings::StreamSettings;
 use crate::unit::Unit;
 use crate::{Command, Condition, Database, Key, Op, Query, Reply, SetEdit, Slot, Stamp};
 use alloc::boxed::Box;
@@ -23,6 +24,7 @@ pub struct Trial {
     /// Total length of the keys that were touched.
     key_bytes: usize,
     level: u32,
+    stream_settings: StreamSettings,
 }
 
 /// What was tried for some keys.
@@ -52,12 +54,23 @@ impl Trial {
             tried: Tried::default(),
             key_bytes: 0,
             level: u32::MAX,
+            stream_settings: StreamSettings::default(),
         }
     }
 
     /// Records the cluster's format level for the script, which must not use newer commands. The default allows all.
     pub fn at_level(self, level: u32) -> Trial {
         Trial { level, ..self }
+    }
+
+    /// Records the settings that the script's stream commands have to carry.
+    pub fn with_stream_settings(self, stream_settings: StreamSettings) -> Trial {
+        Trial { stream_settings, ..self }
+    }
+
+    /// See [`Trial::with_stream_settings`].
+    pub fn stream_settings(&self) -> StreamSettings {
+        self.stream_settings
     }
 
     /// See [`Trial::at_level`].

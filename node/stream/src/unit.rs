@@ -22,11 +22,13 @@ pub(crate) struct Unit {
     pub(crate) in_exec: bool,
     /// The selected database.
     pub(crate) database: Database,
+    /// See [`crate::StreamSettings::idmp`].
+    pub(crate) idmp: Option<(u32, u32)>,
     /// Keys whose readers have to look again.
     wakes: SmallVec<[(Database, Key); 1]>,
     /// Keys that got entries, with the first id: readers look again if something of it is left at the end.
     added: Vec<(Database, Key, EntryId)>,
-    effects: Effects,
+    pub(crate) effects: Effects,
 }
 
 impl Unit {
@@ -38,6 +40,7 @@ impl Unit {
             want_events: false,
             in_exec,
             database: Database::ZERO,
+            idmp: None,
             wakes: SmallVec::new(),
             added: Vec::new(),
             effects: Effects::new(),

@@ -15,7 +15,18 @@ pub(super) async fn run(mut me: Worker) {
         if !me.again().await {
             return;
         }
-        let command = words(&["CONFIG", "SET", SETTING, &value.to_string()]);
+        // Stream commands carry the other two through the log, while the nodes disagree about them for a moment.
+        let (number, entries) = (value.to_string(), (2 + value % 7).to_string());
+        let command = words(&[
+            "CONFIG",
+            "SET",
+            SETTING,
+            &number,
+            "stream-idmp-maxsize",
+            &number,
+            "stream-node-max-entries",
+            &entries,
+        ]);
         // The key only selects the node.
         let fate = me.client.attempt(&value.to_string(), &command).await;
         me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));

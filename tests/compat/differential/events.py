@@ -5,7 +5,7 @@ from wire import Connection
 class Ear:
     def __init__(self, port):
         self.listener, self.caller = Connection(port), Connection(port)
-        assert self.caller.call("CONFIG", "SET", "notify-keyspace-events", "KEA") == ("+", "OK")
+        assert self.caller.call("CONFIG", "SET", "notify-keyspace-events", "KEAnoc") == ("+", "OK")
         self.listener.call("PSUBSCRIBE", "__key*__:*")
         self.listener.call("SUBSCRIBE", "end")
 

@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
+use weir_stream::StreamSettings;
 
 /// One value, read by whoever needs it at that moment.
 #[derive(Debug, Clone)]
@@ -151,6 +152,14 @@ settings! {
     multi_commands_max = "multi-commands-max", Number, 1..=i64::MAX, Node;
     /// Milliseconds after which scripts that would wait for a running one get BUSY; 0 = never.
     busy_reply_threshold = "busy-reply-threshold", Number, 0..=i64::MAX, Cluster;
+    /// Entries per block of a stream; 0 = no limit.
+    stream_node_max_entries = "stream-node-max-entries", Number, 0..=4_294_967_295, Cluster;
+    /// Bytes per block of a stream; 0 = no limit.
+    stream_node_max_bytes = "stream-node-max-bytes", Memory, 0..=4_294_967_295, Cluster;
+    /// `IDMP-DURATION` of new streams.
+    stream_idmp_duration = "stream-idmp-duration", Number, 1..=86_400, Cluster;
+    /// `IDMP-MAXSIZE` of new streams.
+    stream_idmp_maxsize = "stream-idmp-maxsize", Number, 1..=10_000, Cluster;
     /// Bytes of an argument, of connections made from now on.
     proto_max_bulk_len = "proto-max-bulk-len", Memory, 1..=536_870_912, Node;
     /// Arguments of a command, of connections made from now on.
@@ -185,7 +194,7 @@ macro_rules! as_setting {
     };
 }
 
-as_setting!(u64, usize, i64, bool);
+as_setting!(u32, u64, usize, i64, bool);
 
 impl AsSetting for Chosen {
     fn as_setting(&self) -> i64 {
@@ -237,6 +246,16 @@ impl Settings {
             true => Ok(Checked(setting, value, form)),
             false => Err(format!("argument must be between {} and {} inclusive", range.start(), range.end())),
         }))
+    }
+
+    /// What stream commands have to carry through the log. The initial block limits must be those of the shards.
+    pub fn for_streams(&self) -> StreamSettings {
+        let blocks = |value: fn(&Setting) -> i64| weir_stream::Settings {
+            stream_node_max_entries: value(&self.stream_node_max_entries) as u32,
+            stream_node_max_bytes: value(&self.stream_node_max_bytes) as u32,
+        };
+        let idmp = (self.stream_idmp_duration.get() as u32, self.stream_idmp_maxsize.get() as u32);
+        StreamSettings::new(blocks(Setting::get), blocks(|setting| setting.initial), idmp)
     }
 
     /// The value in force, if the key is one of these.

@@ -101,6 +101,12 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
             password = Some(value);
             continue;
         }
+        if name.starts_with("stream-")
+            && node.settings.show(&name).is_some_and(|current| current != value)
+            && let Err(why) = node.topology.map().level().require(Feature::StreamSettings)
+        {
+            return failed(&name, &why);
+        }
         let for_all = plain_port && Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster));
         if for_all && value.eq_ignore_ascii_case("default") {
             if let Err(why) = node.topology.map().level().require(Feature::OneServer) {

@@ -14,9 +14,9 @@ use tokio::sync::watch::{Receiver, channel};
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::admission::Location;
 use weir_cluster::clock::StampClock;
-use weir_cluster::identity::{DataDir, Identity, Phase};
+use weir_cluster::identity::{DataDir, Founding, Identity, Phase};
 use weir_cluster::ids::META;
-use weir_cluster::level::Feature;
+use weir_cluster::level::{Feature, Level};
 use weir_cluster::local::{Contact, Fence};
 use weir_cluster::map::{ClusterMap, MetaMachine, NodeEntry};
 use weir_cluster::topology::Topology;
@@ -46,6 +46,7 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let Member { env, config, dir, wal, peers, registry, rpc, tls } = member;
     let identity = dir.read(|stored| stored.identity.clone());
     let Some(founding) = identity.founding.clone() else { unreachable!("a member knows its founding") };
+    warn_of_unused_settings(&config, &founding, identity.level());
     // A cluster keeps what it was founded with, whatever a node is told or the defaults have become.
     let config = Arc::new(Config {
         shards: founding.shards,
@@ -260,4 +261,36 @@ fn own_entry<'a>(map: &'a ClusterMap, identity: &Identity) -> Result<&'a NodeEnt
          check --dir",
         identity.name, identity.id
     )))
+}
+
+/// Logs the stream settings of this node's configuration that have no effect.
+fn warn_of_unused_settings(config: &Config, founding: &Founding, level: Level) {
+    let default = Config::default();
+    for (name, given, default, stored) in [
+        (
+            "entries",
+            config.stream_node_max_entries,
+            default.stream_node_max_entries,
+            founding.stream_node_max_entries,
+        ),
+        (
+            "bytes",
+            config.stream_node_max_bytes,
+            default.stream_node_max_bytes,
+            founding.stream_node_max_bytes,
+        ),
+    ] {
+        if given != default && given != stored {
+            tracing::warn!(
+                "ignoring stream-node-max-{name} = {given}: the cluster was bootstrapped with {stored}; change it with \
+                 CONFIG SET on a plain port"
+            );
+        }
+    }
+    let idmp = |config: &Config| (config.stream_idmp_duration, config.stream_idmp_maxsize);
+    if idmp(config) != idmp(&default)
+        && let Err(why) = level.require(Feature::StreamSettings)
+    {
+        tracing::warn!("stream-idmp-duration and stream-idmp-maxsize have no effect yet: {why}");
+    }
 }

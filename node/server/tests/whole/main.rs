@@ -17,4 +17,5 @@ mod released_paths;
 mod resp3_types;
 mod script_flags;
 mod scripts;
+mod stream_settings;
 mod waits;

@@ -68,7 +68,7 @@ async fn settings_change_while_the_node_runs_all_or_none() {
         ),
         (
             "CONFIG SET notify-keyspace-events KEm",
-            failed("notify-keyspace-events", "there are no events of the class 'm' here"),
+            failed("notify-keyspace-events", "the event class 'm' is not supported"),
         ),
         ("CONFIG GET timeout", "[timeout 0]".to_owned()),
         ("CONFIG SET appendonly yes appendfsync always", "OK".to_owned()),

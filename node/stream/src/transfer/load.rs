@@ -212,7 +212,9 @@ impl Machine {
 
 fn is_plain_write(command: &Command) -> bool {
     match command {
-        Command::WithRefs { command, .. } | Command::InDatabase { command, .. } => is_plain_write(command),
+        Command::WithRefs { command, .. }
+        | Command::WithSettings { command, .. }
+        | Command::InDatabase { command, .. } => is_plain_write(command),
         Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. } => {
             false
         }

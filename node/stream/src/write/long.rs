@@ -52,6 +52,7 @@ impl Machine {
                 self.write_steps(command).saturating_add(conditions.len() as u64)
             }
             Command::Xtrim { .. } => whole() / BLOCK,
+            Command::WithSettings { command, .. } => self.write_steps(command),
             Command::WithRefs { command, .. } => self.write_steps(command).saturating_mul(BLOCK),
             Command::EditList { edit, .. } => match edit {
                 ListEdit::Pop { count, .. } | ListEdit::PopAny { count, .. } => at_most(count.unwrap_or(1)),

@@ -3,10 +3,8 @@
 use crate::idempotence::Idempotence;
 use crate::item::Value;
 use crate::machine::Machine;
-use crate::stream::Stream;
 use crate::unit::Unit;
 use crate::{AddId, EntryId, EventClass, Idempotent, Key, Refs, Refusal, Reply, Xadd};
-use alloc::sync::Arc;
 
 impl Machine {
     pub(crate) fn xadd(&mut self, unit: &mut Unit, add: &Xadd, refs: Refs) -> Result<Reply, Refusal> {
@@ -31,7 +29,7 @@ impl Machine {
                 return Ok(Reply::NilBulk);
             }
             None => {
-                self.keyspace.put(&add.key, Value::Stream(Arc::new(Stream::default())), None);
+                self.keyspace.put(&add.key, Value::Stream(unit.new_stream()), None);
                 self.append(unit, add, refs).unwrap_or_else(|| Err(Refusal::wrong_type()))
             }
         };

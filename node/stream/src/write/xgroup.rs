@@ -4,10 +4,9 @@ use crate::garbage::Garbage;
 use crate::group::Group;
 use crate::item::Value;
 use crate::machine::{Machine, int};
-use crate::stream::{EntryStore, Stream};
+use crate::stream::EntryStore;
 use crate::unit::Unit;
 use crate::{EntryId, EventClass, GroupChange, GroupStart, Key, Refusal, Reply};
-use alloc::sync::Arc;
 use bytes::Bytes;
 
 impl Machine {
@@ -30,7 +29,7 @@ impl Machine {
                     return Err(Refusal::busy_group());
                 }
                 if stream.is_none() {
-                    let value = Value::Stream(Arc::new(Stream::default()));
+                    let value = Value::Stream(unit.new_stream());
                     self.keyspace.put(key, value, None);
                 }
                 self.keyspace.change_stream(key, |stream| {

@@ -19,23 +19,23 @@ fn events_come_in_order_and_change_nothing() {
     let members = |names: &[&str]| names.iter().map(|name| key(name)).collect::<Vec<_>>();
     let pairs = vec![(key("f"), key("v"))];
     let script = [
-        (5, set("a", "1"), vec!["set b\"a\""]),
+        (5, set("a", "1"), vec!["new b\"a\"", "set b\"a\""]),
         (5, pexpire("a", 10), vec!["expire b\"a\""]),
         (
             9,
             Command::Rename { from: key("a"), to: key("b"), only_if_absent: false },
-            vec!["rename_from b\"a\"", "rename_to b\"b\""],
+            vec!["new b\"b\"", "rename_from b\"a\"", "rename_to b\"b\""],
         ),
-        (15, set("b", "1"), vec!["expired b\"b\"", "set b\"b\""]),
+        (15, set("b", "1"), vec!["expired b\"b\"", "new b\"b\"", "set b\"b\""]),
         (
             15,
             Command::EditHash { key: key("h"), edit: HashEdit::Set { pairs, says_ok: true } },
-            vec!["hset b\"h\""],
+            vec!["new b\"h\"", "hset b\"h\""],
         ),
         (
             15,
             Command::EditSet { keys: members(&["s"]), edit: SetEdit::Add { members: members(&["m"]) } },
-            vec!["sadd b\"s\""],
+            vec!["new b\"s\"", "sadd b\"s\""],
         ),
         (
             15,
@@ -46,6 +46,17 @@ fn events_come_in_order_and_change_nothing() {
             15,
             Command::EditSet { keys: members(&["b"]), edit: SetEdit::Add { members: members(&["m"]) } },
             vec![],
+        ),
+        (15, set("b", "2"), vec!["overwritten b\"b\"", "set b\"b\""]),
+        (
+            15,
+            Command::Copy { from: key("b"), to: key("h"), replace: true },
+            vec!["new b\"h\"", "copy_to b\"h\"", "overwritten b\"h\"", "type_changed b\"h\""],
+        ),
+        (
+            15,
+            Command::Exec(vec![Op::Command(set("s", "1")), Op::Command(set("t", "1"))]),
+            vec!["overwritten b\"s\"", "type_changed b\"s\"", "set b\"s\"", "new b\"t\"", "set b\"t\""],
         ),
         (15, Command::Del { keys: members(&["b", "none", "h"]) }, vec!["del b\"b\"", "del b\"h\""]),
     ];

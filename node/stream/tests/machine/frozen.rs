@@ -22,7 +22,7 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
     FieldAction: Get Set Increment;

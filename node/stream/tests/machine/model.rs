@@ -86,7 +86,7 @@ fn trim(stream: &mut ModelStream, trim: &Trim, refs: Refs, removed: u64) {
 }
 
 fn apply(model: &mut Model, now_ms: u64, command: &Command, reply: &Reply, length: u64) {
-    let (command, refs) = match command {
+    let (command, refs) = match command.without_settings() {
         Command::WithRefs { refs, command } => (&**command, *refs),
         plain => (plain, Refs::Keep),
     };

@@ -234,6 +234,10 @@ pub(crate) fn any_stream_command() -> impl Strategy<Value = Command> {
             Command::WithRefs { refs, command: Box::new(Command::Xtrim { key, trim }) }
         }),
         3 => (any_refs(), any_xadd()).prop_map(|(refs, add)| Command::WithRefs { refs, command: Box::new(add) }),
+        2 => (0..5u32, 1..4u32, any_xadd()).prop_map(|(stream_node_max_entries, maxsize, add)| {
+            let blocks = Some(Settings { stream_node_max_entries, stream_node_max_bytes: 0 });
+            StreamSettings { blocks, idmp: Some((2, maxsize)) }.attach(add)
+        }),
         3 => (any_key(), any_refs(), ids()).prop_map(|(key, refs, ids)| Command::Xdelex { key, refs, ids }),
         3 => (any_key(), any_group(), any_refs(), ids()).prop_map(|(key, group, refs, ids)| {
             Command::Xackdel { key, group, refs, ids: ids.iter().map(|id| Bytes::from(id.to_string())).collect() }

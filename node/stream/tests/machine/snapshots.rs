@@ -284,3 +284,24 @@ fn commands_name_their_keys() {
     assert!(names(&Command::Flush).is_empty());
     assert_eq!(names(&Command::Del { keys: words("x y x") }), ["x", "y", "x"]);
 }
+
+#[test]
+fn stream_settings_need_level_4_and_last_for_one_command() {
+    let blocks = Settings { stream_node_max_entries: 2, stream_node_max_bytes: 0 };
+    let create = Command::Xgroup {
+        key: key("k"),
+        group: key("g"),
+        change: GroupChange::Create { at: GroupStart::Last, mkstream: true, entries_read: None },
+    };
+    assert_eq!(StreamSettings::new(blocks, blocks, (100, 100)).attach(create.clone()), create);
+    let command = StreamSettings::new(blocks, Settings::default(), (7, 8)).attach(create);
+    let batch = Batch { stamp: Stamp { now_ms: 0 }, commands: vec![command.clone()] };
+    let bytes = batch.encode();
+    assert_eq!((bytes[0], &bytes[4..10]), (9, &[1, 2, 0, 1, 7, 8][..]));
+    assert_eq!(Batch::decode(&bytes), Ok(batch));
+
+    let mut shard = Shard::new();
+    let before = shard.machine.settings();
+    assert_eq!(shard.run(command), "OK");
+    assert_eq!(shard.machine.settings(), before);
+}

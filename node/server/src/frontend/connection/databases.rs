@@ -24,7 +24,7 @@ impl Connection {
         self.lane.is_some() && self.node.topology.map().level().has(Feature::Databases)
     }
 
-    pub(super) fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+    pub(super) fn parse_in_database(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
         if self.lane.is_none() {
             return parse_as(row, args);
         }

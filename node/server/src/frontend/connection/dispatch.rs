@@ -15,6 +15,7 @@ use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
 use crate::session::{Origin, Queued, Transaction};
 use bytes::Bytes;
+use weir_cluster::level::Feature;
 use weir_command::cost::amplifies;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::late::Late;
@@ -219,6 +220,17 @@ impl Connection {
         let waits = matches!(&request, Request::Write(_, Some(_)) | Request::Read(_, Some(_)));
         let origin = waits.then(|| Box::new(Origin { row, args: args.clone() }));
         Ok(Some(Call { row, request, slot, bytes, late, origin, args }))
+    }
+
+    fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+        let settings = self.node.settings.for_streams();
+        if settings.is_empty() || !self.node.topology.map().level().has(Feature::StreamSettings) {
+            return self.parse_in_database(row, args);
+        }
+        self.parse_in_database(row, args).map(|request| match request {
+            Request::Write(command, block) => Request::Write(settings.attach(command), block),
+            other => other,
+        })
     }
 
     /// Watched keys are compared in one log entry, so they share a slot; and they are not too many.

@@ -1,0 +1,108 @@
+//! The keyspace events `new`, `overwritten` and `type_changed`.
+//!
+//! They follow from a command's own events and from which of its keys existed before it, so commands do not emit them.
+
+use crate::item::Item;
+use crate::machine::Machine;
+use crate::scope::Touch;
+use crate::unit::Unit;
+use crate::{Command, Database, Effect, Event, EventClass, Refusal, Reply};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// Events of commands that replace a value in place.
+const STORES: [&str; 9] = [
+    "set",
+    "sortstore",
+    "sinterstore",
+    "sunionstore",
+    "sdiffstore",
+    "zinterstore",
+    "zunionstore",
+    "zdiffstore",
+    "zrangestore",
+];
+/// Events of commands that delete their destination and create it again.
+const RECREATES: [&str; 3] = ["rename_to", "copy_to", "restore"];
+/// Events that precede the destination's own, although it already exists by then.
+const DEPARTURES: [&str; 2] = ["rename_from", "move_from"];
+
+impl Machine {
+    /// Executes a command, and adds these events to its own in the order of Redis.
+    pub(crate) fn execute_with_lifecycle(
+        &mut self,
+        unit: &mut Unit,
+        command: &Command,
+    ) -> Result<Reply, Refusal> {
+        if holds_commands(command) {
+            return self.dispatch(unit, command);
+        }
+        let mut types = BTreeMap::new();
+        let _ = command.visit(unit.database, &mut |touch| {
+            if let Touch::Key(database, key) = touch {
+                types.insert((database, key.clone()), self.type_at(database, key));
+            }
+            ControlFlow::Continue(())
+        });
+        let first = unit.effects.len();
+        let result = self.dispatch(unit, command);
+        let own: Vec<Effect> = unit.effects.drain(first..).collect();
+        let mut departure = None;
+        for effect in own {
+            match effect {
+                Effect::Event(event) if DEPARTURES.contains(&event.name) => departure = Some(event),
+                Effect::Event(event) => {
+                    let now = self.type_at(event.database, &event.key);
+                    let known = types.get_mut(&(event.database, event.key.clone())).filter(|_| now.is_some());
+                    let change = known.map(|known| (core::mem::replace(known, now), now));
+                    unit.effects.extend(surround(event, departure.take(), change).map(Effect::Event));
+                }
+                other => unit.effect(other),
+            }
+        }
+        unit.effects.extend(departure.map(Effect::Event));
+        result
+    }
+
+    fn type_at(&self, database: Database, key: &[u8]) -> Option<&'static str> {
+        self.keyspace.database(database)?.get(key).map(Item::type_name)
+    }
+}
+
+/// Whether it only executes other commands.
+fn holds_commands(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Exec(_)
+            | Command::ExecWatched { .. }
+            | Command::Script { .. }
+            | Command::Checked { .. }
+            | Command::InDatabase { .. }
+            | Command::WithSettings { .. }
+            | Command::Transfer(_)
+            | Command::ExpireDue { .. }
+    )
+}
+
+/// `event` with those that go before and after it. `change` has the types of its key before and after, if it exists now.
+fn surround(
+    event: Event,
+    departure: Option<Event>,
+    change: Option<(Option<&str>, Option<&str>)>,
+) -> impl Iterator<Item = Event> {
+    let recreates = RECREATES.contains(&event.name);
+    let is_new = change.is_some_and(|(before, _)| before.is_none() || recreates);
+    let replaced =
+        change.filter(|(before, _)| before.is_some() && (recreates || STORES.contains(&event.name)));
+    let derived = |happened: bool, class, name| happened.then(|| Event { class, name, ..event.clone() });
+    let new = derived(is_new, EventClass::New, "new");
+    let overwritten = derived(replaced.is_some(), EventClass::Overwritten, "overwritten");
+    let type_changed =
+        derived(replaced.is_some_and(|(before, now)| before != now), EventClass::TypeChanged, "type_changed");
+    let events = match recreates {
+        true => [new, departure, Some(event), overwritten, type_changed],
+        false => [new, departure, overwritten, type_changed, Some(event)],
+    };
+    events.into_iter().flatten()
+}
