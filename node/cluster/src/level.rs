@@ -85,6 +85,8 @@ pub enum Feature {
     StreamSettings,
     /// Databases 1 to 15.
     Databases,
+    /// Nodes announce their replica ports.
+    ReplicaPorts,
     /// Settings, statistics and administration on the plain port cover all nodes.
     OneServer,
 }
@@ -97,7 +99,7 @@ impl Feature {
             Feature::DataMovement => Level(3),
             Feature::BitCommands | Feature::RecordExpiry => Level(4),
             Feature::Databases | Feature::StreamSettings => Level(4),
-            Feature::OneServer => Level(4),
+            Feature::OneServer | Feature::ReplicaPorts => Level(4),
         }
     }
 
@@ -110,6 +112,7 @@ impl Feature {
             Feature::BitCommands => "a bit command",
             Feature::RecordExpiry => "freeing expired deduplication records",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
+            Feature::ReplicaPorts => "a replica port",
             Feature::Databases => "a database other than 0",
             Feature::OneServer => "a command for all nodes",
         }

@@ -5,6 +5,7 @@
 //! For each shard the highest term wins, so an old announcement cannot bring back a deposed leader.
 
 use crate::ids::ShardId;
+use crate::level::Feature;
 use crate::map::{ClusterMap, NodeEntry, ShardEntry};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -37,6 +38,15 @@ pub struct ReplicaReport {
 /// The running replicas of one node.
 pub type ReplicaReports = BTreeMap<ShardId, ReplicaReport>;
 
+/// The ports on which a node appears as a replica; 0 = none. Part of the announcement's wire format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReplicaPorts {
+    /// `replica-port`.
+    pub plaintext: u16,
+    /// `tls-replica-port`.
+    pub tls: u16,
+}
+
 /// The state of a replica as clients see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
@@ -60,6 +70,7 @@ pub struct View {
     unreachable: Vec<NodeId>,
     space_low: Vec<NodeId>,
     reports: BTreeMap<NodeId, Arc<ReplicaReports>>,
+    replica_ports: BTreeMap<NodeId, ReplicaPorts>,
 }
 
 const NO_SHARD: u16 = u16::MAX;
@@ -95,6 +106,11 @@ impl View {
     /// The latest report of `node`. `None` before the first, and for release 0.1.0, which sends none.
     pub fn reports(&self, node: NodeId) -> Option<&ReplicaReports> {
         self.reports.get(&node).map(|reports| &**reports)
+    }
+
+    /// The replica ports of `node`, if it has announced any and the format level allows them.
+    pub fn replica_ports(&self, node: NodeId) -> Option<ReplicaPorts> {
+        self.replica_ports.get(&node).copied().filter(|_| self.map.level().has(Feature::ReplicaPorts))
     }
 
     /// The nodes that have a replica of `shard` or are getting one: the leader, the other voters, then the rest.
@@ -198,6 +214,7 @@ impl Topology {
             view.unreachable.retain(|node| !map.is_removed(*node));
             view.space_low.retain(|node| !map.is_removed(*node));
             view.reports.retain(|node, _| !map.is_removed(*node));
+            view.replica_ports.retain(|node, _| !map.is_removed(*node));
             view.leaders.retain(|shard, _| map.shard(*shard).is_some() || *shard >= map.next_shard());
             view.map = map;
             view.slots = Arc::new(slots);
@@ -252,6 +269,18 @@ impl Topology {
             match reports {
                 Some(reports) => all.insert(node, Arc::new(reports)),
                 None => all.remove(&node),
+            };
+        }
+    }
+
+    /// Stores a node's replica ports. Does not signal a change: routing ignores them.
+    pub fn set_replica_ports(&self, node: NodeId, ports: ReplicaPorts) {
+        let mut view = self.0.view.write();
+        if view.replica_ports.get(&node).copied().unwrap_or_default() != ports {
+            let all = &mut Arc::make_mut(&mut view).replica_ports;
+            match ports == ReplicaPorts::default() {
+                true => all.remove(&node),
+                false => all.insert(node, ports),
             };
         }
     }

@@ -56,6 +56,7 @@ impl Config {
                 self.tls_port
             ));
         }
+        self.check_replica_ports().or_else(fail)?;
         if ![0, 1, 3, 5].contains(&self.replicas) {
             return fail(format!(
                 "replicas = {} is not supported: choose 1, 3 or 5, or 0 for the default",
@@ -209,6 +210,35 @@ impl Config {
             ))),
             _ => Ok(()),
         }
+    }
+
+    fn check_replica_ports(&self) -> Result<(), String> {
+        let mut taken = vec![
+            self.port,
+            self.tls_port,
+            self.plain_port,
+            self.effective_peer_port(),
+            self.effective_admin_port(),
+        ];
+        for (key, port) in [("replica-port", self.replica_port), ("tls-replica-port", self.tls_replica_port)]
+        {
+            if port != 0 && taken.contains(&port) {
+                return Err(format!(
+                    "{key} {port} conflicts with another port of this node; choose a different one"
+                ));
+            }
+            taken.push(port);
+        }
+        if self.replica_port != 0 && self.tls_port == self.port {
+            return Err(
+                "replica-port is unencrypted, but the client port accepts only TLS; use tls-replica-port"
+                    .into(),
+            );
+        }
+        if self.tls_replica_port != 0 && self.tls_port == 0 {
+            return Err("tls-replica-port needs tls-port; set it, or use replica-port".into());
+        }
+        Ok(())
     }
 
     /// Adds a warning for each value that is valid but probably a mistake.

@@ -117,6 +117,7 @@ pub struct Config {
     pub port: u16,
     pub peer_port: u16,
     pub plain_port: u16,
+    pub replica_port: u16,
     #[serde(deserialize_with = "crate::members::member_list")]
     pub cluster: Vec<Member>,
     #[serde(deserialize_with = "crate::members::seed_list")]
@@ -156,6 +157,7 @@ pub struct Config {
     pub held_bytes_max: usize,
     pub worker_threads: usize,
     pub tls_port: u16,
+    pub tls_replica_port: u16,
     pub plain_port_tls: bool,
     pub tls_cert_file: PathBuf,
     pub tls_key_file: PathBuf,
@@ -276,7 +278,8 @@ impl Config {
         }
         pairs! {
             "name" => self.name, "dir" => self.dir.display(), "port" => self.port,
-            "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port, "cluster" => list,
+            "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port,
+            "replica-port" => self.replica_port, "cluster" => list,
             "join" => seeds, "replace" => self.replace, "zone" => self.zone,
             "bind" => self.bind, "advertise" => self.advertise, "advertise-port" => self.effective_advertise_port(),
             "admin-port" => self.effective_admin_port(), "admin-bind" => self.effective_admin_bind(),
@@ -300,7 +303,7 @@ impl Config {
             "blocked-clients-max" => self.blocked_clients_max,
             "held-commands-max" => self.held_commands_max, "held-bytes-max" => self.held_bytes_max,
             "worker-threads" => self.worker_threads, "tls-port" => self.tls_port,
-            "plain-port-tls" => self.plain_port_tls,
+            "tls-replica-port" => self.tls_replica_port, "plain-port-tls" => self.plain_port_tls,
             "tls-cert-file" => self.tls_cert_file.display(), "tls-key-file" => self.tls_key_file.display(),
             "tls-ca-cert-file" => self.tls_ca_cert_file.display(),
             "tls-auth-clients" => self.tls_auth_clients.name(), "tls-cluster" => self.tls_cluster,

@@ -98,6 +98,17 @@ fn values_that_let_nothing_through_are_refused_by_their_name() {
 }
 
 #[test]
+fn replica_ports_must_be_free_and_match_the_client_ports() {
+    let refused = |flags: &[(&str, &str)]| error("", &[], flags);
+    assert!(refused(&[("replica-port", "17001")]).starts_with("replica-port 17001 conflicts"));
+    let same = [("replica-port", "7101"), ("tls-replica-port", "7101")];
+    assert!(refused(&same).starts_with("tls-replica-port 7101 conflicts"));
+    assert!(refused(&[("tls-replica-port", "7101")]).starts_with("tls-replica-port needs tls-port"));
+    let plaintext = [("tls-port", "7001"), ("replica-port", "7101")];
+    assert!(refused(&plaintext).starts_with("replica-port is unencrypted"));
+}
+
+#[test]
 fn invalid_membership_settings_are_refused() {
     for seed in ["h", "7001", "h:0", "h:70000", ":1", "n1=h:1", "::1"] {
         assert!(error("", &[], &[("join", seed)]).contains("is not HOST:PORT"), "{seed}");

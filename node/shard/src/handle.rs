@@ -175,16 +175,21 @@ impl ShardHandle {
 
     /// Submits a script. Those of one slot run one after another, in the order of calls.
     pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.script_in(ReadMode::Leader, call, backlog)
+    }
+
+    /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
+    pub fn script_in(&self, mode: ReadMode, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let pass = self.0.core.gate.pass(|slots| call.reach().meets_any(slots));
         let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let queues = self.0.queues.read();
-        let Some(queues) = queues.as_ref().filter(|_| self.serving()) else {
+        let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serving()) else {
             sender.send(Answer::Moved);
             return Pending { receiver, parked: None, backlog };
         };
         if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
-            let _ = queues.scripts.send(ScriptRequest::new(call, sender, charge));
+            let _ = queues.scripts.send(ScriptRequest::new(call, mode, sender, charge));
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);

@@ -19,6 +19,7 @@ mod checksum;
 pub mod chunked;
 mod chunked_read;
 mod coalesce;
+mod follower;
 mod gate;
 mod gate_control;
 mod handle;

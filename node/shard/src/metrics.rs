@@ -23,6 +23,8 @@ pub struct ShardMetrics {
     pub unknown: Counter,
     /// Commands refused because too much was in flight.
     pub busy: Counter,
+    /// Reads, scripts and transactions that this replica served as a follower.
+    pub follower_reads: Counter,
     /// Keys that this node, leading, removed at their deadline.
     pub expired: Counter,
     /// Snapshots taken.
@@ -83,6 +85,7 @@ impl Default for ShardMetrics {
             stall_time: Histogram::of_time(),
             unknown: Counter::default(),
             busy: Counter::default(),
+            follower_reads: Counter::default(),
             expired: Counter::default(),
             snapshots: Counter::default(),
             installs: Counter::default(),

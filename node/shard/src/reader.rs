@@ -1,6 +1,7 @@
 //! Reads: prove leadership once for all that wait, let apply catch up, ask the machine.
 
 use crate::coalesce::gather_answered;
+use crate::follower::{self, Fresh, Freshness};
 use crate::memory::{BUFFERS_FULL, INLINE_REPLY, REPLY_BYTES_MIN};
 use crate::request::{AnswerSender, Submission};
 use crate::services::Services;
@@ -39,8 +40,7 @@ pub(crate) struct Reader {
     pub(crate) requests: mpsc::UnboundedReceiver<ReadRequest>,
     pub(crate) writes: mpsc::WeakUnboundedSender<Submission>,
     pub(crate) spawn: Arc<dyn Spawn>,
-    /// Follower reads answer only when a leader was heard this recently.
-    pub(crate) staleness_max: Duration,
+    pub(crate) freshness: Freshness,
 }
 
 impl Reader {
@@ -60,11 +60,12 @@ impl Reader {
             .await;
             answered = round.len();
             let (led, followed): (Vec<_>, Vec<_>) = round.drain(..).partition(|r| r.mode == ReadMode::Leader);
+            let fresh = if followed.is_empty() { None } else { self.freshness.wait().await };
             let mut began = Instant::now();
             for request in followed {
                 yield_after_slice(&mut began).await;
                 let Some(request) = hand_back(request) else { continue };
-                self.answer_as_follower(request);
+                self.answer_as_follower(request, fresh);
             }
             if !led.is_empty() {
                 self.answer_as_leader(led).await;
@@ -138,16 +139,15 @@ impl Reader {
     }
 
     /// A committed prefix of bounded age: a leader was heard lately and what it said was committed is applied.
-    fn answer_as_follower(&self, request: ReadRequest) {
-        let fresh = self.group.leader_contact().is_some_and(|heard| {
-            heard.at.elapsed() <= self.staleness_max && heard.commit <= self.core.applied()
-        });
-        if !fresh || !on_follower(&request.query) {
+    fn answer_as_follower(&self, request: ReadRequest, fresh: Option<Fresh>) {
+        // WATCH prepares a write, so its versions come from the leader.
+        if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query, Query::Versions { .. }) {
             request.sender.send(Answer::Moved);
             return;
         }
+        self.core.metrics.follower_reads.inc();
         let state = self.core.lock();
-        let now_ms = state.machine.last_stamp_ms();
+        let now_ms = follower::now_ms(&self.core, &state.machine);
         self.answer(state, now_ms, request);
     }
 }
@@ -233,17 +233,6 @@ impl Apart {
         self.writes.upgrade()?.send(Submission::internal(command, sender)).ok()?;
         receiver.await.ok()
     }
-}
-
-/// Pending lists and versions belong to the leader; the rest may be read anywhere.
-fn on_follower(query: &Query) -> bool {
-    !matches!(
-        query,
-        Query::Xpending { .. }
-            | Query::XinfoConsumers { .. }
-            | Query::XinfoGroups { .. }
-            | Query::Versions { .. }
-    )
 }
 
 /// Gives a read back whose connection has enough answers waiting. One that may park has none before it.

@@ -1,5 +1,6 @@
 //! Runs scripts on copies of the state, proposes what they did, and answers.
 
+use crate::follower::{self, Freshness};
 use crate::limits::Charge;
 use crate::reader::ReadRequest;
 use crate::request::{AnswerSender, Submission};
@@ -29,6 +30,7 @@ const APART_MAX: usize = 4;
 /// See the module.
 pub(crate) struct Trials {
     core: Arc<Core>,
+    freshness: Freshness,
     host: Arc<Host>,
     spawn: Arc<dyn Spawn>,
     writes: mpsc::WeakUnboundedSender<Submission>,
@@ -49,8 +51,8 @@ pub(crate) struct Group {
     pub(crate) reach: Reach,
     tried: Tried,
     now_ms: u64,
-    /// In which the copy was made.
-    term: u64,
+    /// In which the copy was made; `None` on a follower.
+    term: Option<u64>,
     ran: Vec<(ScriptRequest, Reply)>,
     messages: Vec<Message>,
 }
@@ -59,7 +61,7 @@ pub(crate) struct Group {
 struct Copy {
     machine: Machine,
     now_ms: u64,
-    term: u64,
+    term: Option<u64>,
 }
 
 /// What became of a round.
@@ -73,13 +75,14 @@ pub(crate) struct Ran {
 impl Trials {
     pub(crate) fn new(
         env: &Env,
-        core: Arc<Core>,
+        freshness: Freshness,
         host: Arc<Host>,
         writes: mpsc::WeakUnboundedSender<Submission>,
         reads: mpsc::WeakUnboundedSender<ReadRequest>,
     ) -> Trials {
         Trials {
-            core,
+            core: freshness.core.clone(),
+            freshness,
             host,
             spawn: env.spawn.clone(),
             writes,
@@ -96,11 +99,8 @@ impl Trials {
     }
 
     /// Runs all, those of each slot on a copy of their own.
-    pub(crate) async fn run_short(self: Arc<Self>, requests: Vec<ScriptRequest>) -> Ran {
-        let Some(copy) = self.copy() else {
-            moved(requests);
-            return Ran::default();
-        };
+    pub(crate) async fn run_short(self: Arc<Self>, mut requests: Vec<ScriptRequest>) -> Ran {
+        let Some(copy) = self.copy(&mut requests).await else { return Ran::default() };
         let trials = self.clone();
         self.elsewhere(move || trials.run_each(requests, copy)).await.unwrap_or_default()
     }
@@ -131,7 +131,7 @@ impl Trials {
         &self,
         reach: Reach,
         requests: Vec<ScriptRequest>,
-        term: u64,
+        term: Option<u64>,
         trial: &mut Trial,
         progress: impl Fn() -> Arc<Progress>,
     ) -> (Group, Vec<ScriptRequest>) {
@@ -224,10 +224,7 @@ impl Trials {
             true => Some(self.hold(reach, requests.iter().any(|request| request.over_all_keys)).await),
             false => None,
         };
-        let Some(copy) = self.copy() else {
-            moved(requests);
-            return Vec::new();
-        };
+        let Some(copy) = self.copy(&mut requests).await else { return Vec::new() };
         // What is too large for one log entry with others goes alone.
         let later = if requests[0].alone { requests.split_off(1) } else { Vec::new() };
         let (trials, progress) = (self.clone(), progress.clone());
@@ -255,13 +252,20 @@ impl Trials {
         hold
     }
 
-    /// What scripts run on; `None` if this node does not lead.
-    fn copy(&self) -> Option<Copy> {
-        let term = self.core.term();
-        self.core.serving().then(|| {
+    /// The state that scripts run on. Redirects and removes those that this replica cannot serve; `None` if that is all.
+    async fn copy(&self, requests: &mut Vec<ScriptRequest>) -> Option<Copy> {
+        let term = Some(self.core.term());
+        if self.core.serving() {
             let now_ms = self.core.clock.stamp_ms();
-            Copy { machine: self.core.lock().machine.clone(), now_ms, term }
-        })
+            return Some(Copy { machine: self.core.lock().machine.clone(), now_ms, term });
+        }
+        moved(requests.extract_if(.., |request| request.mode == ReadMode::Leader).collect());
+        if requests.is_empty() || self.freshness.wait().await.is_none() {
+            moved(std::mem::take(requests));
+            return None;
+        }
+        let machine = self.core.lock().machine.clone();
+        Some(Copy { now_ms: follower::now_ms(&self.core, &machine), machine, term: None })
     }
 
     fn trial(&self, machine: Machine, now_ms: u64) -> Trial {
@@ -288,10 +292,16 @@ impl Trials {
             return Vec::new();
         }
         let over_all_keys = tried.depends_on_all_keys();
-        let answer = match tried.foreign_slot() {
-            Some(slot) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
-            None if tried.needs_log_entry() => self.log(tried.into_command(now_ms)).await,
-            None => self.prove(&tried, term).await,
+        let answer = match (tried.foreign_slot(), term) {
+            (Some(slot), _) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
+            (None, Some(_)) if tried.needs_log_entry() => self.log(tried.into_command(now_ms)).await,
+            (None, Some(term)) => self.prove(&tried, term).await,
+            // A follower cannot log a write or an expiry.
+            (None, None) if tried.needs_log_entry() || !tried.due_keys().is_empty() => Some(Answer::Moved),
+            (None, None) => {
+                self.core.metrics.follower_reads.add(ran.len() as u64);
+                Some(Answer::Reply { reply: Reply::Ok, index: 0 })
+            }
         };
         match answer {
             Some(Answer::Reply { reply: Reply::Ok, index }) => {
@@ -384,6 +394,8 @@ fn same(answer: &Option<Answer>) -> Answer {
 /// A script on its way.
 pub(crate) struct ScriptRequest {
     pub(crate) call: Call,
+    /// Whether a follower may run it.
+    mode: ReadMode,
     pub(crate) sender: AnswerSender,
     _charge: Charge,
     /// Somebody changed what it saw: others have to wait next time.
@@ -395,8 +407,16 @@ pub(crate) struct ScriptRequest {
 }
 
 impl ScriptRequest {
-    pub(crate) fn new(call: Call, sender: AnswerSender, charge: Charge) -> Self {
-        ScriptRequest { call, sender, _charge: charge, overtaken: false, alone: false, over_all_keys: false }
+    pub(crate) fn new(call: Call, mode: ReadMode, sender: AnswerSender, charge: Charge) -> Self {
+        ScriptRequest {
+            call,
+            mode,
+            sender,
+            _charge: charge,
+            overtaken: false,
+            alone: false,
+            over_all_keys: false,
+        }
     }
 
     /// To run once more, while others wait. `alone`: in a log entry of its own.

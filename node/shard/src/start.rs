@@ -2,6 +2,7 @@
 
 use crate::applier::Applier;
 use crate::batcher::Batcher;
+use crate::follower::Freshness;
 use crate::handle::{Inner, Queues, ShardHandle};
 use crate::holds::Held;
 use crate::limits::{Limits, Load};
@@ -114,13 +115,15 @@ pub async fn start_above(
         write_timeout: options.write_timeout,
     };
     spawn.spawn("shard-batcher", Box::pin(batcher.run()));
+    let staleness_max = options.follower_read_staleness_max;
+    let freshness = Freshness { core: core.clone(), group: group.clone(), staleness_max };
     let reader = Reader {
         core: core.clone(),
         group: group.clone(),
         requests,
         writes: writes.downgrade(),
         spawn: spawn.clone(),
-        staleness_max: options.follower_read_staleness_max,
+        freshness: freshness.clone(),
     };
     spawn.spawn("shard-reader", Box::pin(reader.run()));
     let progress = Progress::new(group.clone(), options.write_timeout);
@@ -133,8 +136,7 @@ pub async fn start_above(
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));
     let (scripts, script_requests) = mpsc::unbounded_channel();
-    let trials =
-        Trials::new(&options.env, core.clone(), options.scripts, writes.downgrade(), reads.downgrade());
+    let trials = Trials::new(&options.env, freshness, options.scripts, writes.downgrade(), reads.downgrade());
     spawn.spawn("shard-scripts", Box::pin(Runner::new(trials).run(script_requests)));
     let (long, long_commands) = mpsc::unbounded_channel();
     spawn.spawn(

@@ -34,6 +34,7 @@ mod pubsub;
 mod rdb;
 mod recovery;
 mod reference;
+mod replica_reads;
 mod replication;
 mod resharding;
 mod scan;

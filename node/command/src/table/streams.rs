@@ -129,7 +129,7 @@ pub(super) const ROWS: &[Row] = &[
         "Walks the pending entries of a group and hands those idle long enough to a consumer.",
         "key group consumer min-idle-time start [COUNT count] [JUSTID]",
     ),
-    row("xpending", -3, READONLY | LEADER_ONLY, ONE, Read, pending::xpending).doc(
+    row("xpending", -3, READONLY, ONE, Read, pending::xpending).doc(
         STREAM,
         "5.0.0",
         "O(N), N being the entries answered; the summary O(C), C being the consumers",

@@ -416,6 +416,7 @@ fn shard_flow(node: &Node, page: &mut Page, shard: &ShardHandle) {
         labels,
         m.busy.get(),
     );
+    page.counter("weir_follower_reads_total", "Reads served as a follower.", labels, m.follower_reads.get());
     page.counter("weir_snapshots_total", "Snapshots taken.", labels, m.snapshots.get());
     page.counter(
         "weir_snapshot_installs_total",

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::clock::{Reading, StampClock};
 use weir_cluster::rpc::Rpc;
-use weir_cluster::topology::{Leadership, ReplicaReport, ReplicaReports, Topology};
+use weir_cluster::topology::{Leadership, ReplicaPorts, ReplicaReport, ReplicaReports, Topology};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
 use weir_raft::{NodeId, Peers};
@@ -61,29 +62,41 @@ impl Announcement {
     }
 }
 
-/// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it.
+/// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it. From format
+/// level 4 on, a node with replica ports appends them.
 struct Message {
     announcement: Announcement,
     replicas: Option<ReplicaReports>,
+    replica_ports: Option<ReplicaPorts>,
 }
 
 impl Message {
     fn encode(env: &Env, topology: &Topology) -> Bytes {
         let (view, none) = (topology.view(), ReplicaReports::new());
-        match postcard::to_allocvec(&(
-            Announcement::of(env, topology),
-            view.reports(view.me).unwrap_or(&none),
-        )) {
+        let (announcement, replicas) =
+            (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
+        let encoded = match view.replica_ports(view.me) {
+            Some(ports) => postcard::to_allocvec(&(announcement, replicas, ports)),
+            None => postcard::to_allocvec(&(announcement, replicas)),
+        };
+        match encoded {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
         }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
+        fn optional<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(Option<T>, &[u8])> {
+            match bytes.is_empty() {
+                true => Ok((None, bytes)),
+                false => postcard::take_from_bytes(bytes).map(|(part, rest)| (Some(part), rest)),
+            }
+        }
         let invalid = |e| format!("bad announcement: {e}");
         let (announcement, rest) = postcard::take_from_bytes(bytes).map_err(invalid)?;
-        let replicas = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose().map_err(invalid)?;
-        Ok(Message { announcement, replicas })
+        let (replicas, rest) = optional(rest).map_err(invalid)?;
+        let (replica_ports, _) = optional(rest).map_err(invalid)?;
+        Ok(Message { announcement, replicas, replica_ports })
     }
 
     fn apply(self, topology: &Topology, sender: NodeId) {
@@ -91,6 +104,7 @@ impl Message {
             return;
         }
         topology.set_reports(sender, self.replicas);
+        topology.set_replica_ports(sender, self.replica_ports.unwrap_or_default());
         topology.heard_from(sender);
         topology.set_space_low(sender, self.announcement.space_low);
         for (shard, heard) in self.announcement.leaders {
@@ -271,5 +285,29 @@ mod tests {
         answer(&env, &receiver, None, 1, &released.encode()).unwrap();
         assert_eq!(receiver.view().reports(1), None);
         assert!(answer(&env, &receiver, None, 1, &bytes[..bytes.len() - 1]).is_err());
+    }
+
+    #[test]
+    fn replica_ports_are_announced_from_format_level_4_on() {
+        let (env, sender, receiver) = (Env::system(), Topology::new(1), Topology::new(2));
+        let set_level = |topology: &Topology, level| {
+            let mut map = weir_cluster::map::ClusterMap::default();
+            map.membership.level = weir_cluster::level::Level(level);
+            topology.set_map(map.into());
+        };
+        let received = || {
+            answer(&env, &receiver, None, 1, &Message::encode(&env, &sender)).unwrap();
+            receiver.view().replica_ports(1)
+        };
+        let ports = ReplicaPorts { plaintext: 7101, tls: 7201 };
+        sender.set_replica_ports(1, ports);
+        set_level(&receiver, 4);
+        set_level(&sender, 3);
+        assert_eq!(received(), None);
+        set_level(&sender, 4);
+        assert_eq!(received(), Some(ports));
+        // After a restart without them.
+        sender.set_replica_ports(1, ReplicaPorts::default());
+        assert_eq!(received(), None);
     }
 }

@@ -1,7 +1,9 @@
 //! Selects the handler for a control command, and handles the connection handshake.
 
-use super::flush::flush;
+use super::cluster::Caller;
+use super::flush::{LEADS_NOTHING, flush};
 use super::plain_port::{self, NO_CLUSTER};
+use super::scope::Scope;
 use super::wait::{Ends, deadline, wait, wait_aof, waited_for};
 use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;
@@ -115,7 +117,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             return Err(Control::Client(ClientCall::Unblock { id, error }));
         }
         Control::Client(call) => client::execute(node, session, call),
-        Control::Role => info::role(node),
+        Control::Role => info::role_for(node, Caller::of(&node.config, &session.client)),
         Control::Multi => error("ERR MULTI calls can not be nested"),
         other => return Err(other),
     })
@@ -128,6 +130,7 @@ pub(crate) async fn later(
     call: Control,
     mut written: Written,
     kind: Kind,
+    caller: Caller,
 ) -> (Reply, Written) {
     let is_whole = kind == Kind::Whole;
     let (mut resolved, mut until) = (Written::default(), None);
@@ -138,9 +141,10 @@ pub(crate) async fn later(
         written.unresolved().into_iter().for_each(|shard| written.note_unknown(shard));
         written.append(&resolved);
     }
+    let scope = || Scope::of(&node, is_whole, caller);
     let reply = match call {
-        Control::Info(sections) => Reply::text(info::info(&node, &sections, is_whole)),
-        Control::Cluster(args) => cluster::execute(&node, &args, kind == Kind::Tls).await,
+        Control::Info(sections) => Reply::text(info::info_for(&node, &sections, is_whole, caller)),
+        Control::Cluster(args) => cluster::execute_for(&node, &args, caller).await,
         Control::Acl(call) => acl::later(&node, call).await,
         Control::Scripting(call) => scripts::later(&node, call).await,
         Control::Function(FunctionCall::Change(change)) => functions::change(&node, change, is_whole).await,
@@ -148,13 +152,14 @@ pub(crate) async fn later(
         Control::ConfigRewrite => config::rewrite(&node).await,
         Control::Observe(call) => diagnostics::later(&node, call).await,
         Control::Weir(call) => Box::pin(weir::execute(&node, call)).await,
-        Control::DbSize => plain_port::db_size(&node, is_whole).await,
-        Control::Scan(call) => scan::scan(&node, &call, is_whole).await,
-        Control::Keys(pattern) => scan::keys(&node, &pattern, is_whole).await,
-        Control::RandomKey => scan::random_key(&node, is_whole).await,
+        Control::DbSize => plain_port::db_size(&node, &scope()).await,
+        Control::Scan(call) => scan::scan(&node, &call, &scope()).await,
+        Control::Keys(pattern) => scan::keys(&node, &pattern, &scope()).await,
+        Control::RandomKey => scan::random_key(&node, &scope()).await,
         Control::Client(ClientCall::Unblock { id, error }) => {
             plain_port::unblock(&node, id, if error { Unblock::Error } else { Unblock::Timeout }).await
         }
+        Control::Flush | Control::FlushDb if caller.replica_port => error(LEADS_NOTHING),
         Control::Flush | Control::FlushDb => {
             let all = matches!(call, Control::Flush) && node.topology.map().level().has(Feature::Databases);
             return if is_whole { plain_port::flush(&node, all).await } else { flush(&node, all).await };
@@ -186,7 +191,7 @@ pub(crate) async fn metadata(node: Arc<Node>, call: Control, user: Bytes, kind: 
     };
     match now {
         Ok(reply) => reply,
-        Err(call) => Box::pin(later(node, call, Written::default(), kind)).await.0,
+        Err(call) => Box::pin(later(node, call, Written::default(), kind, Caller::default())).await.0,
     }
 }
 
@@ -221,13 +226,14 @@ fn log_in(
 fn hello(node: &Node, session: &Session) -> Reply {
     let field = |name: &str, value: Reply| (bulk(name), value);
     let is_whole = session.client.kind == Kind::Whole;
+    let caller = Caller::of(&node.config, &session.client);
     Reply::Map(vec![
         field("server", bulk("redis")),
         field("version", bulk(REDIS_VERSION)),
         field("proto", Reply::Int(session.proto.number())),
         field("id", Reply::Int(session.client.shown_id() as i64)),
         field("mode", bulk(if is_whole { "standalone" } else { "cluster" })),
-        field("role", bulk(if is_whole { "master" } else { info::role_name(node) })),
+        field("role", bulk(if is_whole { "master" } else { info::role_name_for(node, caller) })),
         field("modules", Reply::Array(Vec::new())),
         field("weir_version", bulk(info::WEIR_VERSION)),
     ])

@@ -13,7 +13,7 @@ use weir_shard::{Answer, ShardHandle};
 use weir_stream::{Command, Reply};
 
 /// Not done: it would have to be done on the nodes that lead.
-const LEADS_NOTHING: &str = "READONLY You can't write against a read only replica.";
+pub(super) const LEADS_NOTHING: &str = "READONLY You can't write against a read only replica.";
 
 /// Pause before a shard that is led here and does not serve is asked again.
 const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);

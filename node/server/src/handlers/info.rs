@@ -3,14 +3,13 @@
 
 pub use super::statistics::totals;
 
-use super::cluster::lines;
+use super::cluster::{Caller, Replication};
 use super::statistics::Statistics;
 use crate::node::Node;
 use bytes::Bytes;
 use std::fmt::Write;
 use std::path::Path;
 use std::rc::Rc;
-use weir_cluster::map::NodeEntry;
 use weir_command::facts::REDIS_VERSION;
 use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
@@ -41,12 +40,17 @@ const SECTIONS: [(&str, bool, Section); 13] = [
 /// INFO with the named sections; none = the default ones. Unknown names are left out, as Redis does.
 /// `whole`: for a client that knows no cluster.
 pub fn info(node: &Node, wanted: &[Bytes], whole: bool) -> String {
+    info_for(node, wanted, whole, Caller::default())
+}
+
+/// As [`info`], with the role and the ports that `caller` sees.
+pub(crate) fn info_for(node: &Node, wanted: &[Bytes], whole: bool, caller: Caller) -> String {
     let statistics = match whole {
         _ if !needs_statistics(wanted) => Statistics::default(),
         true => Statistics::for_sum(node),
         false => Statistics::of(node),
     };
-    render(node, wanted, whole, statistics)
+    render(node, wanted, whole, caller, statistics)
 }
 
 /// Whether a wanted section shows [`Statistics`].
@@ -64,8 +68,14 @@ fn is_wanted(wanted: &[Bytes], section: &str, by_default: bool) -> bool {
 }
 
 /// As [`info`], with the statistics of this node or of several.
-pub(super) fn render(node: &Node, wanted: &[Bytes], whole: bool, statistics: Statistics) -> String {
-    let mut fields = Fields { text: String::new(), whole, statistics: Rc::new(statistics) };
+pub(super) fn render(
+    node: &Node,
+    wanted: &[Bytes],
+    whole: bool,
+    caller: Caller,
+    statistics: Statistics,
+) -> String {
+    let mut fields = Fields { text: String::new(), whole, caller, statistics: Rc::new(statistics) };
     for (name, by_default, fill) in SECTIONS {
         if is_wanted(wanted, name, by_default) {
             if !fields.text.is_empty() {
@@ -82,6 +92,7 @@ struct Fields {
     text: String,
     /// For a client that knows no cluster.
     whole: bool,
+    caller: Caller,
     statistics: Rc<Statistics>,
 }
 
@@ -300,47 +311,17 @@ fn stats(node: &Node, out: &mut Fields) {
 
 fn replication(node: &Node, out: &mut Fields) {
     let view = node.topology.view();
-    let shard = lines::shard_of(&view, view.me).and_then(|s| node.shards.get(s.id));
-    let status = shard.as_ref().map(|s| s.group().status().borrow().clone()).unwrap_or_default();
+    let replication = Replication::new(node, &view, out.caller);
+    let status = &replication.status;
     if out.whole {
         out.put("role", "master");
         let others = view.map.nodes.iter().filter(|n| n.number != view.me && view.reachable(n.number));
         out.put("connected_slaves", others.count());
-    } else if lines::is_master(&view, view.me) {
-        out.put("role", "master");
-        let matched = shard.as_ref().map(|s| s.group().matched()).unwrap_or_default();
-        let lags = shard.map(|s| node.metrics.shard(s.id()).progress.behind(node.env.clock.mono(), &matched));
-        let followers: Vec<(&NodeEntry, u64)> =
-            matched.iter().filter_map(|(n, at)| Some((view.map.node(*n)?, *at))).collect();
-        out.put("connected_slaves", followers.len());
-        for (i, (follower, at)) in followers.iter().enumerate() {
-            let state = if view.reachable(follower.number) { "online" } else { "wait_bgsave" };
-            let lag = lags
-                .iter()
-                .flatten()
-                .find(|(n, _)| *n == follower.number)
-                .map_or(0, |(_, lag)| lag.as_secs());
-            let (host, port) = (&follower.host, follower.port);
-            out.put(
-                format_args!("slave{i}"),
-                format_args!("ip={host},port={port},state={state},offset={at},lag={lag}"),
-            );
-        }
     } else {
-        let master = lines::master_of(&view, view.me).and_then(|n| view.map.node(n));
-        out.put("role", "slave");
-        out.put("master_host", master.map_or("?", |m| m.host.as_str()));
-        out.put("master_port", master.map_or(0, |m| m.port));
-        let up = master.is_some_and(|m| view.reachable(m.number));
-        out.put("master_link_status", if up { "up" } else { "down" });
-        out.put("master_sync_in_progress", u8::from(shard.is_some_and(|s| !s.group().is_caught_up())));
-        out.put("slave_read_repl_offset", status.last_index);
-        out.put("slave_repl_offset", status.applied);
-        out.put("slave_read_only", 1);
-        out.put("connected_slaves", 0);
+        replication.fields(node, |name, value| out.put(name, value));
     }
     out.put("master_failover_state", "no-failover");
-    out.put("master_replid", lines::shard_hex(&view, view.me));
+    out.put("master_replid", replication.shard_hex());
     out.put("master_replid2", "0".repeat(40));
     out.put("master_repl_offset", status.committed);
     out.put("second_repl_offset", -1);
@@ -455,8 +436,11 @@ fn weir(node: &Node, out: &mut Fields) {
 
 /// `master` or `replica`, as HELLO says it.
 pub fn role_name(node: &Node) -> &'static str {
-    let view = node.topology.view();
-    if lines::is_master(&view, view.me) { "master" } else { "replica" }
+    role_name_for(node, Caller::default())
+}
+
+pub(crate) fn role_name_for(node: &Node, caller: Caller) -> &'static str {
+    if Replication::new(node, &node.topology.view(), caller).is_master() { "master" } else { "replica" }
 }
 
 /// ROLE for a client that knows no cluster.
@@ -466,31 +450,11 @@ pub fn whole_role() -> Reply {
 
 /// ROLE.
 pub fn role(node: &Node) -> Reply {
-    let view = node.topology.view();
-    let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
-    let shard = lines::shard_of(&view, view.me).and_then(|s| node.shards.get(s.id));
-    let status = shard.as_ref().map(|s| s.group().status().borrow().clone()).unwrap_or_default();
-    if lines::is_master(&view, view.me) {
-        let matched = shard.map(|s| s.group().matched()).unwrap_or_default();
-        let follower = |(n, at): &(u64, u64)| {
-            let node = view.map.node(*n)?;
-            Some(Reply::Array(vec![text(&node.host), text(&node.port.to_string()), text(&at.to_string())]))
-        };
-        let followers = matched.iter().filter_map(follower).collect();
-        return Reply::Array(vec![
-            text("master"),
-            Reply::Int(status.committed as i64),
-            Reply::Array(followers),
-        ]);
-    }
-    let master = lines::master_of(&view, view.me).and_then(|n| view.map.node(n));
-    Reply::Array(vec![
-        text("slave"),
-        text(master.map_or("", |m| &m.host)),
-        Reply::Int(master.map_or(0, |m| i64::from(m.port))),
-        text(if master.is_some() { "connected" } else { "connect" }),
-        Reply::Int(status.applied as i64),
-    ])
+    role_for(node, Caller::default())
+}
+
+pub(crate) fn role_for(node: &Node, caller: Caller) -> Reply {
+    Replication::new(node, &node.topology.view(), caller).role()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod functions;
 pub mod info;
 mod plain_port;
 mod scan;
+mod scope;
 pub(crate) mod scripts;
 mod statistics;
 mod transfer;

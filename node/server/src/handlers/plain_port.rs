@@ -1,6 +1,7 @@
 //! Commands without keys at the plain port, where the cluster is one server: over the shards of all nodes.
 
 use super::flush::{flush_end, no_leader};
+use super::scope::{Scope, read_replica};
 use crate::node::Node;
 use crate::routing::forward::{Tried, Work};
 use crate::routing::redirect::NO_LEADER;
@@ -21,14 +22,19 @@ const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 /// Answered to clients that know no cluster, as by a Redis that is none.
 pub(super) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
-/// The query at the shards led here, or at `whole`, wherever they are led. A shard that is not led here any more is
-/// left out; at `whole` it is waited for.
+/// The query at every shard of `scope`. [`Scope::Led`] leaves out a shard that is no longer led here; the others wait.
 ///
 /// # Errors
-/// At `whole`: what to answer when a shard has no leader. A part would look like all.
-pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, whole: bool) -> Result<Vec<Reply>, Reply> {
+/// The reply if a shard has no leader, because a partial result would look complete.
+pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) -> Result<Vec<Reply>, Reply> {
+    if let Scope::Replicated(shards) = scope {
+        return join_all(shards.iter().map(|shard| read_replica(node, *shard, query)))
+            .await
+            .into_iter()
+            .collect();
+    }
     let until = Instant::now() + node.router.hold_max();
-    if !whole {
+    if *scope == Scope::Led {
         let mut replies = Vec::new();
         let led = node.shards.led();
         let read = led.iter().map(|shard| async {
@@ -78,9 +84,9 @@ fn owners(node: &Node) -> Vec<ShardId> {
     node.topology.map().shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.id).collect()
 }
 
-/// DBSIZE: keys of the shards led here, or of all.
-pub(super) async fn db_size(node: &Arc<Node>, whole: bool) -> Reply {
-    let counts = match read_shards(node, &Query::KeyCount, whole).await {
+/// DBSIZE: the number of keys in `scope`.
+pub(super) async fn db_size(node: &Arc<Node>, scope: &Scope) -> Reply {
+    let counts = match read_shards(node, &Query::KeyCount, scope).await {
         Ok(counts) => counts,
         Err(refused) => return refused,
     };

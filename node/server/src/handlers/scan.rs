@@ -1,10 +1,11 @@
-//! SCAN, KEYS and RANDOMKEY over the shards that this node leads; at the plain port, over all.
+//! SCAN, KEYS and RANDOMKEY over the shards of a [`Scope`].
 //!
 //! A cursor is a position in an order of slots and hashes of names ([`weir_stream::scan_position`]), so it means the same
 //! on every node and after a change of leaders. Shards have no slots in common: what all of them answer is one stretch of
 //! that order, cut where the first of them stopped.
 
 use super::plain_port::read_shards;
+use super::scope::Scope;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ struct Stretch {
     next: u64,
 }
 
-pub(super) async fn scan(node: &Arc<Node>, call: &ScanCall, whole: bool) -> Reply {
-    let stretch = match page(node, call.cursor, call.count.min(COUNT_MAX), whole).await {
+pub(super) async fn scan(node: &Arc<Node>, call: &ScanCall, scope: &Scope) -> Reply {
+    let stretch = match page(node, call.cursor, call.count.min(COUNT_MAX), scope).await {
         Ok(stretch) => stretch,
         Err(refused) => return refused,
     };
@@ -34,11 +35,11 @@ pub(super) async fn scan(node: &Arc<Node>, call: &ScanCall, whole: bool) -> Repl
     Reply::Array(vec![Reply::Bulk(Bytes::from(stretch.next.to_string())), Reply::Array(keys)])
 }
 
-pub(super) async fn keys(node: &Arc<Node>, pattern: &[u8], whole: bool) -> Reply {
+pub(super) async fn keys(node: &Arc<Node>, pattern: &[u8], scope: &Scope) -> Reply {
     let mut found = Vec::new();
     let mut cursor = 0;
     loop {
-        let stretch = match stretch(node, cursor, COUNT_MAX, whole).await {
+        let stretch = match stretch(node, cursor, COUNT_MAX, scope).await {
             Ok(stretch) => stretch,
             Err(refused) => return refused,
         };
@@ -52,10 +53,10 @@ pub(super) async fn keys(node: &Arc<Node>, pattern: &[u8], whole: bool) -> Reply
 }
 
 /// The first key behind a place drawn at random, or the first of all.
-pub(super) async fn random_key(node: &Arc<Node>, whole: bool) -> Reply {
+pub(super) async fn random_key(node: &Arc<Node>, scope: &Scope) -> Reply {
     let drawn = (node.env.rng.u64() >> 2).max(1);
     for cursor in [drawn, 0] {
-        match stretch(node, cursor, 1, whole).await {
+        match stretch(node, cursor, 1, scope).await {
             Err(refused) => return refused,
             Ok(stretch) => {
                 if let Some((key, _)) = stretch.keys.into_iter().next() {
@@ -68,13 +69,13 @@ pub(super) async fn random_key(node: &Arc<Node>, whole: bool) -> Reply {
 }
 
 /// As [`stretch`], but the plain port's cursors are short.
-async fn page(node: &Arc<Node>, cursor: u64, mut count: u64, whole: bool) -> Result<Stretch, Reply> {
-    if !whole {
-        return stretch(node, cursor, count, whole).await;
+async fn page(node: &Arc<Node>, cursor: u64, mut count: u64, scope: &Scope) -> Result<Stretch, Reply> {
+    if *scope != Scope::All {
+        return stretch(node, cursor, count, scope).await;
     }
     let start = cursor_position(cursor);
     loop {
-        let Stretch { mut keys, next } = stretch(node, start, count, whole).await?;
+        let Stretch { mut keys, next } = stretch(node, start, count, scope).await?;
         let end = cursor_position(short_cursor(next));
         if next == 0 || end > start {
             keys.retain(|(key, _)| next == 0 || scan_position(key) < end);
@@ -86,10 +87,10 @@ async fn page(node: &Arc<Node>, cursor: u64, mut count: u64, whole: bool) -> Res
 }
 
 /// About `count` keys from `cursor` on, in order.
-async fn stretch(node: &Arc<Node>, cursor: u64, count: u64, whole: bool) -> Result<Stretch, Reply> {
+async fn stretch(node: &Arc<Node>, cursor: u64, count: u64, scope: &Scope) -> Result<Stretch, Reply> {
     let mut found: Vec<(u64, Bytes, &'static str)> = Vec::new();
     let mut next = 0;
-    for reply in read_shards(node, &Query::Scan { cursor, count }, whole).await? {
+    for reply in read_shards(node, &Query::Scan { cursor, count }, scope).await? {
         let Reply::Array(rows) = reply else { continue };
         let mut rows = rows.into_iter();
         if let Some(Reply::Int(stopped)) = rows.next()

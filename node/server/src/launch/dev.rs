@@ -58,9 +58,13 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         let at_first = plain_port.unwrap_or(first.port - 1);
         let here = if *port == first.port { at_first } else { 0 };
         sources.flags.insert("plain-port".to_owned(), here.to_string());
-        for (key, base) in
-            [("tls-port", first.tls_port), ("admin-port", first.admin_port), ("peer-port", first.peer_port)]
-        {
+        for (key, base) in [
+            ("tls-port", first.tls_port),
+            ("admin-port", first.admin_port),
+            ("peer-port", first.peer_port),
+            ("replica-port", first.replica_port),
+            ("tls-replica-port", first.tls_replica_port),
+        ] {
             if base != 0 {
                 let own = base.checked_add(port - first.port);
                 let own = own.ok_or_else(|| {

@@ -29,6 +29,14 @@ pub async fn bind_all(env: &Env, config: &Config) -> Result<Vec<(Kind, Box<dyn L
     if config.plain_port != 0 {
         listeners.push((Kind::Whole, port(config.plain_port, "plain", "plain-port").bind(env).await?));
     }
+    for (kind, number, key) in [
+        (Kind::Plain, config.replica_port, "replica-port"),
+        (Kind::Tls, config.tls_replica_port, "tls-replica-port"),
+    ] {
+        if number != 0 {
+            listeners.push((kind, port(number, "replica", key).bind(env).await?));
+        }
+    }
     Ok(listeners)
 }
 

@@ -19,7 +19,7 @@ use weir_cluster::ids::META;
 use weir_cluster::level::{Feature, Level};
 use weir_cluster::local::{Contact, Fence};
 use weir_cluster::map::{ClusterMap, MetaMachine, NodeEntry};
-use weir_cluster::topology::Topology;
+use weir_cluster::topology::{ReplicaPorts, Topology};
 use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_config::settings::Settings;
@@ -66,6 +66,8 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     contacts::introduce(&peers, known.iter().filter(|contact| contact.number != me));
     peers.set_me(me, peer_identity(&identity));
     let topology = Topology::new(me);
+    topology
+        .set_replica_ports(me, ReplicaPorts { plaintext: config.replica_port, tls: config.tls_replica_port });
     let _ = rpc.topology.set(topology.clone());
 
     let fenced = stop.clone();

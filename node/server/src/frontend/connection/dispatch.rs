@@ -9,6 +9,7 @@ use super::in_flight::{
 };
 use super::metadata_changes;
 use super::subscriptions::{afterwards, pong};
+use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, dispatch, info};
 use crate::node::Node;
 use crate::routing::redirect::Redirect;
@@ -22,7 +23,7 @@ use weir_command::late::Late;
 use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
-use weir_command::table::{self, DENYOOM, Keys, LEADER_ONLY, Row, WRITE};
+use weir_command::table::{self, DENYOOM, Keys, Row, WRITE};
 use weir_command::{Block, Control, Refused, Request, error};
 use weir_env::time::Instant;
 use weir_script::Step;
@@ -129,7 +130,7 @@ impl Connection {
     pub(super) fn start_or_hold(&mut self, call: Call) {
         let looks_first = call.row.name == "exec"
             && self.class != Class::Idle
-            && (self.has_crossed() || self.has_scripts());
+            && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
         if call.class(self.node.config.command_part_max).may_join(self.class)
             && !looks_first
             && !self.is_paused(&call)
@@ -283,7 +284,7 @@ impl Connection {
         };
         let elsewhere = slot
             .filter(|_| self.lane.is_none())
-            .and_then(|slot| self.node.router.route_now(slot, Access::Write))
+            .and_then(|slot| self.node.router.route_now(slot, self.queued_access(row, &parsed)))
             .and_then(Result::err);
         let commands_max = self.node.settings.multi_commands_max.size();
         let bytes_max = self.node.settings.client_query_buffer_limit.size();
@@ -353,10 +354,7 @@ impl Connection {
                 self.remember(origin);
             }
             Request::Read(query, block) => {
-                let access = match self.session.readonly && !row.is(LEADER_ONLY) && late.is_none() {
-                    true => Access::FollowerRead,
-                    false => Access::Read,
-                };
+                let access = self.read_access(row, late.is_some());
                 let Ok(park) = self.park(block) else { return self.answer(row.name, too_many_blocked()) };
                 self.submit(
                     row,
@@ -428,7 +426,9 @@ impl Connection {
                         self.session.written.follow_migrations(&self.node.topology.map());
                     }
                     let kind = self.session.client.kind;
-                    let task = dispatch::later(self.node.clone(), call, self.session.written.clone(), kind);
+                    let caller = Caller::of(&self.node.config, &self.session.client);
+                    let task =
+                        dispatch::later(self.node.clone(), call, self.session.written.clone(), kind, caller);
                     let stage = Stage::Task(Box::pin(async move {
                         let (reply, written_more) = task.await;
                         Done { written_more, ..Done::reply(reply) }
@@ -544,7 +544,8 @@ impl Connection {
         match dispatch::now(&self.node, &mut self.session, call) {
             Ok(reply) => reply,
             Err(Control::Info(sections)) => {
-                Reply::text(info::info(&self.node, &sections, self.lane.is_some()))
+                let caller = Caller::of(&self.node.config, &self.session.client);
+                Reply::text(info::info_for(&self.node, &sections, self.lane.is_some(), caller))
             }
             Err(_) => error("ERR this command is not supported inside a transaction"),
         }
@@ -585,7 +586,7 @@ impl Connection {
             }
             Job::Write(..) => Class::Writes,
             Job::Read(..) => Class::Reads,
-            Job::Script(_) => Class::Scripts,
+            Job::Script(..) => Class::Scripts,
         };
         if let Some(lane) = &self.lane {
             let writes = job.access() == Access::Write;

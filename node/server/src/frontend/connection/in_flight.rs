@@ -138,14 +138,15 @@ impl Done {
 pub(super) enum Job {
     Write(Command, Option<Park>),
     Read(Query, Access, Option<Park>),
-    Script(Call),
+    /// A write, or a follower read if it cannot write and the client has sent READONLY.
+    Script(Call, Access),
 }
 
 impl Job {
     pub(super) fn access(&self) -> Access {
         match self {
-            Job::Write(..) | Job::Script(_) => Access::Write,
-            Job::Read(_, access, _) => *access,
+            Job::Write(..) => Access::Write,
+            Job::Read(_, access, _) | Job::Script(_, access) => *access,
         }
     }
 
@@ -155,7 +156,7 @@ impl Job {
         match self {
             Job::Write(command, park) => Work::Write(command, park.map(wait)),
             Job::Read(query, _, park) => Work::Read(query, park.map(wait)),
-            Job::Script(call) => Work::Script(call),
+            Job::Script(call, _) => Work::Script(call),
         }
     }
 
@@ -163,7 +164,7 @@ impl Job {
     pub(super) fn park(&self) -> Option<Park> {
         match self {
             Job::Write(_, park) | Job::Read(_, _, park) => *park,
-            Job::Script(_) => None,
+            Job::Script(..) => None,
         }
     }
 
@@ -183,14 +184,12 @@ impl Job {
         if self.park().is_some() {
             client.update(|state| state.blocked_at = Some(shard.clone()));
         }
+        let follower = self.access() == Access::FollowerRead && !shard.serving();
+        let mode = if follower { ReadMode::Follower } else { ReadMode::Leader };
         match self {
             Job::Write(command, park) => shard.write(command, park, backlog),
-            Job::Script(call) => shard.script(call, backlog),
-            Job::Read(query, access, park) => {
-                let follower = access == Access::FollowerRead && !shard.serving();
-                let mode = if follower { ReadMode::Follower } else { ReadMode::Leader };
-                shard.read(query, mode, park, backlog)
-            }
+            Job::Script(call, _) => shard.script_in(mode, call, backlog),
+            Job::Read(query, _, park) => shard.read(query, mode, park, backlog),
         }
     }
 }

@@ -15,6 +15,7 @@ mod cross_slot;
 mod databases;
 mod deferred;
 mod dispatch;
+mod follower_reads;
 mod imports;
 mod in_flight;
 mod input;

@@ -5,6 +5,7 @@ use super::dispatch::Class;
 use super::in_flight::{Done, Job, Stage, send};
 use crate::client::Client;
 use crate::node::Node;
+use crate::routing::router::Access;
 use crate::session::{Queued, Transaction};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -26,16 +27,22 @@ impl Connection {
             Ok(job) => job,
             Err(refused) => return self.answer(row.name, refused),
         };
+        let access = self.script_access(&job);
         match (slot, job.reach) {
             (None, Reach::Unknown) => {
                 let until = Instant::now() + self.node.router.hold_max();
-                let task = without_keys(self.node.clone(), self.session.client.clone(), job, bytes, until);
+                let task =
+                    without_keys(self.node.clone(), self.session.client.clone(), job, access, bytes, until);
                 self.push(row.name, Stage::Task(Box::pin(task)), Class::Alone, false, None);
             }
             // One shard has all slots.
-            (slot, _) => {
-                self.submit(row, Some(slot.unwrap_or(Slot(0))), Job::Script(Call::Script(job)), bytes, None)
-            }
+            (slot, _) => self.submit(
+                row,
+                Some(slot.unwrap_or(Slot(0))),
+                Job::Script(Call::Script(job), access),
+                bytes,
+                None,
+            ),
         }
     }
 
@@ -97,12 +104,13 @@ impl Connection {
 
     /// What EXEC does at its shard: one log entry as it is, unless scripts have to run first.
     pub(super) fn exec_job(&self, watched: Vec<(Bytes, u64)>, steps: Vec<Step>, slot: Option<Slot>) -> Job {
-        if steps.iter().any(|step| matches!(step, Step::Script(_))) {
+        let access = self.exec_access(&watched, &steps, slot);
+        if access == Access::FollowerRead || steps.iter().any(|step| matches!(step, Step::Script(_))) {
             let reach = match slot {
                 Some(slot) if !self.one_shard() => slot.into(),
                 _ => Reach::Shard,
             };
-            return Job::Script(Call::Exec(Arc::new(Exec { watched, steps, reach })));
+            return Job::Script(Call::Exec(Arc::new(Exec { watched, steps, reach })), access);
         }
         let (mut ops, mut conditions) = (Vec::<Op>::with_capacity(steps.len()), Vec::new());
         for step in steps {
@@ -128,6 +136,7 @@ async fn without_keys(
     node: Arc<Node>,
     client: Arc<Client>,
     job: Arc<weir_script::Job>,
+    access: Access,
     bytes: usize,
     until: Instant,
 ) -> Done {
@@ -145,7 +154,7 @@ async fn without_keys(
     match ended.await {
         Ok((Err((End::Elsewhere(slot), _)), _)) => {
             let job = Arc::new(weir_script::Job { reach: Reach::Slot(slot), ..job.again() });
-            send(node, client, Slot(slot), Job::Script(Call::Script(job)), bytes, until).await
+            send(node, client, Slot(slot), Job::Script(Call::Script(job), access), bytes, until).await
         }
         Ok((reply, messages)) => {
             node.scripts.publish(messages);

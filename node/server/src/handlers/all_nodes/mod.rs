@@ -11,6 +11,7 @@ mod request;
 
 pub(crate) use part::serve;
 
+use super::cluster::Caller;
 use super::statistics::Statistics;
 use super::{client, info};
 use crate::node::Node;
@@ -82,7 +83,7 @@ async fn info(node: Arc<Node>, sections: Vec<Bytes>) -> Reply {
             }
         }
     }
-    Reply::text(info::render(&node, &sections, true, total))
+    Reply::text(info::render(&node, &sections, true, Caller::default(), total))
 }
 
 async fn kill_clients(node: Arc<Node>, request: Request, here: Reply, by_address: bool) -> Reply {

@@ -1,43 +1,55 @@
-//! One line a node. A node may lead some shards and follow others, Redis knows one role: *master* with all its
-//! slots if it leads any shard, else *slave* of the leader of its lowest shard.
+//! CLUSTER NODES: one line per address. A client port is a *master* with all its slots if its node leads any shard or
+//! has a replica port. Otherwise it is a *slave* of the leader of the node's lowest shard.
 
+use super::roles::{Caller, Endpoint, Roles};
 use weir_cluster::map::{NodeEntry, ShardEntry};
 use weir_cluster::topology::View;
 use weir_raft::NodeId;
 use weir_stream::SlotRange;
 
-/// CLUSTER NODES.
+/// CLUSTER NODES, on a client port.
 pub fn nodes(view: &View, now_ms: u64, tls: bool) -> String {
-    view.map.nodes.iter().map(|node| line(view, node, now_ms, tls) + "\n").collect()
+    nodes_for(&Roles::new(view, Caller::with_tls(tls)), now_ms)
 }
 
-/// The line of one node, without its end.
+pub(super) fn nodes_for(roles: &Roles<'_>, now_ms: u64) -> String {
+    roles.endpoints().iter().map(|endpoint| line_for(roles, endpoint, now_ms) + "\n").collect()
+}
+
+/// The line of a node's client port, without its end.
 pub fn line(view: &View, node: &NodeEntry, now_ms: u64, tls: bool) -> String {
+    let roles = Roles::new(view, Caller::with_tls(tls));
+    line_for(&roles, &roles.client_port(node), now_ms)
+}
+
+pub(super) fn line_for(roles: &Roles<'_>, endpoint: &Endpoint<'_>, now_ms: u64) -> String {
+    let (view, node) = (roles.view, endpoint.node);
     let mut flags = Vec::new();
-    if node.number == view.me {
+    if roles.is_myself(endpoint) {
         flags.push("myself");
     }
-    let master = master_of(view, node.number);
-    flags.push(if is_master(view, node.number) { "master" } else { "slave" });
+    flags.push(if roles.is_master(endpoint) { "master" } else { "slave" });
     let reachable = view.reachable(node.number);
     if !reachable {
         flags.push("fail");
     }
-    let pong = if node.number == view.me { 0 } else { now_ms };
+    let pong = if roles.is_myself(endpoint) { 0 } else { now_ms };
     let mut text = format!(
         "{} {}:{}@{} {} {} 0 {pong} {} {}",
-        node.id,
+        endpoint.id(),
         node.host,
-        view.map.client_port(node, tls),
+        endpoint.port,
         node.peer_port(),
         flags.join(","),
-        master.and_then(|m| view.map.node(m)).map_or("-", |m| m.id.as_str()),
-        config_epoch(view, node.number),
+        roles.master_of(endpoint).map_or("-", |master| &master.node.id),
+        config_epoch(view, roles.represented(endpoint)),
         if reachable { "connected" } else { "disconnected" },
     );
-    for range in led_ranges(view, node.number) {
-        text.push(' ');
-        text.push_str(&range_text(range));
+    if !endpoint.is_replica_port {
+        for range in led_ranges(view, node.number) {
+            text.push(' ');
+            text.push_str(&range_text(range));
+        }
     }
     text
 }
@@ -49,7 +61,7 @@ fn range_text(range: SlotRange) -> String {
     }
 }
 
-/// Whether the line of `node` says master: it leads a shard, or has no replica of any.
+/// Whether the line of `node` says master: it leads a shard, has no replica of any, or has a replica port.
 pub fn is_master(view: &View, node: NodeId) -> bool {
     view.led_by(node).next().is_some() || lowest_replica(view, node).is_none()
 }
@@ -78,8 +90,9 @@ pub fn config_epoch(view: &View, node: NodeId) -> u64 {
     shard_of(view, node).map_or(0, |s| view.leadership(s.id).term)
 }
 
+/// The lowest shard that the node's client port follows. A replica port takes over that role.
 fn lowest_replica(view: &View, node: NodeId) -> Option<&ShardEntry> {
-    view.map.shards.iter().find(|s| s.replicas.contains(&node))
+    view.map.shards.iter().find(|s| s.replicas.contains(&node)).filter(|_| view.replica_ports(node).is_none())
 }
 
 /// All slots that a node leads, as few ranges as possible, in order.

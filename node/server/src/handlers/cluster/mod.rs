@@ -1,7 +1,9 @@
 //! CLUSTER, in the shapes that Redis' clients read.
 //!
-//! * [`lines`]: one line a node: NODES, REPLICAS, and the role that INFO, ROLE and HELLO tell.
+//! * [`lines`]: NODES and REPLICAS.
 //! * `migration`: MIGRATION.
+//! * `replication`: the role in INFO, ROLE and HELLO.
+//! * `roles`: the addresses of each node and their roles, on which the others build.
 //! * [`slots`]: SLOTS and SHARDS.
 //!
 //! Everything but the key counts is computed from one [`crate::topology::View`], so nodes that have heard the
@@ -9,47 +11,68 @@
 
 pub mod lines;
 mod migration;
+mod replication;
+mod roles;
 mod slot_stats;
 pub mod slots;
 
+pub(crate) use replication::Replication;
+pub(crate) use roles::{Caller, Roles};
+
+use super::scope::{Scope, read_replica};
 use crate::control::announce::report_replicas;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
+use weir_cluster::map::ShardEntry;
 use weir_cluster::topology::View;
+use weir_raft::NodeId;
 use weir_shard::{Answer, ReadMode};
 use weir_stream::{Query, Refusal, Reply, SLOT_COUNT, Slot, key_slot};
 
 /// Runs `args` (with `CLUSTER` first) and answers. A client that speaks TLS is told TLS ports.
 pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
+    execute_for(node, args, Caller::with_tls(tls)).await
+}
+
+/// As [`execute`], with the addresses and roles that `caller` sees.
+pub(crate) async fn execute_for(node: &Arc<Node>, args: &[Bytes], caller: Caller) -> Reply {
     let Some(word) = args.get(1) else { return error("ERR wrong number of arguments for 'cluster' command") };
     let rest = &args[2..];
     let view = node.topology.view();
+    let roles = Roles::new(&view, caller);
     let name = String::from_utf8_lossy(word).to_ascii_lowercase();
     match name.as_str() {
-        "slots" => slots::slots(&view, tls),
+        "slots" => slots::slots_for(&roles),
         "shards" => {
             report_replicas(&node.topology, &node.shards);
-            slots::shards(&node.topology.view())
+            slots::shards_for(&Roles::new(&node.topology.view(), caller))
         }
-        "nodes" => Reply::text(lines::nodes(&view, node.env.clock.wall_ms(), tls)),
-        "replicas" | "slaves" => replicas(&view, &rest[0], node.env.clock.wall_ms(), tls),
-        "info" => Reply::text(info(&view)),
-        "myid" => bulk(node.identity.id.clone()),
-        "myshardid" => bulk(lines::shard_hex(&view, view.me)),
+        "nodes" => Reply::text(lines::nodes_for(&roles, node.env.clock.wall_ms())),
+        "replicas" | "slaves" => replicas(&roles, &rest[0], node.env.clock.wall_ms()),
+        "info" => Reply::text(info(&roles)),
+        "myid" => bulk(roles.myself().map_or_else(|| node.identity.id.clone(), |myself| myself.id())),
+        "myshardid" => bulk(lines::shard_hex(&view, represented(&roles))),
         "links" => links(node, &view),
         "keyslot" => Reply::Int(i64::from(key_slot(&rest[0]).0)),
-        "countkeysinslot" => count_keys(node, &rest[0]).await,
-        "getkeysinslot" => get_keys(node, &rest[0], &rest[1]).await,
+        "countkeysinslot" => count_keys(node, caller, &rest[0]).await,
+        "getkeysinslot" => get_keys(node, caller, &rest[0], &rest[1]).await,
         "migration" => migration::execute(node, rest).await,
         "slot-stats" => slot_stats::answer(node, rest),
         // Every node has what was agreed on disk, and an epoch that others cannot have.
-        "bumpepoch" => Reply::Line(format!("STILL {}", lines::config_epoch(&view, view.me)).into()),
+        "bumpepoch" => {
+            Reply::Line(format!("STILL {}", lines::config_epoch(&view, represented(&roles))).into())
+        }
         "saveconfig" => Reply::Ok,
-        "count-failure-reports" => failure_reports(&view, &rest[0]),
+        "count-failure-reports" => failure_reports(&roles, &rest[0]),
         "help" => help(),
         refused => error(why_not(refused)),
     }
+}
+
+/// The node whose shard ID and epoch the caller's address reports.
+fn represented(roles: &Roles<'_>) -> NodeId {
+    roles.myself().map_or(roles.view.me, |myself| roles.represented(&myself))
 }
 
 fn error(text: impl Into<String>) -> Reply {
@@ -66,19 +89,20 @@ fn integer(arg: &[u8]) -> Option<i64> {
 
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-async fn count_keys(node: &Arc<Node>, slot: &[u8]) -> Reply {
+async fn count_keys(node: &Arc<Node>, caller: Caller, slot: &[u8]) -> Reply {
     let Some(slot) = integer(slot) else { return error(NOT_AN_INTEGER) };
     match slot_number(slot) {
         None => error("ERR Invalid slot"),
-        Some(slot) => ask_leader(node, slot, Query::CountKeysInSlot { slot }, Reply::Int(0)).await,
+        Some(slot) => read_slot(node, caller, slot, Query::CountKeysInSlot { slot }, Reply::Int(0)).await,
     }
 }
 
-async fn get_keys(node: &Arc<Node>, slot: &[u8], count: &[u8]) -> Reply {
+async fn get_keys(node: &Arc<Node>, caller: Caller, slot: &[u8], count: &[u8]) -> Reply {
     let (Some(slot), Some(count)) = (integer(slot), integer(count)) else { return error(NOT_AN_INTEGER) };
     match (slot_number(slot), u64::try_from(count)) {
         (Some(slot), Ok(count)) => {
-            ask_leader(node, slot, Query::GetKeysInSlot { slot, count }, Reply::Array(Vec::new())).await
+            read_slot(node, caller, slot, Query::GetKeysInSlot { slot, count }, Reply::Array(Vec::new()))
+                .await
         }
         _ => error("ERR Invalid slot or number of keys"),
     }
@@ -88,9 +112,16 @@ fn slot_number(slot: i64) -> Option<Slot> {
     u16::try_from(slot).ok().filter(|slot| *slot < SLOT_COUNT).map(Slot)
 }
 
-/// Asks the local shard if it leads the slot; a node knows nothing of the keys of others.
-async fn ask_leader(node: &Arc<Node>, slot: Slot, query: Query, otherwise: Reply) -> Reply {
-    let shard = node.topology.view().shard_of(slot).and_then(|s| node.shards.get(s.id));
+/// Returns `otherwise` for a slot that the caller's address does not cover.
+async fn read_slot(node: &Arc<Node>, caller: Caller, slot: Slot, query: Query, otherwise: Reply) -> Reply {
+    let Some(id) = node.topology.view().shard_of(slot).map(|shard| shard.id) else { return otherwise };
+    if let Scope::Replicated(shards) = Scope::of(node, false, caller) {
+        return match shards.contains(&id) {
+            true => read_replica(node, id, &query).await.unwrap_or_else(|refused| refused),
+            false => otherwise,
+        };
+    }
+    let shard = node.shards.get(id);
     match shard.filter(|shard| shard.serving()) {
         None => otherwise,
         Some(shard) => match shard.read(query, ReadMode::Leader, None, None).await {
@@ -101,9 +132,9 @@ async fn ask_leader(node: &Arc<Node>, slot: Slot, query: Query, otherwise: Reply
 }
 
 /// How many nodes report this one as failing: a node knows its own opinion.
-fn failure_reports(view: &View, id: &[u8]) -> Reply {
-    match view.map.node_by_id(id) {
-        Some(node) => Reply::Int(i64::from(!view.reachable(node.number))),
+fn failure_reports(roles: &Roles<'_>, id: &[u8]) -> Reply {
+    match roles.find(id) {
+        Some(endpoint) => Reply::Int(i64::from(!roles.view.reachable(endpoint.node.number))),
         None => error(format!("ERR Unknown node {}", String::from_utf8_lossy(id))),
     }
 }
@@ -127,27 +158,27 @@ fn why_not(name: &str) -> String {
     format!("ERR CLUSTER {} is not supported: {why}", name.to_ascii_uppercase())
 }
 
-fn replicas(view: &View, id: &[u8], now_ms: u64, tls: bool) -> Reply {
-    let Some(master) = view.map.node_by_id(id) else {
+fn replicas(roles: &Roles<'_>, id: &[u8], now_ms: u64) -> Reply {
+    let Some(master) = roles.find(id) else {
         return error(format!("ERR Unknown node {}", String::from_utf8_lossy(id)));
     };
-    if !lines::is_master(view, master.number) {
+    if !roles.is_master(&master) {
         return error("ERR The specified node is not a master");
     }
-    let of_master =
-        |n: &&weir_cluster::map::NodeEntry| lines::master_of(view, n.number) == Some(master.number);
-    let nodes = view.map.nodes.iter().filter(of_master);
-    Reply::Array(nodes.map(|n| bulk(lines::line(view, n, now_ms, tls))).collect())
+    let mut replicas = roles.endpoints();
+    replicas
+        .retain(|replica| roles.master_of(replica).is_some_and(|of| of.node.number == master.node.number));
+    Reply::Array(replicas.iter().map(|replica| bulk(lines::line_for(roles, replica, now_ms))).collect())
 }
 
-fn info(view: &View) -> String {
-    let assigned = view.map.shards.iter().flat_map(|s| &s.slots).map(slots::len).sum::<u32>();
-    let live = view.map.shards.iter().filter(|s| view.live_leader(s.id).is_some());
-    let ok = live.flat_map(|s| &s.slots).map(slots::len).sum::<u32>();
-    let masters =
-        view.map.nodes.iter().filter(|n| view.led_by(n.number).any(|s| !s.slots.is_empty())).count();
+fn info(roles: &Roles<'_>) -> String {
+    let view = roles.view;
+    let count = |shard: &ShardEntry| shard.slots.iter().map(slots::len).sum::<u32>();
+    let assigned = view.map.shards.iter().map(count).sum::<u32>();
+    let ok = view.map.shards.iter().filter(|s| view.live_leader(s.id).is_some()).map(count).sum::<u32>();
+    let masters = view.map.nodes.iter().filter(|n| view.led_by(n.number).any(|s| count(s) > 0)).count();
     let epoch = view.map.shards.iter().map(|s| view.leadership(s.id).term).max().unwrap_or(0);
-    let my_epoch = lines::config_epoch(view, view.me);
+    let my_epoch = lines::config_epoch(view, represented(roles));
     let state = if ok == u32::from(SLOT_COUNT) { "ok" } else { "fail" };
     [
         format!("cluster_state:{state}"),
@@ -155,7 +186,7 @@ fn info(view: &View) -> String {
         format!("cluster_slots_ok:{ok}"),
         "cluster_slots_pfail:0".to_owned(),
         format!("cluster_slots_fail:{}", assigned - ok),
-        format!("cluster_known_nodes:{}", view.map.nodes.len()),
+        format!("cluster_known_nodes:{}", roles.endpoints().len()),
         format!("cluster_size:{masters}"),
         format!("cluster_current_epoch:{epoch}"),
         format!("cluster_my_epoch:{my_epoch}"),
@@ -209,7 +240,7 @@ fn help() -> Reply {
         "MYSHARDID",
         "    Identity of the first shard that this node leads or follows.",
         "NODES",
-        "    One line a node: identity, address, role, slots.",
+        "    One line per address: identity, address, role, slots.",
         "REPLICAS <node-id>",
         "    The lines of the replicas of <node-id>.",
         "SHARDS",
@@ -234,7 +265,6 @@ pub(crate) mod tests {
     use weir_cluster::ShardId;
     use weir_cluster::map::{ClusterMap, NodeEntry, initial_shards};
     use weir_cluster::topology::{Leadership, Topology};
-    use weir_raft::NodeId;
 
     /// Three nodes, three shards; `leaders[i]` leads shard i in term 10 + i.
     pub(crate) fn view(me: NodeId, leaders: &[NodeId]) -> Arc<View> {
@@ -272,32 +302,33 @@ pub(crate) mod tests {
 
     #[test]
     fn info_counts_slots_with_a_live_leader() {
-        let text = info(&view(1, &[1, 2, 3]));
+        let text = info(&Roles::new(&view(1, &[1, 2, 3]), Caller::default()));
         for line in ["cluster_state:ok", "cluster_slots_ok:16384", "cluster_known_nodes:3", "cluster_size:3"]
         {
             assert!(text.contains(line), "{text}");
         }
-        let text = info(&view(1, &[1, 2]));
+        let text = info(&Roles::new(&view(1, &[1, 2]), Caller::default()));
         assert!(text.contains("cluster_state:fail") && text.contains("cluster_slots_fail:5462"), "{text}");
     }
 
     #[test]
     fn replicas_are_those_whose_line_follows_the_node() {
         let view = view(1, &[1, 1, 3]);
+        let roles = Roles::new(&view, Caller::default());
         let ids = |reply: Reply| match reply {
             Reply::Array(lines) => lines.len(),
             other => panic!("{other:?}"),
         };
-        assert_eq!(ids(replicas(&view, view.map.nodes[0].id.as_bytes(), 0, false)), 1);
-        assert_eq!(ids(replicas(&view, view.map.nodes[2].id.as_bytes(), 0, false)), 0);
+        assert_eq!(ids(replicas(&roles, view.map.nodes[0].id.as_bytes(), 0)), 1);
+        assert_eq!(ids(replicas(&roles, view.map.nodes[2].id.as_bytes(), 0)), 0);
         let text = |reply: Reply| match reply {
             Reply::Error(refusal) => refusal.to_string(),
             other => panic!("{other:?}"),
         };
         assert_eq!(
-            text(replicas(&view, view.map.nodes[1].id.as_bytes(), 0, false)),
+            text(replicas(&roles, view.map.nodes[1].id.as_bytes(), 0)),
             "ERR The specified node is not a master"
         );
-        assert_eq!(text(replicas(&view, b"abc", 0, false)), "ERR Unknown node abc");
+        assert_eq!(text(replicas(&roles, b"abc", 0)), "ERR Unknown node abc");
     }
 }

@@ -1,0 +1,56 @@
+//! The conditions under which a follower serves reads.
+
+use crate::state::Core;
+use std::sync::Arc;
+use weir_env::time::{Duration, Instant, timeout};
+use weir_raft::Group;
+use weir_stream::Machine;
+
+/// How long a read waits for committed entries to be applied before it is redirected to the leader.
+const APPLY_WAIT: Duration = Duration::from_millis(100);
+
+/// Bounds the age of the state that a follower shows.
+#[derive(Clone)]
+pub(crate) struct Freshness {
+    pub(crate) core: Arc<Core>,
+    pub(crate) group: Group,
+    /// `follower-read-staleness-ms-max`.
+    pub(crate) staleness_max: Duration,
+}
+
+/// Permission to read this follower's state, for a limited time.
+#[derive(Clone, Copy)]
+pub(crate) struct Fresh {
+    heard_at: Instant,
+    staleness_max: Duration,
+}
+
+impl Fresh {
+    pub(crate) fn is_valid(self) -> bool {
+        self.heard_at.elapsed() <= self.staleness_max
+    }
+}
+
+impl Freshness {
+    /// Waits until everything that was committed at the last contact with a leader is applied. Under write load, apply
+    /// usually trails that contact by a moment. Returns `None` if the replica is too far behind.
+    pub(crate) async fn wait(&self) -> Option<Fresh> {
+        let heard = self.group.leader_contact()?;
+        let fresh = Fresh { heard_at: heard.at, staleness_max: self.staleness_max };
+        if self.core.applied() < heard.commit {
+            if !fresh.is_valid() || !self.group.is_caught_up() {
+                return None;
+            }
+            let mut applied = self.core.watch_applied();
+            timeout(APPLY_WAIT, applied.wait_for(|applied| *applied >= heard.commit)).await.ok()?.ok()?;
+        }
+        fresh.is_valid().then_some(fresh)
+    }
+}
+
+/// The time of a follower's read. It follows the cluster clock, so that TTLs and idle times advance on an idle shard,
+/// but stops before the next deadline: only the log expires keys.
+pub(crate) fn now_ms(core: &Core, machine: &Machine) -> u64 {
+    let before_expiry = machine.next_due_ms().map_or(u64::MAX, |due_ms| due_ms.saturating_sub(1));
+    core.clock.now_ms().min(before_expiry).max(machine.last_stamp_ms())
+}
