@@ -76,6 +76,8 @@ bugs! {
     TwoOwners, "two-owners", "The destination activates slots that the source has not frozen";
     ThawOnTimeout, "thaw-on-timeout", "The source thaws its slots when the destination does not reply";
     KeepExpiredRecords, "keep-expired-records", "An idle stream keeps its expired deduplication records";
+    IgnoreUnnamedKeys, "ignore-unnamed-keys", "A script counts although keys were added after its KEYS";
+    ForgetDatabase, "forget-database", "Followers apply a write to database 0";
     RepeatLoadStep, "repeat-load-step", "A step of a restore that is sent again runs twice";
     ForgetSharedSettings, "forget-shared-settings", "A restarted node ignores the settings in the cluster map";
 }

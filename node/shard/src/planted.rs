@@ -9,8 +9,8 @@ use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
 use weir_stream::transfer::Transfer;
 use weir_stream::{
-    Batch, Command, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange, Query, Refs, Reply,
-    Set, SetCondition, SetEdit, SetQuery, Stamp,
+    Batch, Command, Condition, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange, Query, Refs,
+    Reply, Set, SetCondition, SetEdit, SetQuery, Stamp,
 };
 
 /// Answers the clients of a batch with what it would come to, before anybody has it.
@@ -87,6 +87,13 @@ pub(crate) fn spoiled<'a>(
                 set.condition = SetCondition::Always;
             }
             Cow::Owned(command)
+        }
+        Command::Checked { conditions, command } if planted(Bug::IgnoreUnnamedKeys) => {
+            let named = conditions.iter().filter(|one| !matches!(one, Condition::Fingerprint(..)));
+            Cow::Owned(Command::Checked { conditions: named.cloned().collect(), command: command.clone() })
+        }
+        Command::InDatabase { command, .. } if planted(Bug::ForgetDatabase) && !proposed_here => {
+            Cow::Borrowed(command)
         }
         Command::Transfer(Transfer::Load { id, step, .. }) if planted(Bug::RepeatLoadStep) => {
             let sequence = machine.loads().find(|load| load.id == *id).map_or(0, |load| load.next);

@@ -5,6 +5,7 @@
 pub(crate) mod bounds_are_kept;
 pub(crate) mod collections;
 pub(crate) mod damaged_nodes_stop;
+pub(crate) mod databases_act_as_servers;
 pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
 pub(crate) mod followers_catch_up;
@@ -43,7 +44,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 36] = [
+pub(crate) const WORDS: [(&str, &str); 37] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -61,6 +62,7 @@ pub(crate) const WORDS: [(&str, &str); 36] = [
     (surface::NAME, "transactions, entry deletions, XNACK and bit commands are linearizable"),
     (collections::NAME, "list, sorted set and hash commands are linearizable"),
     (records_expire_on_time::NAME, "a deduplication record lasts for its duration and is then freed"),
+    (databases_act_as_servers::NAME, "databases share no keys, and a script that lists keys is atomic"),
     (one_lease_holder::NAME, "a lease has at most one holder at a time"),
     (ends_in_time::NAME, "a key with a TTL is readable until it expires and never afterwards"),
     (

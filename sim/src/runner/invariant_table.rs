@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 52] = [
+const TOPICS: [(&str, &str); 53] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -27,6 +27,7 @@ const TOPICS: [(&str, &str); 52] = [
     ("linearizable", "consistency"),
     ("surface", "consistency"),
     ("collections", "consistency"),
+    ("databases_act_as_servers", "consistency"),
     ("ends_in_time", "time"),
     ("records_expire_on_time", "time"),
     ("one_lease_holder", "time"),

@@ -45,6 +45,7 @@ impl Bug {
             ServerBug::NoFence => Scenario::StaleCopy,
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Reshard,
             ServerBug::RepeatLoadStep => Scenario::Restore,
+            ServerBug::IgnoreUnnamedKeys | ServerBug::ForgetDatabase => Scenario::Databases,
         }
     }
 
@@ -112,6 +113,8 @@ impl Bug {
             ServerBug::ExpiryByClock => &["ends_in_time"],
             ServerBug::ForgetAGroup => &["surface"],
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
+            ServerBug::IgnoreUnnamedKeys => &["databases_act_as_servers"],
+            ServerBug::ForgetDatabase => &["equal_state_at_equal_index", "databases_act_as_servers"],
             ServerBug::RepeatLoadStep => &["restores_are_exact"],
             ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
             ServerBug::ForwardAgain => &["nothing_invented", "surface", "pipelines_keep_order"],

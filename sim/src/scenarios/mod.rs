@@ -7,6 +7,7 @@ mod builder;
 mod busy_catch_up;
 mod clock_jumps;
 mod collections;
+mod databases;
 mod disk_faults;
 mod exactly_once;
 mod expiry;
@@ -131,6 +132,8 @@ pub(crate) enum Scenario {
     Reshard,
     /// Backups are restored into a running cluster, with faults at each step.
     Restore,
+    /// Numbered databases while leaders change and slots move.
+    Databases,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -210,6 +213,7 @@ impl Scenario {
             Self::ZoneLoss => zone_loss::draw,
             Self::Reshard => reshard::draw,
             Self::Restore => restore::draw,
+            Self::Databases => databases::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);

@@ -78,6 +78,7 @@ impl Plan {
                 collections: 0,
                 leaseholders: 0,
                 deduplicators: 0,
+                tenants: 0,
                 restorers: 0,
                 configurers: 0,
                 plain: false,

@@ -32,6 +32,8 @@ pub(crate) struct Client {
     strays: bool,
     /// It knows no cluster.
     plain: bool,
+    /// Selected on every connection, unless it is 0.
+    database: u8,
 }
 
 struct Connection {
@@ -54,6 +56,7 @@ impl Client {
             readonly: false,
             strays: true,
             plain: false,
+            database: 0,
         }
     }
 
@@ -66,6 +69,11 @@ impl Client {
     /// Connects to plain ports. It stays with a node that answered, whoever leads.
     pub(crate) fn set_plain(&mut self) {
         self.plain = true;
+    }
+
+    /// Connects to plain ports, and selects `database` there.
+    pub(crate) fn set_database(&mut self, database: u8) {
+        (self.plain, self.database) = (true, database);
     }
 
     /// Whether it speaks to plain ports.
@@ -219,9 +227,13 @@ impl Client {
         let dialed = timeout(self.patience.min(Duration::from_millis(800)), dial(&self.grid, &to)).await;
         let stream = dialed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         let mut connection = Connection { stream, buffer: BytesMut::new() };
-        if self.readonly {
+        let greeting = match self.database {
+            0 => self.readonly.then(|| vec!["READONLY".to_owned()]),
+            database => Some(vec!["SELECT".to_owned(), database.to_string()]),
+        };
+        if let Some(greeting) = greeting {
             let hello = async {
-                connection.send(&[vec!["READONLY".to_owned()]]).await?;
+                connection.send(&[greeting]).await?;
                 connection.receive().await
             };
             let answer = timeout(self.patience, hello).await;

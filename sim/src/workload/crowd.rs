@@ -40,6 +40,9 @@ pub(crate) struct Crowd {
     /// XADD with IDMP and a short duration, on a key of its own. At most one.
     #[serde(default)]
     pub(crate) deduplicators: usize,
+    /// Scripts, transactions and pops in databases 1 and 2, through plain ports.
+    #[serde(default)]
+    pub(crate) tenants: usize,
     /// WEIR LOAD, on keys of its own. At most one.
     #[serde(default)]
     pub(crate) restorers: usize,

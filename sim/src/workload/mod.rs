@@ -22,6 +22,7 @@ mod restorer;
 mod scratcher;
 mod surface;
 mod taker;
+mod tenant;
 mod timed;
 mod waiter;
 
@@ -190,6 +191,9 @@ impl Stage {
         }
         if crowd.deduplicators > 0 {
             workers.push(spawn_local(deduplicator::run(worker())));
+        }
+        for database in [1, 2].into_iter().cycle().take(crowd.tenants) {
+            workers.push(spawn_local(tenant::run(worker(), database)));
         }
         if crowd.restorers > 0 {
             workers.push(spawn_local(restorer::run(worker())));

@@ -105,7 +105,9 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn data_movement_bugs_are_detected() {
-        for bug in ["two-owners", "thaw-on-timeout", "repeat-load-step"] {
+        for bug in
+            ["two-owners", "thaw-on-timeout", "repeat-load-step", "ignore-unnamed-keys", "forget-database"]
+        {
             expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
         }
     }
