@@ -128,6 +128,9 @@ pub struct GroupStatus {
     pub shard: Option<u32>,
     /// Inclusive ranges of hash slots.
     pub slots: Vec<(u16, u16)>,
+    /// The databases from 1 to 15 that it stores.
+    #[serde(default)]
+    pub databases: Vec<u8>,
     /// It has a leader and all its replicas caught up, and is not moving.
     pub healthy: bool,
     /// The name of its leader.

@@ -34,6 +34,7 @@ The work continues if this command is interrupted. Run it again to follow the pr
 
 const MOVE_HELP: &str = "Examples:
   weir slots move --key orders --to new     # give a hot stream a shard of its own
+  weir slots move --database 1 --to 2
   weir slots move 0-99,200 --to 2 --dry-run
   weir slots move 5000-5460 --to 1 --rate 20mb
 

@@ -6,18 +6,21 @@ use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use indicatif::HumanBytes;
 use std::ffi::OsString;
 use weir_admin::{GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, parse_slots};
+use weir_stream::Database;
 
 const CONSENT: &str = "accept-crossslot-errors";
 
 /// Adds the arguments of `weir slots move`.
 pub(crate) fn with_move_arguments(command: Command) -> Command {
     let range = Arg::new("range").value_name("RANGE").help("Slots, such as 866 or 0-99,200-299");
-    let key = flags::option("key", "KEY", "Move the slot of this key, instead of RANGE");
+    let key = flags::option("key", "KEY", "Move the slot of this key in database 0, instead of RANGE");
+    let database = flags::option("database", "N", "Move this database, from 1 to 15, with its home slot");
     let to = flags::option("to", "SHARD", "The destination: a number from `weir status`, or `new`");
     command
         .arg(range.value_parser(parse_slots))
         .arg(key.value_parser(value_parser!(OsString)).display_order(0))
-        .group(ArgGroup::new("slots").args(["range", "key"]).required(true))
+        .arg(database.value_parser(home_slot).display_order(0))
+        .group(ArgGroup::new("slots").args(["range", "key", "database"]).required(true))
         .arg(to.required(true).value_parser(destination).display_order(0))
         .args(move_flags())
 }
@@ -45,6 +48,11 @@ fn bytes_per_second(text: &str) -> Result<u64, &'static str> {
     rate.filter(|rate| *rate > 0).ok_or("expected a size above 0, such as 50mb")
 }
 
+fn home_slot(text: &str) -> Result<u16, &'static str> {
+    let slot = text.parse().ok().and_then(Database::new).and_then(Database::home_slot);
+    slot.map(|slot| slot.0).ok_or("expected a database from 1 to 15; database 0 is spread over all slots")
+}
+
 /// `None` is a new shard.
 fn destination(text: &str) -> Result<Option<u32>, &'static str> {
     match text.eq_ignore_ascii_case("new") {
@@ -64,6 +72,7 @@ pub(crate) fn parse_rebalance(matches: &ArgMatches) -> Operation {
 
 pub(crate) fn parse_move(matches: &ArgMatches) -> Operation {
     let slot = matches.get_one::<OsString>("key").map(|key| weir_client::key_slot(key.as_encoded_bytes()));
+    let slot = slot.or_else(|| matches.get_one("database").copied());
     let slots = slot.map(|slot| vec![(slot, slot)]).or_else(|| matches.get_one("range").cloned());
     let to = matches.get_one::<Option<u32>>("to").copied().flatten();
     Operation::MoveSlots { slots: slots.unwrap_or_default(), to, options: options(matches) }

@@ -5,10 +5,12 @@ use super::{operations, warnings};
 use weir_admin::{GroupStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
+use weir_cluster::level::Feature;
 use weir_cluster::map::{NodeEntry, membership};
 use weir_config::address::authority;
 use weir_raft::NodeId;
 use weir_store::GroupId;
+use weir_stream::Database;
 
 pub(super) fn summarize(survey: &Survey) -> Status {
     let map = &survey.map;
@@ -52,6 +54,10 @@ fn group(survey: &Survey, group: GroupId) -> GroupStatus {
     let newest = reported()
         .filter(|replica| replica.keys.is_some())
         .max_by_key(|replica| (replica.leads, replica.index));
+    let stores = |database: &Database| {
+        let owner = database.home_slot().and_then(|slot| map.shard_of(slot));
+        owner.is_some_and(|owner| owner.id.group() == group) && map.level().has(Feature::Databases)
+    };
     GroupStatus {
         shard: shard.map(|shard| shard.id.0),
         slots: shard
@@ -59,6 +65,7 @@ fn group(survey: &Survey, group: GroupId) -> GroupStatus {
             .flat_map(|shard| &shard.slots)
             .map(|range| (range.first.0, range.last.0))
             .collect(),
+        databases: Database::all().filter(stores).map(Database::number).collect(),
         healthy: leader.is_some() && complete && replicas.iter().all(|replica| replica.caught_up),
         leader: leader.map(|(node, _)| map.name_of(node)),
         term: reported().map(|replica| replica.term).max().unwrap_or(0),

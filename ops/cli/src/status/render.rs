@@ -105,9 +105,11 @@ fn resources(status: &Status) -> String {
 }
 
 fn groups(status: &Status) -> String {
-    let mut table = Table::new(&["SHARD", "SLOTS", "STATE", "LEADER", ">KEYS", ">DATA", ">LAG", "REPLICAS"]);
+    let mut table =
+        Table::new(&["SHARD", "SLOTS", "DATABASES", "STATE", "LEADER", ">KEYS", ">DATA", ">LAG", "REPLICAS"]);
     for group in status.groups() {
         let replicas: Vec<_> = group.replicas.iter().map(|one| replica(status, group, one)).collect();
+        let databases: Vec<_> = group.databases.iter().map(u8::to_string).collect();
         let state = match group.leader {
             None => "no leader",
             Some(_) if group.healthy => "ok",
@@ -117,6 +119,7 @@ fn groups(status: &Status) -> String {
         table.row([
             group.shard.map_or_else(|| "metadata".to_owned(), |shard| shard.to_string()),
             cell((!group.slots.is_empty()).then(|| abbreviate_slots(&group.slots))),
+            cell((!databases.is_empty()).then(|| databases.join(","))),
             state.to_owned(),
             cell(group.leader.as_ref()),
             cell(group.keys),
