@@ -13,6 +13,7 @@ mod client_topic;
 mod client_worker;
 mod clock;
 mod data_directory;
+mod databases;
 mod documents;
 mod environment;
 mod functions;

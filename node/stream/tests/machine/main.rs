@@ -3,6 +3,7 @@
 mod bits;
 mod claims;
 mod collections;
+mod databases;
 mod dump;
 mod entries;
 mod events;
