@@ -28,6 +28,11 @@ pub(super) fn hints(config: &Config) -> String {
     if config.plain_port != 0 {
         let plain = target(config.plain_port, config.plain_port_tls);
         text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
+        let scheme = if config.plain_port_tls { "rediss" } else { "redis" };
+        let address = authority(&local_host(&config.bind), config.plain_port);
+        text.push_str(&format!(
+            "  URL:  {scheme}://{address}/1 (acts as a single Redis, for any application)\n"
+        ));
     }
     let host = local_host(config.effective_admin_bind());
     let host = if host == "127.0.0.1" { "localhost" } else { &host };
