@@ -135,9 +135,16 @@ async fn a_follower_answers_reads_after_readonly_and_sends_the_rest_to_the_leade
     let mut client = ClusterClient::new(&cluster.addresses(), Duration::from_secs(6));
     insist(&mut client, &key, HISTORY).await;
     let moved = format!("-MOVED {} {}", slot_of(key.as_bytes()), cluster.address(0));
-    let reads =
-        ["XLEN KEY", "XRANGE KEY - +", "XREVRANGE KEY + -", "XREAD STREAMS KEY 0", "XINFO STREAM KEY FULL"];
-    // Pending lists belong to the leader, the looks at them too.
+    let reads = [
+        "XLEN KEY",
+        "XRANGE KEY - +",
+        "XREVRANGE KEY + -",
+        "XREAD STREAMS KEY 0",
+        "XINFO STREAM KEY FULL",
+        "XPENDING KEY g - + 10",
+        "XINFO GROUPS KEY",
+        "XINFO CONSUMERS KEY g",
+    ];
     let not_here = [
         "XADD KEY * n 1",
         "XREADGROUP GROUP g one STREAMS KEY >",
@@ -145,9 +152,6 @@ async fn a_follower_answers_reads_after_readonly_and_sends_the_rest_to_the_leade
         "XACK KEY g 1-0",
         "XCLAIM KEY g one 0 1-0",
         "XAUTOCLAIM KEY g one 0 0",
-        "XPENDING KEY g - + 10",
-        "XINFO GROUPS KEY",
-        "XINFO CONSUMERS KEY g",
         "XGROUP DESTROY KEY g",
         "XTRIM KEY MAXLEN 0",
         "XDEL KEY 2-0",
