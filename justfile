@@ -110,6 +110,11 @@ clients: build
 client-lives *args: build
     ops/client-lives --weir {{target}}/weir {{args}}
 
+# Test the topology and replica reads of cluster clients: just replica-reads --cluster default ioredis
+replica-reads *args: build
+    ops/setup lives
+    ops/replica-reads --weir {{target}}/weir {{args}}
+
 # Run `compat` and `clients` on one cluster
 compat-and-clients: build
     ops/cluster run --weir {{target}}/weir --quiet {{stable_leaders}} -- bash -c 'ops/compat && ops/clients'
