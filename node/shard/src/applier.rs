@@ -5,7 +5,7 @@ use crate::request::Waiting;
 use crate::snapshots;
 use crate::state::{Core, State};
 use crate::types::Answer;
-use crate::waiters::{AwaitedKey, Waiter, WaiterKind, awaited};
+use crate::waiters::{Waiter, WaiterKind, awaited};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
-use weir_stream::{Batch, Command, Database, Effect, Reply};
+use weir_stream::{Batch, Command, Database, Effect, Machine, Ready, Refusal, Reply};
 
 /// Apply hands its thread's other tasks over once it has run for this long.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
@@ -30,20 +30,17 @@ impl StateMachine for Applier {
             return;
         }
         let Some(last) = committed.last().map(|c| c.position.index) else { return };
-        let (mut keys_to_wake, started) = (BTreeSet::new(), Instant::now());
+        let started = Instant::now();
         for one in committed {
             if let Some(payload) = one.payload {
                 in_place_if_large(payload.len(), || {
-                    self.apply_batch(one.position.index, payload, one.nonce, started, &mut keys_to_wake)
+                    self.apply_batch(one.position.index, payload, one.nonce, started)
                 });
             }
         }
         // Entries without a payload change no state, so this needs no lock.
         self.core.capture.advance(last);
         self.core.applied.send_replace(last);
-        if !keys_to_wake.is_empty() {
-            self.core.wake(&keys_to_wake);
-        }
         self.core.proposal_ended();
     }
 
@@ -109,15 +106,10 @@ impl StateMachine for Applier {
 }
 
 impl Applier {
-    fn apply_batch(
-        &mut self,
-        index: u64,
-        payload: Bytes,
-        nonce: Option<Nonce>,
-        started: Instant,
-        wake: &mut BTreeSet<AwaitedKey>,
-    ) {
+    fn apply_batch(&mut self, index: u64, payload: Bytes, nonce: Option<Nonce>, started: Instant) {
         let began = Instant::now();
+        // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
+        let locked = nonce.map(|_| self.core.lock());
         let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
         // Nobody else has this proposal, so that an event is told once at most.
         let events = proposal.as_ref().and_then(|_| self.core.event_sink());
@@ -138,7 +130,8 @@ impl Applier {
         };
         self.core.clock.saw(batch.stamp.now_ms);
         let mut waiting = waiting.into_iter();
-        let mut state = self.core.lock();
+        let mut state = locked.unwrap_or_else(|| self.core.lock());
+        let (mut wake, mut changed) = (BTreeSet::new(), Vec::new());
         let count = batch.commands.len();
         let reply_limit = self.core.reply_limit();
         let mut overdue = false;
@@ -159,9 +152,11 @@ impl Applier {
             for effect in outcome.effects {
                 match effect {
                     // Whoever comes later sees what was applied.
-                    Effect::Wake(key) => wake.extend(state.waiters.if_awaited((Database::ZERO, key))),
-                    Effect::WakeIn(database, key) => wake.extend(state.waiters.if_awaited((database, key))),
-                    Effect::WakeAll => wake.append(&mut state.waiters.keys()),
+                    Effect::Wake(key) => changed.extend(state.waiters.if_awaited((Database::ZERO, key))),
+                    Effect::WakeIn(database, key) => {
+                        changed.extend(state.waiters.if_awaited((database, key)))
+                    }
+                    Effect::WakeAll => changed.extend(state.waiters.keys()),
                     Effect::Garbage(garbage) => {
                         // The task is gone only while the process ends.
                         let _ = self.core.garbage.send(garbage);
@@ -174,6 +169,14 @@ impl Applier {
                     }
                 }
             }
+            for key in changed.drain(..) {
+                let State { machine, waiters } = &mut *state;
+                waiters.serve_readers(machine, stamp.now_ms, &key);
+                if !matches!(command.inner(), Command::Xadd(_)) {
+                    waiters.fail_orphans(machine, stamp.now_ms, &key);
+                }
+                wake.insert(key);
+            }
             if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
                 self.core.note_founded(&state.machine);
             }
@@ -184,6 +187,9 @@ impl Applier {
             if let Some(client) = client {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
+        }
+        if !wake.is_empty() {
+            self.core.wake_locked(&mut state, &wake);
         }
         self.core.capture.advance(index);
         if *batch == MARKER && !self.core.is_stopped() {
@@ -203,6 +209,14 @@ impl Applier {
     ) {
         let park = match (&reply, client.park) {
             (Reply::NilArray | Reply::NilBulk, Some(park)) => park,
+            // A client that is already blocked is not woken by a value of another type.
+            (Reply::Error(Refusal::Text(text)), Some(park))
+                if client.woken
+                    && text.starts_with("WRONGTYPE")
+                    && finds_nothing(&state.machine, command) =>
+            {
+                park
+            }
             _ => return client.answer(Answer::Reply { reply, index }),
         };
         if !self.core.may_propose() {
@@ -212,6 +226,14 @@ impl Applier {
         let kind = WaiterKind::Taker(command.clone());
         self.core.park(state, Waiter { ticket: client.ticket, park, sender, kind });
     }
+}
+
+/// Whether none of the keys of a blocking command has anything for it.
+fn finds_nothing(machine: &Machine, command: &Command) -> bool {
+    let view = machine.in_database(command.database());
+    command.awaits().is_some_and(|awaited| {
+        command.awaited_keys().all(|key| view.ready(machine.last_stamp_ms(), key, &awaited) == Ready::Nothing)
+    })
 }
 
 /// A batch that this build cannot read must stop the replica: skipping it would make the replicas differ.

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{self, Instant};
 use weir_env::{Spawn, in_place};
 use weir_raft::GroupStatus;
@@ -57,8 +56,6 @@ pub(crate) async fn keep_time(
         // A reader that parks with an earlier deadline ends the sleep.
         let _ = time::timeout(sleep, core.earlier_deadline.notified()).await;
     }
-    // Ends `serve_woken`, which would keep the data alive.
-    core.woken.notify_one();
 }
 
 /// Deletes due keys while this node leads, whether or not anybody asks for them.
@@ -117,24 +114,6 @@ async fn expire_round(
         })
         .collect();
     !due.is_empty() && !futures_util::future::join_all(commands).await.contains(&false)
-}
-
-/// Proposes again what was parked and woken.
-pub(crate) async fn serve_woken(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
-    loop {
-        core.woken.notified().await;
-        let Some(writes) = writes.upgrade() else { return };
-        let ready = core.lock().waiters.take_ready();
-        for submission in ready {
-            if planted(Bug::PopTwice) {
-                let (nobody, _) = oneshot::channel();
-                let _ = writes.send(Submission::internal(submission.command.clone(), nobody));
-            }
-            if writes.send(submission).is_err() {
-                return;
-            }
-        }
-    }
 }
 
 /// Follows leadership: ends waits when it is lost, gives a new shard its slots and settings when it is won.

@@ -4,6 +4,7 @@
 //! client wait: with nothing in flight a command leaves at once, unless clients that were answered this moment are
 //! likely to send their next: those get a few turns of the scheduler to do so.
 
+use crate::arrange::{Arranger, Entry};
 use crate::coalesce::gather_answered;
 use crate::holds::Held;
 use crate::in_flight::Proposal;
@@ -11,16 +12,13 @@ use crate::limits::Limits;
 use crate::request::{Submission, Waiting};
 use crate::state::Core;
 use crate::types::Answer;
-use crate::waiters::awaited;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use weir_command::cost::weight;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_raft::{Group, Nonce, ProposeError};
-use weir_stream::{Batch, Command, Stamp};
+use weir_stream::{Batch, Stamp};
 
 /// So many commands are worth a log entry of their own while another is in flight.
 const WORTH_AN_ENTRY_COMMANDS: usize = 64;
@@ -32,6 +30,7 @@ pub(crate) struct Batcher {
     pub(crate) group: Group,
     pub(crate) submissions: mpsc::UnboundedReceiver<Submission>,
     pub(crate) held: Held,
+    pub(crate) arranger: Arranger,
     pub(crate) next_nonce: u64,
     pub(crate) limits: Limits,
     pub(crate) write_timeout: Duration,
@@ -55,12 +54,15 @@ impl Batcher {
     /// Takes commands until they may leave as one batch, and returns their size. `None` when the queue is closed and
     /// nothing is left.
     async fn gather(&mut self, gathered: &mut Vec<Submission>) -> Option<usize> {
-        let mut bytes = 0;
+        // What is left of the previous batch waits for everything in flight.
+        let must_drain = !gathered.is_empty();
+        let mut bytes = gathered.iter().map(|one| weight(&one.command)).sum();
         // Commands in hand and clients just answered, when a proposal ended.
         let mut expected = self.core.take_answered();
+        let (mut woken, mut open) = (false, true);
         loop {
             self.take_waiting(gathered, &mut bytes);
-            if !gathered.is_empty() && self.may_leave(gathered.len(), bytes) {
+            if (woken || !gathered.is_empty()) && self.may_leave(gathered.len(), bytes, must_drain) {
                 gather_answered(expected, || {
                     self.take_waiting(gathered, &mut bytes);
                     if self.has_room(gathered.len(), bytes) { gathered.len() } else { usize::MAX }
@@ -72,12 +74,14 @@ impl Batcher {
             tokio::select! {
                 biased;
                 () = self.core.wait_proposal_ended() => expected = gathered.len() + self.core.take_answered(),
-                next = self.submissions.recv(), if room => match next {
+                () = self.core.woken.notified() => woken = true,
+                next = self.submissions.recv(), if room && open => match next {
                     Some(next) if self.core.holds.stops(&next.command) => self.held.waiting.push(next),
                     Some(next) => {
                         bytes += weight(&next.command);
                         gathered.push(next);
                     }
+                    None if must_drain => open = false,
                     None => return (!gathered.is_empty()).then_some(bytes),
                 },
             }
@@ -106,54 +110,40 @@ impl Batcher {
 
     /// A lone command leaves at once. With a batch in flight others gather, and leave early only when they make a
     /// batch worth its log entry; without leadership they leave to be refused.
-    fn may_leave(&self, commands: usize, bytes: usize) -> bool {
+    fn may_leave(&self, commands: usize, bytes: usize, must_drain: bool) -> bool {
         let in_flight = self.core.in_flight.lock().len();
         let worth_it = commands >= WORTH_AN_ENTRY_COMMANDS || bytes >= WORTH_AN_ENTRY_BYTES;
         in_flight == 0
-            || (worth_it && in_flight < self.limits.batches_in_flight_max)
+            || (worth_it && !must_drain && in_flight < self.limits.batches_in_flight_max)
             || !self.core.may_propose()
     }
 
-    /// Leaves `gathered` empty; its memory is for the next batch.
+    /// Leaves in `gathered` the commands that must not overtake a blocked client.
     async fn propose(&mut self, gathered: &mut Vec<Submission>, bytes: usize) {
-        let mut commands = Vec::with_capacity(gathered.len());
-        let mut waiting = Vec::with_capacity(gathered.len());
-        let serving = self.core.may_propose();
-        let started = Instant::now();
-        let somebody_waits = serving && self.core.lock().waiters.len() > 0;
-        let mut next = gathered.drain(..);
-        let mut riders = VecDeque::new();
-        while let Some(submission) = riders.pop_front().or_else(|| next.next()) {
-            let Submission { command, park, ticket, woken, sender, charge, since } = submission;
+        let (serving, started) = (self.core.may_propose(), Instant::now());
+        let nonce = Nonce(self.next_nonce);
+        let arranged = if serving {
+            let bytes_max = self.limits.batch_bytes_max.saturating_mul(2);
+            self.arranger.arrange(&self.core, gathered, Entry { nonce, bytes_max, held: &mut self.held })
+        } else {
+            let woken = self.core.lock().waiters.take_ready();
+            woken.into_iter().chain(gathered.drain(..)).collect()
+        };
+        let mut commands = Vec::with_capacity(arranged.len());
+        let mut waiting = Vec::with_capacity(arranged.len());
+        for Submission { command, park, ticket, woken, sender, charge, since } in arranged {
             self.core.metrics.queue_time.time(started.saturating_duration_since(since));
             let one = Waiting { park, ticket, woken, sender, _charge: charge };
-            let takes = park.is_some() || command.group_read().is_some();
-            if !serving {
-                one.answer(Answer::Moved);
-            } else if !one.listens() && takes && !planted(Bug::ServeTheGone) {
-                // Its client closed the connection: what is delivered to it would be stranded in the PEL, or lost.
-                // Whoever stands behind it may have what it was woken for.
-                if woken {
-                    self.core.wake(&awaited(&command).collect());
-                }
-            } else {
-                if somebody_waits && let Command::Xadd(add) = command.inner().without_settings() {
-                    // Delivered in the entry that adds it: a second round would double the way to the consumer.
-                    let readers = self.core.lock().waiters.take_for(&(command.database(), add.key.clone()));
-                    let (held, free) =
-                        readers.into_iter().partition::<Vec<_>, _>(|r| self.core.holds.stops(&r.command));
-                    self.held.waiting.extend(held);
-                    riders.extend(free);
-                }
+            if serving {
                 commands.push(command);
                 waiting.push(one);
+            } else {
+                one.answer(Answer::Moved);
             }
         }
-        drop(next);
         if commands.is_empty() {
             return;
         }
-        let nonce = Nonce(self.next_nonce);
         self.next_nonce += 1;
         let batch = Arc::new(Batch { stamp: Stamp { now_ms: self.core.clock.stamp_ms() }, commands });
         #[cfg(debug_assertions)]

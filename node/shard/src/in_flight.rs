@@ -35,6 +35,10 @@ impl InFlight {
         self.proposals.len()
     }
 
+    pub(crate) fn contains(&self, nonce: Nonce) -> bool {
+        self.proposals.contains_key(&nonce.0)
+    }
+
     pub(crate) fn insert(&mut self, nonce: Nonce, proposal: Proposal) {
         let before = self.proposals.insert(nonce.0, proposal);
         assert!(before.is_none(), "nonce {} proposed twice", nonce.0);

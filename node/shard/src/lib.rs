@@ -11,6 +11,7 @@
 
 mod admission;
 mod applier;
+mod arrange;
 mod background;
 pub mod backlog;
 mod batcher;

@@ -1,5 +1,6 @@
 //! Runs scripts on copies of the state, proposes what they did, and answers.
 
+use crate::arrange::FedKeys;
 use crate::follower::{self, Freshness};
 use crate::limits::Charge;
 use crate::reader::ReadRequest;
@@ -138,17 +139,23 @@ impl Trials {
         let (mut ran, mut messages) = (Vec::with_capacity(requests.len()), Vec::new());
         let mut requests = requests.into_iter();
         let (mut left, mut bytes) = (Vec::new(), 0);
+        let mut fed = (requests.len() > 1 && self.core.lock().waiters.any()).then(FedKeys::default);
         while let Some(request) = requests.next() {
             if request.sender.is_closed() {
                 continue;
             }
-            let progress = progress();
+            let (progress, mark) = (progress(), trial.mark());
             let mut usage = Usage::default();
             let (reply, published) =
                 self.host.run_metered(&request.call, trial, self.core.space_low(), &progress, &mut usage);
             if matches!(reply, Err((End::Killed, _))) {
                 // The following scripts share this `Progress` and were not the target.
                 progress.killed.store(false, Ordering::Relaxed);
+            }
+            if fed.as_mut().is_some_and(|fed| !fed.admit(&self.core, trial.writes_since(mark))) {
+                trial.undo(mark);
+                left = std::iter::once(request).chain(requests).collect();
+                break;
             }
             messages.extend(published);
             match reply {

@@ -109,6 +109,7 @@ pub async fn start_above(
         group: group.clone(),
         submissions,
         held: Held::default(),
+        arranger: Default::default(),
         // Nonces of an earlier life of this process must not match: the upper half is drawn.
         next_nonce: options.env.rng.u64() << 32,
         limits: options.limits,
@@ -131,7 +132,6 @@ pub async fn start_above(
     spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
     let records = crate::record_expiry::expire_records(core.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
-    spawn.spawn("shard-woken", Box::pin(background::serve_woken(core.clone(), writes.downgrade())));
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));

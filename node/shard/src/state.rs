@@ -48,7 +48,7 @@ pub(crate) struct Core {
     pub(crate) garbage: GarbageQueue,
     /// Rung when a client parks that may have to be ended before anybody else.
     pub(crate) earlier_deadline: Notify,
-    /// Rung when parked takers may now be served, for the task that proposes them again.
+    /// Rung when parked takers may now be served, for the batcher, which proposes them again.
     pub(crate) woken: Notify,
     /// Set once the node has started.
     pub(crate) services: OnceLock<Services>,
@@ -161,7 +161,6 @@ impl Core {
         self.garbage.send(machine.discard());
         *self.garbage.0.lock() = None;
         self.proposal_ended();
-        self.woken.notify_one();
     }
 
     /// Leader, ready, a quorum answers, and there is a clock to stamp by: new writes may be proposed.
@@ -226,11 +225,15 @@ impl Core {
         }
     }
 
-    /// Serves parked plain readers at once; takers are proposed again by the shard's own task.
+    /// Serves parked plain readers at once; takers are proposed again by the batcher.
     pub(crate) fn wake(&self, keys: &BTreeSet<AwaitedKey>) {
-        let mut state = self.lock();
+        self.wake_locked(&mut self.lock(), keys);
+    }
+
+    /// As [`Core::wake`], for a caller that holds the lock.
+    pub(crate) fn wake_locked(&self, state: &mut State, keys: &BTreeSet<AwaitedKey>) {
         let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
-        let State { machine, waiters } = &mut *state;
+        let State { machine, waiters } = state;
         if waiters.wake(machine, now_ms, keys) {
             self.woken.notify_one();
         }

@@ -3,14 +3,15 @@
 //! A waiter's ticket is its place in the queue and stays its own for the whole wait: whoever is woken and
 //! loses the race returns to the same place with the same deadline.
 
+mod serve;
+
 use crate::request::{AnswerSender, Submission};
 use crate::types::{Answer, Park, Unblock};
 use bytes::Bytes;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use weir_command::cost::weight;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
-use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Ready, Refusal, Reply, ReplyLimit, Slot};
+use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Refusal, Reply, Slot};
 
 /// One blocked command.
 pub(crate) struct Waiter {
@@ -63,39 +64,22 @@ impl WaiterKind {
             WaiterKind::Plain { .. } => Vec::new(),
         }
     }
+    fn awaits(&self) -> Option<Awaited> {
+        if let WaiterKind::Taker(command) = self { command.awaits() } else { None }
+    }
+
     fn on_follower(&self) -> bool {
         matches!(self, WaiterKind::Plain { follower: true, .. })
     }
 }
 
-/// So many of those who wait on a key are looked at when an entry is about to be added; others are woken when it was.
-const RIDERS_LOOKED_AT: usize = 16;
-/// A larger command does not ride along, since a log entry has a bound.
-const RIDER_BYTES_MAX: usize = 4096;
-
-/// What a key has for those who wait for the same, and that nobody woken has been counted for yet.
-type Supply = BTreeMap<Awaited, Ready>;
-
-/// Smaller replies are built for each reader.
-const SHARED_BYTES_MIN: usize = 64 << 10;
-
-/// The reply for a blocked XREAD; `None` if it keeps waiting, as it does when its key was deleted or overwritten.
-fn new_entries(machine: &Machine, now_ms: u64, query: &Query, limit: ReplyLimit) -> Option<Reply> {
-    let read = |limit| match machine.query_within(now_ms, query, limit) {
-        weir_stream::Answer::Reply(reply) if reply.is_too_large() => Some(reply),
-        weir_stream::Answer::Reply(Reply::NilArray | Reply::Error(_)) | weir_stream::Answer::Due(_) => None,
-        weir_stream::Answer::Reply(reply) => Some(reply),
-    };
-    match read(crate::memory::INLINE_REPLY)? {
-        reply if reply.is_too_large() => weir_env::in_place(|| read(limit)),
-        reply => Some(reply),
-    }
-}
+/// The tickets of the clients that are blocked on one key, by what they wait for. XREAD is under `None`.
+type Queue = BTreeMap<Option<Awaited>, BTreeSet<u64>>;
 
 /// All parked clients of one shard on this node.
 pub(crate) struct Waiters {
     by_ticket: BTreeMap<u64, Waiter>,
-    by_key: BTreeMap<AwaitedKey, BTreeSet<u64>>,
+    by_key: BTreeMap<AwaitedKey, Queue>,
     deadlines: BTreeSet<(Instant, u64)>,
     by_client: BTreeMap<u64, u64>,
     /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
@@ -145,7 +129,12 @@ impl Waiters {
             return end(waiter, Reply::NilArray);
         }
         for key in waiter.kind.keys() {
-            self.by_key.entry(key).or_default().insert(waiter.ticket);
+            self.by_key
+                .entry(key)
+                .or_default()
+                .entry(waiter.kind.awaits())
+                .or_default()
+                .insert(waiter.ticket);
         }
         if let Some(at) = waiter.park.deadline {
             self.deadlines.insert((at, waiter.ticket));
@@ -161,7 +150,12 @@ impl Waiters {
         let waiter = self.by_ticket.remove(&ticket)?;
         for key in waiter.kind.keys() {
             if let Some(queue) = self.by_key.get_mut(&key) {
-                queue.remove(&ticket);
+                if let Entry::Occupied(mut tickets) = queue.entry(waiter.kind.awaits()) {
+                    tickets.get_mut().remove(&ticket);
+                    if tickets.get().is_empty() {
+                        tickets.remove();
+                    }
+                }
                 if queue.is_empty() {
                     self.by_key.remove(&key);
                 }
@@ -282,22 +276,6 @@ impl Waiters {
         }
     }
 
-    /// Looks again on behalf of everybody who waits on `keys`. Plain readers are answered here; takers that can be
-    /// served move to the ready list (true: there are some). One wake takes as many of them as there are entries for
-    /// their group, or elements, so that a burst is delivered in one commit round.
-    pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<AwaitedKey>) -> bool {
-        for key in keys {
-            let Some(queue) = self.by_key.get(key) else { continue };
-            let tickets: Vec<u64> = queue.iter().copied().collect();
-            let mut supply: Supply = BTreeMap::new();
-            let (machine, mut shared) = (machine.in_database(key.0), Vec::new());
-            for ticket in tickets {
-                self.wake_one(&machine, now_ms, &key.1, ticket, &mut supply, &mut shared);
-            }
-        }
-        !self.ready.is_empty()
-    }
-
     /// Keys on which pending entries have become old enough for readers that wait for that, and how long it takes
     /// until there are more, in ms.
     pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<AwaitedKey>, Option<u64>) {
@@ -314,96 +292,9 @@ impl Waiters {
         (due, next)
     }
 
-    /// `shared` holds the large replies built so far, so that readers with the same query share one copy.
-    fn wake_one(
-        &mut self,
-        machine: &Machine,
-        now_ms: u64,
-        key: &Key,
-        ticket: u64,
-        supply: &mut Supply,
-        shared: &mut Vec<(Query, Reply)>,
-    ) {
-        let Some(waiter) = self.by_ticket.get(&ticket) else { return };
-        match &waiter.kind {
-            WaiterKind::Plain { query, .. } => {
-                let known = shared.iter().find(|(known, _)| known == query).map(|(_, reply)| reply.clone());
-                let reply = known.or_else(|| {
-                    let mut reply = new_entries(machine, now_ms, query, waiter.sender.reply_limit())?;
-                    if reply.size().payload_bytes >= SHARED_BYTES_MIN || reply.is_too_large() {
-                        reply.share();
-                        shared.push((query.clone(), reply.clone()));
-                    }
-                    Some(reply)
-                });
-                if let Some(reply) = reply
-                    && let Some(waiter) = self.remove(ticket)
-                {
-                    end(waiter, reply);
-                }
-            }
-            WaiterKind::Taker(command) => {
-                let Some(awaited) = command.awaits() else { return };
-                let look = || machine.ready(now_ms, key, &awaited);
-                let ready = supply.entry(awaited.clone()).or_insert_with(look);
-                match ready {
-                    Ready::Nothing | Ready::For(0) => {}
-                    Ready::For(left) => {
-                        // Whoever has gone takes nothing.
-                        if self.make_ready(ticket) {
-                            *left -= 1;
-                        }
-                    }
-                    Ready::Gone(reply) => {
-                        let reply = reply.clone();
-                        if let Some(waiter) = self.remove(ticket) {
-                            end(waiter, reply);
-                        }
-                    }
-                }
-            }
-        }
-    }
-
-    fn make_ready(&mut self, ticket: u64) -> bool {
-        let Some(waiter) = self.remove(ticket) else { return false };
-        let WaiterKind::Taker(command) = waiter.kind else { return false };
-        if waiter.sender.is_closed() && !planted(Bug::ServeTheGone) {
-            return false;
-        }
-        #[cfg(debug_assertions)]
-        let command = with_noack_forgotten(command);
-        let park = waiter.park;
-        #[cfg(debug_assertions)]
-        let park = with_its_time_again(park);
-        self.ready.push(Submission {
-            command: command.woken(),
-            park: Some(park),
-            ticket,
-            woken: true,
-            sender: Some(waiter.sender),
-            charge: None,
-            since: Instant::now(),
-        });
-        true
-    }
-
-    /// Readers that an entry which is about to be added to `key` will serve: of each group the one that waits longest. They go into
-    /// the log right behind it, with whoever is woken already.
-    pub(crate) fn take_for(&mut self, key: &AwaitedKey) -> Vec<Submission> {
-        let Some(queue) = self.by_key.get(key) else { return Vec::new() };
-        let mut groups = BTreeSet::new();
-        let mut is_next = |ticket: &u64| match self.by_ticket.get(ticket).map(|waiter| &waiter.kind) {
-            Some(WaiterKind::Taker(command)) if weight(command) <= RIDER_BYTES_MAX => {
-                command.group_read().is_some_and(|(read, _)| groups.insert(read.group.clone()))
-            }
-            _ => false,
-        };
-        let next: Vec<u64> = queue.iter().take(RIDERS_LOOKED_AT).copied().filter(|at| is_next(at)).collect();
-        for ticket in next {
-            self.make_ready(ticket);
-        }
-        self.take_ready()
+    /// Whether any client is blocked, or was woken and has not been proposed again.
+    pub(crate) fn any(&self) -> bool {
+        !self.by_ticket.is_empty() || !self.ready.is_empty()
     }
 
     /// Takes the woken, in the order in which they came.
@@ -415,24 +306,6 @@ impl Waiters {
 
 fn end(waiter: Waiter, reply: Reply) {
     waiter.sender.send(Answer::Reply { reply, index: 0 });
-}
-
-/// What a parked reader asked for, as it is proposed again.
-#[cfg(debug_assertions)]
-fn with_noack_forgotten(mut command: Command) -> Command {
-    if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut command {
-        read.noack &= !planted(Bug::ForgetNoack);
-    }
-    command
-}
-
-/// How a parked reader waits on when it was woken for nothing: as if it had just come.
-#[cfg(debug_assertions)]
-fn with_its_time_again(mut park: Park) -> Park {
-    if planted(Bug::DeadlineStartsAgain) {
-        park.deadline = park.deadline.map(|at| at + std::time::Duration::from_millis(400));
-    }
-    park
 }
 
 #[cfg(test)]
@@ -469,7 +342,7 @@ mod tests {
         drop(gone);
         let mut taken = || {
             waiters
-                .take_for(&(Database::ZERO, "k".into()))
+                .take_for(&(Database::ZERO, "k".into()), weir_stream::Added::Entries, 1)
                 .iter()
                 .map(|rider| rider.ticket)
                 .collect::<Vec<_>>()

@@ -5,7 +5,7 @@ use crate::keys::Keys;
 use crate::list::List;
 use crate::machine::Machine;
 use crate::sorted_set::SortedSet;
-use crate::{Command, Key, ListEdit, Refusal, Reply};
+use crate::{Added, Command, Key, ListEdit, Refusal, Reply, SortedSetEdit};
 use bytes::Bytes;
 
 /// What a command waits for at its keys.
@@ -22,6 +22,19 @@ pub enum Awaited {
     Elements(u64),
     /// A member of a sorted set.
     Member,
+}
+
+impl Awaited {
+    /// Whether additions of this kind can end the wait.
+    pub fn is_served_by(&self, kind: Added) -> bool {
+        match self {
+            Awaited::Entries { claim_min_idle_ms, .. } => {
+                kind == Added::Entries || kind == Added::Released && claim_min_idle_ms.is_some()
+            }
+            Awaited::Elements(_) => kind == Added::Elements,
+            Awaited::Member => kind == Added::Members,
+        }
+    }
 }
 
 /// What a parked command would find.
@@ -53,6 +66,25 @@ impl Command {
                 let group = read.group.clone();
                 Awaited::Entries { group, claim_min_idle_ms }
             }),
+        }
+    }
+
+    /// The most entries, elements or members that a blocking command takes from one key.
+    pub fn demand(&self) -> u64 {
+        let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+        match self.inner() {
+            Command::Xreadgroup(read) => at_most(read.count),
+            Command::XreadgroupWithin { read, limits, .. } => {
+                at_most(read.count).min(at_most(limits.max_count))
+            }
+            Command::EditList {
+                edit: ListEdit::PopAny { count: Some(count), .. } | ListEdit::MoveMany { count, .. },
+                ..
+            }
+            | Command::EditSortedSet { edit: SortedSetEdit::PopFirst { count: Some(count), .. }, .. } => {
+                *count
+            }
+            _ => 1,
         }
     }
 

@@ -122,6 +122,12 @@ impl Trial {
         self.tried.writes.len()
     }
 
+    /// The writes since [`Trial::mark`].
+    pub fn writes_since(&self, mark: usize) -> impl Iterator<Item = &Command> {
+        let writes = self.tried.writes.iter().skip(mark);
+        writes.filter_map(|op| if let Op::Command(command) = op { Some(command) } else { None })
+    }
+
     /// Takes back what was tried since. What was seen stays seen.
     pub fn undo(&mut self, mark: usize) {
         self.machine = self.before.clone();

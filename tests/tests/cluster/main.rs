@@ -2,6 +2,7 @@
 
 mod backup;
 mod bits;
+mod blocking;
 mod claims;
 mod client_basics;
 mod client_examples;

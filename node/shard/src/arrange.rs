@@ -1,0 +1,224 @@
+//! Orders a batch so that a blocked client is served before a later command can take what it waits for.
+//!
+//! Replicas do not know about blocked clients, so a blocked pop or XREADGROUP has to be in the log at the right place.
+//! Usually it *rides*: it is placed directly after the command that feeds its key. If that is not enough, the key is
+//! marked until the entry is applied, and a conflicting command ends the batch. See ADR 0034.
+
+use crate::holds::Held;
+use crate::request::Submission;
+use crate::state::{Core, State};
+use crate::waiters::{AwaitedKey, Waiters, awaited};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use weir_command::cost::weight;
+use weir_env::planted::{Bug, planted};
+use weir_raft::Nonce;
+use weir_stream::{Added, Command, Impact};
+
+/// Why the clients that are blocked on a key need attention until an entry is applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Mark {
+    /// A rider may find nothing and block again.
+    Doubtful,
+    /// Something was added that a client may be woken for. Commands that could remove it must wait.
+    Unserved,
+    /// Which clients can be served is unknown. All commands that change the key must wait.
+    Unknown,
+}
+
+/// What one command does to a key.
+#[derive(Default)]
+struct Feed {
+    adds: Option<(Added, u64)>,
+    doubtful: bool,
+    replaces: bool,
+}
+
+/// The marks of the entries in flight.
+#[derive(Default)]
+pub(crate) struct Arranger {
+    /// With the last entry that marked each key. `None` stands for all keys.
+    marks: BTreeMap<Option<AwaitedKey>, (Mark, Nonce)>,
+}
+
+/// The entry that is being filled.
+pub(crate) struct Entry<'a> {
+    pub(crate) nonce: Nonce,
+    /// No submission is added once the entry is this large.
+    pub(crate) bytes_max: usize,
+    pub(crate) held: &'a mut Held,
+}
+
+impl Arranger {
+    /// Returns the submissions of the next entry. Those that stay in `gathered` must wait for all entries in flight.
+    pub(crate) fn arrange(
+        &mut self,
+        core: &Core,
+        gathered: &mut Vec<Submission>,
+        entry: Entry<'_>,
+    ) -> Vec<Submission> {
+        let mut locked = core.lock();
+        self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));
+        if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
+            drop(locked);
+            return gathered.drain(..).filter(|one| !is_abandoned(one)).collect();
+        }
+        let State { machine, waiters } = &mut *locked;
+        let mut next: VecDeque<_> = gathered.drain(..).collect();
+        let (mut arranged, mut bytes) = (Vec::with_capacity(next.len()), 0);
+        // Riders that did not fit into the previous entry come first.
+        let carried = next.iter().take_while(|one| one.woken).count();
+        let mut riders: VecDeque<_> = next.drain(..carried).collect();
+        loop {
+            let woken = waiters.take_ready().into_iter();
+            let (held, free): (Vec<_>, Vec<_>) = woken.partition(|one| core.holds.stops(&one.command));
+            entry.held.waiting.splice(..0, held);
+            riders.extend(free);
+            if bytes > entry.bytes_max || riders.is_empty() && next.front().is_some_and(|one| self.stops(one))
+            {
+                break;
+            }
+            let Some(one) = riders.pop_front().or_else(|| next.pop_front()) else { break };
+            if is_abandoned(&one) {
+                if one.woken {
+                    // The next client may have what this one was woken for.
+                    let now_ms = machine.last_stamp_ms();
+                    waiters.wake(machine, now_ms, &awaited(&one.command).collect());
+                    awaited(&one.command).for_each(|key| self.mark(Some(key), Mark::Unserved, entry.nonce));
+                }
+                continue;
+            }
+            if waiters.len() > 0 || !self.marks.is_empty() {
+                riders.extend(self.take_riders(waiters, &one.command, entry.nonce));
+            }
+            bytes += weight(&one.command);
+            arranged.push(one);
+        }
+        gathered.extend(riders.into_iter().chain(next));
+        arranged
+    }
+
+    /// Whether `submission` must wait until the entries in flight are applied.
+    fn stops(&self, submission: &Submission) -> bool {
+        if self.marks.is_empty() || submission.woken {
+            return false;
+        }
+        let mark_of = |key| self.marks.get(&key).map(|(mark, _)| *mark);
+        let mut stops = false;
+        submission.command.visit_impacts(&mut |key, impact| {
+            let mark = match key {
+                Some((database, key)) => mark_of(Some((database, key.clone()))).max(mark_of(None)),
+                None => self.marks.values().map(|(mark, _)| *mark).max(),
+            };
+            // Busy workers send blocking commands all the time, and would end every batch.
+            let removes = !matches!(impact, Impact::Adds { .. }) && submission.park.is_none();
+            stops |= mark == Some(Mark::Unknown) || mark == Some(Mark::Unserved) && removes;
+        });
+        stops
+    }
+
+    /// Takes the blocked clients that `command` feeds, longest waiting first, and marks the keys where that may not be all.
+    fn take_riders(&mut self, waiters: &mut Waiters, command: &Command, nonce: Nonce) -> Vec<Submission> {
+        let feeds = self.feeds(waiters, command, nonce);
+        let (mut riders, feeds_several) = (Vec::new(), feeds.len() > 1);
+        for (key, feed) in feeds {
+            let marked = self.marks.contains_key(&Some(key.clone()));
+            if feed.replaces || feed.adds.is_some() && waiters.awaits_exact_count(&key) {
+                self.mark(Some(key), Mark::Unknown, nonce);
+                continue;
+            }
+            let Some((kind, count)) = feed.adds else { continue };
+            // An earlier rider that finds nothing is first in line. For streams, a round less matters more.
+            let taken = match marked && kind != Added::Entries {
+                true => Vec::new(),
+                false => waiters.take_for(&key, kind, count),
+            };
+            for rider in &taken {
+                // It may take from another key than the one that it was counted for.
+                let may_stray = feeds_several && awaited(&rider.command).count() > 1;
+                if may_stray || feed.doubtful {
+                    let mark = if may_stray { Mark::Unserved } else { Mark::Doubtful };
+                    awaited(&rider.command).for_each(|key| self.mark(Some(key), mark, nonce));
+                }
+            }
+            if marked {
+                self.mark(Some(key), Mark::Unserved, nonce);
+            }
+            riders.extend(taken);
+        }
+        riders.sort_by_key(|rider| rider.ticket);
+        riders
+    }
+
+    /// The sum of the command's impacts on each key that it feeds and on which clients are blocked or riding.
+    fn feeds(&mut self, waiters: &Waiters, command: &Command, nonce: Nonce) -> BTreeMap<AwaitedKey, Feed> {
+        let mut feeds = BTreeMap::<AwaitedKey, Feed>::new();
+        command.visit_impacts(&mut |key, impact| {
+            let Some((database, key)) = key else {
+                feeds.values_mut().for_each(|feed| feed.doubtful = true);
+                if impact == Impact::Replaces {
+                    self.mark(None, Mark::Unknown, nonce);
+                }
+                return;
+            };
+            if impact == Impact::Takes && feeds.is_empty() {
+                return;
+            }
+            let key = (database, key.clone());
+            if impact == Impact::Takes {
+                feeds.entry(key).and_modify(|feed| feed.doubtful = true);
+            } else if waiters.has_takers(&key) || self.marks.contains_key(&Some(key.clone())) {
+                let feed = feeds.entry(key).or_default();
+                match (impact, feed.adds.unwrap_or((Added::Entries, 0))) {
+                    (Impact::Adds { kind, count, certain }, (known, sum)) if sum == 0 || known == kind => {
+                        feed.adds = Some((kind, sum.saturating_add(count)));
+                        feed.doubtful |= !certain;
+                    }
+                    _ => feed.replaces = true,
+                }
+            }
+        });
+        feeds
+    }
+
+    fn mark(&mut self, key: Option<AwaitedKey>, mark: Mark, nonce: Nonce) {
+        let known = self.marks.entry(key).or_insert((mark, nonce));
+        *known = (known.0.max(mark), nonce);
+    }
+}
+
+/// Whether it would deliver something to a client that has disconnected, where it would be lost or stay pending.
+fn is_abandoned(submission: &Submission) -> bool {
+    (submission.park.is_some() || submission.command.group_read().is_some())
+        && submission.sender.as_ref().is_none_or(|sender| sender.is_closed())
+        && !planted(Bug::ServeTheGone)
+}
+
+/// The keys that the earlier scripts of a group have fed.
+///
+/// A group of scripts is one command in the log, so no blocked client can be served within it.
+#[derive(Default)]
+pub(crate) struct FedKeys(BTreeSet<AwaitedKey>);
+
+impl FedKeys {
+    /// Records the writes of the next script. Returns `false` if it has to run in a later group, because it may remove
+    /// what an earlier script added for a blocked client.
+    pub(crate) fn admit<'a>(&mut self, core: &Core, writes: impl Iterator<Item = &'a Command>) -> bool {
+        let (mut fed, mut at_risk) = (Vec::new(), Vec::new());
+        for command in writes {
+            command.visit_impacts(&mut |key, impact| {
+                let key = key.map(|(database, key)| (database, key.clone()));
+                match &key {
+                    _ if matches!(impact, Impact::Adds { .. }) => {}
+                    Some(key) => at_risk.extend(self.0.get(key).cloned()),
+                    None => at_risk.extend(self.0.iter().cloned()),
+                }
+                fed.extend(key.filter(|_| impact != Impact::Takes));
+            });
+        }
+        self.0.extend(fed);
+        at_risk.is_empty() || {
+            let state = core.lock();
+            at_risk.into_iter().all(|key| state.waiters.if_awaited(key).is_none())
+        }
+    }
+}

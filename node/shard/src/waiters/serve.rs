@@ -1,0 +1,176 @@
+//! Decides which blocked clients a change to a key serves.
+
+use super::{AwaitedKey, WaiterKind, Waiters, end};
+use crate::request::Submission;
+use std::collections::BTreeSet;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::Instant;
+use weir_stream::{Added, Awaited, Command, Machine, Query, Ready, Reply, ReplyLimit};
+
+/// Smaller replies are built for each reader.
+const SHARED_BYTES_MIN: usize = 64 << 10;
+
+/// The reply for a blocked XREAD; `None` if it keeps waiting, as it does when its key was deleted or overwritten.
+fn new_entries(machine: &Machine, now_ms: u64, query: &Query, limit: ReplyLimit) -> Option<Reply> {
+    let read = |limit| match machine.query_within(now_ms, query, limit) {
+        weir_stream::Answer::Reply(reply) if reply.is_too_large() => Some(reply),
+        weir_stream::Answer::Reply(Reply::NilArray | Reply::Error(_)) | weir_stream::Answer::Due(_) => None,
+        weir_stream::Answer::Reply(reply) => Some(reply),
+    };
+    match read(crate::memory::INLINE_REPLY)? {
+        reply if reply.is_too_large() => weir_env::in_place(|| read(limit)),
+        reply => Some(reply),
+    }
+}
+
+impl Waiters {
+    /// Whether a pop or an XREADGROUP is blocked on `key`.
+    pub(crate) fn has_takers(&self, key: &AwaitedKey) -> bool {
+        self.by_key.get(key).is_some_and(|queue| queue.keys().any(Option::is_some))
+    }
+
+    /// Whether a client waits until the list at `key` has several elements, so that the list may not be empty.
+    pub(crate) fn awaits_exact_count(&self, key: &AwaitedKey) -> bool {
+        let is_exact = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Elements(2..)));
+        self.by_key.get(key).is_some_and(|queue| queue.keys().any(is_exact))
+    }
+
+    /// Replies to each XREAD on `key` that has entries now. Called after every command that changes the key.
+    pub(crate) fn serve_readers(&mut self, machine: &Machine, now_ms: u64, key: &AwaitedKey) {
+        // The large replies built so far, so that readers with the same query share one copy.
+        let mut shared: Vec<(Query, Reply)> = Vec::new();
+        for ticket in self.tickets(key, &None).collect::<Vec<_>>() {
+            let Some(waiter) = self.by_ticket.get(&ticket) else { continue };
+            let WaiterKind::Plain { query, .. } = &waiter.kind else { continue };
+            let known = shared.iter().find(|(known, _)| known == query).map(|(_, reply)| reply.clone());
+            let reply = known.or_else(|| {
+                let mut reply = new_entries(machine, now_ms, query, waiter.sender.reply_limit())?;
+                if reply.size().payload_bytes >= SHARED_BYTES_MIN || reply.is_too_large() {
+                    reply.share();
+                    shared.push((query.clone(), reply.clone()));
+                }
+                Some(reply)
+            });
+            if let Some(reply) = reply
+                && let Some(waiter) = self.remove(ticket)
+            {
+                end(waiter, reply);
+            }
+        }
+    }
+
+    /// Replies with an error to each XREADGROUP on `key` whose stream or group is gone, before it can be created again.
+    pub(crate) fn fail_orphans(&mut self, machine: &Machine, now_ms: u64, key: &AwaitedKey) {
+        for awaited in self.awaited_at(key) {
+            if matches!(awaited, Awaited::Entries { .. })
+                && let Ready::Gone(reply) = machine.in_database(key.0).ready(now_ms, &key.1, &awaited)
+            {
+                self.end_each(key, awaited, &reply);
+            }
+        }
+    }
+
+    /// Serves or wakes the clients that are blocked on `keys`, and returns whether any woken client waits to be proposed.
+    /// As many are woken as there are entries or elements, so that a burst is delivered in one log entry.
+    pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<AwaitedKey>) -> bool {
+        for key in keys {
+            self.serve_readers(machine, now_ms, key);
+            for awaited in self.awaited_at(key) {
+                match machine.in_database(key.0).ready(now_ms, &key.1, &awaited) {
+                    Ready::Nothing => {}
+                    Ready::For(count) => {
+                        let woken = self.take_first(key, awaited, count, |_| 1);
+                        self.ready.extend(woken);
+                    }
+                    Ready::Gone(reply) => self.end_each(key, awaited, &reply),
+                }
+            }
+        }
+        !self.ready.is_empty()
+    }
+
+    /// Takes the clients that `count` additions to `key` will serve. Each group has its own share of a stream.
+    pub(crate) fn take_for(&mut self, key: &AwaitedKey, kind: Added, count: u64) -> Vec<Submission> {
+        let served = self.awaited_at(key).into_iter().filter(|awaited| awaited.is_served_by(kind));
+        served.flat_map(|awaited| self.take_first(key, awaited, count, Command::demand)).collect()
+    }
+
+    /// Takes the longest-waiting clients until their total `demand` reaches `supply`.
+    fn take_first(
+        &mut self,
+        key: &AwaitedKey,
+        awaited: Awaited,
+        mut supply: u64,
+        demand: fn(&Command) -> u64,
+    ) -> Vec<Submission> {
+        let (awaited, mut taken) = (Some(awaited), Vec::new());
+        while supply > 0 {
+            let Some(ticket) = self.tickets(key, &awaited).next() else { break };
+            if let Some(submission) = self.resubmit(ticket) {
+                supply = supply.saturating_sub(demand(&submission.command));
+                taken.push(submission);
+            }
+        }
+        taken
+    }
+
+    fn end_each(&mut self, key: &AwaitedKey, awaited: Awaited, reply: &Reply) {
+        let tickets: Vec<u64> = self.tickets(key, &Some(awaited)).collect();
+        tickets
+            .into_iter()
+            .filter_map(|ticket| self.remove(ticket))
+            .for_each(|waiter| end(waiter, reply.clone()));
+    }
+
+    fn awaited_at(&self, key: &AwaitedKey) -> Vec<Awaited> {
+        self.by_key.get(key).into_iter().flat_map(|queue| queue.keys().flatten().cloned()).collect()
+    }
+
+    fn tickets(&self, key: &AwaitedKey, awaited: &Option<Awaited>) -> impl Iterator<Item = u64> {
+        self.by_key.get(key).and_then(|queue| queue.get(awaited)).into_iter().flatten().copied()
+    }
+
+    /// Unblocks a client so that its command is proposed again. `None` if it has disconnected.
+    fn resubmit(&mut self, ticket: u64) -> Option<Submission> {
+        let waiter = self.remove(ticket)?;
+        let WaiterKind::Taker(command) = waiter.kind else { return None };
+        if waiter.sender.is_closed() && !planted(Bug::ServeTheGone) {
+            return None;
+        }
+        #[cfg(debug_assertions)]
+        let command = with_noack_forgotten(command);
+        let park = waiter.park;
+        #[cfg(debug_assertions)]
+        let park = with_its_time_again(park);
+        if planted(Bug::PopTwice) {
+            self.ready.push(Submission::internal(command.clone(), tokio::sync::oneshot::channel().0));
+        }
+        Some(Submission {
+            command: command.woken(),
+            park: Some(park),
+            ticket,
+            woken: true,
+            sender: Some(waiter.sender),
+            charge: None,
+            since: Instant::now(),
+        })
+    }
+}
+
+/// What a parked reader asked for, as it is proposed again.
+#[cfg(debug_assertions)]
+fn with_noack_forgotten(mut command: Command) -> Command {
+    if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut command {
+        read.noack &= !planted(Bug::ForgetNoack);
+    }
+    command
+}
+
+/// How a parked reader waits on when it was woken for nothing: as if it had just come.
+#[cfg(debug_assertions)]
+fn with_its_time_again(mut park: crate::Park) -> crate::Park {
+    if planted(Bug::DeadlineStartsAgain) {
+        park.deadline = park.deadline.map(|at| at + std::time::Duration::from_millis(400));
+    }
+    park
+}
