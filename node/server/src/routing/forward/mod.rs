@@ -322,10 +322,18 @@ impl Forwarder {
     }
 
     async fn at_home(&self, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
-        match self.router.shards.get(shard) {
+        let mut all = match self.router.shards.get(shard) {
             Some(shard) => self.here(&shard, work).await,
             None => work.iter().map(|_| Tried::NotReached).collect(),
+        };
+        if !self.router.topology.map().level().has(Feature::OneServer) {
+            for tried in &mut all {
+                if let Tried::Answered(Answer::Reply { reply, .. }) = tried {
+                    wire::replace_lines(reply);
+                }
+            }
         }
+        all
     }
 }
 

@@ -274,6 +274,8 @@ pub(crate) enum Value {
     Bool(bool),
     BigNumber(Bytes),
     Verbatim(Bytes, Bytes),
+    /// The status reply of a script. Needs format level 4.
+    Line(Bytes),
 }
 
 impl Told {
@@ -337,7 +339,7 @@ impl From<Reply> for Value {
             Reply::Array(items) => Value::Array(all(items)),
             // No shard answers these: they are a connection's own.
             Reply::Push(items) | Reply::Many(items) => Value::Array(all(items)),
-            Reply::Line(text) => Value::Bulk(text),
+            Reply::Line(text) => Value::Line(text),
             Reply::Set(items) => Value::Set(all(items)),
             Reply::Double(number) => Value::Double(number),
             Reply::DoubleText(number) => Value::DoubleText(number),
@@ -366,6 +368,7 @@ impl From<Value> for Reply {
             Value::Simple(text) => Reply::Simple(kept(text)),
             Value::Int(n) => Reply::Int(n),
             Value::Bulk(bytes) => Reply::Bulk(bytes),
+            Value::Line(text) => Reply::Line(text),
             Value::Id(id) => Reply::Id(id),
             Value::NilBulk => Reply::NilBulk,
             Value::NilArray => Reply::NilArray,
@@ -386,6 +389,19 @@ impl From<Value> for Reply {
             Value::NotOwned(slot) => Reply::Error(Refusal::NotOwned(Slot(slot))),
             Value::Error(text) => Reply::Error(Refusal::Text(text)),
         }
+    }
+}
+
+/// Replaces the status replies of scripts with the nearest form that nodes below format level 4 can read.
+pub(super) fn replace_lines(reply: &mut Reply) {
+    match reply {
+        Reply::Line(text) if text == "OK" => *reply = Reply::Ok,
+        Reply::Line(text) => *reply = Reply::Bulk(std::mem::take(text)),
+        Reply::Array(items) | Reply::Set(items) => items.iter_mut().for_each(replace_lines),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            pairs.iter_mut().flat_map(|(left, right)| [left, right]).for_each(replace_lines);
+        }
+        _ => {}
     }
 }
 
@@ -434,6 +450,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn older_nodes_get_no_status_lines() {
+        let nested = |first, second| Reply::Array(vec![Reply::Map(vec![(first, Reply::Set(vec![second]))])]);
+        let mut reply = nested(Reply::Line("OK".into()), Reply::Line("fine".into()));
+        replace_lines(&mut reply);
+        assert_eq!(reply, nested(Reply::Ok, Reply::Bulk("fine".into())));
+    }
+
+    #[test]
     fn every_kind_of_answer_reads_back() {
         let mut entries = Entries::new();
         entries.push(EntryId::new(1, 2), [&b"f"[..], b"v"].into_iter());
@@ -441,6 +465,7 @@ mod tests {
         let replies = vec![
             Reply::Ok,
             Reply::Simple("QUEUED"),
+            Reply::Line("PONG".into()),
             Reply::Int(-3),
             Reply::Bulk(Bytes::from_static(b"\0x")),
             Reply::Id(EntryId::new(5, 6)),
