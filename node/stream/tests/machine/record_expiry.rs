@@ -77,3 +77,14 @@ fn a_script_that_found_a_record_runs_again_if_the_record_was_freed() {
     assert_eq!(shard.run(script), "nil-array");
     assert_eq!(shard.ask(xlen("a")), "6");
 }
+
+#[test]
+fn records_are_freed_in_every_database() {
+    let mut shard = shard();
+    shard.run(once("a", "0", "i").in_database(Database::new(3).expect("a database")));
+    shard.wait_ms(3000);
+    assert_eq!(expire(&mut shard, 100), "10");
+    assert_eq!(shard.machine.next_record_expiry_ms(), Some(shard.now_ms + 97_000));
+    shard.wait_ms(97_000);
+    assert_eq!(expire(&mut shard, 100), "1");
+}
