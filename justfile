@@ -134,6 +134,10 @@ differential-night: build
     python3 tests/compat/differential --bad-input --weir {{target}}/weir $(ops/references | grep -v valkey | sed 's/^/--reference /')
     python3 tests/compat/differential --scripts --weir {{target}}/weir --reference $(ops/references | head -1)
 
+# Compare replies in database 1, with untagged keys and through a node that does not lead it, with a standalone Redis 8.10
+differential-database commands="1000000" *args: build
+    python3 tests/compat/differential --database --weir {{target}}/weir --commands {{commands}} --reference $(ops/references | head -1) {{args}}
+
 # Inject faults into three processes and check the clients' history
 process-test seconds="60" *args: build
     {{target}}/process-test --seconds {{seconds}} {{args}}

@@ -7,6 +7,9 @@ A session of 2,000 commands starts with no keys; sessions alternate between RESP
 ends the run with the commands before it that touched the same keys, and the line that runs the session again. What may
 differ is named in `compare.py` and told in docs/compatibility.md. Every fifth session also draws large collections
 (`sizes.py`) and calls of Lua's standard library (`lua_library.py`); these do not count towards --commands.
+
+With --database the commands run in database 1 of a three-shard cluster, with untagged keys, through the plain port of a node
+that does not lead it. The other server is then standalone (`database.py`).
 """
 import argparse
 import os
@@ -21,6 +24,7 @@ import sys
 import tempfile
 import time
 
+import database
 import lua_library
 import scripts
 import sizes
@@ -38,7 +42,7 @@ LARGE_EVERY = 5
 def free_port(near):
     for _ in range(200):
         port = random.Random(time.time_ns()).randrange(near, near + 1500)
-        ports = [port + n + offset for n in range(3) for offset in (0, 10000, 20000)]
+        ports = [port + n + offset for n in range(-1, 3) for offset in (0, 10000, 20000)]
         if all(port < 65536 and is_free(port) for port in ports):
             return port
     sys.exit("differential: no free ports")
@@ -105,16 +109,37 @@ def start_weir(path, directory):
     return server, server.connect(ready)
 
 
-def start_reference(path, directory):
+def start_weir_with_database(path, directory):
+    directory.mkdir()
+    port = free_port(7300)
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("WEIR_")} | {"WEIR_DURABILITY": "os"}
+    server = Server([path, "dev", "--port", str(port), "--dir", str(directory / "data"), directory], port, environment)
+
+    def ready(connection):
+        # Once each node leads a shard, the leaders stay where they are.
+        kind, ranges = connection.call("CLUSTER", "SLOTS")
+        return kind == "*" and len({row[1][2][1][1] for row in ranges}) == 3
+
+    client_port = server.connect(ready)
+    # The plain port of the first node.
+    server.port = port - 1
+    server.forwards = lambda: database.leader_port(client_port) != port
+    server.connect(lambda connection: connection.call("FLUSHALL") == ("+", "OK"))
+    return server, database.DatabaseConnection(server.port)
+
+
+def start_reference(path, directory, standalone=False):
     directory.mkdir()
     port = free_port(9400)
-    server = Server([path, "--port", str(port), "--cluster-enabled", "yes", "--save", "", "--dir", str(directory), directory], port, dict(os.environ))
+    server = Server([path, "--port", str(port), "--cluster-enabled", "no" if standalone else "yes", "--save", "", "--dir", str(directory), directory], port, dict(os.environ))
 
     def ready(connection):
         connection.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         return connection.call("SET", "{d}probe", "x") == ("+", "OK") and connection.call("FLUSHALL") == ("+", "OK")
 
     connection = server.connect(ready)
+    if standalone:
+        connection = database.DatabaseConnection(port)
     info = connection.call("INFO", "server")[1].decode()
     found = re.search(r"^valkey_version:(\S+)", info, re.M) or re.search(r"^redis_version:(\S+)", info, re.M)
     name = "valkey" if "valkey_version" in info else "redis"
@@ -129,6 +154,7 @@ class Run:
     def __init__(self, weir, other, comparison, only=None):
         self.weir, self.other, self.comparison, self.only = weir, other, comparison, only
         self.ears = None
+        self.in_database = isinstance(weir, database.DatabaseConnection)
         self.done = 0
 
     def session(self, seed, commands_wanted, since, nests):
@@ -136,7 +162,9 @@ class Run:
         self.comparison.crossed = False
         # Of this command alone the clusters answer different things inside a transaction.
         self.both([["RESET"], ["FLUSHALL"]] + ([["HELLO", "3"]] if seed % 2 else []), compare=False)
-        commands = Commands(random.Random(seed), since, crosses=seed % 4 >= 2, nests=nests, only=self.only)
+        if self.in_database:
+            self.weir.select(), self.other.select()
+        commands = (database.DatabaseCommands if self.in_database else Commands)(random.Random(seed), since, crosses=seed % 4 >= 2, nests=nests, only=self.only)
         left = commands_wanted
         self.transaction = False
         while left > 0:
@@ -204,7 +232,7 @@ class Run:
         if self.ears and len(chunk) > 1:
             return [self.both([args], compare) for args in chunk]
         for connection, side in ((self.weir, 0), (self.other, 1)):
-            connection.send([tuple(encoded(self.resolve(arg, side)) for arg in args) for args in chunk])
+            connection.send([tuple(encoded(self.resolve(arg, side)) for arg in database.on_the_wire(args)) for args in chunk])
         queued = []
         for args in chunk:
             ours, theirs = self.weir.read(), self.other.read()
@@ -296,6 +324,7 @@ def bad_input_examples(ours, theirs, version, valkey):
 
 
 def shown(args):
+    args = database.on_the_wire(args)
     return " ".join(repr(arg) if isinstance(arg, str) and (not arg or " " in arg or not arg.isprintable()) else str(arg) for arg in args)
 
 
@@ -310,7 +339,10 @@ def main():
     parser.add_argument("--only", choices=sorted(FAMILIES), help="mostly commands of one family")
     parser.add_argument("--events", action="store_true", help="compare keyspace notifications too; for Redis 8.10")
     parser.add_argument("--keep-going", type=int, default=1, help="end after so many differences")
+    parser.add_argument("--database", action="store_true", help="in database 1 of the plain port, with untagged keys")
     options = parser.parse_args()
+    if options.database and (options.bad_input or options.scripts or options.events):
+        parser.error("--database runs random commands only")
     page = (ROOT / "docs/compatibility.md").read_text()
     if untold := [name for name in DIFFERENCES if f"| {name} |" not in page]:
         sys.exit(f"differential: docs/compatibility.md does not tell of {', '.join(untold)}")
@@ -323,8 +355,8 @@ def main():
 def compare_with(path, options):
     directory = pathlib.Path(tempfile.mkdtemp(prefix="weir-differential-"))
     began, failures, sessions = time.monotonic(), 0, 0
-    weir, ours = start_weir(options.weir, directory / "weir")
-    reference, theirs, name, version = start_reference(shutil.which(path) or path, directory / "reference")
+    weir, ours = (start_weir_with_database if options.database else start_weir)(options.weir, directory / "weir")
+    reference, theirs, name, version = start_reference(shutil.which(path) or path, directory / "reference", options.database)
     title = f"{name} {'.'.join(map(str, version))}"
     # What Valkey has of this is what Redis 7.2 had.
     since = (7, 2) if name == "valkey" else version
@@ -351,12 +383,14 @@ def compare_with(path, options):
                 failures += 1
                 if options.bad_input:
                     continue
-                print(f"session {seed} against {title}:\n{run.told()}\n  again: --seed {seed} --commands {SESSION}{f' --only {options.only}' if options.only else ''}\n", flush=True)
+                print(f"session {seed} against {title}:\n{run.told()}\n  again: --seed {seed} --commands {SESSION}{f' --only {options.only}' if options.only else ''}{' --database' * options.database}\n", flush=True)
                 if failures >= options.keep_going:
                     break
                 # What is left of the chunk.
-                run.weir, run.other = Connection(weir.port), Connection(reference.port)
+                run.weir, run.other = type(ours)(weir.port), type(theirs)(reference.port)
             seed += 1
+            if options.database and not weir.forwards():
+                sys.exit("differential: the node in front has become the leader of the database")
     finally:
         for server in (weir, reference):
             server.stop()
@@ -366,7 +400,7 @@ def compare_with(path, options):
     print(f"{title}: {run.done} commands in {time.monotonic() - began:.0f} s, {failures} differences; passed over: {passed_over}")
     unused = [name for name in DIFFERENCES.keys() - RARE if comparison.may_see(name) and name not in comparison.seen]
     print(f"differential: {sessions - failures} passed, {failures} failed", flush=True)
-    if unused and run.done >= 100_000 and not failures and not options.bad_input and not options.only:
+    if unused and run.done >= 100_000 and not failures and not options.bad_input and not options.only and not options.database:
         print(f"{title}: no longer different: {', '.join(unused)}")
         failures += 1
     return failures
