@@ -68,6 +68,16 @@ pub(crate) trait Told {
     fn moves(&self) -> bool {
         false
     }
+
+    /// The exception to [`Told::moves`]: within one key, elements leave before they arrive.
+    fn rotates(&self) -> bool {
+        false
+    }
+
+    /// Whether it is reported for an existing key even if nothing changed.
+    fn is_always_reported(&self) -> bool {
+        false
+    }
 }
 
 impl Told for HashEdit {
@@ -168,6 +178,14 @@ impl Told for ListEdit {
     fn moves(&self) -> bool {
         matches!(self, ListEdit::Move { .. } | ListEdit::MoveMany { .. })
     }
+
+    fn rotates(&self) -> bool {
+        matches!(self, ListEdit::MoveMany { .. })
+    }
+
+    fn is_always_reported(&self) -> bool {
+        matches!(self, ListEdit::Trim { .. })
+    }
 }
 
 impl Told for Sort {
@@ -196,11 +214,13 @@ impl Machine {
         }
         let versions: Vec<u64> = keys.iter().map(|key| self.keyspace.version_of(key)).collect();
         let answer = apply(self, unit);
+        let backwards = edit.moves() && !(edit.rotates() && keys.first() == keys.last());
         for at in 0..keys.len() {
-            let place = if edit.moves() { keys.len() - 1 - at } else { at };
+            let place = if backwards { keys.len() - 1 - at } else { at };
             let (key, now) = (&keys[place], self.keyspace.version_of(&keys[place]));
             let was_told = !edit.moves() && keys[..place].contains(key);
-            if now == versions[place] || was_told {
+            let reported = now != versions[place] || now != 0 && answer.is_ok() && edit.is_always_reported();
+            if !reported || was_told {
                 continue;
             }
             if now != 0 || !edit.replaces() {

@@ -6,7 +6,7 @@ use crate::item::Item;
 use crate::machine::Machine;
 use crate::scope::Touch;
 use crate::unit::Unit;
-use crate::{Command, Database, Effect, Event, EventClass, Refusal, Reply};
+use crate::{Command, Database, Effect, Event, EventClass, HashEdit, Refusal, Reply};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -48,6 +48,7 @@ impl Machine {
         let first = unit.effects.len();
         let result = self.dispatch(unit, command);
         let own: Vec<Effect> = unit.effects.drain(first..).collect();
+        let imports = matches!(command, Command::EditHash { edit: HashEdit::Replace { .. }, .. });
         let mut departure = None;
         for effect in own {
             match effect {
@@ -56,7 +57,8 @@ impl Machine {
                     let now = self.type_at(event.database, &event.key);
                     let known = types.get_mut(&(event.database, event.key.clone())).filter(|_| now.is_some());
                     let change = known.map(|known| (core::mem::replace(known, now), now));
-                    unit.effects.extend(surround(event, departure.take(), change).map(Effect::Event));
+                    let stores = imports || STORES.contains(&event.name);
+                    unit.effects.extend(surround(event, departure.take(), change, stores).map(Effect::Event));
                 }
                 other => unit.effect(other),
             }
@@ -86,15 +88,16 @@ fn holds_commands(command: &Command) -> bool {
 }
 
 /// `event` with those that go before and after it. `change` has the types of its key before and after, if it exists now.
+/// `stores`: the command replaces the value in place.
 fn surround(
     event: Event,
     departure: Option<Event>,
     change: Option<(Option<&str>, Option<&str>)>,
+    stores: bool,
 ) -> impl Iterator<Item = Event> {
     let recreates = RECREATES.contains(&event.name);
     let is_new = change.is_some_and(|(before, _)| before.is_none() || recreates);
-    let replaced =
-        change.filter(|(before, _)| before.is_some() && (recreates || STORES.contains(&event.name)));
+    let replaced = change.filter(|(before, _)| before.is_some() && (recreates || stores));
     let derived = |happened: bool, class, name| happened.then(|| Event { class, name, ..event.clone() });
     let new = derived(is_new, EventClass::New, "new");
     let overwritten = derived(replaced.is_some(), EventClass::Overwritten, "overwritten");

@@ -196,3 +196,30 @@ async fn subscriptions_count_towards_maxmemory() {
     first.ask("UNSUBSCRIBE").await;
     assert!(second.ask(&format!("PSUBSCRIBE {name}")).await.starts_with("[psubscribe "));
 }
+
+#[tokio::test]
+async fn key_lifecycle_and_list_events_come_in_the_order_of_redis() {
+    let server = Server::start_with(&[("notify-keyspace-events", "KAnoc")]).await;
+    let (mut listener, mut c) = (server.connect().await, server.connect().await);
+    listener.ask("SUBSCRIBE __keyspace@0__:k").await;
+    c.ask("HIMPORT PREPARE fields f").await;
+    for (command, events) in [
+        ("RPUSH k 1 2 3", "new rpush"),
+        ("LTRIM k 0 -1", "ltrim"),
+        ("LMOVE k k LEFT RIGHT", "rpush lpop"),
+        ("LMOVEM k k LEFT RIGHT COUNT 2 BULK", "lpop rpush"),
+        ("SET k 1", "overwritten type_changed set"),
+        ("DEL k", "del"),
+        ("HIMPORT SET k fields 1", "new hset"),
+        ("HIMPORT SET k fields 2", "overwritten hset"),
+    ] {
+        c.ask(command).await;
+        for event in events.split(' ') {
+            assert_eq!(
+                listener.answers(1).await,
+                [format!("[message __keyspace@0__:k {event}]")],
+                "{command}"
+            );
+        }
+    }
+}
