@@ -149,6 +149,7 @@ impl Applier {
                 state.machine.apply_within(stamp, command, listens.then_some(reply_limit), events.is_some())
             };
             let outcome = if long { in_place(apply) } else { apply() };
+            self.core.metrics.count(outcome.lookups);
             for effect in outcome.effects {
                 match effect {
                     // Whoever comes later sees what was applied.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 use weir_metrics::{Counter, Gauge, Histogram};
+use weir_stream::Lookups;
 
 /// One shard's numbers on this node.
 #[derive(Debug)]
@@ -27,6 +28,10 @@ pub struct ShardMetrics {
     pub follower_reads: Counter,
     /// Keys that this node, leading, removed at their deadline.
     pub expired: Counter,
+    /// Keys that were read here for a client, and existed.
+    pub hits: Counter,
+    /// Likewise, keys that did not exist.
+    pub misses: Counter,
     /// Snapshots taken.
     pub snapshots: Counter,
     /// Snapshots received from a leader.
@@ -74,6 +79,18 @@ impl Progress {
     }
 }
 
+impl ShardMetrics {
+    pub(crate) fn count(&self, lookups: Lookups) {
+        // Most writes have none, and need not touch the counters.
+        if lookups.hits > 0 {
+            self.hits.add(lookups.hits);
+        }
+        if lookups.misses > 0 {
+            self.misses.add(lookups.misses);
+        }
+    }
+}
+
 impl Default for ShardMetrics {
     fn default() -> Self {
         ShardMetrics {
@@ -87,6 +104,8 @@ impl Default for ShardMetrics {
             busy: Counter::default(),
             follower_reads: Counter::default(),
             expired: Counter::default(),
+            hits: Counter::default(),
+            misses: Counter::default(),
             snapshots: Counter::default(),
             installs: Counter::default(),
             disk_wait_us: Counter::default(),

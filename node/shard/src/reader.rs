@@ -190,7 +190,10 @@ impl Apart {
                     }
                 }
                 Looked::Reply(reply) => {
-                    return in_place(|| request.sender.send(Answer::Reply { reply, index: 0 }));
+                    return in_place(|| {
+                        self.core.metrics.count(machine.lookups(&request.query, &reply));
+                        request.sender.send(Answer::Reply { reply, index: 0 });
+                    });
                 }
                 Looked::Due(keys) => keys,
             };
@@ -246,6 +249,7 @@ fn hand_back(request: ReadRequest) -> Option<ReadRequest> {
 
 /// Answers, or parks an XREAD that found nothing and asked to wait.
 fn finish(core: &Core, state: &mut State, request: ReadRequest, reply: Reply) {
+    core.metrics.count(state.machine.lookups(&request.query, &reply));
     let (park, keys) = match (&reply, request.park, request.query.stream_read()) {
         (Reply::NilArray, Some(park), Some(keys)) => (park, keys),
         (Reply::Error(Refusal::NotOwned(_)), Some(_), Some(_)) => {

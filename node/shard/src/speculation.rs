@@ -17,7 +17,7 @@ use weir_command::request::pubsub::Message;
 use weir_env::{Env, Spawn};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Call, Host, Reach, Usage};
-use weir_stream::{Command, Machine, Query, Refusal, Reply, Trial, Tried};
+use weir_stream::{Command, Lookups, Machine, Query, Refusal, Reply, Trial, Tried};
 
 /// A script that takes more instructions than this is run again, alone, so that others do not wait for it.
 const SHORT_STEPS: u64 = STEPS_PER_SECOND / 500;
@@ -56,6 +56,7 @@ pub(crate) struct Group {
     term: Option<u64>,
     ran: Vec<(ScriptRequest, Reply)>,
     messages: Vec<Message>,
+    lookups: Lookups,
 }
 
 /// The state of a moment.
@@ -138,7 +139,7 @@ impl Trials {
     ) -> (Group, Vec<ScriptRequest>) {
         let (mut ran, mut messages) = (Vec::with_capacity(requests.len()), Vec::new());
         let mut requests = requests.into_iter();
-        let (mut left, mut bytes) = (Vec::new(), 0);
+        let (mut left, mut bytes, mut lookups) = (Vec::new(), 0, Lookups::default());
         let mut fed = (requests.len() > 1 && self.core.lock().waiters.any()).then(FedKeys::default);
         while let Some(request) = requests.next() {
             if request.sender.is_closed() {
@@ -158,6 +159,7 @@ impl Trials {
                 break;
             }
             messages.extend(published);
+            let looked_up = trial.take_lookups();
             match reply {
                 Err((End::TooLong, _)) if progress.steps_max < LONG_STEPS => {
                     left = std::iter::once(request).chain(requests).collect();
@@ -165,13 +167,14 @@ impl Trials {
                 }
                 Ok(reply) | Err((_, reply)) => ran.push((request, reply)),
             }
+            lookups += looked_up;
             bytes += usage.output_bytes;
             if bytes > GROUP_BYTES_MAX {
                 left = requests.collect();
                 break;
             }
         }
-        (Group { reach, tried: trial.take(), now_ms: trial.now_ms(), term, ran, messages }, left)
+        (Group { reach, tried: trial.take(), now_ms: trial.now_ms(), term, ran, messages, lookups }, left)
     }
 
     /// Makes groups count, in a task of its own. Tells of each when it has ended.
@@ -294,7 +297,7 @@ impl Trials {
 
     /// Makes what a group did count, or proves that it read the newest state, and answers. Gives back what was overtaken.
     async fn settle(&self, group: Group) -> Vec<ScriptRequest> {
-        let Group { tried, now_ms, term, ran, messages, .. } = group;
+        let Group { tried, now_ms, term, ran, messages, lookups, .. } = group;
         if ran.is_empty() {
             return Vec::new();
         }
@@ -312,6 +315,7 @@ impl Trials {
         };
         match answer {
             Some(Answer::Reply { reply: Reply::Ok, index }) => {
+                self.core.metrics.count(lookups);
                 for (request, reply) in ran {
                     request.sender.send(Answer::Reply { reply, index });
                 }

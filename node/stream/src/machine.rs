@@ -130,10 +130,13 @@ impl Machine {
             true => Reply::too_large_after_write(),
             false => result.unwrap_or_else(Reply::Error),
         });
-        Outcome { reply, effects: unit.finish(self) }
+        Outcome { reply, lookups: unit.lookups, effects: unit.finish(self) }
     }
 
     pub(crate) fn execute(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
+        if unit.want_reply {
+            unit.lookups += self.source_lookups(self.keyspace.selected(), command);
+        }
         match unit.want_events {
             true => self.execute_with_lifecycle(unit, command),
             false => self.dispatch(unit, command),
@@ -351,7 +354,7 @@ impl Machine {
         Cow::Owned(Machine { keyspace: self.keyspace.only(database), owned, transfers, ..*self })
     }
 
-    fn database_of(&self, query: &Query) -> Database {
+    pub(crate) fn database_of(&self, query: &Query) -> Database {
         if let Query::InDatabase { database, .. } = query { *database } else { self.keyspace.selected() }
     }
 

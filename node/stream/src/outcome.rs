@@ -1,6 +1,6 @@
 //! What applying a command leaves behind: a reply for the client and work for the shell.
 
-use crate::{Database, Event, Garbage, Reply, Slot};
+use crate::{Database, Event, Garbage, Lookups, Reply, Slot};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -11,6 +11,8 @@ pub struct Outcome {
     pub reply: Reply,
     /// Work that the state machine itself must not do. In order; act after the whole unit (command or EXEC).
     pub effects: Effects,
+    /// The keys that were read. Counted only if the caller asked for a reply.
+    pub lookups: Lookups,
 }
 
 /// Most commands have one at most, and it takes no allocation.

@@ -7,7 +7,7 @@ use crate::machine::{Machine, ready};
 use crate::scope::{Touch, Visitor};
 use crate::stream_settings::StreamSettings;
 use crate::unit::Unit;
-use crate::{Command, Condition, Database, Key, Op, Query, Reply, SetEdit, Slot, Stamp};
+use crate::{Command, Condition, Database, Key, Lookups, Op, Query, Reply, SetEdit, Slot, Stamp};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -41,6 +41,7 @@ pub struct Tried {
     due_elsewhere: Vec<(Database, Key)>,
     /// The slot of a touched key that the shard did not serve.
     foreign: Option<Slot>,
+    lookups: Lookups,
 }
 
 impl Trial {
@@ -91,6 +92,7 @@ impl Trial {
     /// What the command answers after all that was tried before.
     pub fn write(&mut self, command: Command) -> Reply {
         self.see(|visit| command.visit(Database::ZERO, visit));
+        self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
         reply
@@ -99,7 +101,9 @@ impl Trial {
     /// What the query answers after all that was tried before.
     pub fn read(&mut self, query: &Query) -> Reply {
         self.see(|visit| query.visit(Database::ZERO, visit));
-        self.machine.query_as_logged(self.now_ms, query)
+        let reply = self.machine.query_as_logged(self.now_ms, query);
+        self.tried.lookups += self.machine.lookups(query, &reply);
+        reply
     }
 
     /// An element of a transaction.
@@ -142,6 +146,11 @@ impl Trial {
             }
             self.tried.writes.push(op);
         }
+    }
+
+    /// Returns the lookups since the last call.
+    pub fn take_lookups(&mut self) -> Lookups {
+        core::mem::take(&mut self.tried.lookups)
     }
 
     /// Ends the trial for these keys. It may go on with others, and must not come back to the same.

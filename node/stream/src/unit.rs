@@ -3,7 +3,9 @@
 use crate::garbage::Garbage;
 use crate::item::Item;
 use crate::machine::Machine;
-use crate::{Database, Effect, Effects, EntryId, Event, EventClass, Key, Reply, ReplyLimit, ReplyMeter};
+use crate::{
+    Database, Effect, Effects, EntryId, Event, EventClass, Key, Lookups, Reply, ReplyLimit, ReplyMeter,
+};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -24,6 +26,8 @@ pub(crate) struct Unit {
     pub(crate) database: Database,
     /// See [`crate::StreamSettings::idmp`].
     pub(crate) idmp: Option<(u32, u32)>,
+    /// The keys that were read for the client.
+    pub(crate) lookups: Lookups,
     /// Keys whose readers have to look again.
     wakes: SmallVec<[(Database, Key); 1]>,
     /// Keys that got entries, with the first id: readers look again if something of it is left at the end.
@@ -41,6 +45,7 @@ impl Unit {
             in_exec,
             database: Database::ZERO,
             idmp: None,
+            lookups: Lookups::default(),
             wakes: SmallVec::new(),
             added: Vec::new(),
             effects: Effects::new(),

@@ -27,6 +27,7 @@ mod joining;
 mod life;
 mod live_import;
 mod membership;
+mod one_server;
 mod operator;
 mod peer_auth;
 mod persistence;

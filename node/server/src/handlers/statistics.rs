@@ -156,22 +156,30 @@ impl Statistics {
 impl Replica {
     fn of(shard: &ShardHandle) -> Replica {
         let applied = shard.applied();
-        let stats = shard.machine(|machine| machine.stats());
-        let databases = (stats.keys > 0).then_some((0, [stats.keys, stats.ending, stats.ending_in_part]));
-        Replica { applied, databases: databases.into_iter().collect() }
+        let databases = shard.machine(|machine| {
+            let used = machine.stats_by_database().filter(|(_, stats)| stats.keys > 0);
+            used.map(|(database, stats)| {
+                (database.number(), [stats.keys, stats.ending, stats.ending_in_part])
+            })
+            .collect()
+        });
+        Replica { applied, databases }
     }
 }
 
 /// This node's counters, by their names in INFO, without regard to CONFIG RESETSTAT.
 pub fn totals(node: &Node) -> Vec<(&'static str, u64)> {
     let metrics = &node.metrics;
+    let [expired, hits, misses] = metrics.key_counts();
     vec![
         ("total_connections_received", metrics.connections_accepted.get()),
         ("total_commands_processed", metrics.commands().iter().map(|(_, c)| c.latency.count()).sum()),
         ("total_net_input_bytes", metrics.input_bytes.get()),
         ("total_net_output_bytes", metrics.output_bytes.get()),
         ("rejected_connections", metrics.connections_rejected.get()),
-        ("expired_keys", metrics.expired_keys()),
+        ("expired_keys", expired),
+        ("keyspace_hits", hits),
+        ("keyspace_misses", misses),
         ("client_output_buffer_limit_disconnections", metrics.pubsub_disconnected.get()),
         ("acl_access_denied_auth", metrics.acl_denied_auth.get()),
         ("acl_access_denied_cmd", metrics.acl_denied_cmd.get()),

@@ -67,8 +67,8 @@ pub struct Metrics {
     commands: RwLock<BTreeMap<&'static str, Arc<CommandMetrics>>>,
     errors: RwLock<BTreeMap<String, u64>>,
     shards: RwLock<BTreeMap<ShardId, Arc<ShardMetrics>>>,
-    /// Keys that expired in shards that have been removed.
-    expired_in_removed: Counter,
+    /// [`Metrics::key_counts`] of the shards that have been removed.
+    in_removed: [Counter; 3],
 }
 
 /// Most error prefixes told apart; the rest is counted as `other`.
@@ -103,16 +103,17 @@ impl Metrics {
         self.shards.write().entry(id).or_default().clone()
     }
 
-    /// Keys expired by this node, including those of replicas that have since moved away.
-    pub(crate) fn expired_keys(&self) -> u64 {
+    /// Expired keys, hits and misses on this node, including those of replicas that have since moved away.
+    pub(crate) fn key_counts(&self) -> [u64; 3] {
         let shards = self.shards.read();
-        shards.values().map(|shard| shard.expired.get()).sum::<u64>() + self.expired_in_removed.get()
+        let sum = |at: usize| shards.values().map(|shard| key_counts(shard)[at]).sum::<u64>();
+        std::array::from_fn(|at| sum(at) + self.in_removed[at].get())
     }
 
     /// Drops the metrics of the shards that no longer exist.
     pub(crate) fn retain_shards(&self, exists: impl Fn(ShardId) -> bool) {
         for (_, shard) in self.shards.write().extract_if(.., |id, _| !exists(*id)) {
-            self.expired_in_removed.add(shard.expired.get());
+            self.in_removed.iter().zip(key_counts(&shard)).for_each(|(total, count)| total.add(count));
         }
     }
 
@@ -128,6 +129,10 @@ impl Metrics {
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.read().clone()
     }
+}
+
+fn key_counts(shard: &ShardMetrics) -> [u64; 3] {
+    [shard.expired.get(), shard.hits.get(), shard.misses.get()]
 }
 
 #[cfg(test)]

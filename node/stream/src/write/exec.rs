@@ -36,7 +36,11 @@ impl Machine {
                 }
                 Op::Command(command) => self.execute(unit, command).unwrap_or_else(Reply::Error),
                 Op::Query(_) if discards => Reply::None,
-                Op::Query(query) => self.look_within(unit.now_ms, query, limit),
+                Op::Query(query) => {
+                    let reply = self.look_within(unit.now_ms, query, limit);
+                    unit.lookups += self.lookups(query, &reply);
+                    reply
+                }
                 Op::Answer(answer) => unit.reply(|| ready(answer)),
             };
             if !unit.want_reply {
