@@ -12,7 +12,7 @@ use weir_command::errors::UNKNOWN;
 use weir_command::request::acl::{AclCall, DEFAULT};
 use weir_config::Durability;
 use weir_config::settings::{Checked, Scope, Settings};
-use weir_stream::{Reply, glob};
+use weir_stream::{Database, Reply, glob};
 
 /// What tools ask and tell a Redis, and which only has one value here, with the reason.
 const FIXED: [(&str, &str, &str); 8] = [
@@ -60,6 +60,9 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
     let fixed = FIXED.map(|(key, value, _)| match key {
         // At the plain port.
         "cluster-enabled" if whole => (key, "no".to_owned()),
+        "databases" if whole && node.topology.map().level().has(Feature::Databases) => {
+            (key, Database::COUNT.to_string())
+        }
         _ => (key, value.to_owned()),
     });
     let aliases = ALIASES.map(|(alias, key)| (alias, node.settings.show(key).unwrap_or_default()));
