@@ -115,6 +115,11 @@ replica-reads *args: build
     ops/setup lives
     ops/replica-reads --weir {{target}}/weir {{args}}
 
+# Run BullMQ, Celery, Sidekiq and others on database 1 through a kill -9: just frameworks --jobs 1000 celery (--json)
+frameworks *args: build
+    ops/setup frameworks >&2
+    ops/frameworks --weir {{target}}/weir {{args}}
+
 # Run `compat` and `clients` on one cluster
 compat-and-clients: build
     ops/cluster run --weir {{target}}/weir --quiet {{stable_leaders}} -- bash -c 'ops/compat && ops/clients'

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, Worker } from "bullmq";
-import { Cluster, Redis } from "ioredis";
+import { Cluster } from "ioredis";
 import { insist, killTheLeaderOf, say } from "./life.mjs";
 
 const JOBS = 150;
@@ -15,9 +15,7 @@ const prefix = `{${tag}}`;
 const options = { maxRetriesPerRequest: null };
 
 function connection() {
-  const redis = process.env.WEIR_PLAIN
-    ? new Redis({ host: "127.0.0.1", port, ...options })
-    : new Cluster([{ host: "127.0.0.1", port }], { redisOptions: options });
+  const redis = new Cluster([{ host: "127.0.0.1", port }], { redisOptions: options });
   redis.on("error", () => {});
   return redis;
 }
