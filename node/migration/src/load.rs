@@ -1,11 +1,11 @@
 //! Turns the steps of `WEIR LOAD` into log entries.
 
 use bytes::Bytes;
-use weir_command::Request;
 use weir_command::request::transfer::Step;
 use weir_command::table::WRITE;
-use weir_stream::Command;
+use weir_command::{Request, Standalone};
 use weir_stream::transfer::{self, LoadStep};
+use weir_stream::{Command, Database};
 
 /// Decodes a step's payload.
 ///
@@ -16,11 +16,23 @@ pub fn step(step: Step) -> Result<LoadStep, String> {
         Step::Open { pause_expiry } => LoadStep::Open { pause_expiry },
         Step::Stage(bytes) => LoadStep::Stage(transfer::decode(&bytes).map_err(|why| format!("ERR {why}"))?),
         Step::Merge { replace } => LoadStep::Merge { replace },
-        Step::Run(commands) => {
-            let parse = |(time_ms, args): (Option<u64>, Vec<Bytes>)| Ok((time_ms, parse_write(&args)?));
-            LoadStep::Run(commands.into_iter().map(parse).collect::<Result<_, String>>()?)
-        }
+        Step::Run(commands) => LoadStep::Run(parse_run(commands)?),
     })
+}
+
+/// A SELECT is not logged, and has no position in the step's reply.
+fn parse_run(commands: Vec<(Option<u64>, Vec<Bytes>)>) -> Result<Vec<(Option<u64>, Command)>, String> {
+    let (mut database, mut parsed) = (Database::ZERO, Vec::with_capacity(commands.len()));
+    for (time_ms, args) in commands {
+        match &args[..] {
+            [name, number] if name.eq_ignore_ascii_case(b"SELECT") => {
+                let number = weir_stream::parse_u64(number).ok().and_then(|number| u8::try_from(number).ok());
+                database = number.and_then(Database::new).ok_or("ERR DB index is out of range")?;
+            }
+            _ => parsed.push((time_ms, parse_write_in(database, &args)?)),
+        }
+    }
+    Ok(parsed)
 }
 
 /// Parses a command for `WEIR LOAD RUN`. As in a transaction, a blocking command does not wait.
@@ -28,8 +40,24 @@ pub fn step(step: Step) -> Result<LoadStep, String> {
 /// # Errors
 /// The error reply for a command that is unknown, is malformed or does not write keys.
 pub fn parse_write(args: &[Bytes]) -> Result<Command, String> {
-    match weir_command::parse(args).map_err(|refused| refused.0.into_owned())? {
-        (row, Request::Write(command, _)) if row.is(WRITE) => Ok(command),
-        (row, _) => Err(format!("ERR '{}' is not a command that writes keys", row.name)),
+    parse_write_in(Database::ZERO, args)
+}
+
+/// As [`parse_write`], with `database` selected. Apply refuses a command whose keys are not all in its shard.
+///
+/// # Errors
+/// As for [`parse_write`].
+pub fn parse_write_in(database: Database, args: &[Bytes]) -> Result<Command, String> {
+    let text = |refused: weir_command::Refused| refused.0.into_owned();
+    let row = weir_command::table::resolve(args).map_err(text)?;
+    let request = match database != Database::ZERO || matches!(row.name, "move" | "copy") {
+        true => {
+            Standalone { database, one_shard: true, atomic: false, together: &|_, _| true }.parse(row, args)
+        }
+        false => weir_command::parse_as(row, args),
+    };
+    match request.map_err(text)? {
+        Request::Write(command, _) if row.is(WRITE) => Ok(command.in_database(database)),
+        _ => Err(format!("ERR '{}' is not a command that writes keys", row.name)),
     }
 }

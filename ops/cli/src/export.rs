@@ -35,7 +35,7 @@ Versions:
   15  Redis 8.10 and later
   80  Valkey 9.0 and later          as 11, and the expiry of hash fields
 
-The file is one consistent snapshot of all shards. The output lists what the version cannot carry.";
+The file is one consistent snapshot of all databases. The output lists what the version cannot carry.";
 
 /// The most names that are shown for the users.
 const NAMES_MAX: usize = 20;

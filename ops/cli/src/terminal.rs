@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use weir_stream::Database;
 
 /// Longer keys are cut short.
 const NAME_BYTES_MAX: usize = 200;
@@ -66,6 +67,14 @@ pub(crate) fn key_name(key: &[u8]) -> String {
         Some((start, [_, ..])) => format!("{}...", printable(start)),
         _ if key.is_empty() => "\"\"".to_owned(),
         _ => printable(key),
+    }
+}
+
+/// As [`key_name`], followed by the database unless that is 0.
+pub(crate) fn key_name_in(database: Database, key: &[u8]) -> String {
+    match database {
+        Database::ZERO => key_name(key),
+        _ => format!("{} in database {database}", key_name(key)),
     }
 }
 

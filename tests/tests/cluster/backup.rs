@@ -1,6 +1,7 @@
 //! Backups, the continuous archive and restores, against real nodes.
 
 mod archive;
+mod databases;
 mod snapshots;
 mod system;
 

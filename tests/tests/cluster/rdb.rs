@@ -38,7 +38,7 @@ fn strings_file(keys: &[(&str, Option<u64>)]) -> Vec<u8> {
 async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
     let cluster = start(3, PLAIN).await;
     let mut weir = connect_plain(&cluster).await;
-    let import = format!("import {FILES}/redis-8.10.rdb");
+    let import = format!("import {FILES}/redis-8.10.rdb --database 0");
     expect(&cluster, &format!("{import} --dry-run"), 0, &["an array", "in database 2", "would be refused"])
         .await;
     expect(&cluster, &import, 1, &["elsewhere", "2 keys cannot be imported; pass --skip-unsupported"]).await;
@@ -113,10 +113,56 @@ async fn all_files_are_checked_before_the_first_is_imported() {
 }
 
 #[tokio::test]
+async fn databases_keep_their_numbers_unless_they_are_mapped() {
+    let (cluster, directory) =
+        (start(1, &format!("{PLAIN} --shards 3")).await, tempfile::tempdir().expect("a directory"));
+    let mut weir = connect_plain(&cluster).await;
+    let mut bytes = b"REDIS0009".to_vec();
+    for (database, value) in [(0, b'a'), (1, b'b'), (20, b'c')] {
+        bytes.extend([0xfe, database, 0, 1, b'k', 1, value]);
+    }
+    let path = directory.path().join("dump.rdb");
+    fs::write(&path, [&bytes[..], &[0xff], &[0; 8]].concat()).expect("writable");
+    let import = format!("import {}", path.display());
+    for (flags, code, message) in [
+        ("", 1, "add --map-db 20=N"),
+        ("--map-db 0=1 --map-db 20=2", 1, "database 1 has keys, but --map-db 0=1 takes its place"),
+        ("--map-db 0=3 --map-db 1=3", 1, "both 0 and 1"),
+        ("--map-db 0=16", 2, "0 to 15"),
+        ("--map-db 0", 2, "such as 0=1"),
+    ] {
+        expect(&cluster, &format!("{import} {flags}"), code, &[message]).await;
+    }
+    let values = async |weir: &mut Connection| {
+        let mut values = Vec::new();
+        for database in 0..3 {
+            ask(weir, &format!("SELECT {database}")).await;
+            values.push(ask(weir, "GET k").await);
+        }
+        values.join(" ")
+    };
+    assert_eq!(values(&mut weir).await, "nil nil nil");
+    for (flags, expected) in [
+        ("--skip-unsupported", "a b nil"),
+        ("--database 1 --skip-unsupported", "b nil nil"),
+        ("--database 20 --map-db 20=2 --skip-unsupported", "nil nil c"),
+        ("--map-db 0=1 --map-db 1=2 --map-db 20=0", "c a b"),
+    ] {
+        script(&mut weir, "FLUSHALL => OK").await;
+        expect(&cluster, &format!("{import} {flags}"), 0, &[]).await;
+        assert_eq!(values(&mut weir).await, expected, "{flags}");
+        expect(&cluster, &format!("{import} {flags} --verify"), 0, &["0 missing, 0 only in the cluster"])
+            .await;
+    }
+    let verify = format!("{import} --skip-unsupported --verify");
+    expect(&cluster, &verify, 1, &["different: k in database 1 (value)", "1 only in the cluster"]).await;
+}
+
+#[tokio::test]
 async fn an_export_lists_what_its_version_cannot_carry() {
     let (cluster, directory) = (start(3, PLAIN).await, tempfile::tempdir().expect("a directory"));
     let mut weir = connect_plain(&cluster).await;
-    let import = format!("import {FILES}/redis-8.10.rdb --skip-unsupported");
+    let import = format!("import {FILES}/redis-8.10.rdb --database 0 --skip-unsupported");
     expect(&cluster, &import, 0, &[]).await;
     script(&mut weir, "XCFGSET stream RETAIN-MAXLEN 1000 => OK\nACL SETUSER app on nopass => OK").await;
 

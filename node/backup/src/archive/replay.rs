@@ -8,7 +8,7 @@ use crate::object::Kind;
 use crate::{Error, Fault, Store, parts, time};
 use futures_util::{StreamExt, stream};
 use weir_stream::transfer::{Fragment, Slice, SlotSet};
-use weir_stream::{Batch, Machine, key_slot};
+use weir_stream::{Batch, Machine};
 
 /// The weight of the chunks that a restore point yields.
 const CHUNK_WEIGHT: usize = 512 << 10;
@@ -188,7 +188,7 @@ async fn yield_keys<E>(
     visit: &mut impl AsyncFnMut(Vec<Fragment>) -> Result<(), E>,
 ) -> Result<(), E> {
     for mut chunk in slice.chunks(CHUNK_WEIGHT) {
-        chunk.retain(|fragment| slots.contains(key_slot(&fragment.key)));
+        chunk.retain(|fragment| slots.contains(fragment.slot()));
         visit(chunk).await?;
     }
     Ok(())

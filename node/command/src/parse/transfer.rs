@@ -5,6 +5,7 @@ use super::{NOT_AN_INTEGER, Parsed, SYNTAX, int, is};
 use crate::request::transfer::{ExportCall, LoadCall, Step};
 use crate::request::weir::WeirCall;
 use bytes::Bytes;
+use weir_stream::Database;
 
 /// The most keys of one DIGEST.
 const KEYS_MAX: usize = 16 << 10;
@@ -17,6 +18,11 @@ pub(crate) fn load(args: &[Bytes]) -> Parsed {
         (b"digest", [horizon_ms, names @ ..]) => {
             LoadCall::Digest { horizon_ms: number(horizon_ms)?, keys: keys(names)? }
         }
+        (b"digestdb", [database, horizon_ms, names @ ..]) => LoadCall::DigestIn {
+            database: Database::new(number(database)?).ok_or("ERR DB index is out of range")?,
+            horizon_ms: number(horizon_ms)?,
+            keys: keys(names)?,
+        },
         (b"end", [id]) => LoadCall::End { id: number(id)? },
         (_, [id, sequence, rest @ ..]) => {
             LoadCall::Step { id: number(id)?, sequence: number(sequence)?, step: step(&verb, rest)? }

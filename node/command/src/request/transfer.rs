@@ -1,6 +1,7 @@
 //! Parsed `WEIR LOAD` and `WEIR EXPORT` commands.
 
 use bytes::Bytes;
+use weir_stream::Database;
 
 /// `WEIR LOAD`, for one shard.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum LoadCall {
     Count,
     /// DIGEST, ignoring what expires by `horizon_ms`.
     Digest { horizon_ms: u64, keys: Vec<Bytes> },
+    /// DIGESTDB: the same for keys of `database`.
+    DigestIn { database: Database, horizon_ms: u64, keys: Vec<Bytes> },
 }
 
 /// A step of a load, with its payload still encoded.
@@ -28,7 +31,7 @@ pub enum Step {
     Stage(Bytes),
     /// MERGE.
     Merge { replace: bool },
-    /// RUN, with each command's time in Unix milliseconds and its arguments.
+    /// RUN, with each command's time in Unix milliseconds and its arguments. A SELECT applies to the rest of the step.
     Run(Vec<(Option<u64>, Vec<Bytes>)>),
 }
 

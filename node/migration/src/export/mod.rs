@@ -26,7 +26,7 @@ use weir_env::{BoxFuture, Env, in_place};
 use weir_raft::{NodeId, Peers};
 use weir_shard::Shards;
 use weir_stream::transfer::SlotSet;
-use weir_stream::{Machine, SlotRange};
+use weir_stream::{Database, Machine, SlotRange};
 
 /// The weight of a chunk of fragments.
 pub const CHUNK_WEIGHT: usize = 1 << 20;
@@ -105,6 +105,13 @@ enum Request {
     /// Returns an `Option<Digest>` for each key.
     Digest {
         shard: ShardId,
+        horizon_ms: u64,
+        keys: Vec<Bytes>,
+    },
+    /// The same for keys of `database`. Needs format level 4.
+    DigestIn {
+        shard: ShardId,
+        database: Database,
         horizon_ms: u64,
         keys: Vec<Bytes>,
     },
@@ -187,6 +194,21 @@ impl Exports {
         self.call(self.leader(shard)?, Request::Digest { shard, horizon_ms, keys }).await
     }
 
+    /// As [`Exports::digests`], for keys of `database`.
+    ///
+    /// # Errors
+    /// Also if the cluster's format level has no databases.
+    pub async fn digests_in(
+        &self,
+        shard: ShardId,
+        database: Database,
+        horizon_ms: u64,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Option<Digest>>, String> {
+        self.topology.map().level().require(Feature::Databases).map_err(|why| format!("ERR {why}"))?;
+        self.call(self.leader(shard)?, Request::DigestIn { shard, database, horizon_ms, keys }).await
+    }
+
     /// Handles [`Rpc::Export`] from a verified member.
     ///
     /// # Errors
@@ -199,6 +221,11 @@ impl Exports {
                 .require(Feature::DataMovement)
                 .map_err(|why| format!("TRYAGAIN {why}"))?;
             let replica = |shard| self.shards.get(shard).ok_or_else(|| no_leader(shard));
+            let digest = async |shard, database, horizon_ms, keys: Vec<Bytes>| {
+                let machine = replica(shard)?.clone_as_leader().await.ok_or_else(|| no_leader(shard))?;
+                in_place(move || digests(&machine, database, horizon_ms, &keys))
+                    .map(|digests| encode(&digests))
+            };
             Ok(match decode(payload)? {
                 Request::Pause { id, shard } => encode(&self.holder.pause(id, replica(shard)?).await?),
                 Request::Resume { id, shard } => encode(&self.holder.resume(id, shard).await?),
@@ -206,8 +233,10 @@ impl Exports {
                 Request::Touch { id } => encode(&self.holder.touch(id)),
                 Request::End { id } => encode(&self.holder.end(id)),
                 Request::Digest { shard, horizon_ms, keys } => {
-                    let machine = replica(shard)?.clone_as_leader().await.ok_or_else(|| no_leader(shard))?;
-                    encode(&in_place(move || digests(&machine, horizon_ms, &keys))?)
+                    digest(shard, Database::ZERO, horizon_ms, keys).await?
+                }
+                Request::DigestIn { shard, database, horizon_ms, keys } => {
+                    digest(shard, database, horizon_ms, keys).await?
                 }
             })
         })
@@ -247,7 +276,7 @@ impl Exports {
             return decode(&self.serve(&payload).await?);
         }
         let reply = match request {
-            Request::Read { .. } | Request::Digest { .. } => {
+            Request::Read { .. } | Request::Digest { .. } | Request::DigestIn { .. } => {
                 self.peers.call_work(node, kind, payload, WORK_TIMEOUT).await
             }
             _ => self.peers.call(node, kind, payload, CALL_TIMEOUT).await,
@@ -294,9 +323,15 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     value.ok_or_else(|| "ERR unreadable message: use the same version of weir as the cluster".to_owned())
 }
 
-fn digests(machine: &Machine, horizon_ms: u64, keys: &[Bytes]) -> Result<Vec<Option<Digest>>, String> {
+fn digests(
+    machine: &Machine,
+    database: Database,
+    horizon_ms: u64,
+    keys: &[Bytes],
+) -> Result<Vec<Option<Digest>>, String> {
+    let machine = machine.in_database(database);
     let digest = |key: &Bytes| {
-        if !machine.owns(weir_stream::key_slot(key)) {
+        if !machine.owns(database.slot_of(key)) {
             return Err(
                 "ERR slots have moved to another shard: run the command again after the migration".to_owned()
             );

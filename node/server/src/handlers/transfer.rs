@@ -12,7 +12,7 @@ use weir_env::time::Instant;
 use weir_migration::{export, load};
 use weir_shard::Answer;
 use weir_stream::transfer::Transfer;
-use weir_stream::{Command, Query, Refusal, Reply};
+use weir_stream::{Command, Database, Query, Refusal, Reply};
 
 pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Reply, String> {
     require_level(node)?;
@@ -23,9 +23,13 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
     let read = |query| forward(node, shard, Work::Read(query, None));
     let transfer = match call {
         LoadCall::Slots => return read(Query::OwnedSlots).await,
-        LoadCall::Count => return read(Query::KeyCount).await,
+        LoadCall::Count => return count_keys(node, shard).await,
         LoadCall::Digest { horizon_ms, keys } => {
             return Ok(Reply::Bulk(export::encode(&node.exports.digests(shard, horizon_ms, keys).await?)));
+        }
+        LoadCall::DigestIn { database, horizon_ms, keys } => {
+            let digests = node.exports.digests_in(shard, database, horizon_ms, keys).await?;
+            return Ok(Reply::Bulk(export::encode(&digests)));
         }
         LoadCall::End { id } => Transfer::EndLoad { id },
         LoadCall::Step { id, sequence, step } => {
@@ -56,6 +60,23 @@ pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, Strin
         ExportCall::End { id } => exports.end(id).await,
     }
     Ok(Reply::Ok)
+}
+
+/// Counts the shard's keys in all databases.
+async fn count_keys(node: &Node, shard: ShardId) -> Result<Reply, String> {
+    let (map, mut total) = (node.topology.map(), 0);
+    let is_here = |database: &Database| {
+        database.home_slot().is_none_or(|slot| {
+            map.level().has(Feature::Databases) && map.shard_of(slot).is_some_and(|owner| owner.id == shard)
+        })
+    };
+    for database in Database::all().filter(is_here) {
+        match forward(node, shard, Work::Read(Query::KeyCount.in_database(database), None)).await? {
+            Reply::Int(keys) => total += keys,
+            error => return Ok(error),
+        }
+    }
+    Ok(Reply::Int(total))
 }
 
 fn require_level(node: &Node) -> Result<(), String> {

@@ -4,7 +4,7 @@ use super::destination::{self, count};
 use crate::terminal::{note, print, print_json};
 use crate::transfer::{Exporter, Target, Throughput, starts_key};
 use crate::{endpoint, flags};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{ArgMatches, Command};
 use indicatif::HumanBytes;
 use weir_backup::backup::{Catalog, Manifest, Writer};
@@ -19,7 +19,7 @@ const HELP: &str = "Examples:
   weir backup create /var/backups/weir
   weir backup create s3://bucket/weir --url redis://db1:7001
 
-Copies all keys, users and functions as of one moment, while the cluster keeps serving. This command writes the
+Copies all databases, users and functions as of one moment, while the cluster keeps serving. This command writes the
 files, so a folder is on this machine. A destination holds any number of backups of one cluster.";
 
 pub(super) fn command() -> Command {
@@ -78,11 +78,18 @@ async fn copy(exporter: Exporter, writer: &mut Writer) -> Result<(String, Manife
     };
     let mut meter = Throughput::new("backing up", Some(cut.shards.iter().map(|shard| shard.bytes).sum()));
     for shard in &cut.shards {
-        let mut chunks = exporter.chunks(shard.shard);
+        let (mut chunks, mut copied) = (exporter.chunks(shard.shard), 0);
         while let Some(fragments) = chunks.next().await? {
-            let bytes = writer.push(&fragments).await?;
-            meter.advance(bytes, fragments.iter().filter(|fragment| starts_key(fragment)).count() as u64);
+            let keys = fragments.iter().filter(|fragment| starts_key(fragment)).count() as u64;
+            meter.advance(writer.push(&fragments).await?, keys);
+            copied += keys;
         }
+        ensure!(
+            copied == shard.keys,
+            "shard {} has {} keys but sent {copied}: use the same version of weir as the cluster",
+            shard.shard,
+            shard.keys
+        );
     }
     exporter.finish().await;
     Ok((writer.id().to_owned(), writer.finish(catalog).await?))

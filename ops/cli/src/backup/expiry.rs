@@ -1,10 +1,11 @@
 //! Finds what would expire as soon as it is restored, and optionally keeps it.
 
 use crate::table::Table;
-use crate::terminal::printable;
+use crate::terminal::key_name_in;
 use bytes::Bytes;
 use serde::Serialize;
 use weir_backup::time;
+use weir_stream::Database;
 use weir_stream::transfer::{Change, Fragment};
 
 const EXAMPLES_MAX: usize = 20;
@@ -21,6 +22,7 @@ pub(super) struct Expiry {
 
 #[derive(Default)]
 struct KeyState {
+    database: Database,
     /// It had expired at the source's moment.
     gone: bool,
     listed: bool,
@@ -47,12 +49,14 @@ impl Expiry {
     }
 
     /// Returns `false` if the key had expired at the source's moment, and must not be restored.
-    pub(super) fn examine(&mut self, Fragment { key, changes }: &mut Fragment) -> bool {
+    pub(super) fn examine(&mut self, fragment: &mut Fragment) -> bool {
+        let database = fragment.database();
+        let Fragment { key, changes } = fragment;
         for change in changes {
             match change {
                 Change::Create(header, _) => {
                     let gone = header.deadline_ms.is_some_and(|ms| ms <= self.source_ms);
-                    self.key = KeyState { gone, ..KeyState::default() };
+                    self.key = KeyState { database, gone, ..KeyState::default() };
                     self.deadline(key, &mut header.deadline_ms, "the key");
                 }
                 _ if self.key.gone => {}
@@ -93,7 +97,7 @@ impl Expiry {
             if self.report.examples.len() < EXAMPLES_MAX {
                 self.report
                     .examples
-                    .push(Example { key: printable(&key[..key.len().min(200)]), loses: loses() });
+                    .push(Example { key: key_name_in(self.key.database, key), loses: loses() });
             }
         }
     }

@@ -8,11 +8,12 @@ use crate::terminal::{confirm, note, print, print_json};
 use crate::transfer::{Aspect, Check, Comparison, LoadOptions, Loader, Sink, Target, Throughput, starts_key};
 use crate::{endpoint, flags};
 use anyhow::{Context, Result, anyhow, ensure};
-use clap::{ArgAction, ArgMatches, Command};
+use clap::{ArgAction, ArgMatches, Command, value_parser};
 use indicatif::HumanCount;
 use serde::Serialize;
 use weir_backup::{Error, Store, time};
 use weir_resp::Value;
+use weir_stream::Database;
 
 /// With `--keep-expired`, a repeated restore removes more deadlines than the first did.
 const IGNORED_WITH_KEEP: &[Aspect] = &[Aspect::Times, Aspect::Idempotence, Aspect::Deadline];
@@ -21,6 +22,7 @@ const HELP: &str = "Examples:
   weir backup restore /var/backups/weir
   weir backup restore s3://bucket/weir --at 2026-03-01T09:30:00Z --dry-run
   weir backup restore s3://bucket/weir --at 2026-03-01T09:30:00Z --keys orders --replace
+  weir backup restore /var/backups/weir --database 1
 
 Restores the latest moment in SRC, unless --at or --backup chooses another. The cluster may have any shape. Nothing
 changes until the whole source has been checked. Keys that are not in the source stay. If a restore is interrupted,
@@ -40,6 +42,8 @@ pub(super) fn command() -> Command {
             flags::option("backup", "ID", "Restore this backup").conflicts_with("at"),
             flags::option("keys", "PATTERN", "Restore only keys that match this glob; may be repeated")
                 .action(ArgAction::Append),
+            flags::option("database", "N", "Restore only the keys of this database")
+                .value_parser(value_parser!(u8).range(..i64::from(Database::COUNT))),
             flags::switch("replace", "Overwrite existing keys; a stream's last ID is never lowered"),
             flags::switch(
                 "keep-expired",
@@ -164,7 +168,7 @@ impl Restore<'_> {
         let (source, time) = (&self.source, time::format(self.source.at_ms));
         ensure!(
             keys > 0 || !source.is_partial(),
-            "no key matches --keys at {time}: check the pattern, or choose an earlier time with --at"
+            "no key matches --keys or --database at {time}: check the selection, or choose an earlier time with --at"
         );
         // In its own cluster, a missing user or library was deleted on purpose.
         let is_foreign = source.cluster_id.as_deref() != Some(self.target.cluster_id());

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use weir_backup::archive::{Inventory, RestorePoint};
 use weir_backup::backup::{Backup, Catalog, Manifest};
 use weir_backup::{Error, Store, time};
+use weir_stream::Database;
 use weir_stream::glob::fits_key;
 use weir_stream::transfer::Fragment;
 
@@ -22,6 +23,8 @@ pub(super) struct Source {
     origin: Origin,
     /// Empty for all keys.
     patterns: Vec<String>,
+    /// `None` for all databases.
+    database: Option<Database>,
     cache: Option<Vec<Fragment>>,
     /// The moment that it shows, in Unix milliseconds.
     pub(super) at_ms: u64,
@@ -53,7 +56,8 @@ impl Source {
             Origin::Archive(point) => (point.at_ms, store.owner().await?, point.catalog(&store).await?),
         };
         let patterns = matches.get_many("keys").into_iter().flatten().cloned().collect();
-        Ok(Source { store, origin, patterns, cache: None, at_ms, cluster_id, catalog })
+        let database = matches.get_one("database").copied().and_then(Database::new);
+        Ok(Source { store, origin, patterns, database, cache: None, at_ms, cluster_id, catalog })
     }
 
     /// The ID of the backup, or `None` for the archive.
@@ -64,9 +68,9 @@ impl Source {
         }
     }
 
-    /// Whether `--keys` selects a part.
+    /// Whether `--keys` or `--database` selects a part.
     pub(super) fn is_partial(&self) -> bool {
-        !self.patterns.is_empty()
+        !self.patterns.is_empty() || self.database.is_some()
     }
 
     /// Passes the selected keys to `visit`. Checks all of the source, whatever is selected.
@@ -76,13 +80,15 @@ impl Source {
         mut visit: impl AsyncFnMut(Fragment) -> Result<()>,
     ) -> Result<()> {
         let meter = RefCell::new(meter);
-        let wanted = |key: &[u8]| {
-            self.patterns.is_empty() || self.patterns.iter().any(|pattern| fits_key(pattern.as_bytes(), key))
+        let wanted = |fragment: &Fragment| {
+            let matches = |pattern: &String| fits_key(pattern.as_bytes(), &fragment.key);
+            self.database.is_none_or(|only| only == fragment.database())
+                && (self.patterns.is_empty() || self.patterns.iter().any(matches))
         };
         let (mut cache, mut weight) = (Some(Vec::new()), 0);
         let mut select = async |fragments: Vec<Fragment>| -> Result<()> {
             for fragment in fragments {
-                let (bytes, selected) = (fragment.weight(), wanted(&fragment.key));
+                let (bytes, selected) = (fragment.weight(), wanted(&fragment));
                 meter.borrow_mut().advance(bytes as u64, u64::from(selected && starts_key(&fragment)));
                 if selected {
                     weight += bytes;

@@ -5,8 +5,9 @@
     reason = "the CLI reads the operator's files"
 )]
 
+use super::databases::DatabaseMap;
 use super::report::Report;
-use crate::terminal::{key_name, printable};
+use crate::terminal::{key_name_in, printable};
 use crate::transfer::{Sink, Throughput, starts_key};
 use anyhow::{Result, anyhow, bail, ensure};
 use std::collections::HashMap;
@@ -18,7 +19,7 @@ use std::path::Path;
 use std::time::SystemTime;
 use tokio::sync::mpsc;
 use weir_rdb::{Event, Options, Summary};
-use weir_stream::{SLOT_COUNT, key_slot};
+use weir_stream::SLOT_COUNT;
 
 const BUFFER_BYTES: usize = 256 << 10;
 /// The reader hands over its events in batches of this weight, and stays at most two batches ahead.
@@ -30,7 +31,6 @@ const DELIMITER_BYTES: usize = 40;
 /// The files of one import. They stay open, so a server that saves again in the meantime does not change them.
 pub(super) struct Files {
     files: Vec<RdbFile>,
-    options: Options,
 }
 
 /// Parses a file into events.
@@ -53,43 +53,49 @@ struct RdbFile {
 }
 
 impl Files {
-    pub(super) fn open(paths: &[impl AsRef<Path>], database: u64) -> Result<Files> {
+    pub(super) fn open(paths: &[impl AsRef<Path>]) -> Result<Files> {
         let files = paths.iter().map(|path| RdbFile::open(path.as_ref())).collect::<Result<_>>()?;
-        Ok(Files { files, options: Options { database, ..Options::default() } })
+        Ok(Files { files })
     }
 
-    pub(super) fn downloaded(downloads: Vec<Download>, database: u64) -> Result<Files> {
+    pub(super) fn downloaded(downloads: Vec<Download>) -> Result<Files> {
         let files = downloads.into_iter().map(RdbFile::new).collect::<io::Result<_>>()?;
-        Ok(Files { files, options: Options { database, ..Options::default() } })
+        Ok(Files { files })
     }
 
     /// Records every event in `report`, and pushes the keys that have not expired into `sink`.
     pub(super) async fn feed(
         &self,
         verb: &'static str,
+        databases: &DatabaseMap,
         report: &mut Report,
         sink: &mut impl Sink,
     ) -> Result<()> {
-        let mut meter = self.meter(verb);
+        let (mut meter, options) = (self.meter(verb), databases.reader_options());
         for file in &self.files {
-            let mut expired = false;
+            let mut destination = None;
             let take = async |event: Event| {
-                report.record(&event)?;
+                report.record(&event, databases)?;
                 match event {
-                    Event::Key(info) => expired = report.has_expired(&info),
-                    Event::Fragment(fragment) if !expired => sink.push(fragment).await?,
+                    Event::Key(info) => {
+                        destination =
+                            databases.destination(info.database).filter(|_| !report.has_expired(&info));
+                    }
+                    Event::Fragment(fragment) if let Some(database) = destination => {
+                        sink.push(fragment.in_database(database)).await?;
+                    }
                     _ => {}
                 }
                 Ok(())
             };
-            let summary = file.read(&self.options, &mut meter, take).await?;
+            let summary = file.read(&options, &mut meter, take).await?;
             report.end_file(&file.name, summary);
         }
         Ok(())
     }
 
     /// Fails if two files have the same key. The primaries of a cluster share no slot, so they need no second look.
-    pub(super) async fn ensure_disjoint(&self, report: &Report) -> Result<()> {
+    pub(super) async fn ensure_disjoint(&self, databases: &DatabaseMap, report: &Report) -> Result<()> {
         let mut files_by_slot = vec![0usize; usize::from(SLOT_COUNT)];
         for slots in report.slots_by_file() {
             slots.iter().for_each(|slot| files_by_slot[usize::from(slot.0)] += 1);
@@ -98,25 +104,26 @@ impl Files {
             return Ok(());
         }
         let (hashers, mut seen) = ([RandomState::new(), RandomState::new()], HashMap::new());
-        let mut meter = self.meter("comparing the files");
+        let (mut meter, options) = (self.meter("comparing the files"), databases.reader_options());
         for file in &self.files {
             let take = async |event: Event| {
                 if let Event::Key(info) = event
                     && !report.has_expired(&info)
-                    && files_by_slot[usize::from(key_slot(&info.key).0)] > 1
+                    && let Some(database) = databases.destination(info.database)
+                    && files_by_slot[usize::from(database.slot_of(&info.key).0)] > 1
                     && let Some(other) =
-                        seen.insert(hashers.each_ref().map(|h| h.hash_one(&info.key)), &file.name)
+                        seen.insert(hashers.each_ref().map(|h| h.hash_one((database, &info.key))), &file.name)
                 {
                     bail!(
                         "nothing was changed: {other} and {} both have the key {}; pass one file per primary, \
                          or import them one by one with --replace",
                         file.name,
-                        key_name(&info.key)
+                        key_name_in(database, &info.key)
                     );
                 }
                 Ok(())
             };
-            file.read(&self.options, &mut meter, take).await?;
+            file.read(&options, &mut meter, take).await?;
         }
         Ok(())
     }

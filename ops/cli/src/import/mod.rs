@@ -1,5 +1,6 @@
 //! `weir import`.
 
+mod databases;
 mod file;
 mod functions;
 mod live;
@@ -11,7 +12,8 @@ use crate::terminal::printable;
 use crate::transfer::{Aspect, Target};
 use crate::{endpoint, terminal};
 use anyhow::Result;
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use databases::{DatabaseMap, Mapping};
 use file::Files;
 use live::Live;
 use std::path::PathBuf;
@@ -21,11 +23,13 @@ const HELP: &str = "Examples:
   weir import dump.rdb
   weir import dump.rdb --verify
   weir import primary-1.rdb primary-2.rdb primary-3.rdb
+  weir import dump.rdb --map-db 0=1
   weir import dump.rdb --database 2 --skip-unsupported
   weir import redis://old.example:6379 --dry-run
   weir import redis://old.example:6379 --follow
   REDISCLI_AUTH=secret weir import rediss://app@managed.example:6380
 
+Each database keeps its number, unless --map-db or --database says otherwise.
 The whole source is checked before anything changes. An interrupted import can be run again.";
 
 /// What the operator asked for, whatever the source.
@@ -35,7 +39,7 @@ pub(crate) struct Request {
     pub(crate) verify: bool,
     pub(crate) skip_unsupported: bool,
     pub(crate) no_functions: bool,
-    pub(crate) database: u64,
+    pub(crate) databases: DatabaseMap,
     pub(crate) json: bool,
     pub(crate) follow: bool,
     /// What comparisons leave out.
@@ -73,9 +77,15 @@ pub(crate) fn command() -> Command {
             switch("replace", "Overwrite keys and function libraries that exist with other contents"),
             switch("skip-unsupported", "Leave behind the keys that cannot be imported, instead of refusing"),
             switch("no-functions", "Leave behind the function libraries"),
-            option("database", "N", "The database to import")
-                .value_parser(value_parser!(u64))
-                .default_value("0"),
+            option("database", "N", "Import only this database, into database 0 unless --map-db names it")
+                .value_parser(value_parser!(u64)),
+            option(
+                "map-db",
+                "FROM=TO",
+                "Import the source's database FROM into database TO; may be repeated",
+            )
+            .value_parser(databases::parse_mapping)
+            .action(ArgAction::Append),
             flags::json(),
             flags::yes().hide(true),
         ])
@@ -85,28 +95,34 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
+    let sources: Vec<&PathBuf> = matches.get_many("source").into_iter().flatten().collect();
+    let mappings: Vec<Mapping> = matches.get_many("map-db").into_iter().flatten().copied().collect();
+    let only = live::selected_database(&sources, matches.get_one("database").copied())?;
     let mut request = Request {
         dry_run: matches.get_flag("dry-run"),
         replace: matches.get_flag("replace"),
         verify: matches.get_flag("verify"),
         skip_unsupported: matches.get_flag("skip-unsupported"),
         no_functions: matches.get_flag("no-functions"),
-        database: matches.get_one("database").copied().unwrap_or(0),
+        databases: DatabaseMap::new(only, &mappings)?,
         json: matches.get_flag("json"),
         follow: matches.get_flag("follow"),
         ignored: Aspect::VOLATILE,
     };
-    let sources: Vec<&PathBuf> = matches.get_many("source").into_iter().flatten().collect();
     let source = match Live::connect(&sources, matches, &mut request).await? {
         Some(live) => Source::Live(live),
-        None => Source::Files(Files::open(&sources, request.database)?),
+        None => Source::Files(Files::open(&sources)?),
     };
+    let target = Target::connect(matches).await;
+    if let Ok(target) = &target {
+        request.databases.limit_to(target.level(), &mappings)?;
+    }
     // A download starts only when the cluster is known to be there.
     let fetch = async || match source {
         Source::Live(live) => live.download(&request).await,
         Source::Files(files) => Ok((files, None)),
     };
-    match Target::connect(matches).await {
+    match target {
         Ok(target) => {
             let import = async {
                 let (files, follower) = fetch().await?;

@@ -54,7 +54,7 @@ pub(super) async fn run(
     if !plan.libraries.is_empty() {
         plan.report.functions.load(target).await?;
     }
-    files.feed("importing", &mut Report::new(request, now_ms), &mut loader).await?;
+    files.feed("importing", &request.databases, &mut Report::new(request, now_ms), &mut loader).await?;
     drop(files);
     let followed = match follower {
         Some(follower) => Some(follower.run(request, target, &mut loader).await?),
@@ -95,8 +95,8 @@ pub(super) async fn assess(request: &Request, files: &Files) -> Result<()> {
 
 async fn scan(request: &Request, files: &Files, now_ms: u64, sink: &mut impl Sink) -> Result<Report> {
     let mut report = Report::new(request, now_ms);
-    files.feed("checking", &mut report, sink).await?;
-    files.ensure_disjoint(&report).await?;
+    files.feed("checking", &request.databases, &mut report, sink).await?;
+    files.ensure_disjoint(&request.databases, &report).await?;
     Ok(report)
 }
 

@@ -1,6 +1,7 @@
 //! What a source holds, and what cannot be imported from it. Its size does not depend on the source's.
 
 use super::Request;
+use super::databases::DatabaseMap;
 use super::functions::Libraries;
 use crate::table::Table;
 use crate::terminal::key_name;
@@ -10,7 +11,7 @@ use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use weir_rdb::{Event, KeyInfo, Reason, Skipped, Summary};
 use weir_stream::transfer::Change;
-use weir_stream::{Slot, key_slot};
+use weir_stream::{Database, Slot};
 
 /// The most keys that each list names. The counts are always complete.
 const LISTED_MAX: usize = 1000;
@@ -24,6 +25,8 @@ pub(super) struct Report {
     sources: Vec<Source>,
     #[serde(flatten)]
     totals: Counts,
+    /// By their number in the source.
+    databases: BTreeMap<u64, DatabaseKeys>,
     #[serde(serialize_with = "count_libraries")]
     pub(super) functions: Libraries,
     /// Keys that cannot be imported, by reason.
@@ -40,7 +43,9 @@ struct State {
     no_functions: bool,
     /// Counted when the key is known to be complete.
     key: Option<Counts>,
-    /// The first database with keys, apart from the selected one.
+    /// The database of that key, and its destination.
+    database: (u64, Database),
+    /// The first database that has keys and is not imported.
     other_database: Option<u64>,
     source: Source,
 }
@@ -67,6 +72,12 @@ struct Counts {
     pending: u64,
 }
 
+#[derive(Serialize)]
+struct DatabaseKeys {
+    destination: Database,
+    keys: u64,
+}
+
 #[derive(Default, Serialize)]
 struct Findings(BTreeMap<String, Finding>);
 
@@ -89,7 +100,7 @@ impl Report {
         key.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.state.now_ms)
     }
 
-    pub(super) fn record(&mut self, event: &Event) -> Result<()> {
+    pub(super) fn record(&mut self, event: &Event, databases: &DatabaseMap) -> Result<()> {
         match event {
             Event::Aux { name, value } => match &name[..] {
                 b"redis-ver" => {
@@ -108,8 +119,9 @@ impl Report {
                 self.end_key();
                 if self.has_expired(info) {
                     self.notes.add("already expired, so not imported", Some(&info.key));
-                } else {
-                    self.state.source.slots.insert(key_slot(&info.key));
+                } else if let Some(destination) = databases.destination(info.database) {
+                    self.state.database = (info.database, destination);
+                    self.state.source.slots.insert(destination.slot_of(&info.key));
                     self.state.key =
                         Some(Counts { keys: 1, types: [(info.kind.name(), 1)].into(), ..Counts::default() });
                 }
@@ -164,10 +176,11 @@ impl Report {
         let count = self.unsupported_keys();
         match self.state.other_database {
             _ if count == 0 || request.skip_unsupported => Ok(()),
-            Some(other) if self.totals.keys == 0 => bail!(
-                "nothing was changed: database {} has no keys to import, but database {other} has keys; pass \
-                 --database {other} to import them, or --skip-unsupported to leave them behind",
-                request.database
+            Some(other) => bail!(
+                "nothing was changed: database {other} has keys, but {}. {} cannot be imported; pass \
+                 --skip-unsupported to import the others",
+                request.databases.explain(other),
+                counted(count, "key", "keys")
             ),
             _ => bail!(
                 "nothing was changed: {} cannot be imported; pass --skip-unsupported to import the others",
@@ -195,10 +208,22 @@ impl Report {
             ("function libraries", self.functions.len() as u64),
         ];
         others.into_iter().filter(|(_, count)| *count > 0).for_each(|(what, count)| row(what, count));
-        let findings = [self.unsupported.table("CANNOT BE IMPORTED"), self.notes.table("NOTE")];
+        let findings =
+            [self.database_table(), self.unsupported.table("CANNOT BE IMPORTED"), self.notes.table("NOTE")];
         let tables =
             [sources.to_string(), contents.to_string()].into_iter().chain(findings.into_iter().flatten());
         tables.collect::<Vec<_>>().join("\n\n")
+    }
+
+    /// `None` if only database 0 is involved.
+    fn database_table(&self) -> Option<String> {
+        let mut table = Table::new(&["DATABASE", "INTO DATABASE", ">KEYS"]);
+        for (source, DatabaseKeys { destination, keys }) in &self.databases {
+            table.row([source.to_string(), destination.to_string(), HumanCount(*keys).to_string()]);
+        }
+        let numbered =
+            self.databases.iter().any(|(source, one)| *source != 0 || one.destination != Database::ZERO);
+        numbered.then(|| table.to_string())
     }
 
     fn count(&mut self, change: &Change) {
@@ -216,6 +241,8 @@ impl Report {
     /// Adds the last key to the totals.
     pub(super) fn end_key(&mut self) {
         let Some(key) = self.state.key.take() else { return };
+        let (source, destination) = self.state.database;
+        self.databases.entry(source).or_insert(DatabaseKeys { destination, keys: 0 }).keys += key.keys;
         let totals = &mut self.totals;
         key.types.into_iter().for_each(|(kind, count)| *totals.types.entry(kind).or_default() += count);
         totals.keys += key.keys;

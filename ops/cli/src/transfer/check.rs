@@ -3,7 +3,7 @@
 use super::lanes::{Job, Lanes, Sink, starts_key, withdraws_key};
 use super::link::{LONG_TIMEOUT, Link, Prefer, Request};
 use super::target::{Target, typed};
-use crate::terminal::key_name;
+use crate::terminal::key_name_in;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use serde::Serialize;
@@ -11,6 +11,7 @@ use std::fmt;
 use tokio::sync::{mpsc, oneshot};
 use weir_env::Env;
 use weir_migration::digest::{Aspect, Digest, Hasher, Lifetime};
+use weir_stream::Database;
 use weir_stream::transfer::Fragment;
 
 const EXAMPLES_MAX: usize = 20;
@@ -146,7 +147,7 @@ pub(super) struct Matcher {
     shard_is_empty: bool,
     ignored: Vec<Aspect>,
     env: Env,
-    current: Option<(Bytes, Found)>,
+    current: Option<(Database, Bytes, Found)>,
     pub(super) comparison: Comparison,
 }
 
@@ -178,17 +179,17 @@ impl Matcher {
                     Some(digest) => Found::Yes(Box::new((digest, Hasher::new(horizon_ms)))),
                     None => Found::No(Lifetime::new(horizon_ms)),
                 };
-                self.current = Some((fragment.key.clone(), found));
+                self.current = Some((fragment.database(), fragment.key.clone(), found));
             }
             let withdrawn = withdraws_key(&fragment);
             match &mut self.current {
-                Some((_, Found::No(lifetime))) => {
+                Some((.., Found::No(lifetime))) => {
                     fragment.changes.iter().for_each(|change| lifetime.add(change));
                     missing.push(fragment);
                 }
-                Some((key, Found::Yes(both))) if !withdrawn => {
+                Some((database, key, Found::Yes(both))) if !withdrawn => {
                     if let Err(why) = fragment.changes.iter().try_for_each(|change| both.1.add(change)) {
-                        bail!("the source's key {} is damaged: {why}", key_name(key));
+                        bail!("the source's key {} is damaged: {why}", key_name_in(*database, key));
                     }
                 }
                 _ => {}
@@ -211,7 +212,11 @@ impl Matcher {
         if self.shard_is_empty || keys.is_empty() {
             return Ok(Vec::new());
         }
-        let request = Request::new(&format!("WEIR LOAD DIGEST {} {horizon_ms}", self.shard), keys);
+        let words = match batch[0].database() {
+            Database::ZERO => format!("WEIR LOAD DIGEST {} {horizon_ms}", self.shard),
+            database => format!("WEIR LOAD DIGESTDB {} {database} {horizon_ms}", self.shard),
+        };
+        let request = Request::new(&words, keys);
         let reply: Bytes = typed(link.call(&request, LONG_TIMEOUT).await?)?;
         weir_migration::export::decode(&reply).map_err(anyhow::Error::msg)
     }
@@ -220,14 +225,14 @@ impl Matcher {
         let counts = &mut self.comparison;
         match self.current.take() {
             None => {}
-            Some((_, Found::No(lifetime))) if lifetime.is_over() => counts.expired += 1,
-            Some((key, Found::No(_))) => {
+            Some((.., Found::No(lifetime))) if lifetime.is_over() => counts.expired += 1,
+            Some((database, key, Found::No(_))) => {
                 counts.missing += 1;
                 if counts.missing_examples.len() < EXAMPLES_MAX {
-                    counts.missing_examples.push(key_name(&key));
+                    counts.missing_examples.push(key_name_in(database, &key));
                 }
             }
-            Some((key, Found::Yes(both))) => {
+            Some((database, key, Found::Yes(both))) => {
                 let (theirs, ours) = *both;
                 let ours = ours.finish();
                 let mut aspects = ours.differences(&theirs);
@@ -239,7 +244,7 @@ impl Matcher {
                 counts.different += 1;
                 counts.higher_last_ids += u64::from(theirs.has_higher_last_id(&ours));
                 if counts.differences.len() < EXAMPLES_MAX {
-                    counts.differences.push(Difference { key: key_name(&key), aspects });
+                    counts.differences.push(Difference { key: key_name_in(database, &key), aspects });
                 }
             }
         }

@@ -20,7 +20,7 @@ pub(crate) struct Exporter {
     _keep_alive: JoinSet<()>,
 }
 
-/// The keys of one shard, in order of slot and key. The next chunk is fetched in the background.
+/// The keys of one shard, in order of database, slot and key. The next chunk is fetched in the background.
 pub(crate) struct Chunks {
     /// `None` after the last chunk.
     receiver: Option<mpsc::Receiver<Result<Option<Bytes>>>>,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use weir_stream::Database;
 use weir_stream::transfer::{Change, Fragment};
 
 /// The weight of a batch, which becomes one log entry.
@@ -17,7 +18,7 @@ const MERGE_KEYS_MAX: usize = 4096;
 
 /// Takes whole keys: a fragment that [starts a key](starts_key), directly followed by that key's other fragments.
 ///
-/// Keys come in any order. [`Change::Delete`] withdraws the key that is in progress.
+/// Keys come in any order, but a change of database ends a batch. [`Change::Delete`] withdraws the key that is in progress.
 pub(crate) trait Sink {
     async fn push(&mut self, fragment: Fragment) -> Result<()>;
 }
@@ -27,12 +28,12 @@ pub(crate) fn starts_key(fragment: &Fragment) -> bool {
 }
 
 pub(super) fn withdraws_key(fragment: &Fragment) -> bool {
-    matches!(fragment.changes.last(), Some(Change::Delete))
+    matches!(fragment.changes[..], [.., Change::Delete] | [.., Change::Delete, Change::Database(_)])
 }
 
 /// The work of one shard's task, in order.
 pub(super) enum Job<M> {
-    /// `complete` if the last key has no further fragments.
+    /// The fragments are of one database. `complete` if the last key has no further fragments.
     Batch {
         fragments: Vec<Fragment>,
         complete: bool,
@@ -47,11 +48,13 @@ pub(super) struct Lanes<M> {
     tasks: JoinSet<anyhow::Error>,
     batch_weight: usize,
     /// The key in progress.
-    current: Option<Bytes>,
+    current: Option<(Database, Bytes)>,
 }
 
 struct Lane<M> {
     jobs: mpsc::Sender<Job<M>>,
+    /// Of all unmerged keys.
+    database: Database,
     fragments: Vec<Fragment>,
     /// Of `fragments`.
     weight: usize,
@@ -71,7 +74,14 @@ impl<M> Lanes<M> {
             let (jobs, receiver) = mpsc::channel(1);
             let task = work(worker, receiver);
             tasks.spawn(async { task.await.err().unwrap_or_else(stopped) });
-            lanes.push(Lane { jobs, fragments: Vec::new(), weight: 0, unmerged_weight: 0, unmerged_keys: 0 });
+            lanes.push(Lane {
+                jobs,
+                database: Database::ZERO,
+                fragments: Vec::new(),
+                weight: 0,
+                unmerged_weight: 0,
+                unmerged_keys: 0,
+            });
         }
         let batch_weight = BATCH_WEIGHT.min(ALL_BATCHES_WEIGHT / lanes.len().max(1));
         Lanes { layout, lanes, tasks, batch_weight, current: None }
@@ -82,18 +92,23 @@ impl<M> Lanes<M> {
     }
 
     pub(super) async fn push(&mut self, fragment: Fragment) -> Result<()> {
-        let (at, starts) = (self.layout.lane_of(&fragment.key), starts_key(&fragment));
+        let database = fragment.database();
+        self.layout.require(database)?;
+        let (at, starts) = (self.layout.lane_of(database, &fragment.key), starts_key(&fragment));
         if starts {
-            self.current = Some(fragment.key.clone());
+            self.current = Some((database, fragment.key.clone()));
         }
-        anyhow::ensure!(self.current.as_ref() == Some(&fragment.key), "the source has an incomplete key");
+        let continues = self.current.as_ref().is_some_and(|key| key.0 == database && key.1 == fragment.key);
+        anyhow::ensure!(continues, "the source has an incomplete key");
         let lane = &self.lanes[at];
-        if starts && (lane.unmerged_weight >= self.batch_weight || lane.unmerged_keys >= MERGE_KEYS_MAX) {
+        let is_full = lane.unmerged_weight >= self.batch_weight || lane.unmerged_keys >= MERGE_KEYS_MAX;
+        if starts && (is_full || (lane.unmerged_keys > 0 && lane.database != database)) {
             self.send_batch(at, true).await?;
         } else if lane.weight >= self.batch_weight {
             self.send_batch(at, false).await?;
         }
         let (lane, weight) = (&mut self.lanes[at], fragment.weight());
+        lane.database = database;
         lane.weight += weight;
         lane.unmerged_weight += weight;
         lane.unmerged_keys += usize::from(starts);

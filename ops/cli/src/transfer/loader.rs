@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use weir_env::time::{Instant, timeout};
 use weir_migration::digest::Aspect;
 use weir_resp::Value;
+use weir_stream::Database;
 use weir_stream::transfer::{self, Fragment, LOAD_IDLE_MS_MAX};
 
 const KEEP_ALIVE: Duration = Duration::from_millis(LOAD_IDLE_MS_MAX / 6);
@@ -49,6 +50,7 @@ pub(crate) struct Loaded {
 /// A Redis command for [`Loader::run`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Write {
+    pub(crate) database: Database,
     /// The time at which it runs, in Unix milliseconds.
     pub(crate) time_ms: u64,
     pub(crate) args: Vec<Bytes>,
@@ -90,7 +92,11 @@ impl Loader {
         opened.extend(try_join_all(opening).await?);
         let (workers, slots) = opened.into_iter().unzip();
         target.explain_interruption(if options.pause_expiry { START_OVER } else { RUN_AGAIN });
-        Ok(Loader { target: target.clone(), id, lanes: Lanes::new(Layout::of(slots)?, workers, Worker::run) })
+        Ok(Loader {
+            target: target.clone(),
+            id,
+            lanes: Lanes::new(Layout::of(slots, target.level())?, workers, Worker::run),
+        })
     }
 
     /// Makes all pushed keys visible, and returns the totals so far. The load stays open.
@@ -122,8 +128,8 @@ impl Loader {
     }
 
     /// The list of [`Loader::run`] in which commands on `key` belong.
-    pub(crate) fn lane_of(&self, key: &[u8]) -> usize {
-        self.lanes.layout.lane_of(key)
+    pub(crate) fn lane_of(&self, database: Database, key: &[u8]) -> usize {
+        self.lanes.layout.lane_of(database, key)
     }
 
     /// Applies each list exactly once, as one log entry of its shard. Returns the commands that failed, with their errors.
@@ -213,8 +219,16 @@ impl Worker {
         if writes.is_empty() {
             return Ok(Vec::new());
         }
-        let heads: Vec<_> =
-            writes.iter().map(|one| [one.time_ms.to_string(), one.args.len().to_string()]).collect();
+        let mut selected = Database::ZERO;
+        let head = |write: &Write| {
+            let mut head = Vec::new();
+            if std::mem::replace(&mut selected, write.database) != write.database {
+                head.extend(["0", "2", "SELECT", &selected.to_string()].map(str::to_owned));
+            }
+            head.extend([write.time_ms.to_string(), write.args.len().to_string()]);
+            head
+        };
+        let heads: Vec<_> = writes.iter().map(head).collect();
         let mut args: Vec<&[u8]> = Vec::new();
         for (head, write) in heads.iter().zip(&writes) {
             args.extend(head.iter().map(String::as_bytes));

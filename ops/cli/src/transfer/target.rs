@@ -19,7 +19,7 @@ use weir_env::time::timeout;
 use weir_migration::export::partition_all_slots;
 use weir_resp::Value;
 use weir_stream::transfer::SlotSet;
-use weir_stream::{SLOT_COUNT, Slot, SlotRange, key_slot};
+use weir_stream::{Database, SLOT_COUNT, Slot, SlotRange};
 
 /// After this long, what is still open is left to the cluster's idle timeouts.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +30,7 @@ pub(crate) struct Target(Arc<Inner>);
 
 struct Inner {
     route: Arc<Route>,
+    level: Level,
     shards: Vec<u32>,
     /// For requests that belong to no shard.
     link: tokio::sync::Mutex<Link>,
@@ -42,8 +43,10 @@ struct Inner {
 }
 
 /// Which shard serves each slot.
-#[derive(PartialEq, Eq)]
-pub(super) struct Layout(Vec<u16>);
+pub(super) struct Layout {
+    lanes: Vec<u16>,
+    level: Level,
+}
 
 impl Target {
     pub(crate) async fn connect(matches: &ArgMatches) -> Result<Target> {
@@ -56,6 +59,7 @@ impl Target {
         Ok(Target(Arc::new(Inner {
             link: Link::new(route.clone(), Prefer::Any).into(),
             route,
+            level: Level(status.level),
             shards: status.shards.iter().filter_map(|group| group.shard).collect(),
             cleanups: Mutex::default(),
             claim: Mutex::default(),
@@ -65,6 +69,10 @@ impl Target {
 
     pub(crate) fn cluster_id(&self) -> &str {
         &self.0.route.cluster_id
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        self.0.level
     }
 
     /// Runs `work` until it returns or the process is interrupted, then ends the loads and exports that are still open.
@@ -131,7 +139,7 @@ impl Target {
         for shard in self.shards() {
             replies.push(self.ask(&Request::new(&format!("WEIR LOAD SLOTS {shard}"), [])).await?);
         }
-        Layout::of(replies)
+        Layout::of(replies, self.level())
     }
 
     /// Adds `aftermath` to the error of a later interruption.
@@ -155,7 +163,7 @@ impl Target {
 
 impl Layout {
     /// Takes each shard's first and last slots, in the order of [`Target::shards`].
-    pub(super) fn of(replies: Vec<Value>) -> Result<Layout> {
+    pub(super) fn of(replies: Vec<Value>, level: Level) -> Result<Layout> {
         let (mut lanes, mut sets) = (vec![0; usize::from(SLOT_COUNT)], Vec::new());
         for (lane, reply) in (0..).zip(replies) {
             let mut ranges = Vec::new();
@@ -170,11 +178,20 @@ impl Layout {
             partition_all_slots(sets),
             "a slot migration is running: wait until `weir status` no longer shows it, then run the command again"
         );
-        Ok(Layout(lanes))
+        Ok(Layout { lanes, level })
     }
 
-    pub(super) fn lane_of(&self, key: &[u8]) -> usize {
-        self.0[usize::from(key_slot(key).0)].into()
+    /// Fails if the cluster does not have this database.
+    pub(super) fn require(&self, database: Database) -> Result<()> {
+        if database == Database::ZERO {
+            return Ok(());
+        }
+        let required = self.level.require(Feature::Databases);
+        required.map_err(|why| anyhow!("the source has keys in database {database}: {why}"))
+    }
+
+    pub(super) fn lane_of(&self, database: Database, key: &[u8]) -> usize {
+        self.lanes[usize::from(database.slot_of(key).0)].into()
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Event {
 /// What is known of a key before its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyInfo {
+    /// Its database in the input.
+    pub database: u64,
     /// Its name.
     pub key: Bytes,
     /// Its type.
@@ -79,7 +81,7 @@ pub struct Skipped {
 /// Why data is not carried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// It is not in the selected database.
+    /// It is not in a selected database.
     OtherDatabase,
     /// It belongs to the module type of this name.
     Module(String),

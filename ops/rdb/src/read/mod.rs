@@ -11,6 +11,7 @@ use crate::format::{self, Format};
 use bytes::Bytes;
 use fragments::Fragmenter;
 use input::Source;
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
 use std::ops::ControlFlow;
 use weir_stream::dump::types::{HASH_ENDING_RC, Kind};
@@ -23,8 +24,10 @@ const KEY_BYTES_SHOWN_MAX: usize = 100;
 /// What to read, and in which pieces.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The keys of all other databases are skipped.
+    /// The database to read, and that of a DUMP payload.
     pub database: u64,
+    /// Further databases to read. The keys of all others are skipped.
+    pub more_databases: BTreeSet<u64>,
     /// The most that a fragment weighs, unless a single element is heavier.
     pub fragment_weight_max: usize,
     /// A key is skipped if one string, element or stream entry, with the key's name, weighs more.
@@ -34,7 +37,12 @@ pub struct Options {
 impl Default for Options {
     /// The largest element leaves room for its framing within the default `proto-max-bulk-len`.
     fn default() -> Options {
-        Options { database: 0, fragment_weight_max: 256 << 10, element_bytes_max: 510 << 20 }
+        Options {
+            database: 0,
+            more_databases: BTreeSet::new(),
+            fragment_weight_max: 256 << 10,
+            element_bytes_max: 510 << 20,
+        }
     }
 }
 
@@ -231,7 +239,8 @@ impl<'a, R: Read, F: FnMut(Event) -> ControlFlow<()>> Reader<'a, R, F> {
 
     fn value(&mut self, number: u8, key: Bytes) -> Result<(), DumpError> {
         let (deadline_ms, has_metadata) = (self.deadline_ms.take(), std::mem::take(&mut self.has_metadata));
-        let excluded = if self.database != self.options.database {
+        let Options { database, more_databases, .. } = self.options;
+        let excluded = if self.database != *database && !more_databases.contains(&self.database) {
             Some(Reason::OtherDatabase)
         } else {
             let partial = !self.importing.is_empty() && self.importing[usize::from(key_slot(&key).0)];
@@ -249,7 +258,7 @@ impl<'a, R: Read, F: FnMut(Event) -> ControlFlow<()>> Reader<'a, R, F> {
             (Some(kind), None) => {
                 let oversized = self.source.oversized.clone();
                 let mut emit = |event| send(&mut self.emit, &mut self.stopped, event);
-                let info = KeyInfo { key: key.clone(), kind, deadline_ms };
+                let info = KeyInfo { database: self.database, key: key.clone(), kind, deadline_ms };
                 let mut fragmenter = Fragmenter::new(info, self.options, &oversized, &mut emit);
                 fragmenter.notes.extend(has_metadata.then_some(Note::ModuleMetadata));
                 decode(number, &self.dialect, &mut self.source, &mut fragmenter)?;

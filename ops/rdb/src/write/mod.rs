@@ -18,6 +18,7 @@ use spool::{Section, Spool};
 use std::io::{self, Write};
 use std::path::Path;
 use stream::Stream;
+use weir_stream::Database;
 use weir_stream::dump::types::{LIST, SET, SORTED_SET, STRING};
 use weir_stream::dump::{put_number, put_string, put_time_ms};
 use weir_stream::transfer::{Change, Fragment, Initial};
@@ -30,6 +31,8 @@ pub struct Writer<W> {
     format: Format,
     now_ms: u64,
     spool: Spool,
+    /// The database that the output has selected.
+    database: Database,
     key: Option<Key>,
     written: Written,
 }
@@ -83,7 +86,15 @@ impl<W: Write> Writer<W> {
             put_number(out, 0);
         })?;
         let spool = Spool::new(spool_directory.to_owned());
-        Ok(Writer { output, format, now_ms, spool, key: None, written: Written::default() })
+        Ok(Writer {
+            output,
+            format,
+            now_ms,
+            spool,
+            database: Database::ZERO,
+            key: None,
+            written: Written::default(),
+        })
     }
 
     /// Adds a function library.
@@ -103,7 +114,7 @@ impl<W: Write> Writer<W> {
     }
 
     /// Adds a fragment. A key's fragments must be consecutive and start with `Change::Create`, and no key, member or
-    /// field may come twice.
+    /// field may come twice. Databases may come in any order, and repeatedly.
     ///
     /// # Errors
     /// The sink or the spool failed, or the fragment does not continue a whole key.
@@ -112,6 +123,7 @@ impl<W: Write> Writer<W> {
             match change {
                 Change::Create(header, initial) => {
                     self.end_key()?;
+                    self.select(fragment.database())?;
                     let value = match initial {
                         Initial::String(string) => Value::String(string.clone()),
                         Initial::List => Value::List,
@@ -123,6 +135,7 @@ impl<W: Write> Writer<W> {
                     self.key =
                         Some(Key { name: fragment.key.clone(), deadline_ms: header.deadline_ms, value });
                 }
+                Change::Database(_) => {}
                 _ => self.add(&fragment.key, change)?,
             }
         }
@@ -137,6 +150,16 @@ impl<W: Write> Writer<W> {
         self.end_key()?;
         self.output.put(|out| out.push(format::END))?;
         Ok(Written { bytes: self.output.finish()?, ..self.written })
+    }
+
+    fn select(&mut self, database: Database) -> io::Result<()> {
+        if std::mem::replace(&mut self.database, database) == database {
+            return Ok(());
+        }
+        self.output.put(|out| {
+            out.push(format::SELECT);
+            put_number(out, database.number().into());
+        })
     }
 
     fn add(&mut self, name: &Bytes, change: &Change) -> io::Result<()> {

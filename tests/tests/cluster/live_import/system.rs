@@ -241,7 +241,7 @@ async fn a_late_follower_keeps_a_key_whose_ttl_was_extended() {
 async fn a_write_that_cannot_be_carried_stops_the_import() {
     let program = system_redis();
     let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
-    let url = format!("{} --replace", redis.url());
+    let url = format!("{}/0 --replace", redis.url());
     for (writes, cause) in [
         ("PFADD visitors a", "`PFADD visitors`: Weir does not have this command"),
         ("SET a 1\nRENAME a b", "different shards"),
@@ -257,6 +257,43 @@ async fn a_write_that_cannot_be_carried_stops_the_import() {
     redis.run("SELECT 1\nSET elsewhere w\nSELECT 0\nSET here v").await;
     check(&cut_over(running).await, 0, "Left behind: writes to other databases (1)");
     script(&mut connect_to(cluster.plain_port(0)).await, "MGET here => [v]\nEXISTS elsewhere => 0").await;
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn follows_every_database_into_its_destination() {
+    let program = system_redis();
+    let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
+    redis.run("SET a 0\nSELECT 2\nSET a 2\nXADD s * f v\nXADD s * f w\nXGROUP CREATE s g 0").await;
+    // Weir's databases 1 and 4 share a shard, and 2 is in another.
+    let url = format!("{} --map-db 0=1", redis.url());
+    let running = follow(&cluster, &url).await;
+    redis.run("XREADGROUP GROUP g c COUNT 1 STREAMS s >\nSELECT 0\nRENAME a b\nRPUSH x 1 2\nLMOVE x y LEFT LEFT").await;
+    redis.run("MULTI\nCOPY b c DB 0\nCOPY b d DB 4\nMOVE y 4\nSELECT 15\nSET a 15\nEXEC").await;
+    check(&cut_over(running).await, 0, "The cluster has all writes");
+    let expected = "
+        DBSIZE => 0
+        SELECT 1 => OK
+        MGET a b c => [nil, 0, 0]
+        SELECT 2 => OK
+        GET a => 2
+        SELECT 4 => OK
+        LRANGE y 0 -1 => [1]
+        SELECT 15 => OK
+        GET a => 15";
+    script(&mut connect_to(cluster.plain_port(0)).await, expected).await;
+    for method in ["", "--scan"] {
+        import(
+            &cluster,
+            &format!("{url} --verify {method}"),
+            0,
+            "8 identical, 0 different, 0 missing, 0 only",
+        )
+        .await;
+    }
+    let running = follow(&cluster, &url).await;
+    redis.run("SELECT 0\nMOVE b 2").await;
+    check(&running.finish().await.expect("its output"), 1, "different shards");
 }
 
 #[tokio::test]
@@ -280,10 +317,10 @@ async fn a_managed_redis_is_scanned_over_tls() {
     assert!(!refused.to_string().contains("secret"));
     let url = format!("{url} --source-tls-ca-cert {ca}");
     import(&cluster, &url.replace("secret", "wrong"), 1, "rejected the user or password").await;
-    import(&cluster, &format!("{url} --dry-run"), 0, "in database 3").await;
+    import(&cluster, &format!("{url} --database 0 --dry-run"), 0, "in database 3").await;
     script(&mut connect_to(cluster.plain_port(0)).await, "DBSIZE => 0").await;
-    import(&cluster, &format!("{url} --skip-unsupported"), 0, "SCAN and DUMP").await;
-    import(&cluster, &format!("{} --verify --skip-unsupported", redis.url()), 0, "3000 identical").await;
+    import(&cluster, &url, 0, "SCAN and DUMP").await;
+    import(&cluster, &format!("{} --verify", redis.url()), 0, "3001 identical").await;
     import(&cluster, &format!("{}/3 --skip-unsupported", redis.url()), 0, "Imported 1 key").await;
 }
 

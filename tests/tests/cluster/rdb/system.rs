@@ -8,7 +8,7 @@ use std::time::Duration;
 use weir_harness::connection::{Connection, show};
 use weir_harness::ports::free_ports;
 use weir_harness::process::Process;
-use weir_harness::testing::{ask, ask_value, start, wait_for};
+use weir_harness::testing::{ask, ask_value, script, start, wait_for};
 use weir_resp::Value;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ async fn valkey_9_gets_its_data_back() {
 #[ignore = "system: run by `just test-system`"]
 async fn newer_servers_load_every_older_version() {
     let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
-    expect(&cluster, &format!("import {FILES}/redis-8.10.rdb --skip-unsupported"), 0, &[]).await;
+    expect(&cluster, &format!("import {FILES}/redis-8.10.rdb --database 0 --skip-unsupported"), 0, &[]).await;
     let original = view(&mut connect_plain(&cluster).await).await;
     let (redis, valkey) = (from_conda("redis-server"), from_conda("valkey-server"));
     for (program, version) in (9..=13).map(|version| (&redis, version)).chain([(&valkey, 11)]) {
@@ -74,21 +74,22 @@ async fn round_trip(program: PathBuf, version: u16) {
     }
     // Redis 6.2 has no functions.
     connection.call(&["FUNCTION", "LOAD", LIBRARY], PATIENCE).await.expect("a reply");
-    assert_eq!(ask(&mut connection, "SAVE").await, "OK");
+    script(&mut connection, "SELECT 2 => OK\nSET string two => OK\nSELECT 0 => OK\nSAVE => OK").await;
     let original = view(&mut connection).await;
     assert!(original.len() > 80, "{original:?}");
     drop(server);
 
     let file = directory.path().join("dump.rdb").display().to_string();
-    expect(&cluster, &format!("import {file}"), 0, &["Imported 23 keys."]).await;
+    expect(&cluster, &format!("import {file}"), 0, &["Imported 24 keys."]).await;
     assert_includes(&view(&mut connect_plain(&cluster).await).await, &original);
-    expect(&cluster, &format!("import {file} --verify"), 0, &["23 identical"]).await;
+    expect(&cluster, &format!("import {file} --verify"), 0, &["24 identical"]).await;
 
     expect(&cluster, &format!("export {file} --yes --rdb-version {version}"), 0, &[]).await;
     let (_server, mut connection) = start_server(&program, directory.path()).await;
     let copy = view(&mut connection).await;
     assert_includes(&copy, &original);
     assert_includes(&original, &copy);
+    script(&mut connection, "SELECT 2 => OK\nKEYS * => [string]\nGET string => two").await;
 }
 
 /// Weir reports the properties of the newest Redis, so it may have more than the reference.

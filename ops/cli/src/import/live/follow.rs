@@ -126,8 +126,13 @@ impl Follower {
         let (share, mut arrived) = (ROUND_BYTES.div_ceil(self.replays.len()), false);
         let client_writes = self.counts.client_writes;
         for replay in &mut self.replays {
-            let read =
-                replay.read(share, to.request, &|key| to.loader.lane_of(key), &mut batch, &mut self.counts);
+            let read = replay.read(
+                share,
+                to.request,
+                &|database, key| to.loader.lane_of(database, key),
+                &mut batch,
+                &mut self.counts,
+            );
             arrived |=
                 read.map_err(|error| anyhow!("stopped following {}: {error}", replay.feed.server.address))?;
         }
@@ -180,14 +185,20 @@ impl Follower {
     async fn correct_entries_read(&mut self, at: usize, to: &mut Destination<'_>) -> Result<()> {
         let replay = &mut self.replays[at];
         let cursors: Vec<_> = std::mem::take(&mut replay.cursors).into_iter().collect();
-        let mut wire = replay.feed.server.connect().await?;
-        for cursors in cursors.chunks(PIPELINE_GROUPS) {
+        let (mut wire, mut connected_to) = (replay.feed.server.connect().await?, 0);
+        let by_database = cursors.chunk_by(|(one, _), (next, _)| one.0 == next.0);
+        for cursors in by_database.flat_map(|cursors| cursors.chunks(PIPELINE_GROUPS)) {
             let (mut request, mut writes) = (Vec::new(), vec![Vec::new(); to.loader.lanes()]);
-            cursors
-                .iter()
-                .for_each(|((key, _), _)| encode_command([b"XINFO", &b"GROUPS"[..], key], &mut request));
+            let selected = cursors[0].0.0;
+            let Some(database) = to.request.databases.destination(selected) else { continue };
+            if std::mem::replace(&mut connected_to, selected) != selected {
+                wire.call::<()>(&["SELECT", &selected.to_string()]).await?;
+            }
+            for ((_, key, _), _) in cursors {
+                encode_command([b"XINFO", &b"GROUPS"[..], key], &mut request);
+            }
             wire.write(&request).await?;
-            for ((key, group), id) in cursors {
+            for ((_, key, group), id) in cursors {
                 let groups =
                     match wire.reply::<Vec<Value>>("XINFO").await.map_err(anyhow::Error::downcast::<Refusal>)
                     {
@@ -211,7 +222,7 @@ impl Follower {
                 let read = read.to_string();
                 let args = [b"XGROUP", &b"SETID"[..], key, group, id, b"ENTRIESREAD", read.as_bytes()];
                 let args = args.map(bytes::Bytes::copy_from_slice).into();
-                writes[to.loader.lane_of(key)].push(Write { time_ms: 0, args });
+                writes[to.loader.lane_of(database, key)].push(Write { database, time_ms: 0, args });
             }
             // It fails only for a group that the source has created again since, which the stream has yet to bring.
             to.loader.run(writes).await?;

@@ -71,16 +71,13 @@ pub(super) fn args() -> Vec<Arg> {
 }
 
 impl Live {
-    /// Returns `None` if the sources are files. Completes `request` from the URL and the server's version.
+    /// Returns `None` if the sources are files. Completes `request` from the server's version.
     pub(super) async fn connect(
         sources: &[&PathBuf],
         matches: &ArgMatches,
         request: &mut Request,
     ) -> Result<Option<Live>> {
-        let is_url = |text: &&str| {
-            ["redis://", "rediss://"].iter().any(|scheme| text.to_lowercase().starts_with(scheme))
-        };
-        let Some(text) = sources.iter().find_map(|source| source.to_str().filter(is_url)) else {
+        let Some(text) = find_url(sources) else {
             let given =
                 |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
             return match args().into_iter().find(given) {
@@ -89,15 +86,7 @@ impl Live {
             };
         };
         ensure!(sources.len() == 1, "pass one URL: the other primaries of a cluster are found through it");
-        let (url, database) = parse_url(text)?;
-        if let Some(database) = database {
-            let by_flag = matches.value_source("database") == Some(ValueSource::CommandLine);
-            ensure!(
-                !by_flag || database == request.database,
-                "the URL and --database name different databases"
-            );
-            request.database = database;
-        }
+        let (url, _) = parse_url(text)?;
         let tls = TlsOptions::from_flags(matches, "source-", url.tls)?;
         let seed = Server::new(url, tls)?;
         let info = seed.connect().await?.info("server").await?;
@@ -128,7 +117,7 @@ impl Live {
             counts: replay::Counts::default(),
             last_write: Instant::now(),
         });
-        Ok((Files::downloaded(downloads, request.database)?, follower))
+        Ok((Files::downloaded(downloads)?, follower))
     }
 
     async fn copy(
@@ -165,7 +154,7 @@ impl Live {
                 )),
             }
         }
-        let file = scan::download(server, request.database, !request.no_functions, meter).await?;
+        let file = scan::download(server, &request.databases, !request.no_functions, meter).await?;
         Ok((Download { name, file, reader: scan::read }, None))
     }
 
@@ -195,6 +184,22 @@ async fn ensure_same_primaries(seed: &Server, before: Option<&Primaries>) -> Res
         "the source had a failover or moved slots during the import: run the command again"
     );
     Ok(())
+}
+
+fn find_url<'a>(sources: &[&'a PathBuf]) -> Option<&'a str> {
+    let is_url =
+        |text: &&str| ["redis://", "rediss://"].iter().any(|scheme| text.to_lowercase().starts_with(scheme));
+    sources.iter().find_map(|source| source.to_str().filter(is_url))
+}
+
+/// The only database to import, if the source's URL or `--database` names one.
+pub(super) fn selected_database(sources: &[&PathBuf], by_flag: Option<u64>) -> Result<Option<u64>> {
+    let by_url = find_url(sources).map(parse_url).transpose()?.and_then(|(_, database)| database);
+    ensure!(
+        by_url.zip(by_flag).is_none_or(|(by_url, by_flag)| by_url == by_flag),
+        "the URL and --database name different databases"
+    );
+    Ok(by_url.or(by_flag))
 }
 
 /// Also returns the database that the path names.

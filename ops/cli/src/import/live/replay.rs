@@ -10,6 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_resp::{Decoder, Limits};
+use weir_stream::Database;
 
 /// A larger transaction is applied in parts, to stay within the limits of one request.
 const TRANSACTION_ARGS_MAX: usize = 256 << 10;
@@ -47,8 +48,9 @@ pub(super) struct Replay {
     in_transaction: bool,
     /// The writes after `batched`, and the number of their arguments.
     held: (Vec<(usize, Write)>, usize),
-    /// The last delivered IDs that XCLAIM has set, by key and group. Before 7.2, Redis replicates no `entries-read` then.
-    pub(super) cursors: BTreeMap<(Vec<u8>, Vec<u8>), Vec<u8>>,
+    /// The last delivered IDs that XCLAIM has set, by source database, key and group. Before 7.2, Redis replicates no
+    /// `entries-read` then.
+    pub(super) cursors: BTreeMap<(u64, Vec<u8>, Vec<u8>), Vec<u8>>,
 }
 
 impl Replay {
@@ -83,13 +85,13 @@ impl Replay {
         let invalid = |error| anyhow!("cannot read the replication stream: {error}");
         while let Some(args) = self.decoder.next(&mut self.input).map_err(invalid)? {
             let offset = self.taken - self.input.len() as u64;
-            if let Some(args) = self.interpret(args, request, batch, counts)? {
+            if let Some((database, args)) = self.interpret(args, request, lane_of, batch, counts)? {
                 counts.commands += 1;
                 counts.client_writes +=
                     u64::from(!["DEL", "UNLINK", "HDEL"].iter().any(|name| is(&args[0], name)));
                 self.track_cursor(&args);
                 self.held.1 += args.len();
-                rewrite(args, self.feed.time_of(offset), lane_of, &mut self.held.0)?;
+                rewrite(database, args, self.feed.time_of(offset), lane_of, &mut self.held.0)?;
             }
             let too_large =
                 self.held.1 > TRANSACTION_ARGS_MAX || offset - self.batched > TRANSACTION_BYTES_MAX;
@@ -101,18 +103,18 @@ impl Replay {
         Ok(count > 0)
     }
 
-    /// Returns the command if it writes keys of the imported database.
+    /// Returns the command and its destination, if it writes keys of an imported database.
     fn interpret(
         &mut self,
         mut args: Vec<Bytes>,
         request: &Request,
+        lane_of: Router,
         batch: &mut Batch,
         counts: &mut Counts,
-    ) -> Result<Option<Vec<Bytes>>> {
+    ) -> Result<Option<(Database, Vec<Bytes>)>> {
         let number = |arg: &Bytes| weir_stream::parse_u64(arg).ok();
-        let (ours, here) = (Some(request.database), self.selected == request.database);
+        let here = request.databases.destination(self.selected);
         let mut leave = |reason| *counts.left_behind.entry(reason).or_default() += 1;
-        let mut elsewhere = !here;
         match (&args[0].to_ascii_uppercase()[..], &args[1..]) {
             // GETACK needs no action: every applied offset is acknowledged at once.
             (b"PING" | b"REPLCONF" | b"SCRIPT", _) => return Ok(None),
@@ -142,61 +144,84 @@ impl Replay {
             (b"RESTORE-ASKING" | b"TRIMSLOTS" | b"CLUSTER", _) => {
                 bail!("the source is moving slots: let it finish")
             }
-            (name @ (b"FLUSHALL" | b"FLUSHDB"), _) if here || name == b"FLUSHALL" => {
+            (name @ (b"FLUSHALL" | b"FLUSHDB"), _) if here.is_some() || name == b"FLUSHALL" => {
                 bail!(
                     "the source was flushed, which is not repeated because it could delete other keys of the cluster"
                 )
             }
-            (b"SWAPDB", databases) if databases.iter().any(|one| number(one) == ours) => {
-                bail!("the source swapped the imported database with another")
-            }
-            (b"SWAPDB", _) => elsewhere = true,
-            (b"MOVE", [_, to]) if number(to) == ours => {
-                bail!("{} takes a key from another database", describe(&args))
-            }
-            (b"MOVE", [key, _]) if here => {
-                other_database(request, &mut leave)?;
-                return Ok(Some(vec!["DEL".into(), key.clone()]));
-            }
-            (b"COPY", [_, _, options @ ..])
-                if let Some(at) = options.iter().position(|arg| is(arg, "DB")) =>
-            {
-                elsewhere = options.get(at + 1).and_then(number) != ours;
-                ensure!(here || elsewhere, "{} takes a key from another database", describe(&args));
-                args.drain(3 + at..(5 + at).min(args.len()));
+            (b"SWAPDB", [first, second]) if let Some(swapped) = number(first).zip(number(second)) => {
+                ensure!(
+                    [swapped.0, swapped.1].iter().all(|one| request.databases.destination(*one).is_none()),
+                    "the source swapped an imported database with another"
+                );
+                return left_behind(request, swapped.0, &mut leave).map(|()| None);
             }
             _ => {}
         }
-        if elsewhere {
-            return other_database(request, &mut leave).map(|()| None);
+        if let Some(at) = target_database_position(&args)
+            && let Some(target) = number(&args[at])
+        {
+            let Some(there) = request.databases.destination(target) else {
+                left_behind(request, target, &mut leave)?;
+                let removes = here.filter(|_| is(&args[0], "MOVE"));
+                return Ok(removes.map(|here| (here, vec!["DEL".into(), args[1].clone()])));
+            };
+            let Some(here) = here else {
+                bail!("{} takes a key from a database that is not imported", describe(&args))
+            };
+            let new_key = &args[if is(&args[0], "MOVE") { 1 } else { 2 }];
+            ensure!(
+                lane_of(here, &args[1]) == lane_of(there, new_key),
+                "cannot apply {}: its source and destination are in different shards; stop such commands during the \
+                 import",
+                describe(&args)
+            );
+            args[at] = there.to_string().into();
+            if there == here {
+                args.drain(at - 1..=at);
+            }
         }
-        Ok(Some(args))
+        match here {
+            Some(here) => Ok(Some((here, args))),
+            None => left_behind(request, self.selected, &mut leave).map(|()| None),
+        }
     }
 
     fn track_cursor(&mut self, args: &[Bytes]) {
         match args {
             [name, key, group, .., option, id] if is(name, "XCLAIM") && is(option, "LASTID") => {
-                let group = (key.to_vec(), group.to_vec());
+                let group = (self.selected, key.to_vec(), group.to_vec());
                 if self.cursors.len() < GROUPS_MAX || self.cursors.contains_key(&group) {
                     self.cursors.insert(group, id.to_vec());
                 }
             }
             [name, action, key, group, ..] if is(name, "XGROUP") && is(action, "DESTROY") => {
-                self.cursors.remove(&(key.to_vec(), group.to_vec()));
+                self.cursors.remove(&(self.selected, key.to_vec(), group.to_vec()));
             }
             [name, action, key, group, ..] if is(name, "XGROUP") && is(action, "SETID") => {
-                self.cursors.remove(&(key.to_vec(), group.to_vec()));
+                self.cursors.remove(&(self.selected, key.to_vec(), group.to_vec()));
             }
             _ => {}
         }
     }
 }
 
-fn other_database(request: &Request, leave: &mut impl FnMut(&'static str)) -> Result<()> {
+/// The position of the argument that names the destination database of MOVE or COPY.
+fn target_database_position(args: &[Bytes]) -> Option<usize> {
+    match args {
+        [name, _, _] if is(name, "MOVE") => Some(2),
+        [name, _, _, options @ .., _] if is(name, "COPY") => {
+            options.iter().position(|option| is(option, "DB")).map(|at| at + 4)
+        }
+        _ => None,
+    }
+}
+
+fn left_behind(request: &Request, database: u64, leave: &mut impl FnMut(&'static str)) -> Result<()> {
     ensure!(
         request.skip_unsupported,
-        "the source wrote to a database other than {}: pass --skip-unsupported to leave such writes behind",
-        request.database
+        "the source wrote to database {database}, but {}. Pass --skip-unsupported to leave such writes behind",
+        request.databases.explain(database)
     );
     leave("writes to other databases");
     Ok(())

@@ -5,34 +5,37 @@ use crate::transfer::Write;
 use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use weir_migration::load::parse_write;
-use weir_stream::{AddId, ClaimTime, Command, EntryId, ExpireWhen};
+use weir_migration::load::parse_write_in;
+use weir_stream::{AddId, ClaimTime, Command, Database, EntryId, ExpireWhen};
 
 /// The time of a write that does not depend on the time. Every deadline is then in the future, so a late follower
 /// keeps a key whose TTL Redis went on to extend. Redis sends a DEL for each key that it expires.
 const BEFORE_ALL_DEADLINES: u64 = 0;
 
 /// Finds the lane of a key's shard.
-pub(super) type Router<'a> = &'a dyn Fn(&[u8]) -> usize;
+pub(super) type Router<'a> = &'a dyn Fn(Database, &[u8]) -> usize;
 
 /// Appends the writes for `args`, which Redis ran at about `time_ms`, with their lanes.
 pub(super) fn rewrite(
+    database: Database,
     args: Vec<Bytes>,
     time_ms: u64,
     lane_of: Router,
     out: &mut Vec<(usize, Write)>,
 ) -> Result<()> {
     let (args, record) = match is(&args[0], "XADD") || is(&args[0], "XTRIM") {
-        true => without_replica_options(args)?,
+        true => without_replica_options(database, args)?,
         false => (args, None),
     };
-    let command = parse(&args)?;
-    let mut lanes = command.keys().map(|key| lane_of(key));
+    let command = parse(database, &args)?;
+    let mut lanes = command.keys().map(|key| lane_of(database, key));
     let lane = lanes.next().ok_or_else(|| anyhow!("{} names no key", describe(&args)))?;
-    if lanes.any(|other| other != lane) {
-        return split(&args, lane_of)?.into_iter().try_for_each(|part| rewrite(part, time_ms, lane_of, out));
+    // The second key of `CopyTo` is in another database, whose shard the caller has checked.
+    if !matches!(command, Command::CopyTo { .. }) && lanes.any(|other| other != lane) {
+        let mut parts = split(&args, |key| lane_of(database, key))?.into_iter();
+        return parts.try_for_each(|part| rewrite(database, part, time_ms, lane_of, out));
     }
-    out.push((lane, Write { time_ms: time_for(&command, &args, time_ms), args }));
+    out.push((lane, Write { database, time_ms: time_for(command.inner(), &args, time_ms), args }));
     out.extend(record.map(|record| (lane, record)));
     Ok(())
 }
@@ -48,8 +51,8 @@ pub(super) fn describe(args: &[Bytes]) -> String {
     format!("`{}`", args.iter().take(shown).map(|arg| key_name(arg)).collect::<Vec<_>>().join(" "))
 }
 
-fn parse(args: &[Bytes]) -> Result<Command> {
-    parse_write(args).map_err(|why| {
+fn parse(database: Database, args: &[Bytes]) -> Result<Command> {
+    parse_write_in(database, args).map_err(|why| {
         // The error for an unknown command repeats its arguments.
         let why =
             if why.starts_with("ERR unknown command") { "Weir does not have this command" } else { &why };
@@ -73,7 +76,7 @@ fn time_for(command: &Command, args: &[Bytes], time_ms: u64) -> u64 {
 
 /// Redis accepts from its primary what it refuses from a client: LIMIT with an exact trim, and IDMP with an explicit ID.
 /// Removes both, and returns the XIDMPRECORD that stands for the latter.
-fn without_replica_options(mut args: Vec<Bytes>) -> Result<(Vec<Bytes>, Option<Write>)> {
+fn without_replica_options(database: Database, mut args: Vec<Bytes>) -> Result<(Vec<Bytes>, Option<Write>)> {
     let (mut at, mut idempotent) = (2, Vec::new());
     while let [option, value, ..] = args.get(at..).unwrap_or_default() {
         match &option.to_ascii_uppercase()[..] {
@@ -91,17 +94,17 @@ fn without_replica_options(mut args: Vec<Bytes>) -> Result<(Vec<Bytes>, Option<W
     // Parsing computes IDMPAUTO's ID as it will when the producer retries at Weir.
     let retry = [&args[..2], &idempotent, &["*".into()], fields].concat();
     let (Command::Xadd(weir_stream::Xadd { id: AddId::Once(once), .. }), Ok(entry)) =
-        (parse(&retry)?, EntryId::parse(id, 0))
+        (parse(Database::ZERO, &retry)?, EntryId::parse(id, 0))
     else {
         bail!("cannot apply {}: its ID is invalid", describe(&args));
     };
     let record = vec!["XIDMPRECORD".into(), args[1].clone(), once.producer, once.iid, id.clone()];
     // In Redis, a record is as old as its entry.
-    Ok((args, Some(Write { time_ms: entry.ms, args: record })))
+    Ok((args, Some(Write { database, time_ms: entry.ms, args: record })))
 }
 
 /// Divides a command whose keys are in several shards. Redis replicates a conditional one only if it took effect.
-fn split(args: &[Bytes], lane_of: Router) -> Result<Vec<Vec<Bytes>>> {
+fn split(args: &[Bytes], lane_of: impl Fn(&[u8]) -> usize) -> Result<Vec<Vec<Bytes>>> {
     let by_lane = |args: &[Bytes], width| {
         let mut parts = BTreeMap::<_, Vec<Bytes>>::new();
         args.chunks(width)
@@ -125,8 +128,8 @@ fn split(args: &[Bytes], lane_of: Router) -> Result<Vec<Vec<Bytes>>> {
             vec![named("SREM", &[from.clone(), member.clone()]), named("SADD", &[to.clone(), member.clone()])]
         }
         _ => bail!(
-            "cannot apply {}: its keys are in different shards; give them the same hash tag, or import into a cluster \
-             with one shard",
+            "cannot apply {}: its keys are in different shards; import into a numbered database, as with \
+             --map-db 0=1, or give the keys the same hash tag",
             describe(args)
         ),
     })
@@ -139,7 +142,7 @@ mod tests {
     /// Keys that start with `b` are in lane 1.
     fn rewritten(line: &'static str) -> Result<Vec<String>> {
         let (args, mut out) = (line.split(' ').map(Bytes::from).collect(), Vec::new());
-        rewrite(args, 500, &|key| usize::from(key[0] == b'b'), &mut out)?;
+        rewrite(Database::ZERO, args, 500, &|_, key| usize::from(key[0] == b'b'), &mut out)?;
         let show = |(lane, write): (usize, Write)| {
             format!("{lane} @{} {}", write.time_ms, String::from_utf8_lossy(&write.args.join(&b' ')))
         };

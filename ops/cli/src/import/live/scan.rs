@@ -4,13 +4,14 @@
 
 use super::server::{Refusal, Server, Wire, field};
 use super::spool::{disk_error, temporary_file};
+use crate::import::databases::DatabaseMap;
 use crate::terminal::key_name;
 use crate::transfer::Throughput;
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufReader, BufWriter, Read, Write};
@@ -36,8 +37,15 @@ const VALKEY_VERSIONS: u16 = 80;
 enum Record {
     Aux(String, String),
     Function(Bytes),
+    /// The database of the following keys.
+    Select(u64),
     OtherDatabase(u64, Bytes),
-    Key { key: Bytes, deadline_ms: Option<u64>, payload: Bytes, activity: Vec<Activity> },
+    Key {
+        key: Bytes,
+        deadline_ms: Option<u64>,
+        payload: Bytes,
+        activity: Vec<Activity>,
+    },
     End,
 }
 
@@ -60,7 +68,7 @@ struct Scanner<'a> {
 
 pub(super) async fn download(
     server: &Server,
-    database: u64,
+    databases: &DatabaseMap,
     functions: bool,
     meter: &Mutex<Throughput>,
 ) -> Result<File> {
@@ -82,14 +90,12 @@ pub(super) async fn download(
             .map_err(|error| anyhow!("{error}; pass --no-functions to import only the keys"))?;
     }
     let listed = keyspace.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
-    let mut databases: Vec<u64> = listed.chain([database]).collect();
-    databases.sort_unstable();
-    databases.dedup();
-    for number in databases {
+    for number in listed.chain([0]).collect::<BTreeSet<u64>>() {
         if number != 0 {
             scanner.wire.call::<()>(&["SELECT", &number.to_string()]).await?;
         }
-        scanner.database(number, number == database).await?;
+        scanner.put(&Record::Select(number))?;
+        scanner.database(number, databases.destination(number).is_some()).await?;
     }
     scanner.put(&Record::End)?;
     scanner.file.into_inner().map_err(|error| disk_error(error.into_error()))
@@ -202,6 +208,7 @@ pub(super) fn read(
     emit: &mut dyn FnMut(Event) -> ControlFlow<()>,
 ) -> Result<Summary> {
     let mut summary = Summary { format: Format { valkey: false, version: 9 }, bytes: 0, has_checksum: true };
+    let mut options = options.clone();
     loop {
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
@@ -214,13 +221,17 @@ pub(super) fn read(
             Record::End => return Ok(summary),
             Record::Aux(name, value) => Event::Aux { name: name.into(), value: value.into() },
             Record::Function(code) => Event::Function(code),
+            Record::Select(database) => {
+                options.database = database;
+                continue;
+            }
             Record::OtherDatabase(database, key) => {
                 Event::Skipped(Skipped { database, key: Some(key), reason: Reason::OtherDatabase })
             }
             Record::Key { key, deadline_ms, payload, mut activity } => {
                 activity.sort_by(|a, b| (&a.group, &a.consumer).cmp(&(&b.group, &b.consumer)));
                 let amended = |event| emit(with_activity(event, &activity));
-                weir_rdb::read_dump(&key, deadline_ms, &payload, options, amended)
+                weir_rdb::read_dump(&key, deadline_ms, &payload, &options, amended)
                     .map_err(|error| anyhow!("the DUMP of {}: {error}", key_name(&key)))?;
                 // A payload ends with its version and a checksum of 8 bytes.
                 let footer: &[u8; 10] = payload.last_chunk().context("a DUMP is too short")?;
