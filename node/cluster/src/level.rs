@@ -48,6 +48,7 @@ impl Level {
             Format::Transfers => Feature::DataMovement,
             Format::Databases => Feature::Databases,
             Format::StreamSettings => Feature::StreamSettings,
+            Format::Receipts => Feature::Receipts,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -87,6 +88,8 @@ pub enum Feature {
     Databases,
     /// Nodes announce their replica ports.
     ReplicaPorts,
+    /// Forwarded writes are logged with receipts.
+    Receipts,
     /// Settings, statistics and administration on the plain port cover all nodes.
     OneServer,
 }
@@ -100,6 +103,7 @@ impl Feature {
             Feature::BitCommands | Feature::RecordExpiry => Level(4),
             Feature::Databases | Feature::StreamSettings => Level(4),
             Feature::OneServer | Feature::ReplicaPorts => Level(4),
+            Feature::Receipts => Level(4),
         }
     }
 
@@ -113,6 +117,7 @@ impl Feature {
             Feature::RecordExpiry => "freeing expired deduplication records",
             Feature::DataMovement => "moving slots, backing up, restoring, importing or exporting",
             Feature::ReplicaPorts => "a replica port",
+            Feature::Receipts => "recovering the replies to forwarded writes",
             Feature::Databases => "a database other than 0",
             Feature::OneServer => "a command for all nodes",
         }

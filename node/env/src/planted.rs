@@ -61,6 +61,7 @@ bugs! {
     ForgetAGroup, "forget-a-group", "DELREF updates only the first consumer group";
     SnapshotWithoutReleased, "snapshot-without-released", "Snapshots omit entries released by XNACK";
     ForwardAgain, "forward-again", "A forwarded command is sent again when its reply is lost";
+    IgnoreReceipts, "ignore-receipts", "A node overlooks its forwarded writes in the log, and repeats them after a failover";
     SplitScript, "split-script", "A script's writes are split over two log entries";
     DrawForItself, "draw-for-itself", "Followers choose their own members for SPOP";
     PopTwice, "pop-twice", "A blocked pop runs twice when it wakes";

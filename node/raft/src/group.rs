@@ -369,6 +369,19 @@ impl Group {
     /// # Errors
     /// Nothing was done and nothing will be told.
     pub async fn propose(&self, nonce: Nonce, payload: Bytes) -> Result<(), ProposeError> {
+        self.propose_in(None, nonce, payload).await
+    }
+
+    /// As [`Group::propose`]. With a `term`, the entry is appended in that term or not at all.
+    ///
+    /// # Errors
+    /// As for [`Group::propose`].
+    pub async fn propose_in(
+        &self,
+        term: Option<u64>,
+        nonce: Nonce,
+        payload: Bytes,
+    ) -> Result<(), ProposeError> {
         {
             let status = self.0.status.borrow();
             if status.stopped.is_some() {
@@ -384,7 +397,10 @@ impl Group {
         let proposal = wire::proposal(payload, Some(nonce));
         let ticket = self.0.waiting.submit(nonce);
         // A library that has stopped drops the ticket, which settles the proposal.
-        let _ = self.0.raft.client_write_ff(proposal, Some(ticket)).await;
+        let _ = match term.map(crate::types::CommittedLeaderId::new) {
+            Some(leader) => self.0.raft.write(proposal).responder(ticket).with_leader(leader).await,
+            None => self.0.raft.client_write_ff(proposal, Some(ticket)).await,
+        };
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
+use weir_stream::receipt::Receipt;
 use weir_stream::{Batch, Command, Database, Effect, Machine, Ready, Refusal, Reply};
 
 /// Apply hands its thread's other tasks over once it has run for this long.
@@ -29,7 +30,7 @@ impl StateMachine for Applier {
         if self.core.is_stopped() {
             return;
         }
-        let Some(last) = committed.last().map(|c| c.position.index) else { return };
+        let Some(last) = committed.last().map(|c| c.position) else { return };
         let started = Instant::now();
         for one in committed {
             if let Some(payload) = one.payload {
@@ -39,8 +40,9 @@ impl StateMachine for Applier {
             }
         }
         // Entries without a payload change no state, so this needs no lock.
-        self.core.capture.advance(last);
-        self.core.applied.send_replace(last);
+        self.core.capture.advance(last.index);
+        self.core.applied.send_replace(last.index);
+        self.core.receipts.reach_term(last.term);
         self.core.proposal_ended();
     }
 
@@ -88,6 +90,7 @@ impl StateMachine for Applier {
         }
         let machine = snapshots::finish(sink)?;
         self.core.metrics.installs.inc();
+        self.core.receipts.abandon();
         let mut state = self.core.lock();
         self.core.note_founded(&machine);
         self.core.clock.saw(machine.last_stamp_ms());
@@ -130,6 +133,7 @@ impl Applier {
         };
         self.core.clock.saw(batch.stamp.now_ms);
         let mut waiting = waiting.into_iter();
+        let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         let (mut wake, mut changed) = (BTreeSet::new(), Vec::new());
         let count = batch.commands.len();
@@ -142,7 +146,9 @@ impl Applier {
             let spoiled = crate::planted::spoiled(&mut state.machine, stamp, command, proposed_here);
             #[cfg(debug_assertions)]
             let command = &*spoiled;
-            let listens = client.as_ref().is_some_and(Waiting::listens);
+            let is_here = |receipt: &&Receipt| receipt.command as usize == place;
+            let listens =
+                client.as_ref().is_some_and(Waiting::listens) || receipts.peek().is_some_and(is_here);
             overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
             let long = overdue || state.machine.is_long_write(command);
             let mut apply = || {
@@ -184,6 +190,9 @@ impl Applier {
             if client.as_ref().is_some_and(|client| client.woken) {
                 // More may be left than the wake-up counted, or than this one took.
                 wake.extend(awaited(command));
+            }
+            while let Some(receipt) = receipts.next_if(is_here) {
+                self.core.receipts.settle(receipt, &outcome.reply, index);
             }
             if let Some(client) = client {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);

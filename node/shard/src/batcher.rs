@@ -18,7 +18,8 @@ use tokio::sync::mpsc;
 use weir_command::cost::weight;
 use weir_env::time::Instant;
 use weir_raft::{Group, Nonce, ProposeError};
-use weir_stream::{Batch, Stamp};
+use weir_stream::receipt::Receipt;
+use weir_stream::{Batch, Command, Stamp};
 
 /// So many commands are worth a log entry of their own while another is in flight.
 const WORTH_AN_ENTRY_COMMANDS: usize = 64;
@@ -121,7 +122,7 @@ impl Batcher {
     /// Leaves in `gathered` the commands that must not overtake a blocked client.
     async fn propose(&mut self, gathered: &mut Vec<Submission>, bytes: usize) {
         let (serving, started) = (self.core.may_propose(), Instant::now());
-        let nonce = Nonce(self.next_nonce);
+        let (nonce, term, mut receipts) = (Nonce(self.next_nonce), self.core.term(), Vec::new());
         let arranged = if serving {
             let bytes_max = self.limits.batch_bytes_max.saturating_mul(2);
             self.arranger.arrange(&self.core, gathered, Entry { nonce, bytes_max, held: &mut self.held })
@@ -134,7 +135,14 @@ impl Batcher {
         for Submission { command, park, ticket, woken, sender, charge, since } in arranged {
             self.core.metrics.queue_time.time(started.saturating_duration_since(since));
             let one = Waiting { park, ticket, woken, sender, _charge: charge };
-            if serving {
+            if serving && one.marks().iter().all(|(tag, _)| tag.term == term) {
+                for (tag, reply) in one.marks() {
+                    receipts.push(Receipt {
+                        command: commands.len() as u32,
+                        request: tag.request,
+                        reply: reply.clone(),
+                    });
+                }
                 commands.push(command);
                 waiting.push(one);
             } else {
@@ -144,18 +152,20 @@ impl Batcher {
         if commands.is_empty() {
             return;
         }
+        let term = (!receipts.is_empty()).then_some(term);
+        commands.extend(term.map(|_| Command::Receipts(receipts)));
         self.next_nonce += 1;
         let batch = Arc::new(Batch { stamp: Stamp { now_ms: self.core.clock.stamp_ms() }, commands });
         #[cfg(debug_assertions)]
         crate::planted::answer_early(&self.core, &batch, &mut waiting);
         let payload = weir_env::in_place_if_large(bytes, || batch.encode());
         let metrics = &self.core.metrics;
-        metrics.batch_commands.record(batch.commands.len() as u64);
+        metrics.batch_commands.record(waiting.len() as u64);
         metrics.batch_bytes.record(payload.len() as u64);
         let deadline = started + self.write_timeout;
         // Known before it can be applied.
         self.core.in_flight.lock().insert(nonce, Proposal { batch, waiting, started, deadline });
-        if let Err(refused) = self.group.propose(nonce, payload.into()).await {
+        if let Err(refused) = self.group.propose_in(term, nonce, payload.into()).await {
             let answer: fn() -> Answer = match refused {
                 ProposeError::TooLarge { .. } => || Answer::TooLarge,
                 ProposeError::NotLeader { .. } | ProposeError::Stopped => || Answer::Moved,

@@ -2,8 +2,9 @@
 //! others of the shard.
 
 use crate::chunked_read::Reading;
+use crate::receipts::Mark;
 use crate::request::AnswerSender;
-use crate::request::{Long, Submission, Work, submit};
+use crate::request::{Long, Submission, Work, submit, submit_marked};
 use crate::types::Answer;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -43,7 +44,10 @@ pub(crate) async fn run(
 
 async fn carry_out(long: Long, writes: &mpsc::WeakUnboundedSender<Submission>, part_max: usize) {
     let answer = match long.work {
-        Work::Ids(command) => whole(command, writes, part_max, long.sender.reply_limit()).await,
+        Work::Ids(command) => {
+            let marks = long.sender.marks.clone();
+            whole(command, writes, part_max, long.sender.reply_limit(), marks).await
+        }
         Work::Reading(reading) => read_on(reading, &long.sender, writes).await,
     };
     long.sender.send(answer);
@@ -55,18 +59,19 @@ async fn others_first() {
     tokio::task::yield_now().await;
 }
 
-/// The answer to all parts as one.
+/// The answer to all parts as one. The first part carries the `marks`.
 pub(crate) async fn whole(
     command: Command,
     writes: &mpsc::WeakUnboundedSender<Submission>,
     part_max: usize,
     limit: ReplyLimit,
+    mut marks: Vec<Mark>,
 ) -> Answer {
     let meter = ReplyMeter::new(limit);
     let mut done: Option<Reply> = None;
     let mut last = 0;
     for part in in_place(|| command.into_parts(part_max)) {
-        let answer = submit(writes, part).await;
+        let answer = submit_marked(writes, part, std::mem::take(&mut marks)).await;
         others_first().await;
         match (answer, done.take()) {
             (Some(Answer::Reply { reply, index }), before) if !matches!(reply, Reply::Error(_)) => {

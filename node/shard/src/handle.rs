@@ -5,6 +5,7 @@ use crate::chunked;
 use crate::chunked_read::Reading;
 use crate::limits::{Limits, Load, Unanswered};
 use crate::reader::ReadRequest;
+use crate::receipts::Tag;
 use crate::request::{AnswerSender, Long, Submission, Work};
 use crate::services::Services;
 use crate::speculation::ScriptRequest;
@@ -22,6 +23,7 @@ use weir_command::cost::command_grows;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::Call;
+use weir_stream::receipt::ReplySource;
 use weir_stream::{Command, Machine, Query};
 
 /// How long a stopping replica waits for the outcome of its proposals.
@@ -104,6 +106,17 @@ impl ShardHandle {
     /// `backlog` counts the answer while it waits to be sent.
     /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
     pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.write_tagged(command, park, backlog, None)
+    }
+
+    /// As [`ShardHandle::write`], for a forwarded write that may need a [receipt](crate::receipts).
+    pub fn write_tagged(
+        &self,
+        command: Command,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+    ) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let pass = self
             .0
@@ -115,7 +128,7 @@ impl ShardHandle {
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
         let bytes = weir_command::cost::weight(&command);
         let queues = self.0.queues.read();
-        let Some(queues) = queues.as_ref().filter(|_| self.serving()) else {
+        let Some(queues) = queues.as_ref().filter(|_| self.serves(tag)) else {
             sender.send(Answer::Moved);
             return Pending { receiver, parked, backlog };
         };
@@ -123,13 +136,18 @@ impl ShardHandle {
             sender.send(Answer::OutOfSpace);
         } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let part_max = self.0.limits.command_part_max;
+            let mark = |source| tag.map(|tag| (tag, source));
             if chunked::names_many(&command, part_max) {
+                let sender = sender.with_marks(mark(ReplySource::Incomplete));
                 let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
                 return Pending { receiver, parked, backlog };
             }
             let (command, sender) = match Reading::of(&command, part_max) {
-                Some(reading) => (reading.part(), sender.reading(reading, queues.long.downgrade())),
-                None => (command, sender),
+                Some(reading) => {
+                    let sender = sender.with_marks(mark(ReplySource::FirstPart(part_max as u64)));
+                    (reading.part(), sender.reading(reading, queues.long.downgrade()))
+                }
+                None => (command, sender.with_marks(mark(ReplySource::Command))),
             };
             let submission = Submission {
                 command,
@@ -180,16 +198,31 @@ impl ShardHandle {
 
     /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
     pub fn script_in(&self, mode: ReadMode, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.submit_script(mode, call, backlog, None)
+    }
+
+    /// As [`ShardHandle::script`], for a forwarded script that may need a [receipt](crate::receipts).
+    pub fn script_tagged(&self, call: Call, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
+        self.submit_script(ReadMode::Leader, call, backlog, tag)
+    }
+
+    fn submit_script(
+        &self,
+        mode: ReadMode,
+        call: Call,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+    ) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let pass = self.0.core.gate.pass(|slots| call.reach().meets_any(slots));
         let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let queues = self.0.queues.read();
-        let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serving()) else {
+        let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serves(tag)) else {
             sender.send(Answer::Moved);
             return Pending { receiver, parked: None, backlog };
         };
         if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
-            let _ = queues.scripts.send(ScriptRequest::new(call, mode, sender, charge));
+            let _ = queues.scripts.send(ScriptRequest::new(call, mode, sender, charge, tag));
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);
@@ -222,6 +255,10 @@ impl ShardHandle {
     pub fn serving(&self) -> bool {
         // In this order: a transfer ends only with the term, and then the second check fails.
         !self.0.group.is_transferring() && self.0.core.serving()
+    }
+
+    fn serves(&self, tag: Option<Tag>) -> bool {
+        self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.term())
     }
 
     /// The Raft group below.

@@ -34,6 +34,7 @@ mod pause;
 mod planted;
 mod progress;
 mod reader;
+pub mod receipts;
 mod record_expiry;
 mod registry;
 mod request;

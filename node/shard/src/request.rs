@@ -4,6 +4,7 @@ use crate::backlog::Backlog;
 use crate::chunked_read::Reading;
 use crate::gate::Pass;
 use crate::limits::Charge;
+use crate::receipts::Mark;
 use crate::types::{Answer, Park};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -58,6 +59,10 @@ impl Waiting {
             sender.send(answer);
         }
     }
+    /// The forwarded writes that the command carries out.
+    pub(crate) fn marks(&self) -> &[Mark] {
+        self.sender.as_ref().map_or(&[], |sender| &sender.marks)
+    }
     /// Whether a reply is worth building.
     pub(crate) fn listens(&self) -> bool {
         self.sender.as_ref().is_some_and(|s| !s.is_closed())
@@ -85,8 +90,19 @@ pub(crate) async fn submit(
     writes: &mpsc::WeakUnboundedSender<Submission>,
     command: Command,
 ) -> Option<Answer> {
+    submit_marked(writes, command, Vec::new()).await
+}
+
+/// As [`submit`], for a command that carries out the forwarded writes of `marks`.
+pub(crate) async fn submit_marked(
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    command: Command,
+    marks: Vec<Mark>,
+) -> Option<Answer> {
     let (sender, receiver) = oneshot::channel();
-    writes.upgrade()?.send(Submission::internal(command, sender)).ok()?;
+    let mut submission = Submission::internal(command, sender);
+    submission.sender = submission.sender.map(|sender| sender.with_marks(marks));
+    writes.upgrade()?.send(submission).ok()?;
     receiver.await.ok()
 }
 
@@ -100,15 +116,21 @@ pub(crate) struct AnswerSender {
     reading: Option<Box<(Reading, mpsc::WeakUnboundedSender<Long>)>>,
     /// Delays the handover of the command's slot.
     _pass: Option<Pass>,
+    /// The forwarded writes that get a receipt when the command is logged.
+    pub(crate) marks: Vec<Mark>,
 }
 
 impl AnswerSender {
     pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
-        Self { sender, backlog, reading: None, _pass: None }
+        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new() }
     }
 
     pub(crate) fn with_pass(self, pass: Option<Pass>) -> Self {
         Self { _pass: pass, ..self }
+    }
+
+    pub(crate) fn with_marks(self, marks: impl IntoIterator<Item = Mark>) -> Self {
+        Self { marks: marks.into_iter().collect(), ..self }
     }
 
     /// The next answer is that to the first part of `reading`.

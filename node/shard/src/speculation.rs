@@ -4,7 +4,8 @@ use crate::arrange::FedKeys;
 use crate::follower::{self, Freshness};
 use crate::limits::Charge;
 use crate::reader::ReadRequest;
-use crate::request::{AnswerSender, Submission};
+use crate::receipts::{Mark, Tag};
+use crate::request::{AnswerSender, Submission, submit, submit_marked};
 use crate::state::Core;
 use crate::types::{Answer, ReadMode};
 use futures_util::future::join_all;
@@ -302,9 +303,15 @@ impl Trials {
             return Vec::new();
         }
         let over_all_keys = tried.depends_on_all_keys();
+        let marks =
+            || ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply))).collect();
+        // Without a receipt, the forwarding node could run the script again and repeat its messages.
+        let needs_receipt = !messages.is_empty() && ran.iter().any(|(request, _)| request.tag.is_some());
         let answer = match (tried.foreign_slot(), term) {
             (Some(slot), _) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
-            (None, Some(_)) if tried.needs_log_entry() => self.log(tried.into_command(now_ms)).await,
+            (None, Some(_)) if tried.needs_log_entry() || needs_receipt => {
+                self.log(tried.into_command(now_ms), marks()).await
+            }
             (None, Some(term)) => self.prove(&tried, term).await,
             // A follower cannot log a write or an expiry.
             (None, None) if tried.needs_log_entry() || !tried.due_keys().is_empty() => Some(Answer::Moved),
@@ -342,21 +349,19 @@ impl Trials {
     }
 
     /// What scripts wrote, as one entry.
-    async fn log(&self, command: Command) -> Option<Answer> {
+    async fn log(&self, command: Command, marks: Vec<Mark>) -> Option<Answer> {
         #[cfg(debug_assertions)]
         if let Some((first, rest)) = crate::planted::halves(&command) {
-            return match self.propose(first).await {
+            return match submit_marked(&self.writes, first, marks).await {
                 Some(Answer::Reply { reply: Reply::Ok, .. }) => self.propose(rest).await,
                 other => other,
             };
         }
-        self.propose(command).await
+        submit_marked(&self.writes, command, marks).await
     }
 
     async fn propose(&self, command: Command) -> Option<Answer> {
-        let (sender, receiver) = oneshot::channel();
-        self.writes.upgrade()?.send(Submission::internal(command, sender)).ok()?;
-        receiver.await.ok()
+        submit(&self.writes, command).await
     }
 
     /// Proves that nobody could have written anything that the copy lacks when it was made: this node led then, and still
@@ -409,6 +414,7 @@ pub(crate) struct ScriptRequest {
     mode: ReadMode,
     pub(crate) sender: AnswerSender,
     _charge: Charge,
+    tag: Option<Tag>,
     /// Somebody changed what it saw: others have to wait next time.
     pub(crate) overtaken: bool,
     /// It does not fit into one log entry with others.
@@ -418,12 +424,19 @@ pub(crate) struct ScriptRequest {
 }
 
 impl ScriptRequest {
-    pub(crate) fn new(call: Call, mode: ReadMode, sender: AnswerSender, charge: Charge) -> Self {
+    pub(crate) fn new(
+        call: Call,
+        mode: ReadMode,
+        sender: AnswerSender,
+        charge: Charge,
+        tag: Option<Tag>,
+    ) -> Self {
         ScriptRequest {
             call,
             mode,
             sender,
             _charge: charge,
+            tag,
             overtaken: false,
             alone: false,
             over_all_keys: false,

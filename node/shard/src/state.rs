@@ -6,6 +6,7 @@ use crate::holds::Holds;
 use crate::in_flight::InFlight;
 use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
+use crate::receipts::Receipts;
 use crate::services::{EventSink, Services};
 use crate::types::Answer;
 use crate::waiters::{AwaitedKey, Waiter, Waiters};
@@ -30,6 +31,7 @@ pub(crate) struct Core {
     /// The machine and its parked readers change together: one lock.
     state: Mutex<State>,
     pub(crate) in_flight: Mutex<InFlight>,
+    pub(crate) receipts: Receipts,
     pub(crate) holds: Holds,
     pub(crate) gate: Gate,
     /// The batcher locks it to propose, and a [`WritePause`](crate::WritePause) to stop that.
@@ -111,6 +113,7 @@ impl Core {
         Core {
             state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
             in_flight: Mutex::default(),
+            receipts: Receipts::default(),
             holds: Holds::default(),
             gate: Gate::default(),
             proposing: Arc::default(),
@@ -154,6 +157,7 @@ impl Core {
     /// Replies to all waiting clients and frees the data. The group has shut down and the queues are closed.
     pub(crate) fn release(&self) {
         self.metrics.unknown.add(self.in_flight.lock().abandon() as u64);
+        self.receipts.abandon();
         let mut state = self.lock();
         state.waiters.end_all();
         let machine = std::mem::take(&mut state.machine);

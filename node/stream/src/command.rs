@@ -155,6 +155,8 @@ pub enum Command {
     FlushAll,
     /// A stream command with settings other than the shard's. Needs format level 4.
     WithSettings { settings: crate::StreamSettings, command: Box<Command> },
+    /// Changes nothing. The last command of a batch that has forwarded writes.
+    Receipts(Vec<crate::receipt::Receipt>),
 }
 
 /// A change of a string.

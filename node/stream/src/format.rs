@@ -22,6 +22,8 @@ pub enum Format {
     Databases,
     /// Stream commands that carry settings. Level 4.
     StreamSettings,
+    /// Receipts of forwarded writes. Level 4.
+    Receipts,
 }
 
 /// The newest of `formats`.
@@ -53,6 +55,7 @@ impl Command {
             | Command::FlushAll
             | Command::Transfer(Transfer::FlushAll) => Format::Databases,
             Command::Transfer(_) => Format::Transfers,
+            Command::Receipts(_) => Format::Receipts,
             Command::EditBits { .. } => Format::Bits,
             Command::ExpireRecords { .. } => Format::RecordExpiry,
             Command::Xadd(_)

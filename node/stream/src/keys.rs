@@ -110,7 +110,7 @@ impl Command {
             Command::ExecWatched { watched, ops } | Command::Script { seen: watched, ops, .. } => {
                 Inner::Watched(watched.iter(), ops.iter())
             }
-            Command::ExpireRecords { .. } => Inner::None,
+            Command::ExpireRecords { .. } | Command::Receipts(_) => Inner::None,
             Command::Exec(ops) => Inner::Ops(ops.iter(), Box::new(Keys(Inner::None))),
             Command::SetOwnedSlots { .. }
             | Command::Configure(_)

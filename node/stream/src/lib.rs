@@ -53,6 +53,7 @@ mod packed;
 mod parts;
 mod pending;
 mod read;
+pub mod receipt;
 mod refs;
 mod refusal;
 mod reply;

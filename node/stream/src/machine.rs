@@ -193,7 +193,7 @@ impl Machine {
             Command::Rename { from, to, only_if_absent } => self.rename(unit, from, to, *only_if_absent),
             Command::Expire { key, when, condition } => self.expire(unit, key, *when, *condition),
             Command::Persist { key } => self.persist(unit, key),
-            Command::ExpireDue { .. } => Ok(Reply::Ok),
+            Command::ExpireDue { .. } | Command::Receipts(_) => Ok(Reply::Ok),
             Command::Exec(ops) => Ok(self.exec(unit, ops)),
             Command::ExecWatched { watched, ops } => {
                 let untouched = watched.iter().all(|(key, seen)| self.keyspace.version_of(key) == *seen);

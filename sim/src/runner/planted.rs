@@ -34,7 +34,9 @@ impl Bug {
             ServerBug::ExpiryByClock => Scenario::Expiry,
             ServerBug::ForgetAGroup => Scenario::Refs,
             ServerBug::SnapshotWithoutReleased => Scenario::Nack,
-            ServerBug::ForwardAgain | ServerBug::ForgetSharedSettings => Scenario::PlainPort,
+            ServerBug::ForwardAgain | ServerBug::IgnoreReceipts | ServerBug::ForgetSharedSettings => {
+                Scenario::PlainPort
+            }
             ServerBug::SplitScript | ServerBug::DrawForItself | ServerBug::PopTwice => Scenario::Collections,
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
@@ -117,7 +119,9 @@ impl Bug {
             ServerBug::ForgetDatabase => &["equal_state_at_equal_index", "databases_act_as_servers"],
             ServerBug::RepeatLoadStep => &["restores_are_exact"],
             ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
-            ServerBug::ForwardAgain => &["nothing_invented", "surface", "pipelines_keep_order"],
+            ServerBug::ForwardAgain | ServerBug::IgnoreReceipts => {
+                &["nothing_invented", "surface", "pipelines_keep_order"]
+            }
             ServerBug::ForgetSharedSettings => &["settings_converge"],
             ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],
             ServerBug::DrawForItself => &["equal_state_at_equal_index"],

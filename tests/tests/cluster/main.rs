@@ -35,6 +35,7 @@ mod plain;
 mod protocol;
 mod pubsub;
 mod rdb;
+mod receipts;
 mod recovery;
 mod reference;
 mod replica_reads;

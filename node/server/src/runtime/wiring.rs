@@ -9,7 +9,7 @@ use crate::messaging::Publisher;
 use crate::messaging::hub::Hub;
 use crate::net::tls::Tls;
 use crate::node::Node;
-use crate::routing::forward::Forwarder;
+use crate::routing::forward::{Forwarder, RequestIds};
 use crate::routing::router::{Held, Router};
 use crate::telemetry::Observe;
 use crate::telemetry::metrics::Metrics;
@@ -70,6 +70,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         memory: clients.memory.clone(),
         scripts: scripts.clone(),
         acl: acl.clone(),
+        request_ids: RequestIds::new(&run_id),
     });
     let publisher = Arc::new(Publisher {
         env: env.clone(),

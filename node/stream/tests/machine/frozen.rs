@@ -5,6 +5,7 @@
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
 
 use bytes::Bytes;
+use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, Initial, LoadStep, Transfer};
 use weir_stream::*;
 
@@ -22,7 +23,8 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll WithSettings;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts;
+    ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
     FieldAction: Get Set Increment;

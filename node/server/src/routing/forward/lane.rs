@@ -196,7 +196,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         });
         if !led {
             // Nil would say that there was nothing to read, and nobody has looked.
-            for item in left.extract_if(.., |item| over(&item.work)) {
+            for item in left.extract_if(.., |item| over(&item.work) && !is_pop(&item.work)) {
                 item.refuse(&NO_LEADER.to_string());
             }
             let _ = timeout_at(until, changed.changed()).await;
@@ -319,6 +319,12 @@ fn in_order(writes: bool, known: &[bool]) -> Vec<Next> {
         }
     });
     each.collect()
+}
+
+/// A blocking pop waits for the next leader even past its timeout. Job frameworks poll with timeouts as short as an
+/// election, and some of their workers exit on any error reply.
+fn is_pop(work: &Work) -> bool {
+    matches!(work, Work::Write(command, Some(_)) if command.group_read().is_none())
 }
 
 /// Whether the end of its wait has passed.

@@ -2,6 +2,7 @@
 //!
 //! * [`wire`]: requests and answers between nodes.
 //! * [`lane`]: what one client has under way, in order.
+//! * [`recovery`]: the outcome of writes whose reply was lost.
 //! * This file: one shard, wherever it is led.
 //!
 //! The node that leads does what it would do for a client of its own; the node in front routes, tries again what was
@@ -9,11 +10,15 @@
 //! given up in front is given up at the leader too, so that a parked reader goes with its client.
 
 pub(crate) mod lane;
+mod recovery;
 pub(crate) mod wire;
+
+pub(crate) use recovery::RequestIds;
 
 use super::redirect::{NO_LEADER, Redirect};
 use super::router::Router;
 use bytes::Bytes;
+use recovery::{Recovery, Tracking};
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -137,6 +142,7 @@ pub(crate) struct Forwarder {
     pub(crate) scripts: Arc<Host>,
     /// Resolves the users of those scripts.
     pub(crate) acl: Arc<Directory>,
+    pub(crate) request_ids: RequestIds,
 }
 
 impl Forwarder {
@@ -149,7 +155,7 @@ impl Forwarder {
     /// Does `work` at one shard, in order, once. There are as many answers.
     pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
-            return self.here(&local, work).await;
+            return self.here(&local, work, None).await;
         }
         let view = self.router.topology.view();
         let Some(leader) =
@@ -189,28 +195,31 @@ impl Forwarder {
     }
 
     /// All is submitted before the first answer is waited for: the order of submission is the order in the log.
-    async fn here(&self, shard: &ShardHandle, work: Vec<Work>) -> Vec<Tried> {
+    async fn here(&self, shard: &ShardHandle, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
         let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
         let stuck = shard.is_paused(touches) && timeout(PAUSE_MAX, shard.unpaused(touches)).await.is_err();
         if stuck || !shard.serving() {
             return work.iter().map(|_| Tried::NotReached).collect();
         }
-        // Reads past the backlog's threshold are left for the next call. Replies to writes cannot be: past the limit they
-        // become UNKNOWN. The limit is twice a connection's, because here the client cannot read while replies accumulate.
-        let bytes_max =
-            self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
-        let backlog = (work.len() > 1).then(|| Arc::new(Backlog::batched(bytes_max)));
+        let backlog = self.backlog(work.len());
+        let tag = |position| tracking.map(|tracking| tracking.tag(position));
         let started: Vec<Started<'_>> = work
             .into_iter()
-            .map(|work| match work {
-                Work::Write(command, wait) => {
-                    Started::Pending(shard.write(command, wait.map(park), backlog.clone()))
-                }
+            .enumerate()
+            .map(|(position, work)| match work {
+                Work::Write(command, wait) => Started::Pending(shard.write_tagged(
+                    command,
+                    wait.map(park),
+                    backlog.clone(),
+                    tag(position),
+                )),
                 Work::Read(query, wait) => {
                     let read = shard.read(query, ReadMode::Leader, wait.map(park), backlog.clone());
                     Started::Pending(read)
                 }
-                Work::Script(call) => Started::Pending(shard.script(call, backlog.clone())),
+                Work::Script(call) => {
+                    Started::Pending(shard.script_tagged(call, backlog.clone(), tag(position)))
+                }
                 Work::Replicas { index, wanted, until } => {
                     Started::Replicas(Box::pin(wait_replicas(shard, index, wanted, until)))
                 }
@@ -231,6 +240,16 @@ impl Forwarder {
         all
     }
 
+    /// Bounds the replies to a call with `count` pieces of work.
+    ///
+    /// Reads past the backlog's threshold are left for the next call. Replies to writes cannot be: past the limit they
+    /// become UNKNOWN. The limit is twice a connection's, because here the client cannot read while replies accumulate.
+    fn backlog(&self, count: usize) -> Option<Arc<Backlog>> {
+        let bytes_max =
+            self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
+        (count > 1).then(|| Arc::new(Backlog::batched(bytes_max)))
+    }
+
     async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
         let now = Instant::now();
         let longest = work
@@ -238,17 +257,14 @@ impl Forwarder {
             .filter_map(Work::ends)
             .map(|until| until.map_or(WAIT_MAX, |until| until.saturating_duration_since(now)))
             .max();
-        let limit = longest.unwrap_or_default().min(WAIT_MAX)
-            + Duration::from_millis(self.router.config.write_timeout_ms)
-            + MARGIN;
-        let payload = Request::of(shard, &work, now).encode();
+        let write_timeout = Duration::from_millis(self.router.config.write_timeout_ms);
+        let limit = longest.unwrap_or_default().min(WAIT_MAX) + write_timeout + MARGIN;
+        let mut recovery = Recovery::prepare(self, leader, shard, &work);
+        let mut request = Request::of(shard, &work, now);
+        request.tracking = recovery.tracking;
+        let payload = request.encode();
+        drop(request);
         let nobody = |_: &Work| Tried::NotReached;
-        // A read can be asked again; of a write nobody can tell.
-        let lost = |work: &Work| match work {
-            Work::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
-            Work::Write(..) | Work::Script(_) => Tried::Answered(Answer::Unknown),
-            _ => Tried::Moved,
-        };
         let full = work.iter().any(is_script_without_memory)
             && self.router.topology.map().level().has(Feature::OneServer);
         let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward };
@@ -279,7 +295,17 @@ impl Forwarder {
             ) => work.iter().map(nobody).collect(),
             Err(error) => {
                 tracing::info!(%error, leader, "no reply to forwarded commands");
-                work.iter().map(lost).collect()
+                let until = (Instant::now() + write_timeout).min(now + limit);
+                let mut all = Vec::with_capacity(work.len());
+                for (position, work) in work.iter().enumerate() {
+                    all.push(match work {
+                        Work::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
+                        Work::Write(..) | Work::Script(_) => recovery.outcome(position, until).await,
+                        // A read can be sent again.
+                        _ => Tried::Moved,
+                    });
+                }
+                all
             }
         }
     }
@@ -290,6 +316,7 @@ impl Forwarder {
     /// The request is of another version or malformed. Nothing was done.
     pub(crate) async fn serve(&self, payload: &[u8], caller_full: bool) -> Result<Bytes, String> {
         let request = Request::decode(payload)?;
+        let tracking = request.tracking;
         // Whoever stood in front looked at its own memory alone.
         let full = self.router.shards.out_of_memory(&self.settings);
         let (shard, work) = request.into_work(Instant::now(), self, full || caller_full)?;
@@ -299,16 +326,17 @@ impl Forwarder {
                 Tried::Answered(Answer::Reply { reply, index: 0 })
             };
             let mut all = Vec::with_capacity(work.len());
-            for one in work {
+            for (position, one) in work.into_iter().enumerate() {
+                let tracking = tracking.map(|tracking| tracking.skip(position));
                 match grows(&one) {
                     true => all.push(refused()),
-                    false => all.extend(self.at_home(shard, vec![one]).await),
+                    false => all.extend(self.at_home(shard, vec![one], tracking).await),
                 }
             }
             return Ok(Told::encode(all));
         }
         let reads = work.iter().all(Work::is_read);
-        let all = self.at_home(shard, work).await;
+        let all = self.at_home(shard, work, tracking).await;
         let size = |tried: &Tried| match tried {
             Tried::Answered(Answer::Reply { reply, .. }) => counted(reply),
             _ => 0,
@@ -321,9 +349,9 @@ impl Forwarder {
         Ok(memory.holding(2 * bytes, || charged(&self.memory, Told::encode(all))))
     }
 
-    async fn at_home(&self, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
+    async fn at_home(&self, shard: ShardId, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
-            Some(shard) => self.here(&shard, work).await,
+            Some(shard) => self.here(&shard, work, tracking).await,
             None => work.iter().map(|_| Tried::NotReached).collect(),
         };
         if !self.router.topology.map().level().has(Feature::OneServer) {

@@ -1,5 +1,6 @@
 //! Forwarded requests and their answers as bytes. The first byte is the version; numbers of variants are permanent.
 
+use super::recovery::Tracking;
 use super::{Forwarder, Tried, Wait, Work};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,16 +13,26 @@ use weir_command::reply::is_long;
 use weir_env::time::Instant;
 use weir_env::{in_place, in_place_if_large};
 use weir_script::{Call, Reach};
+use weir_shard::receipts::ReplyCodec;
 use weir_shard::{Answer, Unblock};
 use weir_stream::{Command, Condition, Database, Entries, EntryId, Op, Query, Refusal, Reply, Slot};
 
 const VERSION: u8 = 1;
+
+/// The form of a script's reply in a receipt.
+pub(super) static REPLY_CODEC: ReplyCodec = ReplyCodec {
+    encode: |reply| encode(&Value::from(reply)),
+    decode: |bytes| decode::<Value>(bytes).ok().map(Reply::from),
+};
 
 /// Work for one shard, in order.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
     shard: ShardId,
     jobs: Vec<Job>,
+    /// Follows the other fields if present, which needs format level 4.
+    #[serde(skip)]
+    pub(super) tracking: Option<Tracking>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,7 +126,7 @@ impl Request {
                 Job::Exec(Exec { watched: exec.watched.clone(), steps, reach: exec.reach })
             }
         };
-        Request { shard, jobs: work.iter().map(job).collect() }
+        Request { shard, jobs: work.iter().map(job).collect(), tracking: None }
     }
 
     /// `full`: this node has no memory left.
@@ -180,11 +191,13 @@ impl Request {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        encode(self)
+        self.tracking.map_or_else(|| encode(self), |tracking| encode(&(self, tracking)))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Request, String> {
-        decode(bytes)
+        let (request, rest) = decode_start(bytes)?;
+        let tracking = (!rest.is_empty()).then(|| postcard::from_bytes(rest).map_err(malformed));
+        Ok(Request { tracking: tracking.transpose()?, ..request })
     }
 }
 
@@ -437,9 +450,19 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
 }
 
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
+    decode_start(bytes).map(|(value, _)| value)
+}
+
+fn malformed(error: postcard::Error) -> String {
+    format!("cannot decode forwarded commands: {error}")
+}
+
+/// Also returns the bytes after the value.
+fn decode_start<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
     match bytes.split_first() {
-        Some((&VERSION, body)) => in_place_if_large(body.len(), || postcard::from_bytes(body))
-            .map_err(|e| format!("cannot decode forwarded commands: {e}")),
+        Some((&VERSION, body)) => {
+            in_place_if_large(body.len(), || postcard::take_from_bytes(body)).map_err(malformed)
+        }
         Some((other, _)) => Err(format!("forwarded request has version {other}, this build reads {VERSION}")),
         None => Err("forwarded request is empty".to_owned()),
     }

@@ -1,0 +1,232 @@
+//! Finds the outcome of a forwarded write in the forwarding node's own replica, when the leader's reply is lost.
+//!
+//! The forwarding node registers the write here and sends it with a [`Tag`]. The leader logs a tagged write only in the
+//! tag's term, and only together with a [`Receipt`]. The replica therefore either applies the receipt, which yields the
+//! reply, or applies an entry of a later term first, which proves that the write has not happened and never will.
+
+use crate::backlog::Backlog;
+use crate::handle::ShardHandle;
+use crate::request::AnswerSender;
+use crate::state::Core;
+use crate::types::Answer;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_env::planted::{Bug, planted};
+use weir_stream::receipt::{Receipt, ReplySource, RequestId};
+use weir_stream::{Batch, Command, Refusal, Reply};
+
+/// A script's reply cannot be derived from its writes, so it is logged with them, up to this size.
+pub const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// Converts a script's reply to and from its logged form.
+#[derive(Debug)]
+pub struct ReplyCodec {
+    /// Encodes a reply.
+    pub encode: fn(Reply) -> Bytes,
+    /// Returns `None` for malformed bytes.
+    pub decode: fn(&[u8]) -> Option<Reply>,
+}
+
+/// Accompanies a forwarded write.
+#[derive(Debug, Clone, Copy)]
+pub struct Tag {
+    /// Identifies the write.
+    pub request: RequestId,
+    /// The only term in which it may be logged.
+    pub term: u64,
+    /// For scripts.
+    pub codec: &'static ReplyCodec,
+}
+
+/// A tag on its way to the batcher, which turns it into a receipt.
+pub(crate) type Mark = (Tag, ReplySource);
+
+impl Tag {
+    pub(crate) fn of_script(self, reply: &Reply) -> Mark {
+        let fits = reply.size().wire_bytes() <= SCRIPT_REPLY_BYTES_MAX;
+        (self, ReplySource::Script(fits.then(|| (self.codec.encode)(reply.clone()))))
+    }
+}
+
+/// The writes that this node has forwarded to the shard's leader and still waits for. The limits on connections and
+/// pipelines bound their number.
+#[derive(Default)]
+pub(crate) struct Receipts(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    expected: BTreeMap<RequestId, Expected>,
+    /// The term of the last applied entry.
+    applied_term: u64,
+}
+
+struct Expected {
+    tag: Tag,
+    /// A nil reply parks the command at the leader, which may log it again.
+    blocks: bool,
+    sender: AnswerSender,
+}
+
+/// A registered write. Dropping it ends the registration.
+pub struct Expectation {
+    core: Arc<Core>,
+    request: RequestId,
+    receiver: oneshot::Receiver<Answer>,
+}
+
+impl ShardHandle {
+    /// Registers a write before it is sent to the leader with `tag`. `backlog` bounds the replies of one call.
+    pub fn expect(&self, tag: Tag, blocks: bool, backlog: Option<Arc<Backlog>>) -> Expectation {
+        let (core, (sender, receiver)) = (self.0.core.clone(), oneshot::channel());
+        let sender = AnswerSender::new(sender, backlog);
+        let mut table = core.receipts.0.lock();
+        if tag.term < table.applied_term {
+            sender.send(Answer::Moved);
+        } else if !core.is_stopped() {
+            table.expected.insert(tag.request, Expected { tag, blocks, sender });
+        }
+        drop(table);
+        Expectation { core, request: tag.request, receiver }
+    }
+}
+
+impl Expectation {
+    /// Waits until the log shows the reply, or that the write was not applied ([`Answer::Moved`]). Without a receipt,
+    /// that takes until another leader is elected.
+    pub async fn outcome(&mut self) -> Answer {
+        (&mut self.receiver).await.unwrap_or(Answer::Unknown)
+    }
+}
+
+impl Drop for Expectation {
+    fn drop(&mut self) {
+        self.core.receipts.0.lock().expected.remove(&self.request);
+    }
+}
+
+impl Receipts {
+    /// The receipts in `batch` that this node waits for, by ascending position.
+    pub(crate) fn awaited<'a>(&self, batch: &'a Batch) -> Vec<&'a Receipt> {
+        let Some(Command::Receipts(receipts)) = batch.commands.last() else { return Vec::new() };
+        if planted(Bug::IgnoreReceipts) {
+            return Vec::new();
+        }
+        let table = self.0.lock();
+        receipts.iter().filter(|receipt| table.expected.contains_key(&receipt.request)).collect()
+    }
+
+    /// Takes the `reply` to the command of `receipt`, which was applied at `index`.
+    pub(crate) fn settle(&self, receipt: &Receipt, reply: &Reply, index: u64) {
+        let mut table = self.0.lock();
+        let Some(expected) = table.expected.get(&receipt.request) else { return };
+        if let Some(answer) = expected.answer(&receipt.reply, reply, index)
+            && let Some(expected) = table.expected.remove(&receipt.request)
+        {
+            expected.sender.send(answer);
+        }
+    }
+
+    /// An entry of `term` was applied, so no entry of an earlier term follows.
+    pub(crate) fn reach_term(&self, term: u64) {
+        let mut table = self.0.lock();
+        if term > table.applied_term {
+            table.applied_term = term;
+            for (_, expected) in table.expected.extract_if(.., |_, expected| expected.tag.term < term) {
+                expected.sender.send(Answer::Moved);
+            }
+        }
+    }
+
+    /// The replica skips entries or stops, so it may miss receipts.
+    pub(crate) fn abandon(&self) {
+        self.0.lock().expected.clear();
+    }
+}
+
+impl Expected {
+    /// `None` if the command had no effect and the leader may log the write again.
+    fn answer(&self, source: &ReplySource, reply: &Reply, index: u64) -> Option<Answer> {
+        let reply = match (source, reply) {
+            (ReplySource::Script(_), Reply::NilArray) => return None,
+            (_, Reply::NilArray | Reply::NilBulk) if self.blocks => return None,
+            // A woken client stays blocked if its key has another type.
+            (_, Reply::Error(Refusal::Text(text))) if self.blocks && text.starts_with("WRONGTYPE") => {
+                return None;
+            }
+            (ReplySource::Script(logged), Reply::Ok) => logged.as_deref().and_then(self.tag.codec.decode),
+            (ReplySource::FirstPart(entries_max), Reply::Streams(streams))
+                if streams.iter().any(|(_, entries)| entries.len() as u64 >= *entries_max) =>
+            {
+                None
+            }
+            (ReplySource::Incomplete, _) => None,
+            _ => Some(reply.clone()),
+        };
+        Some(reply.map_or(Answer::Unknown, |reply| Answer::Reply { reply, index }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use weir_stream::{Entries, EntryId};
+
+    static CODEC: ReplyCodec = ReplyCodec {
+        encode: |_| Bytes::from_static(b"encoded"),
+        decode: |bytes| Some(Reply::Bulk(Bytes::copy_from_slice(bytes))),
+    };
+    const TAG: Tag = Tag { request: RequestId { origin: 1, sequence: 2 }, term: 5, codec: &CODEC };
+
+    /// Registers a write of term 5, applies `logged`, and then an entry of term 6.
+    fn outcome(blocks: bool, logged: &[(ReplySource, Reply)]) -> Answer {
+        let (receipts, (sender, mut receiver)) = (Receipts::default(), oneshot::channel());
+        receipts.0.lock().expected.insert(TAG.request, Expected { tag: TAG, blocks, sender: sender.into() });
+        for (source, reply) in logged {
+            receipts.reach_term(5);
+            receipts.settle(&Receipt { command: 0, request: TAG.request, reply: source.clone() }, reply, 9);
+        }
+        receipts.reach_term(6);
+        receiver.try_recv().unwrap()
+    }
+
+    fn replied(answer: Answer) -> Reply {
+        let Answer::Reply { reply, index: 9 } = answer else { panic!("{answer:?}") };
+        reply
+    }
+
+    #[test]
+    fn a_write_without_a_receipt_in_its_term_was_not_applied() {
+        assert!(matches!(outcome(false, &[]), Answer::Moved));
+    }
+
+    #[test]
+    fn nil_is_final_unless_the_command_blocks() {
+        let (nil, popped) = ((ReplySource::Command, Reply::NilArray), (ReplySource::Command, Reply::Int(1)));
+        assert_eq!(replied(outcome(false, std::slice::from_ref(&nil))), Reply::NilArray);
+        assert!(matches!(outcome(true, std::slice::from_ref(&nil)), Answer::Moved));
+        let wrong_type = (ReplySource::Command, Reply::Error(Refusal::Text("WRONGTYPE".into())));
+        assert_eq!(replied(outcome(true, &[nil, wrong_type, popped])), Reply::Int(1));
+    }
+
+    #[test]
+    fn a_script_has_its_logged_reply_once_its_writes_are_applied() {
+        let small = TAG.of_script(&Reply::Int(1)).1;
+        let large = TAG.of_script(&Reply::Bulk(vec![0; SCRIPT_REPLY_BYTES_MAX].into())).1;
+        assert!(matches!(outcome(false, &[(small.clone(), Reply::NilArray)]), Answer::Moved));
+        assert_eq!(replied(outcome(false, &[(small, Reply::Ok)])), Reply::Bulk("encoded".into()));
+        assert!(matches!(outcome(false, &[(large, Reply::Ok)]), Answer::Unknown));
+    }
+
+    #[test]
+    fn a_write_that_continues_in_other_entries_is_unknown() {
+        let mut entries = Entries::new();
+        entries.push_gone(EntryId::new(1, 1));
+        let read = Reply::Streams(vec![("k".into(), entries)]);
+        assert_eq!(replied(outcome(false, &[(ReplySource::FirstPart(2), read.clone())])), read);
+        assert!(matches!(outcome(false, &[(ReplySource::FirstPart(1), read)]), Answer::Unknown));
+        assert!(matches!(outcome(false, &[(ReplySource::Incomplete, Reply::Int(1))]), Answer::Unknown));
+    }
+}

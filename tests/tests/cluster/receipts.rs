@@ -1,0 +1,67 @@
+//! Writes that the plain port has forwarded to a leader that dies.
+
+use std::time::Duration;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::process::Cluster;
+use weir_harness::testing::{ask, leader_of, metric, script, start, wait_for};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Long elections let a slow machine finish a failover within the time for which commands are held.
+const SETTINGS: &str =
+    "--shards 1 --plain-port {plain-port} --election-timeout-ms-min 500 --election-timeout-ms-max 1000";
+const POP_SCRIPT: &str = "return{redis.call('LPOP',KEYS[1])}";
+
+async fn connect(cluster: &Cluster, node: usize) -> Connection {
+    let mut connection =
+        Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), PATIENCE).await.unwrap();
+    script(&mut connection, "SELECT 1 => OK").await;
+    connection
+}
+
+async fn receive(connection: &mut Connection) -> String {
+    show(&tokio::time::timeout(PATIENCE, connection.receive()).await.unwrap().unwrap())
+}
+
+#[tokio::test]
+async fn pops_pushes_and_scripts_happen_once_through_a_kill_of_the_leader() {
+    let mut cluster = start(3, SETTINGS).await;
+    let leader = leader_of(&cluster, "any").await;
+    let front = (leader + 1) % 3;
+    let mut parked = connect(&cluster, front).await;
+    parked.send(&words("BRPOP idle 0")).await.unwrap();
+    let blocked = async || metric(&cluster, leader, "weir_waiters", &[]).await.filter(|n| *n == 1.0);
+    wait_for("the pop is parked at the leader", blocked).await;
+
+    // Each client counts through its own list, so a lost, repeated or failed command changes a reply.
+    let (progress, mut rounds) = tokio::sync::watch::channel(0);
+    let (stop, stopped) = tokio::sync::watch::channel(false);
+    let mut clients = tokio::task::JoinSet::new();
+    for client in 0..24 {
+        let (mut connection, progress, stopped) =
+            (connect(&cluster, front).await, progress.clone(), stopped.clone());
+        clients.spawn(async move {
+            for n in (0..).take_while(|_| !*stopped.borrow()) {
+                assert_eq!(ask(&mut connection, &format!("RPUSH q{client} {n} {n}")).await, "2");
+                for _ in 0..2 {
+                    let (pop, expected) = match client % 3 {
+                        0 => (format!("BLPOP q{client} 0.05"), format!("[q{client}, {n}]")),
+                        1 => (format!("EVAL {POP_SCRIPT} 1 q{client}"), format!("[{n}]")),
+                        _ => (format!("LPOP q{client}"), n.to_string()),
+                    };
+                    assert_eq!(ask(&mut connection, &pop).await, expected);
+                }
+                progress.send_modify(|rounds| *rounds += 1);
+            }
+        });
+    }
+    drop(progress);
+    let before = *rounds.wait_for(|rounds| *rounds >= 200).await.unwrap();
+    cluster.kill(leader).await.unwrap();
+    let mut other = connect(&cluster, front).await;
+    script(&mut other, "LPUSH idle job => 1").await;
+    assert_eq!(receive(&mut parked).await, "[idle, job]");
+    rounds.wait_for(|rounds| *rounds >= before + 400).await.unwrap();
+    stop.send_replace(true);
+    clients.join_all().await;
+    script(&mut other, "DBSIZE => 0").await;
+}
