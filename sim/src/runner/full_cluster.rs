@@ -127,7 +127,7 @@ impl Run {
                 0 => Vec::new(),
                 _ => keys_of_every_shard("lock", plan.shards.min(2), 1),
             },
-            shared_setting: Rc::default(),
+            setting_changes: Rc::default(),
             crowd: plan.crowd,
             shards: plan.shards,
             replicas: if operator.is_some() { cluster.nodes() } else { cluster.config.replicas() },
@@ -299,7 +299,8 @@ impl Run {
         while self.plan.crowd.configurers > 0 {
             let nodes = (0..self.cluster.nodes()).filter_map(|index| self.cluster.node(index));
             let values: Vec<u64> = nodes.map(|node| node.settings.slowlog_max_len.size() as u64).collect();
-            match settings_converge::check(self.stage.shared_setting.get(), &values) {
+            let verdict = settings_converge::check(&self.stage.setting_changes.borrow(), &values);
+            match verdict {
                 Ok(()) => break,
                 Err(text) if self.cluster.world.now() > end => {
                     return Err(self.cluster.violation(settings_converge::NAME, text));

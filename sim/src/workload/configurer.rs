@@ -30,8 +30,11 @@ pub(super) async fn run(mut me: Worker) {
         // The key only selects the node.
         let fate = me.client.attempt(&value.to_string(), &command).await;
         me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
-        if matches!(fate, Fate::Done(_)) {
-            me.stage.shared_setting.set(value);
+        let mut changes = me.stage.setting_changes.borrow_mut();
+        match fate {
+            Fate::Done(_) => changes.acknowledged = Some(value),
+            Fate::Unknown(_) => changes.unknown.push(value),
+            Fate::Refused(_) | Fate::Unreachable => {}
         }
     }
 }

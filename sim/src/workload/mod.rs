@@ -95,8 +95,8 @@ pub(crate) struct Stage {
     pub(crate) collections: Vec<String>,
     /// Keys that one client at a time may hold.
     pub(crate) leases: Vec<String>,
-    /// The last value that CONFIG SET acknowledged.
-    pub(crate) shared_setting: Rc<Cell<u64>>,
+    /// The outcomes of CONFIG SET.
+    pub(crate) setting_changes: Rc<RefCell<crate::invariants::settings_converge::Changes>>,
     pub(crate) crowd: Crowd,
     pub(crate) shards: u32,
     /// The most replicas that a shard can have.
