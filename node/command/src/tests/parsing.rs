@@ -525,7 +525,7 @@ fn command_info_has_ten_fields_and_docs_are_maps() {
     for name in ["xreadgroup", "xack", "xclaim", "xautoclaim", "xnack", "xackdel"] {
         let Reply::Array(rows) = introspect::info(&words(name)) else { panic!() };
         let Reply::Array(fields) = &rows[0] else { panic!() };
-        let Reply::Array(flags) = &fields[2] else { panic!() };
+        let Reply::Set(flags) = &fields[2] else { panic!() };
         assert!(flags.contains(&Reply::Simple("write")), "{name}: {flags:?}");
     }
     let Reply::Map(docs) = introspect::docs(&[]) else { panic!() };
