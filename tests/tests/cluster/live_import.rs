@@ -61,5 +61,10 @@ async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
     script(&mut new, "DEL s => 1").await;
     import(&target, &url, 0, "Imported 1 key").await;
     import(&target, &format!("{url} --verify"), 0, "32 identical").await;
+
+    script(&mut old, "SELECT 5 => OK\nSET s five => OK").await;
+    import(&target, &url, 0, "to copy all databases, pass the source's plain port").await;
+    import(&target, &format!("redis://127.0.0.1:{}", source.plain_port(0)), 0, "Imported 1 key").await;
+    script(&mut new, "SELECT 5 => OK\nGET s => five").await;
     import(&target, "dump.rdb --follow", 1, "--follow needs a redis://").await;
 }

@@ -126,7 +126,7 @@ async fn databases_keep_their_numbers_unless_they_are_mapped() {
     let import = format!("import {}", path.display());
     for (flags, code, message) in [
         ("", 1, "add --map-db 20=N"),
-        ("--map-db 0=1 --map-db 20=2", 1, "database 1 has keys, but --map-db 0=1 takes its place"),
+        ("--map-db 0=1 --map-db 20=2", 1, "database 1 has no destination: --map-db 0=1 takes its place"),
         ("--map-db 0=3 --map-db 1=3", 1, "both 0 and 1"),
         ("--map-db 0=16", 2, "0 to 15"),
         ("--map-db 0", 2, "such as 0=1"),

@@ -177,7 +177,7 @@ impl Report {
         match self.state.other_database {
             _ if count == 0 || request.skip_unsupported => Ok(()),
             Some(other) => bail!(
-                "nothing was changed: database {other} has keys, but {}. {} cannot be imported; pass \
+                "nothing was changed: database {other} has no destination: {}. {} cannot be imported; pass \
                  --skip-unsupported to import the others",
                 request.databases.explain(other),
                 counted(count, "key", "keys")

@@ -94,7 +94,13 @@ impl Live {
         if info.get("redis_version").is_some_and(|version| version.starts_with("6.")) {
             request.ignored = IGNORED_FOR_REDIS_6;
         }
-        Ok(Some(Live { primaries: seed.primaries().await?, seed, scan: matches.get_flag("scan") }))
+        let primaries = seed.primaries().await?;
+        if primaries.is_some() && info.get("weir_version").is_some() {
+            note(
+                "the client port of Weir has only database 0: to copy all databases, pass the source's plain port",
+            );
+        }
+        Ok(Some(Live { primaries, seed, scan: matches.get_flag("scan") }))
     }
 
     /// Copies every primary into a temporary file. For `--follow`, their streams are received from then on.

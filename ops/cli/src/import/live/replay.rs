@@ -220,7 +220,7 @@ fn target_database_position(args: &[Bytes]) -> Option<usize> {
 fn left_behind(request: &Request, database: u64, leave: &mut impl FnMut(&'static str)) -> Result<()> {
     ensure!(
         request.skip_unsupported,
-        "the source wrote to database {database}, but {}. Pass --skip-unsupported to leave such writes behind",
+        "the source wrote to database {database}, which has no destination: {}. Pass --skip-unsupported to leave such writes behind",
         request.databases.explain(database)
     );
     leave("writes to other databases");
