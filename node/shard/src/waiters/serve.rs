@@ -3,6 +3,7 @@
 use super::{AwaitedKey, WaiterKind, Waiters, end};
 use crate::request::Submission;
 use std::collections::BTreeSet;
+use tokio::sync::oneshot;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_stream::{Added, Awaited, Command, Machine, Query, Ready, Reply, ReplyLimit};
@@ -108,6 +109,9 @@ impl Waiters {
             let Some(ticket) = self.tickets(key, &awaited).next() else { break };
             if let Some(submission) = self.resubmit(ticket) {
                 supply = supply.saturating_sub(demand(&submission.command));
+                if planted(Bug::PopTwice) {
+                    taken.push(Submission::internal(submission.command.clone(), oneshot::channel().0));
+                }
                 taken.push(submission);
             }
         }
@@ -142,9 +146,6 @@ impl Waiters {
         let park = waiter.park;
         #[cfg(debug_assertions)]
         let park = with_its_time_again(park);
-        if planted(Bug::PopTwice) {
-            self.ready.push(Submission::internal(command.clone(), tokio::sync::oneshot::channel().0));
-        }
         Some(Submission {
             command: command.woken(),
             park: Some(park),
