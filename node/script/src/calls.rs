@@ -23,6 +23,8 @@ pub(crate) struct Calls {
     pub(crate) trial: Trial,
     /// The selected database.
     database: Database,
+    /// The reads so far. It makes each random choice differ from the last.
+    reads: u64,
     /// HIMPORT PREPARE.
     fieldsets: Fieldsets,
     /// Messages to send once it counts.
@@ -74,6 +76,7 @@ impl Calls {
             messages: Vec::new(),
             disk_full,
             refused: None,
+            reads: 0,
             kept_bytes: 0,
             charged_bytes: 0,
         }
@@ -201,7 +204,10 @@ impl Calls {
                 let command = self.trial.stream_settings().attach(command);
                 self.trial.write(command.in_database(self.database))
             }
-            Request::Read(query, _) => self.trial.read(&query.in_database(self.database)),
+            Request::Read(query, _) => {
+                self.reads += 1;
+                self.trial.read(&query.with_luck(self.reads).in_database(self.database))
+            }
             Request::Ready(reply) => reply,
             // The table says that it is not for scripts.
             Request::Script(_) => error(NOT_ALLOWED),

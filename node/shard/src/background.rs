@@ -8,7 +8,6 @@ use crate::state::Core;
 use crate::types::Answer;
 use std::iter::repeat;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_env::time::{self, Instant};
@@ -68,7 +67,6 @@ pub(crate) async fn expire_keys(core: Arc<Core>, writes: mpsc::WeakUnboundedSend
         let now_ms = core.clock.now_ms();
         let overdue_ms = |at_ms: u64| at_ms.checked_sub(core.lock().machine.next_due_ms()?);
         if core.serving()
-            && core.holds.over_all_keys.load(Ordering::Acquire) == 0
             && let Some(before) = overdue_ms(now_ms)
             && expire_round(&core, &writes, now_ms, limit).await
             && overdue_ms(now_ms).is_some()

@@ -14,7 +14,7 @@ pub(crate) struct Holds {
     held: Mutex<Vec<Reach>>,
     /// Holds that ended.
     ended: AtomicUsize,
-    /// Scripts that depend on every key of a database and are running again. Background expiry waits for them.
+    /// Scripts that depend on every key of a database and are running again.
     pub(crate) over_all_keys: AtomicUsize,
 }
 
@@ -60,11 +60,18 @@ impl Holds {
         self.ended.fetch_add(1, Ordering::Release);
     }
 
+    /// Whether a script that depends on every key of a database is running again, so that any expiry would overtake it.
+    pub(crate) fn pauses_expiry(&self) -> bool {
+        self.over_all_keys.load(Ordering::Acquire) > 0
+    }
+
     /// Whether the command has to wait. Scripts take turns among themselves, and a key that ends does so once.
     pub(crate) fn stops(&self, command: &Command) -> bool {
-        if self.count.load(Ordering::Acquire) == 0
-            || command.is_script()
-            || matches!(command.inner(), Command::ExpireDue { .. })
+        if self.count.load(Ordering::Acquire) == 0 || command.is_script() {
+            return false;
+        }
+        if let Command::ExpireDue { keys } = command.inner()
+            && (keys.is_empty() || !self.pauses_expiry())
         {
             return false;
         }

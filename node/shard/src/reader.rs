@@ -141,7 +141,7 @@ impl Reader {
     /// A committed prefix of bounded age: a leader was heard lately and what it said was committed is applied.
     fn answer_as_follower(&self, request: ReadRequest, fresh: Option<Fresh>) {
         // WATCH prepares a write, so its versions come from the leader.
-        if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query, Query::Versions { .. }) {
+        if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query.inner(), Query::Versions { .. }) {
             request.sender.send(Answer::Moved);
             return;
         }

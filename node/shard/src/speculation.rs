@@ -307,9 +307,11 @@ impl Trials {
             || ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply))).collect();
         // Without a receipt, the forwarding node could run the script again and repeat its messages.
         let needs_receipt = !messages.is_empty() && ran.iter().any(|(request, _)| request.tag.is_some());
+        // It could be waiting for the hold of this very script.
+        let expiry_would_wait = !tried.due_keys().is_empty() && self.core.holds.pauses_expiry();
         let answer = match (tried.foreign_slot(), term) {
             (Some(slot), _) => Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 }),
-            (None, Some(_)) if tried.needs_log_entry() || needs_receipt => {
+            (None, Some(_)) if tried.needs_log_entry() || needs_receipt || expiry_would_wait => {
                 self.log(tried.into_command(now_ms), marks()).await
             }
             (None, Some(term)) => self.prove(&tried, term).await,
@@ -458,8 +460,8 @@ pub(crate) struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.core.holds.release(self.reach);
         self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
+        self.core.holds.release(self.reach);
         // The batcher looks again.
         self.core.proposal_ended();
     }

@@ -117,7 +117,10 @@ impl Machine {
                 Err(Refusal::NotOwned(slot))
             }
             _ => {
-                self.expire_due(&mut unit, command);
+                // A checked script expires its keys itself, as of its own time.
+                if !matches!(command, Command::Checked { command, .. } if command.is_script()) {
+                    self.expire_due(&mut unit, |visit| command.visit(Database::ZERO, visit));
+                }
                 self.with_database(&mut unit, command.database(), |machine, unit| {
                     if machine.reply_will_overflow(unit, command.inner()) {
                         unit.meter.exceed();
@@ -232,10 +235,7 @@ impl Machine {
             Command::InDatabase { database, command } => {
                 self.with_database(unit, *database, |machine, unit| machine.execute(unit, command))
             }
-            Command::Checked { conditions, command } => match conditions.iter().all(|one| self.holds(one)) {
-                true => self.execute(unit, command),
-                false => Ok(Reply::NilArray),
-            },
+            Command::Checked { conditions, command } => self.checked(unit, conditions, command),
             Command::Move { key, database } => Ok(self.move_key(unit, key, *database)),
             Command::CopyTo { from, to, database, replace } => {
                 Ok(self.copy(unit, from, (*database, to), *replace))
@@ -306,6 +306,7 @@ impl Machine {
             Query::Sets { keys, query } => self.look_at_sets(now_ms, keys, query, meter),
             Query::SortedSets { keys, query } => self.look_at_sorted_sets(now_ms, keys, query, meter),
             Query::List { key, query } => self.look_at_list(key, query, meter),
+            Query::Draw { luck, query } if **query == Query::RandomKey => Ok(self.random_key(now_ms, *luck)),
             // A draw asks the time for nothing but its luck.
             Query::Draw { luck, query } => self.look(now_ms ^ luck.rotate_right(16), query, meter),
             Query::Sort { key, sort } => self.sort(now_ms, key, sort, meter),
@@ -341,7 +342,7 @@ impl Machine {
             Query::InDatabase { database, query } => self.in_database(*database).look(now_ms, query, meter),
             Query::Keys { pattern } => Ok(self.keys_matching(now_ms, pattern, meter)),
             Query::ScanPage(page) => Ok(self.scan_page(now_ms, page, meter)),
-            Query::RandomKey => Ok(self.random_key(now_ms)),
+            Query::RandomKey => Ok(self.random_key(now_ms, 0)),
         }
     }
 
@@ -484,9 +485,13 @@ impl Machine {
         })
     }
 
-    /// Deletes what is due of the keys that `command` names.
-    pub(crate) fn expire_due(&mut self, unit: &mut Unit, command: &Command) {
-        let _ = command.visit(unit.database, &mut |touch| {
+    /// Deletes what is due of the keys that `touches` visits.
+    pub(crate) fn expire_due<'a>(
+        &mut self,
+        unit: &mut Unit,
+        touches: impl FnOnce(Visitor<'a, '_>) -> ControlFlow<Slot>,
+    ) {
+        let _ = touches(&mut |touch| {
             if let Touch::Key(database, key) = touch
                 && self.is_due_in(database, key, unit.now_ms)
                 && self.owned.contains(database.slot_of(key))

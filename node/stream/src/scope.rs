@@ -169,7 +169,7 @@ impl Op {
         self.visit(Database::ZERO, &mut |touch| touch.find_slot(&mut wanted)).break_value()
     }
 
-    fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
+    pub(crate) fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
         match self {
             Op::Command(command) => command.visit(selected, visit),
             Op::Query(query) => query.visit(selected, visit),

@@ -177,6 +177,16 @@ impl Trial {
     }
 
     fn see_key(&mut self, database: Database, key: &Key) {
+        if self.tried.fingerprints.contains_key(&database) {
+            // The fingerprint covers the key, which a flush or a swap may have changed already.
+            if self.machine.is_due_in(database, key, self.now_ms) {
+                let expire = Command::ExpireDue { keys: vec![key.clone()] }.in_whole_database(database);
+                self.apply(&expire);
+                self.key_bytes += key.len();
+                self.tried.writes.push(Op::Command(expire));
+            }
+            return;
+        }
         let name = (database, key.clone());
         if self.tried.seen.contains_key(&name) {
             return;
@@ -187,9 +197,6 @@ impl Trial {
                 _ => self.tried.due_elsewhere.push(name.clone()),
             }
             self.expire(database, key.clone());
-        } else if self.tried.fingerprints.contains_key(&database) {
-            // The fingerprint covers it, and a flush or a swap may have changed it already.
-            return;
         }
         self.key_bytes += key.len();
         let state = self.machine.keyspace.database(database).map_or(0, |keys| keys.state_of(key));

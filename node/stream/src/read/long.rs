@@ -1,5 +1,6 @@
 //! Which queries are long. The server answers those apart from others, on a clone, so that nobody waits behind them.
 
+use super::cursor_position;
 use crate::cow_map::Start;
 use crate::item::Item;
 use crate::list::List;
@@ -40,7 +41,8 @@ impl Machine {
             }),
             Query::XinfoGroups { key } => self.stream_steps(key, |stream| stream.groups.len() as u64),
             Query::XinfoConsumers { key, .. } => self.stream_steps(key, |stream| stream.consumers),
-            Query::Scan { count, .. } | Query::GetKeysInSlot { count, .. } => *count,
+            Query::Scan { cursor, count } => self.scan_steps(*cursor, *count),
+            Query::GetKeysInSlot { count, .. } => *count,
             Query::Hash { query: HashQuery::Draw { count, .. }, .. }
             | Query::Sets { query: SetQuery::Draw { count }, .. }
             | Query::SortedSets { query: SortedSetQuery::Draw { count, .. }, .. } => {
@@ -71,7 +73,9 @@ impl Machine {
             Query::Bits { query: BitQuery::Fields(fields), .. } => fields.len() as u64,
             Query::InDatabase { database, query } => self.in_database(*database).steps(query),
             Query::Keys { .. } => self.keyspace.stats().keys,
-            Query::ScanPage(page) => page.count.min(self.keyspace.stats().keys),
+            Query::ScanPage(page) => self.scan_steps(cursor_position(page.cursor), page.count),
+            // It may pass over the keys of a slot, which are many if they share a hash tag.
+            Query::RandomKey => self.keyspace.stats().keys,
             Query::WithSlots(query) => self.steps(query),
             query if looks_at_places(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),

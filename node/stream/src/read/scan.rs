@@ -84,6 +84,22 @@ impl Machine {
         Reply::Array(core::iter::once(int(next)).chain(items.into_iter().flat_map(row)).collect())
     }
 
+    /// The keys that a scan examines: each slot that it enters is sorted whole.
+    pub(super) fn scan_steps(&self, cursor: u64, count: u64) -> u64 {
+        /// More than this is a long read in any case.
+        const ENOUGH: u64 = 1 << 13;
+        let first = u16::try_from(cursor >> HASH_BITS).unwrap_or(SLOT_COUNT);
+        let mut slots = self.keyspace.slots_from(first).map(|(_, keys)| keys.len() as u64);
+        // The cursor may be at the end of the first slot, and the slot after the last key supplies the next cursor.
+        let (start, mut passed) = (slots.next().unwrap_or(0), 0);
+        while passed < count.min(ENOUGH)
+            && let Some(keys) = slots.next()
+        {
+            passed += keys;
+        }
+        start + passed + slots.next().unwrap_or(0)
+    }
+
     /// The next position and about `count` keys from the position `cursor` on. `round` coarsens the positions.
     pub(super) fn scan_items(
         &self,

@@ -28,8 +28,8 @@ impl Machine {
     }
 
     /// A key of the first slot with keys from a random one on.
-    pub(crate) fn random_key(&self, now_ms: u64) -> Reply {
-        let drawn = Draw::new(now_ms, self.keyspace.version()).next();
+    pub(crate) fn random_key(&self, now_ms: u64, luck: u64) -> Reply {
+        let drawn = Draw::new(now_ms, luck).next();
         let first = (drawn % u64::from(SLOT_COUNT)) as u16;
         let before = self.keyspace.slots_from(0).take_while(|(slot, _)| *slot < first);
         let mut items = self.keyspace.slots_from(first).chain(before).flat_map(|(_, keys)| {

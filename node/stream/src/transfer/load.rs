@@ -198,7 +198,7 @@ impl Machine {
         let mut errors = Vec::new();
         for (at, (at_ms, command)) in (0..).zip(commands) {
             (unit.now_ms, unit.meter) = (at_ms.unwrap_or(now_ms), ReplyMeter::new(ReplyLimit::strict(0)));
-            self.expire_due(unit, command);
+            self.expire_due(unit, |visit| command.visit(Database::ZERO, visit));
             if let Err(refusal) = self.execute(unit, command)
                 && errors.len() < ERRORS_MAX
             {

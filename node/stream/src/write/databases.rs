@@ -1,8 +1,10 @@
-//! Commands that select a database or involve two: MOVE, COPY DB and SWAPDB.
+//! Commands that select a database or involve several: checked scripts and transactions, MOVE and SWAPDB.
 
 use crate::machine::Machine;
+use crate::scope::Touch;
 use crate::unit::Unit;
-use crate::{Condition, Database, Effect, EventClass, Key, Reply};
+use crate::{Command, Condition, Database, Effect, EventClass, Key, Refusal, Reply};
+use core::mem::replace;
 
 impl Machine {
     /// Runs `work` with `database` selected.
@@ -18,6 +20,32 @@ impl Machine {
         self.keyspace.select(before);
         unit.database = before;
         result
+    }
+
+    pub(crate) fn checked(
+        &mut self,
+        unit: &mut Unit,
+        conditions: &[Condition],
+        command: &Command,
+    ) -> Result<Reply, Refusal> {
+        // A fingerprint is that of the state with its due keys, and the versions of keys are those without.
+        let is_fingerprint = |condition: &&Condition| matches!(condition, Condition::Fingerprint(..));
+        if !conditions.iter().filter(is_fingerprint).all(|one| self.holds(one)) {
+            return Ok(Reply::NilArray);
+        }
+        if let Command::Script { at_ms, seen, .. } = command {
+            // At the batch's later time, a script that uses many expiring keys would never count.
+            let now_ms = replace(&mut unit.now_ms, *at_ms);
+            self.expire_due(unit, |visit| {
+                seen.iter().try_for_each(|(key, _)| visit(Touch::Key(Database::ZERO, key)))?;
+                conditions.iter().try_for_each(|condition| visit(condition.touch()))
+            });
+            unit.now_ms = now_ms;
+        }
+        match conditions.iter().all(|one| is_fingerprint(&one) || self.holds(one)) {
+            true => self.execute(unit, command),
+            false => Ok(Reply::NilArray),
+        }
     }
 
     pub(crate) fn holds(&self, condition: &Condition) -> bool {

@@ -4,7 +4,7 @@ use crate::machine::{Machine, ready};
 use crate::reply_size::UNMEASURED_BYTES_MAX;
 use crate::unit::Unit;
 use crate::{
-    Command, GroupReadId, HashEdit, ListEdit, Op, Refusal, Reply, ReplyLimit, ReplyMeter, SetEdit,
+    Command, Database, GroupReadId, HashEdit, ListEdit, Op, Refusal, Reply, ReplyLimit, ReplyMeter, SetEdit,
     SortedSetEdit, StringEdit,
 };
 use alloc::vec::Vec;
@@ -22,7 +22,17 @@ impl Machine {
         let mut replies = Vec::with_capacity(if unit.want_reply { ops.len() } else { 0 });
         let read_only = !ops.iter().any(|op| matches!(op, Op::Command(_)));
         let mut unmeasured_bytes = read_only.then_some(0);
+        let mut swapped = false;
         for (at, op) in ops.iter().enumerate() {
+            let in_database = match op {
+                Op::Command(Command::InDatabase { command, .. }) => Some(&**command),
+                _ => None,
+            };
+            // The keys were expired beforehand, but a swap gives their names to others.
+            if swapped || matches!(in_database, Some(Command::ExpireDue { .. })) {
+                self.expire_due(unit, |visit| op.visit(Database::ZERO, visit));
+            }
+            swapped |= matches!(in_database, Some(Command::SwapDatabases(..)));
             if unmeasured_bytes.take_if(|bytes| *bytes > UNMEASURED_BYTES_MAX).is_some()
                 && !self.reads_fit(unit.now_ms, &ops[at..], total.clone())
             {

@@ -178,3 +178,48 @@ fn a_scan_returns_each_key_once_with_cursors_of_at_most_14_digits() {
     assert_eq!(found.len(), names.len());
     assert!(names.iter().all(|name| found.contains(name)));
 }
+
+#[test]
+fn a_script_over_all_keys_counts_while_they_expire() {
+    let mut shard = Shard::new();
+    for (name, ms) in [("before", 1), ("between", 4), ("after", 9)] {
+        shard.run(set(name, "v").in_database(db(1)));
+        shard.run(pexpire(name, ms).in_database(db(1)));
+    }
+    shard.wait_ms(2);
+    let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
+    trial.read(&keys(1));
+    assert_eq!(show(&trial.read(&get(1, "before"))), "nil");
+    assert_eq!(show(&trial.write(del("between").in_database(db(1)))), "1");
+    shard.wait_ms(3);
+    assert_eq!(shard.run(trial.take().into_command(trial.now_ms())), "OK");
+    assert_eq!(shard.ask(Query::KeyCount.in_database(db(1))), "1");
+}
+
+#[test]
+fn a_swap_does_not_revive_a_key_that_is_due() {
+    for as_script in [false, true] {
+        let mut shard = Shard::new();
+        shard.run(xadd("s", "5-1", "f old").in_database(db(2)));
+        shard.run(pexpire("s", 3).in_database(db(2)));
+        shard.wait_ms(6);
+        let commands = [Command::SwapDatabases(db(1), db(2)), xadd("s", "1-1", "f new")]
+            .map(|one| one.in_database(db(1)));
+        let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
+        commands.iter().for_each(|command| _ = trial.write(command.clone()));
+        shard.run(if as_script { trial.take().into_command(trial.now_ms()) } else { exec(commands.into()) });
+        assert_eq!(shard.ask(whole("s").in_database(db(1))), "1-1 f new");
+    }
+}
+
+#[test]
+fn a_random_key_may_be_any_that_is_not_due() {
+    let mut shard = Shard::new();
+    for (name, ms) in [("a", 1000), ("b", 1000), ("due", 1)] {
+        shard.run(set(name, "v").in_database(db(1)));
+        shard.run(pexpire(name, ms).in_database(db(1)));
+    }
+    shard.wait_ms(1);
+    let drawn = (0..50).map(|luck| shard.ask(Query::RandomKey.in_database(db(1)).with_luck(luck)));
+    assert_eq!(Vec::from_iter(drawn.collect::<std::collections::BTreeSet<_>>()), ["a", "b"]);
+}
