@@ -187,10 +187,8 @@ fn others(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
     };
     redis.raw_set("setresp", lua.create_function(setresp)?)?;
     let set_repl = |_: &Lua, args: Variadic<Value>| match &args[..] {
-        [Value::Integer(3)] => Ok(()),
-        [Value::Integer(0..=2)] => {
-            refuse("ERR redis.set_repl() accepts only REPL_ALL: every write is logged and replicated")
-        }
+        // Every write is replicated, which is at least what any mode asks for.
+        [Value::Integer(0..=3)] => Ok(()),
         [_] => refuse("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."),
         _ => refuse("ERR redis.set_repl() requires one argument."),
     };

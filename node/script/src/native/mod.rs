@@ -91,16 +91,16 @@ unsafe extern "C-unwind" fn checked(state: State) -> c_int {
     }
 }
 
-/// Scripts share the collector, so they may run it but not tune or stop it.
+/// Scripts share the collector, so they may run it, but requests to tune or stop it are only hints.
 unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
     unsafe {
         let option = if ffi::lua_isnoneornil(state, 1) != 0 { b"collect" } else { bytes_at(state, 1) };
         // Lua compares the option as a C string.
         match option.split(|byte| *byte == 0).next().unwrap_or_default() {
-            b"stop" | b"setpause" | b"setstepmul" => raise(
-                state,
-                "collectgarbage cannot stop or tune the collector: use 'collect', 'step' or 'count'",
-            ),
+            b"stop" | b"setpause" | b"setstepmul" => {
+                ffi::lua_pushinteger(state, 0);
+                return 1;
+            }
             b"collect" | b"step" => spend(state, (ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) as usize) << 10),
             _ => {}
         }

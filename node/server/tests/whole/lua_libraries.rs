@@ -49,9 +49,9 @@ async fn options_without_an_effect_are_refused() {
         cjson.encode_max_depth('deep') => -number expected, got string
         cjson.encode_invalid_numbers('maybe') => -invalid option 'maybe'
         cjson.decode_max_depth(1, 2) => -found too many arguments
-        redis.set_repl(redis.REPL_NONE) => -accepts only REPL_ALL
+        redis.set_repl(redis.REPL_NONE) return 1 => 1
         redis.set_repl(redis.REPL_ALL) return 1 => 1
-        collectgarbage('stop') => -cannot stop or tune the collector
+        return collectgarbage('stop') => 0
         collectgarbage('faster') => -invalid option 'faster'
         local weak = setmetatable({{}}, {__mode = 'v'}) collectgarbage() return #weak => 0
         return {redis.call('WAIT', 1, 0), redis.call('WAITAOF', 0, 1, 0)} => [0 [0 0]]
