@@ -19,6 +19,8 @@ use weir_stream::{Batch, Command, Database, Effect, Machine, Ready, Refusal, Rep
 
 /// Apply hands its thread's other tasks over once it has run for this long.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
+/// Once blocked XREADs have found nothing this often within a batch, the rest are served only after the batch.
+const FUTILE_READS_MAX: usize = 8192;
 
 /// The replicated thing as consensus sees it.
 pub(crate) struct Applier {
@@ -138,7 +140,7 @@ impl Applier {
         let (mut wake, mut changed) = (BTreeSet::new(), Vec::new());
         let count = batch.commands.len();
         let reply_limit = self.core.reply_limit();
-        let mut overdue = false;
+        let (mut overdue, mut futile_reads) = (false, 0);
         for place in 0..count {
             let command = &batch.commands[if unordered { count - 1 - place } else { place }];
             let client = waiting.next();
@@ -178,7 +180,9 @@ impl Applier {
             }
             for key in changed.drain(..) {
                 let State { machine, waiters } = &mut *state;
-                waiters.serve_readers(machine, stamp.now_ms, &key);
+                if futile_reads < FUTILE_READS_MAX {
+                    futile_reads += waiters.serve_readers(machine, stamp.now_ms, &key);
+                }
                 if !matches!(command.inner(), Command::Xadd(_)) {
                     waiters.fail_orphans(machine, stamp.now_ms, &key);
                 }

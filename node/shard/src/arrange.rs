@@ -14,6 +14,10 @@ use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
 use weir_stream::{Added, Command, Impact};
 
+/// After ending this many batches in a row without waking a client, the marks are ignored for one batch. Otherwise a
+/// pipeline that never serves the blocked client would take a replication round per command.
+const FUTILE_ENDS_MAX: u32 = 4;
+
 /// Why the clients that are blocked on a key need attention until an entry is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Mark {
@@ -38,6 +42,8 @@ struct Feed {
 pub(crate) struct Arranger {
     /// With the last entry that marked each key. `None` stands for all keys.
     marks: BTreeMap<Option<AwaitedKey>, (Mark, Nonce)>,
+    /// Batches in a row that a mark has ended since a client was last woken.
+    futile_ends: u32,
 }
 
 /// The entry that is being filled.
@@ -60,6 +66,7 @@ impl Arranger {
         self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));
         if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
             drop(locked);
+            self.futile_ends = 0;
             return gathered.drain(..).filter(|one| !is_abandoned(one)).collect();
         }
         let State { machine, waiters } = &mut *locked;
@@ -73,11 +80,20 @@ impl Arranger {
             let (held, free): (Vec<_>, Vec<_>) = woken.partition(|one| core.holds.stops(&one.command));
             entry.held.waiting.splice(..0, held);
             riders.extend(free);
-            if bytes > entry.bytes_max || riders.is_empty() && next.front().is_some_and(|one| self.stops(one))
-            {
+            if arranged.is_empty() && !riders.is_empty() {
+                self.futile_ends = 0;
+            }
+            if bytes > entry.bytes_max {
                 break;
             }
-            let Some(one) = riders.pop_front().or_else(|| next.pop_front()) else { break };
+            if riders.is_empty() && next.front().is_some_and(|one| self.stops(one)) {
+                self.futile_ends += 1;
+                break;
+            }
+            let Some(one) = riders.pop_front().or_else(|| next.pop_front()) else {
+                self.futile_ends = 0;
+                break;
+            };
             if is_abandoned(&one) {
                 if one.woken {
                     // The next client may have what this one was woken for.
@@ -99,7 +115,7 @@ impl Arranger {
 
     /// Whether `submission` must wait until the entries in flight are applied.
     fn stops(&self, submission: &Submission) -> bool {
-        if self.marks.is_empty() || submission.woken {
+        if self.marks.is_empty() || submission.woken || self.futile_ends >= FUTILE_ENDS_MAX {
             return false;
         }
         let mark_of = |key| self.marks.get(&key).map(|(mark, _)| *mark);

@@ -121,3 +121,18 @@ async fn a_later_command_of_a_pipeline_does_not_overtake_a_blocked_client() {
     };
     run_cases(&cluster, leader, "", forwarded).await;
 }
+
+#[tokio::test]
+async fn a_pipeline_that_serves_no_blocked_client_still_shares_log_entries() {
+    let cluster = start(1, "").await;
+    let (mut reader, mut writer) = (connect(&cluster, 0).await, connect(&cluster, 0).await);
+    let create = GROUP.replace('@', "");
+    assert_eq!(ask(&mut writer, &create).await, "OK");
+    reader.send(&words(&READ_GROUP.replace('@', ""))).await.expect("sent");
+    wait_blocked(&cluster, 0, 1).await;
+    let entries = async || metric(&cluster, 0, "weir_batch_commands_count", &[]).await.expect("a metric");
+    let before = entries().await;
+    pipeline(&mut writer, &vec![create; 300].join(";")).await;
+    let used = entries().await - before;
+    assert!(used < 100.0, "{used} log entries");
+}

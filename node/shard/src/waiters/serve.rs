@@ -36,8 +36,8 @@ impl Waiters {
         self.by_key.get(key).is_some_and(|queue| queue.keys().any(is_exact))
     }
 
-    /// Replies to each XREAD on `key` that has entries now. Called after every command that changes the key.
-    pub(crate) fn serve_readers(&mut self, machine: &Machine, now_ms: u64, key: &AwaitedKey) {
+    /// Replies to each XREAD on `key` that has entries now, and returns the number that keep waiting.
+    pub(crate) fn serve_readers(&mut self, machine: &Machine, now_ms: u64, key: &AwaitedKey) -> usize {
         // The large replies built so far, so that readers with the same query share one copy.
         let mut shared: Vec<(Query, Reply)> = Vec::new();
         for ticket in self.tickets(key, &None).collect::<Vec<_>>() {
@@ -58,6 +58,7 @@ impl Waiters {
                 end(waiter, reply);
             }
         }
+        self.tickets(key, &None).count()
     }
 
     /// Replies with an error to each XREADGROUP on `key` whose stream or group is gone, before it can be created again.
