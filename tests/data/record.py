@@ -23,6 +23,7 @@ from pathlib import Path
 import redis
 
 PORT = 11431  # Also in tests/tests/cluster/upgrade.rs: a node cannot change its port at level 1.
+PLAIN_PORT = 11430
 FUTURE_MS = 32503680000000
 MANY = [f"m{n}" for n in range(600)]
 
@@ -50,6 +51,16 @@ XADD %idmp IDMP p one * n 1; XADD %idmp IDMP p one * n 1; XADD %idmp IDMPAUTO q 
 XADD %retained {FUTURE_MS}-1 n 1; XCFGSET %retained RETAIN-MAXLEN 1000 RETAIN-DURATION 604800
 COPY %hash %copy; MULTI; INCR %transaction; EXEC; WATCH %transaction; MULTI; INCR %transaction; EXEC
 EVAL "return redis.call('SET', KEYS[1], 'from a script')" 1 %scripted
+SETBIT %bits 1 1; BITFIELD %bits SET u7 9 97 INCRBY u8 16 98; BITOP OR %combined %bits %string
+XADD %brief 1-1 n 0; XCFGSET %brief IDMP-DURATION 1; XIDMPRECORD %brief p zero 1-1
+"""
+
+# These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
+DATABASE_WRITES = """
+MSET one 1 two 2 weight_a 2 weight_b 1; RPUSH letters a b; SORT letters BY weight_* STORE by-weight
+WATCH one two; MULTI; INCR one; DBSIZE; KEYS o*; SCAN 0; RANDOMKEY; EXEC
+EVAL "return redis.call('SET', 'listed', #redis.call('KEYS', '*'))" 0
+COPY one copied DB {0}; MOVE two {0}; SWAPDB {0} {1}; SELECT {0}; SET flushed 1; FLUSHDB
 """
 
 READS = {
@@ -98,6 +109,21 @@ def write(node: redis.Connection, name: str) -> list[str]:
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 
+def write_databases(weir: str, name: str, database: int) -> list[str]:
+    """As `write`, on the plain port. The first of the reads selects the database."""
+    node = redis.Connection(host="127.0.0.1", port=PLAIN_PORT, protocol=2)
+    call(node, "SELECT", database)
+    reads = [f"SELECT {database}", *write(node, name)]
+    shard = next(s for s in json.loads(show(call(node, "WEIR", "STATUS")))["shards"] if database in s["databases"])
+    others = [other for other in shard["databases"] if other > 2 and other % 2 == database % 2][:2]
+    for command in re.split("[;\n]", DATABASE_WRITES.strip().format(*others)):
+        call(node, *shlex.split(command))
+    call(node, "CONFIG", "SET", "slowlog-max-len", 100 + database)
+    operate(weir, f"slots move --database {database} --to new --yes")
+    time.sleep(2)  # Lets the node free the deduplication record.
+    return [*reads, "MGET one two listed", "LRANGE by-weight 0 -1", f"SELECT {others[1]}", "MGET copied two"]
+
+
 def operate(weir: str, command: str) -> None:
     """Runs an operator command. Its paths must not contain spaces."""
     environment = {**os.environ, "WEIR_URL": f"redis://127.0.0.1:{PORT}"}
@@ -130,6 +156,7 @@ def reshard(weir: str, node: redis.Connection, name: str) -> None:
 @contextmanager
 def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Connection]:
     flags = f"--name n1 --port {PORT} --cluster n1=127.0.0.1:{PORT} --shards 2 --wal-segment-bytes 1mb"
+    flags += f" --plain-port {PLAIN_PORT}"
     command = [weir, "start", "--dir", str(data), "--snapshot-log-bytes", snapshot_log_bytes, *flags.split()]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
@@ -140,9 +167,11 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
             process.kill()
 
 
-def record(weir: str, data: Path) -> str:
+def record(weir: str, data: Path) -> dict[str, str]:
+    """Returns the replies on the client port and on the plain port, by file name."""
     with running(weir, data, "1") as node:
         reads = load(weir, node, data.with_name("loaded.rdb")) + write(node, "snapshot")
+        plain_reads = write_databases(weir, "first", 1)
         reshard(weir, node, "snapshot")
         call(node, "SAVE")
         # SAVE leaves out the meta group, which takes a snapshot after 1 MiB of log.
@@ -156,12 +185,18 @@ def record(weir: str, data: Path) -> str:
         operate(weir, "rebalance --cancel --yes")
         load(weir, node, data.with_name("loaded.rdb"))
         reads += [*write(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
+        plain_reads += [*write_databases(weir, "second", 2), "CONFIG GET slowlog-max-len"]
         call(node, "WEIR", "BACKUP", "START", data.with_name("archive").as_uri())
         call(node, "WEIR", "BACKUP", "STOP")
         reshard(weir, node, "log")
-        replies = "".join(f"{command} => {show(call(node, *command.split()))}\n" for command in reads)
+        plain = redis.Connection(host="127.0.0.1", port=PLAIN_PORT, protocol=2)
+        return {"replies.txt": replies(node, reads), "plain-replies.txt": replies(plain, plain_reads)}
+
+
+def replies(node: redis.Connection, reads: list[str]) -> str:
+    text = "".join(f"{command} => {show(call(node, *command.split()))}\n" for command in reads)
     # The deduplication window ends a day after the recording.
-    return re.sub(r"(ids-tracked, )\d+", r"\1?", replies)
+    return re.sub(r"(ids-tracked, )\d+", r"\1?", text)
 
 
 def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -177,10 +212,12 @@ def main() -> None:
         sys.exit(f"{out} exists; a recording is never replaced")
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
-        (root / "replies.txt").write_text(record(weir, root / "n1"))
+        files = record(weir, root / "n1")
+        for file, text in files.items():
+            (root / file).write_text(text)
         out.mkdir()
         with tarfile.open(out / "node.tar.gz", "w:gz") as archive:
-            for member in ("n1", "replies.txt"):
+            for member in ("n1", *files):
                 archive.add(root / member, member, filter=anonymous)
 
 

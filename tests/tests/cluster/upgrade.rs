@@ -18,7 +18,7 @@ use weir_tests::workload::{self, Clients, Crowd, Stage};
 const RELEASE: &str = "f36dcb2";
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
-const NEWEST_LEVEL: u32 = 3;
+const NEWEST_LEVEL: u32 = 4;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn run(command: &mut Command) -> Result<()> {
@@ -119,7 +119,7 @@ async fn data_of_level_2_opens_whole_and_is_resharded_after_finalize() -> Result
 
 #[tokio::test]
 async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -> Result<()> {
-    let mut cluster = prepare(1, "");
+    let mut cluster = prepare(1, "--plain-port {plain-port}");
     let replies = unpack(3, cluster.dir.path())?;
     cluster.start_node(0).await?;
     script(&mut connect(&cluster, 0).await, &replies).await;
@@ -127,7 +127,27 @@ async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -
     assert!(status["level"] == 3 && status["operations"][0]["kind"] == "migrate", "{status}");
     cluster.operate(0, "rebalance --cancel").await?;
     cluster.operate(0, "slots move --key unfinished --to new").await?;
+    let mut plain = connect_plain(&cluster).await?;
+    assert!(ask(&mut plain, "SELECT 1").await.contains("needs format level 4"));
+    finalize_twice(&cluster).await?;
+    script(&mut plain, "SELECT 1 => OK\nMSET a 1 b 2 => OK\nDBSIZE => 2").await;
     grow_and_check(&mut cluster, &replies).await
+}
+
+#[tokio::test]
+async fn data_of_level_4_opens_whole_with_its_databases_and_grows() -> Result<()> {
+    let mut cluster = prepare(1, "--plain-port {plain-port}");
+    let replies = unpack(4, cluster.dir.path())?;
+    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
+    cluster.start_node(0).await?;
+    script(&mut connect(&cluster, 0).await, &replies).await;
+    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    cluster.operate(0, "rebalance --cancel").await?;
+    grow_and_check(&mut cluster, &(replies + &plain_replies)).await
+}
+
+async fn connect_plain(cluster: &Cluster) -> Result<Connection> {
+    Ok(Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(0)), TIMEOUT).await?)
 }
 
 /// `WEIR_RELEASE_BIN`, or a build from the git history that is kept in the target directory.
