@@ -118,10 +118,13 @@ def write_databases(weir: str, name: str, database: int) -> list[str]:
     others = [other for other in shard["databases"] if other > 2 and other % 2 == database % 2][:2]
     for command in re.split("[;\n]", DATABASE_WRITES.strip().format(*others)):
         call(node, *shlex.split(command))
-    call(node, "CONFIG", "SET", "slowlog-max-len", 100 + database)
+    call(node, "CONFIG", "SET", "slowlog-max-len", 100 + database, "stream-idmp-duration", 7)
+    call(node, "XADD", "configured", "1-1", "n", 1)
+    call(node, "CONFIG", "SET", "stream-idmp-duration", "default")
     operate(weir, f"slots move --database {database} --to new --yes")
     time.sleep(2)  # Lets the node free the deduplication record.
-    return [*reads, "MGET one two listed", "LRANGE by-weight 0 -1", f"SELECT {others[1]}", "MGET copied two"]
+    reads += ["MGET one two listed", "LRANGE by-weight 0 -1", f"SELECT {others[1]}", "MGET copied two", f"SELECT {others[0]}", "XINFO STREAM configured"]
+    return reads
 
 
 def operate(weir: str, command: str) -> None:

@@ -9,7 +9,7 @@ use crate::types::Answer;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use weir_command::cost::{command_grows, weight};
+use weir_command::cost::command_grows;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout};
 use weir_raft::{Group, GroupStatus};
@@ -22,7 +22,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Returns once the disk has room for `batch`. Commands that cannot get room are refused and removed.
 pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission>) {
     while !batch.is_empty() {
-        let bytes: usize = batch.iter().map(|one| weight(&one.command)).sum();
+        let bytes: usize = batch.iter().map(|one| one.weight()).sum();
         if group.try_reserve(bytes as u64) {
             return;
         }
@@ -40,8 +40,8 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
             return;
         }
         // One large command must not take the small ones with it.
-        let refused = refuse(batch, |command| command_grows(command) == grows && weight(command) > bytes / 2)
-            || refuse(batch, |command| command_grows(command) == grows);
+        let refused = refuse(batch, |one| command_grows(&one.command) == grows && one.weight() > bytes / 2)
+            || refuse(batch, |one| command_grows(&one.command) == grows);
         if !refused {
             return;
         }
@@ -49,7 +49,7 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
 }
 
 /// Refuses the matching commands, except those that bootstrap the shard. Returns whether there were any.
-fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Command) -> bool) -> bool {
+fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Submission) -> bool) -> bool {
     let before = batch.len();
     let bootstraps = |command: &Command| {
         matches!(
@@ -57,7 +57,7 @@ fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Command) -> bool) -> b
             Command::Configure(_) | Command::SetOwnedSlots { .. } | Command::Transfer(Transfer::Found)
         )
     };
-    let refused = batch.extract_if(.., |one| matching(&one.command) && !bootstraps(&one.command));
+    let refused = batch.extract_if(.., |one| matching(one) && !bootstraps(&one.command));
     for sender in refused.filter_map(|one| one.sender) {
         sender.send(Answer::OutOfSpace);
     }

@@ -9,7 +9,6 @@ use crate::request::Submission;
 use crate::state::{Core, State};
 use crate::waiters::{AwaitedKey, Waiters, awaited};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use weir_command::cost::weight;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
 use weir_stream::{Added, Command, Impact};
@@ -106,7 +105,7 @@ impl Arranger {
             if waiters.len() > 0 || !self.marks.is_empty() {
                 riders.extend(self.take_riders(waiters, &one.command, entry.nonce));
             }
-            bytes += weight(&one.command);
+            bytes += one.weight();
             arranged.push(one);
         }
         gathered.extend(riders.into_iter().chain(next));

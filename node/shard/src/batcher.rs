@@ -15,7 +15,6 @@ use crate::types::Answer;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use weir_command::cost::weight;
 use weir_env::time::Instant;
 use weir_raft::{Group, Nonce, ProposeError};
 use weir_stream::receipt::Receipt;
@@ -57,7 +56,7 @@ impl Batcher {
     async fn gather(&mut self, gathered: &mut Vec<Submission>) -> Option<usize> {
         // What is left of the previous batch waits for everything in flight.
         let must_drain = !gathered.is_empty();
-        let mut bytes = gathered.iter().map(|one| weight(&one.command)).sum();
+        let mut bytes = gathered.iter().map(|one| one.weight()).sum();
         // Commands in hand and clients just answered, when a proposal ended.
         let mut expected = self.core.take_answered();
         let (mut woken, mut open) = (false, true);
@@ -79,7 +78,7 @@ impl Batcher {
                 next = self.submissions.recv(), if room && open => match next {
                     Some(next) if self.core.holds.stops(&next.command) => self.held.waiting.push(next),
                     Some(next) => {
-                        bytes += weight(&next.command);
+                        bytes += next.weight();
                         gathered.push(next);
                     }
                     None if must_drain => open = false,
@@ -100,7 +99,7 @@ impl Batcher {
                 self.held.waiting.push(next);
                 continue;
             }
-            *bytes += weight(&next.command);
+            *bytes += next.weight();
             gathered.push(next);
         }
     }

@@ -9,8 +9,13 @@ use crate::types::{Answer, Park};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
+use weir_command::cost::weight;
 use weir_env::time::Instant;
+use weir_stream::receipt::ReplySource;
 use weir_stream::{Command, ReplyLimit};
+
+/// The size of a receipt without a reply.
+const RECEIPT_BYTES: usize = 24;
 
 /// A write on its way to a batch.
 pub(crate) struct Submission {
@@ -29,6 +34,16 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
+    /// Its approximate size in the log, including its receipts.
+    pub(crate) fn weight(&self) -> usize {
+        let receipt = |(_, reply): &Mark| match reply {
+            ReplySource::Script(Some(reply)) => RECEIPT_BYTES + reply.len(),
+            _ => RECEIPT_BYTES,
+        };
+        let marks = self.sender.iter().flat_map(|sender| &sender.marks);
+        weight(&self.command) + marks.map(receipt).sum::<usize>()
+    }
+
     /// A proposal of the server's own, bound to nothing.
     pub(crate) fn internal(command: Command, sender: oneshot::Sender<Answer>) -> Self {
         Submission {

@@ -107,7 +107,11 @@ async fn pipelines_keep_their_order_and_transactions_are_one_unit() {
         ("MULTI".into(), "OK"),
         (format!("XLEN {here}"), "QUEUED"),
         (format!("XLEN {there}"), "QUEUED"),
-        ("EXEC".into(), "-CROSSSLOT Keys in request don't hash to the same slot"),
+        (
+            "EXEC".into(),
+            "-CROSSSLOT Keys in request don't hash to the same slot. Select a database from 1 to 15 (end the URL in /1), \
+             give the keys a common {hash tag}, or run a single shard (--shards 1)",
+        ),
     ]) {
         assert_eq!(ask(&mut c, &command).await, reply, "{command}");
     }

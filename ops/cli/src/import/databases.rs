@@ -66,6 +66,11 @@ impl DatabaseMap {
         self.destinations.get(&source).copied()
     }
 
+    /// The database that `--database` or the URL selects.
+    pub(super) fn only(&self) -> Option<u64> {
+        self.only
+    }
+
     /// Makes a reader skip the databases that are not imported.
     pub(super) fn reader_options(&self) -> Options {
         let mut sources = self.destinations.keys().copied();

@@ -278,7 +278,17 @@ impl Forwarder {
             }
             Ok(bytes) => match self.memory.holding(2 * bytes.len(), || Told::decode(&bytes)) {
                 Ok(told) if told.len() == work.len() => {
-                    weir_env::in_place_if_large(bytes.len(), || told.into_iter().map(Tried::from).collect())
+                    let mut all: Vec<Tried> = weir_env::in_place_if_large(bytes.len(), || {
+                        told.into_iter().map(Tried::from).collect()
+                    });
+                    // A leader that was deposed or is stopping may know less than this node's replica will.
+                    let until = (Instant::now() + write_timeout).min(now + limit);
+                    for (position, tried) in all.iter_mut().enumerate() {
+                        if matches!(tried, Tried::Answered(Answer::Unknown)) {
+                            *tried = recovery.outcome(position, until).await;
+                        }
+                    }
+                    all
                 }
                 other => {
                     tracing::warn!(leader, error = ?other.err(), "invalid reply to forwarded commands");

@@ -19,6 +19,7 @@ use std::ops::ControlFlow;
 use weir_env::Env;
 use weir_rdb::{Event, Format, Options, Reason, Skipped, Summary};
 use weir_resp::{Value, encode_command};
+use weir_stream::Database;
 use weir_stream::transfer::Change;
 
 const SCAN_COUNT: &str = "1000";
@@ -90,7 +91,13 @@ pub(super) async fn download(
             .map_err(|error| anyhow!("{error}; pass --no-functions to import only the keys"))?;
     }
     let listed = keyspace.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
-    for number in listed.chain([0]).collect::<BTreeSet<u64>>() {
+    let mut numbers: BTreeSet<u64> = listed.chain([0]).chain(databases.only()).collect();
+    // Weir's INFO omits the databases of a shard that has no leader or is handing its slots over.
+    if info.get("weir_version").is_some() && scanner.wire.call::<()>(&["SELECT", "1"]).await.is_ok() {
+        numbers.extend(0..u64::from(Database::COUNT));
+        scanner.wire.call::<()>(&["SELECT", "0"]).await?;
+    }
+    for number in numbers {
         if number != 0 {
             scanner.wire.call::<()>(&["SELECT", &number.to_string()]).await?;
         }
