@@ -76,9 +76,8 @@ impl Machine {
 impl Unit {
     /// An empty stream, for a command that creates one.
     pub(crate) fn new_stream(&self) -> Arc<Stream> {
-        let mut stream = Stream::default();
-        stream.idempotence =
+        let idempotence =
             self.idmp.map(|(duration_s, maxsize)| Arc::new(Idempotence::new(duration_s, maxsize)));
-        Arc::new(stream)
+        Arc::new(Stream { idempotence, ..Stream::default() })
     }
 }

@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn lost_missed_and_foreign_items_are_seen() {
-        assert!(check_item("i", 3, 3, true).and(check_item("i", 3, 4, false)).is_ok());
+        assert!(check_item("i", 3, 3, true).is_ok() && check_item("i", 3, 4, false).is_ok());
         for (now, exists) in [(3, false), (4, true), (2, false)] {
             assert!(check_item("i", 3, now, exists).is_err());
         }

@@ -69,8 +69,9 @@ fn differences<'a>(
     old: Option<&'a Databases>,
     new: &'a Databases,
 ) -> impl Iterator<Item = (Name<'a>, diff::Changes<'a>)> + Send + 'a {
+    let empty = Keyspace::empty();
     Database::all().flat_map(move |database| {
-        let keys = |all: &'a Databases| all.database(database).unwrap_or(Keyspace::empty());
+        let keys = |all: &'a Databases| all.database(database).unwrap_or(empty);
         diff::keyspace(old.map(keys), keys(new)).map(move |(key, changes)| ((database, key), changes))
     })
 }

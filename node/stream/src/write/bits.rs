@@ -23,7 +23,7 @@ struct Draft<'a> {
 
 impl Draft<'_> {
     fn byte_at(&self, at: usize) -> u8 {
-        self.changed.get(&at).or(self.string.get(at)).copied().unwrap_or(0)
+        self.changed.get(&at).or_else(|| self.string.get(at)).copied().unwrap_or(0)
     }
 
     fn run(&mut self, field: BitField, action: FieldAction) -> Reply {

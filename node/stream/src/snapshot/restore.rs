@@ -1,0 +1,397 @@
+//! Builds a machine from the records of a snapshot.
+
+use super::{
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, GROUP, IDEMPOTENCE, IIDS, MAGIC, ROWS, RUN, SECTION, SHARD,
+    STREAM, STRING, TRANSFERS, VERSION_DATABASES, VERSION_MIN,
+};
+use crate::block::Block;
+use crate::databases::Databases;
+use crate::group::{Consumer, Group};
+use crate::idempotence::{Idempotence, Record};
+use crate::item::{Head, Item, Value};
+use crate::machine::Machine;
+use crate::packed::Run;
+use crate::pending::Nack;
+use crate::retention::Retention;
+use crate::slot_set::SlotSet;
+use crate::stream::Stream;
+use crate::{Database, EntryId, Key, Settings, Slot, SlotRange, varint};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+
+/// Bytes that do not make a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreError {
+    /// Not a snapshot of a shard.
+    NotASnapshot,
+    /// Written by a newer Weir: upgrade this node first.
+    Version(u8),
+    /// The named part is damaged.
+    Damaged(&'static str),
+    /// The bytes end before the state does.
+    Incomplete,
+}
+
+impl fmt::Display for RestoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
+            RestoreError::Version(version) => {
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_DATABASES}")
+            }
+            RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
+            RestoreError::Incomplete => f.write_str("snapshot is truncated"),
+        }
+    }
+}
+
+impl core::error::Error for RestoreError {}
+
+/// A machine being built from the chunks of a snapshot.
+pub struct Restore {
+    /// Bytes of a record that is not complete yet.
+    rest: Vec<u8>,
+    machine: Machine,
+    /// The keyspaces of the finished sections.
+    sections: Vec<Databases>,
+    /// The stream that blocks and groups belong to, and the key that it goes to.
+    stream: Option<Stream>,
+    item: Option<Begun>,
+    /// The group that consumers and rows belong to.
+    group: Option<(Bytes, Group)>,
+    progress: Progress,
+}
+
+/// A key whose value is not complete yet.
+struct Begun {
+    key: Key,
+    deadline_ms: Option<u64>,
+    version: u64,
+    value: Value,
+}
+
+#[derive(PartialEq)]
+enum Progress {
+    Head,
+    Records,
+    Ended,
+}
+
+/// Reads a payload; the first thing that does not fit makes the record damaged.
+struct Payload<'a>(&'a [u8], &'static str);
+
+impl<'a> Payload<'a> {
+    fn damaged(&self) -> RestoreError {
+        RestoreError::Damaged(self.1)
+    }
+
+    fn u64(&mut self) -> Result<u64, RestoreError> {
+        varint::try_take_u64(&mut self.0).ok_or_else(|| self.damaged())
+    }
+
+    fn number<T: TryFrom<u64>>(&mut self) -> Result<T, RestoreError> {
+        T::try_from(self.u64()?).map_err(|_| self.damaged())
+    }
+
+    fn str(&mut self) -> Result<&'a [u8], RestoreError> {
+        varint::try_take_str(&mut self.0).ok_or_else(|| self.damaged())
+    }
+
+    fn bytes(&mut self) -> Result<Bytes, RestoreError> {
+        self.str().map(Bytes::copy_from_slice)
+    }
+
+    fn id(&mut self) -> Result<EntryId, RestoreError> {
+        Ok(EntryId { ms: self.u64()?, seq: self.u64()? })
+    }
+
+    fn option(&mut self) -> Result<Option<u64>, RestoreError> {
+        match self.u64()? {
+            0 => Ok(None),
+            1 => self.u64().map(Some),
+            _ => Err(self.damaged()),
+        }
+    }
+
+    /// A version of a key; 1 where it is left out, as before version 4 of the format.
+    fn version(&mut self) -> Result<u64, RestoreError> {
+        if self.0.is_empty() { Ok(1) } else { self.u64() }
+    }
+
+    fn end(&self) -> Result<(), RestoreError> {
+        if self.0.is_empty() { Ok(()) } else { Err(self.damaged()) }
+    }
+}
+
+impl Restore {
+    pub(crate) fn new() -> Restore {
+        let (machine, sections) = (Machine::new(), Vec::new());
+        Restore {
+            rest: Vec::new(),
+            machine,
+            sections,
+            stream: None,
+            item: None,
+            group: None,
+            progress: Progress::Head,
+        }
+    }
+
+    /// Takes the next bytes, cut anywhere.
+    ///
+    /// # Errors
+    /// [`RestoreError`]: give the whole attempt up.
+    pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        let mut bytes = core::mem::take(&mut self.rest);
+        bytes.extend_from_slice(chunk);
+        let mut left = &bytes[..];
+        if self.progress == Progress::Head {
+            let known = left.len().min(MAGIC.len());
+            if left[..known] != MAGIC[..known] {
+                return Err(RestoreError::NotASnapshot);
+            }
+            match left.get(MAGIC.len()) {
+                None => {
+                    self.rest = bytes;
+                    return Ok(());
+                }
+                Some(VERSION_MIN..=VERSION_DATABASES) => left = &left[MAGIC.len() + 1..],
+                Some(&version) => return Err(RestoreError::Version(version)),
+            }
+            self.progress = Progress::Records;
+        }
+        while let Some((&tag, mut tail)) = left.split_first() {
+            if self.progress == Progress::Ended {
+                return Err(RestoreError::Damaged("trailing bytes"));
+            }
+            // A length that is not all there yet waits for more; so does a payload.
+            let Some(payload) = varint::try_take_str(&mut tail) else { break };
+            self.record(tag, payload)?;
+            left = tail;
+        }
+        let consumed = bytes.len() - left.len();
+        bytes.drain(..consumed);
+        self.rest = bytes;
+        Ok(())
+    }
+
+    /// The machine, once all bytes were pushed.
+    ///
+    /// # Errors
+    /// [`RestoreError::Incomplete`]: bytes are missing.
+    pub fn finish(self) -> Result<Machine, RestoreError> {
+        if self.progress == Progress::Ended && self.rest.is_empty() {
+            Ok(self.machine)
+        } else {
+            Err(RestoreError::Incomplete)
+        }
+    }
+
+    fn record(&mut self, tag: u8, payload: &[u8]) -> Result<(), RestoreError> {
+        match tag {
+            SHARD => self.shard(Payload(payload, "shard")),
+            STRING => self.string(Payload(payload, "string")),
+            STREAM => self.stream(Payload(payload, "stream")),
+            BLOCK => self.block(Payload(payload, "block")),
+            GROUP => self.group(Payload(payload, "group")),
+            CONSUMER => self.consumer(Payload(payload, "consumer")),
+            ROWS => self.rows(Payload(payload, "pending rows")),
+            END => self.end(Payload(payload, "end")),
+            SECTION => self.section(Payload(payload, "section")),
+            DATABASE => self.database(Payload(payload, "database")),
+            TRANSFERS => {
+                let transfers =
+                    postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("transfers"))?;
+                self.machine.transfers = Arc::new(transfers);
+                Ok(())
+            }
+            COLLECTION => self.collection(Payload(payload, "collection")),
+            RUN => self.run(Payload(payload, "run")),
+            IDEMPOTENCE => self.idempotence(Payload(payload, "idempotence")),
+            IIDS => self.iids(Payload(payload, "idempotent ids")),
+            _ => Err(RestoreError::Damaged("record of unknown kind")),
+        }
+    }
+
+    fn shard(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.machine.last_stamp_ms = from.u64()?;
+        self.machine.settings =
+            Settings { stream_node_max_entries: from.number()?, stream_node_max_bytes: from.number()? };
+        let mut ranges = Vec::new();
+        for _ in 0..from.number::<u16>()? {
+            ranges.push(SlotRange { first: Slot(from.number()?), last: Slot(from.number()?) });
+        }
+        self.machine.owned = SlotSet::new(ranges);
+        self.machine.keyspace.set_version(from.version()?);
+        from.end()
+    }
+
+    fn string(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        let (key, deadline_ms, value) = (from.str()?, from.option()?, from.str()?);
+        let head = Head { key, deadline_ms, version: from.version()? };
+        self.machine.keyspace.put_item(Item::of_string(head, value));
+        from.end()
+    }
+
+    fn collection(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        let (key, deadline_ms, version) = (from.bytes()?, from.option()?, from.u64()?);
+        let value = Value::empty_collection(from.number()?).ok_or_else(|| from.damaged())?;
+        self.item = Some(Begun { key, deadline_ms, version, value });
+        from.end()
+    }
+
+    fn run(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let (bound, count, bytes) = (from.bytes()?, from.number()?, from.str()?);
+        let value = self.item.as_mut().and_then(|item| item.value.collection_mut());
+        if !value.is_some_and(|value| value.push_run(bound, Run::new(count, bytes))) {
+            return Err(from.damaged());
+        }
+        from.end()
+    }
+
+    fn stream(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        let (key, deadline_ms) = (from.bytes()?, from.option()?);
+        let mut stream = Stream::default();
+        stream.entries.last_id = from.id()?;
+        stream.entries.max_deleted_id = from.id()?;
+        stream.entries.entries_added = from.u64()?;
+        let value = Value::Stream(Arc::default());
+        self.item = Some(Begun { key, deadline_ms, version: from.version()?, value });
+        stream.version = from.version()?;
+        if !from.0.is_empty() {
+            stream.retention = Retention { maxlen: from.u64()?, duration_s: from.number()? };
+        }
+        self.stream = Some(stream);
+        from.end()
+    }
+
+    fn idempotence(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let mut idempotence = Idempotence::new(from.number()?, from.number()?);
+        (idempotence.added, idempotence.duplicates) = (from.u64()?, from.u64()?);
+        let Some(stream) = self.stream.as_mut() else { return Err(from.damaged()) };
+        stream.idempotence = Some(Arc::new(idempotence));
+        from.end()
+    }
+
+    fn iids(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let known = self.stream.as_mut().and_then(|stream| stream.idempotence.as_mut());
+        let idempotence = Arc::make_mut(known.ok_or_else(|| from.damaged())?);
+        let producer = from.str()?;
+        for _ in 0..from.u64()? {
+            let record = Record { iid: from.bytes()?, id: from.id()?, at_ms: from.u64()? };
+            if !idempotence.insert(producer, record) {
+                return Err(from.damaged());
+            }
+        }
+        from.end()
+    }
+
+    fn block(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let open = from.u64()? == 1;
+        let (first, last) = (from.id()?, from.id()?);
+        let (count, live) = (from.number()?, from.number()?);
+        let block = Block { first, last, count, live, bytes: from.str()?.to_vec() };
+        from.end()?;
+        let Some(stream) = self.stream.as_mut() else { return Err(from.damaged()) };
+        let entries = &mut stream.entries;
+        let behind = entries.sealed.last().is_none_or(|(_, before)| before.last < first);
+        if !block.is_sound() || !behind || entries.open.is_some() || last > entries.last_id {
+            return Err(from.damaged());
+        }
+        entries.len += u64::from(live);
+        entries.block_bytes += block.memory_bytes();
+        if open {
+            entries.open = Some(Arc::new(block));
+        } else {
+            entries.sealed.insert(first, Arc::new(block));
+        }
+        Ok(())
+    }
+
+    fn group(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_group();
+        let name = from.bytes()?;
+        let mut group = Group::new(from.id()?, from.option()?);
+        group.next_number = from.number()?;
+        from.end()?;
+        if self.stream.is_none() {
+            return Err(from.damaged());
+        }
+        self.group = Some((name, group));
+        Ok(())
+    }
+
+    fn consumer(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let name = from.bytes()?;
+        let (number, seen_ms, active_ms) = (from.number()?, from.u64()?, from.option()?);
+        let Some((_, group)) = self.group.as_mut() else { return Err(from.damaged()) };
+        group.names.insert(number, name.clone());
+        group.consumers.insert(name, Consumer { number, seen_ms, active_ms, pending: 0 });
+        from.end()
+    }
+
+    fn rows(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let Some((_, group)) = self.group.as_mut() else { return Err(from.damaged()) };
+        for _ in 0..from.u64()? {
+            let id = from.id()?;
+            let nack = Nack { owner: from.number()?, delivered_ms: from.u64()?, deliveries: from.u64()? };
+            if !group.names.contains_key(&nack.owner) && !nack.is_released() {
+                return Err(from.damaged());
+            }
+            group.set_pending(id, nack);
+        }
+        from.end()
+    }
+
+    fn database(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        let next = Database::new(from.number()?).filter(|next| *next > self.machine.keyspace.selected());
+        self.machine.keyspace.select(next.ok_or_else(|| from.damaged())?);
+        from.end()
+    }
+
+    fn section(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        self.close_value();
+        self.machine.keyspace.select(Database::ZERO);
+        let stats = self.machine.keyspace.total();
+        if [from.u64()?, from.u64()?, from.u64()?] != [stats.keys, stats.entries, stats.pending] {
+            return Err(from.damaged());
+        }
+        self.sections.push(core::mem::take(&mut self.machine.keyspace));
+        from.end()
+    }
+
+    fn end(&mut self, from: Payload<'_>) -> Result<(), RestoreError> {
+        self.section(from)?;
+        if self.sections.len() != self.machine.transfers.slices().count() + 1 {
+            return Err(RestoreError::Damaged("end"));
+        }
+        let mut sections = self.sections.drain(..);
+        self.machine.keyspace = sections.next().unwrap_or_default();
+        let slices = Arc::make_mut(&mut self.machine.transfers).slices_mut();
+        slices.zip(sections).for_each(|(slice, keyspace)| slice.0 = keyspace);
+        self.progress = Progress::Ended;
+        Ok(())
+    }
+
+    fn close_group(&mut self) {
+        if let (Some((name, group)), Some(stream)) = (self.group.take(), &mut self.stream) {
+            stream.add_group(name, group);
+        }
+    }
+
+    fn close_value(&mut self) {
+        self.close_group();
+        let Some(Begun { key, deadline_ms, version, mut value }) = self.item.take() else { return };
+        if let Some(mut stream) = self.stream.take() {
+            stream.entries.find_first();
+            value = Value::Stream(Arc::new(stream));
+        }
+        self.machine.keyspace.put_item(Item::new(Head { key: &key, deadline_ms, version }, value));
+    }
+}
