@@ -2,9 +2,9 @@
 //! others of the shard.
 
 use crate::chunked_read::Reading;
-use crate::receipts::Mark;
 use crate::request::AnswerSender;
 use crate::request::{Long, Submission, Work, submit, submit_marked};
+use crate::tag::Mark;
 use crate::types::Answer;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

@@ -4,52 +4,14 @@
 //! tag's term, and only together with a [`Receipt`]. The replica therefore either applies the receipt, which yields the
 //! reply, or applies an entry of a later term first, which proves that the write has not happened and never will.
 
-use crate::backlog::Backlog;
-use crate::handle::ShardHandle;
 use crate::request::AnswerSender;
-use crate::state::Core;
+use crate::tag::Tag;
 use crate::types::Answer;
-use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use tokio::sync::oneshot;
 use weir_env::planted::{Bug, planted};
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
 use weir_stream::{Batch, Command, Refusal, Reply};
-
-/// A script's reply cannot be derived from its writes, so it is logged with them, up to this size.
-pub const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 10;
-
-/// Converts a script's reply to and from its logged form.
-#[derive(Debug)]
-pub struct ReplyCodec {
-    /// Encodes a reply.
-    pub encode: fn(Reply) -> Bytes,
-    /// Returns `None` for malformed bytes.
-    pub decode: fn(&[u8]) -> Option<Reply>,
-}
-
-/// Accompanies a forwarded write.
-#[derive(Debug, Clone, Copy)]
-pub struct Tag {
-    /// Identifies the write.
-    pub request: RequestId,
-    /// The only term in which it may be logged.
-    pub term: u64,
-    /// For scripts.
-    pub codec: &'static ReplyCodec,
-}
-
-/// A tag on its way to the batcher, which turns it into a receipt.
-pub(crate) type Mark = (Tag, ReplySource);
-
-impl Tag {
-    pub(crate) fn of_script(self, reply: &Reply) -> Mark {
-        let fits = reply.size().wire_bytes() <= SCRIPT_REPLY_BYTES_MAX;
-        (self, ReplySource::Script(fits.then(|| (self.codec.encode)(reply.clone()))))
-    }
-}
 
 /// The writes that this node has forwarded to the shard's leader and still waits for. The limits on connections and
 /// pipelines bound their number.
@@ -70,44 +32,27 @@ struct Expected {
     sender: AnswerSender,
 }
 
-/// A registered write. Dropping it ends the registration.
-pub struct Expectation {
-    core: Arc<Core>,
-    request: RequestId,
-    receiver: oneshot::Receiver<Answer>,
-}
-
-impl ShardHandle {
-    /// Registers a write before it is sent to the leader with `tag`. `backlog` bounds the replies of one call.
-    pub fn expect(&self, tag: Tag, blocks: bool, backlog: Option<Arc<Backlog>>) -> Expectation {
-        let (core, (sender, receiver)) = (self.0.core.clone(), oneshot::channel());
-        let sender = AnswerSender::new(sender, backlog);
-        let mut table = core.receipts.0.lock();
+impl Receipts {
+    /// Registers a write, unless the replica has stopped.
+    pub(crate) fn expect(
+        &self,
+        tag: Tag,
+        blocks: bool,
+        sender: AnswerSender,
+        is_stopped: impl FnOnce() -> bool,
+    ) {
+        let mut table = self.0.lock();
         if tag.term < table.applied_term {
             sender.send(Answer::Moved);
-        } else if !core.is_stopped() {
+        } else if !is_stopped() {
             table.expected.insert(tag.request, Expected { tag, blocks, sender });
         }
-        drop(table);
-        Expectation { core, request: tag.request, receiver }
     }
-}
 
-impl Expectation {
-    /// Waits until the log shows the reply, or that the write was not applied ([`Answer::Moved`]). Without a receipt,
-    /// that takes until another leader is elected.
-    pub async fn outcome(&mut self) -> Answer {
-        (&mut self.receiver).await.unwrap_or(Answer::Unknown)
+    pub(crate) fn forget(&self, request: RequestId) {
+        self.0.lock().expected.remove(&request);
     }
-}
 
-impl Drop for Expectation {
-    fn drop(&mut self) {
-        self.core.receipts.0.lock().expected.remove(&self.request);
-    }
-}
-
-impl Receipts {
     /// The receipts in `batch` that this node waits for, by ascending position.
     pub(crate) fn awaited<'a>(&self, batch: &'a Batch) -> Vec<&'a Receipt> {
         let Some(Command::Receipts(receipts)) = batch.commands.last() else { return Vec::new() };
@@ -172,6 +117,9 @@ impl Expected {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tag::{ReplyCodec, SCRIPT_REPLY_BYTES_MAX};
+    use bytes::Bytes;
+    use tokio::sync::oneshot;
     use weir_stream::{Entries, EntryId};
 
     static CODEC: ReplyCodec = ReplyCodec {

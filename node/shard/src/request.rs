@@ -4,7 +4,7 @@ use crate::backlog::Backlog;
 use crate::chunked_read::Reading;
 use crate::gate::Pass;
 use crate::limits::Charge;
-use crate::receipts::Mark;
+use crate::tag::Mark;
 use crate::types::{Answer, Park};
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use record_expiry::RecordIndex;
 pub(crate) type SlotKeys = CowMap<Item, ()>;
 
 // Memory of a slot with keys, as tests/estimates.rs counts it.
-const SLOT_BYTES: u64 = 160;
+const SLOT_BYTES: u64 = 208;
 
 /// Everything about one slot, so that it moves between keyspaces in constant time.
 ///

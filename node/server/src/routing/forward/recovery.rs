@@ -1,4 +1,4 @@
-//! Recovers the replies to forwarded writes from this node's replica when the leader dies. See [`weir_shard::receipts`].
+//! Recovers the replies to forwarded writes from this node's replica when the leader dies. See ADR 0035.
 
 use super::wire::REPLY_CODEC;
 use super::{Forwarder, Tried, Work};
@@ -9,7 +9,7 @@ use weir_cluster::level::Feature;
 use weir_env::time::{Instant, timeout_at};
 use weir_raft::NodeId;
 use weir_shard::Answer;
-use weir_shard::receipts::{Expectation, Tag};
+use weir_shard::{Expectation, Tag};
 use weir_stream::receipt::RequestId;
 
 /// Issues the IDs of this process's forwarded writes.

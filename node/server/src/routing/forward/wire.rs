@@ -13,7 +13,7 @@ use weir_command::reply::is_long;
 use weir_env::time::Instant;
 use weir_env::{in_place, in_place_if_large};
 use weir_script::{Call, Reach};
-use weir_shard::receipts::ReplyCodec;
+use weir_shard::ReplyCodec;
 use weir_shard::{Answer, Unblock};
 use weir_stream::{Command, Condition, Database, Entries, EntryId, Op, Query, Refusal, Reply, Slot};
 

@@ -1,0 +1,38 @@
+//! What a forwarded write carries to the leader, so that it is logged with a receipt. See `receipts.rs`.
+
+use bytes::Bytes;
+use weir_stream::Reply;
+use weir_stream::receipt::{ReplySource, RequestId};
+
+/// A script's reply cannot be derived from its writes, so it is logged with them, up to this size.
+pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// Converts a script's reply to and from its logged form.
+#[derive(Debug)]
+pub struct ReplyCodec {
+    /// Encodes a reply.
+    pub encode: fn(Reply) -> Bytes,
+    /// Returns `None` for malformed bytes.
+    pub decode: fn(&[u8]) -> Option<Reply>,
+}
+
+/// Accompanies a forwarded write.
+#[derive(Debug, Clone, Copy)]
+pub struct Tag {
+    /// Identifies the write.
+    pub request: RequestId,
+    /// The only term in which it may be logged.
+    pub term: u64,
+    /// For scripts.
+    pub codec: &'static ReplyCodec,
+}
+
+/// A tag on its way to the batcher, which turns it into a receipt.
+pub(crate) type Mark = (Tag, ReplySource);
+
+impl Tag {
+    pub(crate) fn of_script(self, reply: &Reply) -> Mark {
+        let fits = reply.size().wire_bytes() <= SCRIPT_REPLY_BYTES_MAX;
+        (self, ReplySource::Script(fits.then(|| (self.codec.encode)(reply.clone()))))
+    }
+}
