@@ -48,3 +48,6 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 /// Follows an error on the plain port that comes from database 0 being sharded.
 pub const SHARDED_REMEDIES: &str = "Select a database from 1 to 15 (end the URL in /1), give the keys a common {hash tag}, \
                                     or run a single shard (--shards 1)";
+
+/// Part of the error for a command on two databases that one shard does not hold.
+pub const SPANS_SHARDS: &str = "cannot involve both databases";

@@ -37,7 +37,9 @@ impl Url {
             Some(port) => port,
         };
         if !matches!(uri.path(), "" | "/" | "/0") || uri.query().is_some() {
-            return Err("only /0 may follow the port");
+            return Err(
+                "only /0 may follow the port: remove the rest (to import into a database, pass --map-db 0=1)",
+            );
         }
         let address = format!("{}:{port}", authority.host());
         Ok(Url { tls, address, user: decode(user)?, password: decode(password)? })

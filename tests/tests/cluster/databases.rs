@@ -74,6 +74,10 @@ async fn a_numbered_database_is_one_server_through_any_node() -> Result<()> {
         )
         .await;
     }
+    script(&mut zero, "MULTI => OK").await;
+    assert!(ask(&mut zero, "DBSIZE").await.contains("Select a database from 1 to 15"));
+    script(&mut zero, "DISCARD => OK").await;
+    assert!(ask(&mut zero, "SORT list BY w_*").await.contains("Select a database from 1 to 15"));
     for refused in [ask(&mut zero, "MGET a b").await, eval(&mut zero, "redis.call('MGET', 'a', 'b')").await?]
     {
         assert!(refused.contains("the same slot. Select a database from 1 to 15"), "{refused}");
@@ -89,6 +93,9 @@ async fn a_numbered_database_is_one_server_through_any_node() -> Result<()> {
     let mut one = open(&cluster, 1, 1).await?;
     script(&mut one, "COPY a c DB 4 => 1\nMOVE b 4 => 1\nSWAPDB 1 4 => OK\nMGET a b c => [nil, 2, 3]").await;
     assert!(ask(&mut one, "MOVE b 2").await.contains("different shards"));
+    script(&mut one, "MULTI => OK\nDEL b => QUEUED").await;
+    assert!(ask(&mut one, "SWAPDB 1 4").await.contains("stays in one database"));
+    assert!(ask(&mut one, "EXEC").await.starts_with("-EXECABORT"));
     assert!(ask(&mut one, "SWAPDB 0 1").await.contains("database 0 is spread"));
     script(&mut one, "MULTI => OK\nSELECT 2 => QUEUED\nSET two 2 => QUEUED\nEXEC => [OK, OK]\nGET two => 2")
         .await;

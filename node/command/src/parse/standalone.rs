@@ -1,6 +1,7 @@
 //! The commands that differ on the plain port, where there are databases and the cluster acts as one server.
 
 use super::*;
+use crate::errors::{SHARDED_REMEDIES, SPANS_SHARDS};
 use crate::request::{Control, ScanCall};
 use crate::table::{Row, parse_as};
 use weir_stream::{Command, Database, Query, ScanPage};
@@ -36,6 +37,14 @@ impl Standalone<'_> {
             "swapdb" => return self.swap(args),
             "sort" | "sort_ro" if numbered || self.one_shard => {
                 return sort::in_whole_database(args, row.name == "sort", database);
+            }
+            "sort" | "sort_ro" => {
+                return parse_as(row, args).map_err(|refused| {
+                    match refused.0.ends_with("in different slots.") {
+                        true => Refused::from(format!("{} {SHARDED_REMEDIES}", refused.0)),
+                        false => refused,
+                    }
+                });
             }
             _ => parse_as(row, args)?,
         };
@@ -103,7 +112,7 @@ impl Standalone<'_> {
             () => "they are in different shards (see `weir status`, and `weir slots move --database`)",
         };
         Err(Refused::from(format!(
-            "ERR {name} cannot involve both databases {first} and {second}: {why}. Use DUMP and RESTORE instead"
+            "ERR {name} {SPANS_SHARDS} {first} and {second}: {why}. Copy the keys with DUMP and RESTORE instead"
         )))
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn command() -> Command {
             flags::option("keys", "PATTERN", "Restore only keys that match this glob; may be repeated")
                 .action(ArgAction::Append),
             flags::option("database", "N", "Restore only the keys of this database")
-                .value_parser(value_parser!(u8).range(..i64::from(Database::COUNT))),
+                .value_parser(value_parser!(u8).range(0..=i64::from(Database::COUNT - 1))),
             flags::switch("replace", "Overwrite existing keys; a stream's last ID is never lowered"),
             flags::switch(
                 "keep-expired",

@@ -82,7 +82,9 @@ impl DatabaseMap {
     pub(super) fn explain(&self, source: u64) -> String {
         let taken_by = self.destinations.iter().find(|(_, to)| u64::from(to.number()) == source);
         match (self.only, &self.level_too_low, taken_by) {
-            (Some(only), ..) => format!("only database {only} is selected; pass --database {source} instead"),
+            (Some(only), ..) => format!(
+                "only database {only} is selected; pass --database {source} for this one, or select none to import all"
+            ),
             (_, _, Some((other, _))) => {
                 format!(
                     "--map-db {other}={source} takes its place; add --map-db {source}=N with a free number"

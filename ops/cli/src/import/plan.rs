@@ -174,7 +174,9 @@ async fn verify(request: &Request, plan: &Plan, target: &Target) -> Result<()> {
     let Comparison { missing, identical, different, .. } = *comparison;
     let only_in_cluster = target.key_count().await?.saturating_sub(identical + different);
     let failure = if missing + different > 0 || !libraries.is_empty() {
-        Some("the cluster differs from the source")
+        Some(
+            "the cluster differs from the source, or --map-db and --database differ from those of the import",
+        )
     } else {
         (report.unsupported_keys() > 0 && !request.skip_unsupported)
             .then_some("the source has keys that cannot be imported: pass --skip-unsupported to ignore them")

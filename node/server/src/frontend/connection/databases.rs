@@ -6,7 +6,7 @@ use crate::routing::redirect::Redirect;
 use bytes::Bytes;
 use weir_cluster::level::Feature;
 use weir_command::table::{Keys, PUBSUB, Row};
-use weir_command::{Refused, Request, Standalone, error, parse_as};
+use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
 use weir_stream::{Database, Reply, Slot};
 
 /// How the client port's errors for other databases end.
@@ -66,4 +66,18 @@ pub(super) fn slot_without_keys(request: &Request) -> Option<Slot> {
         Request::Read(query, _) => query.find_slot(|_| true),
         _ => None,
     }
+}
+
+/// The error for a command that cannot be queued. On the `plain` port, it names the way to an equivalent.
+pub(super) fn not_in_transaction(call: &Control, plain: bool) -> Reply {
+    let remedy = match call {
+        Control::Flush if plain => " while there are several shards. Use FLUSHDB in a database from 1 to 15",
+        Control::DbSize | Control::Keys(_) | Control::Scan(_) | Control::RandomKey | Control::FlushDb
+            if plain =>
+        {
+            " while database 0 is sharded. Select a database from 1 to 15 (end the URL in /1)"
+        }
+        _ => "",
+    };
+    error(format!("ERR Command not allowed inside a transaction{remedy}"))
 }

@@ -1,7 +1,7 @@
 //! From one received command to a call in flight.
 
 use super::Connection;
-use super::databases::slot_without_keys;
+use super::databases::{not_in_transaction, slot_without_keys};
 use super::deferred::{Started, covers_all_nodes};
 use super::imports::{self, Imports};
 use super::in_flight::{
@@ -18,7 +18,7 @@ use crate::session::{Origin, Queued, Transaction};
 use bytes::Bytes;
 use weir_cluster::level::Feature;
 use weir_command::cost::amplifies;
-use weir_command::errors::OUT_OF_MEMORY;
+use weir_command::errors::{OUT_OF_MEMORY, SPANS_SHARDS};
 use weir_command::late::Late;
 use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
@@ -317,7 +317,12 @@ impl Connection {
             )))) => Queued::Ready(error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")),
             Ok(Request::Control(control)) if !control.fits_transaction() => {
                 transaction.broken = true;
-                return Err(error("ERR Command not allowed inside a transaction"));
+                return Err(not_in_transaction(&control, self.lane.is_some()));
+            }
+            // Redis would run it, so the client does not expect the rest of the transaction to run without it.
+            Err(refused) if refused.0.contains(SPANS_SHARDS) => {
+                transaction.broken = true;
+                return Err(refused.into());
             }
             Ok(Request::Control(control)) => Queued::Control(control),
             Ok(Request::Script(call)) => Queued::Script(call),
