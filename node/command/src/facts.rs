@@ -130,19 +130,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_that_weir_acts_on_are_those_of_redis() {
-        use crate::table::{ADMIN, DENYOOM, FLAG_NAMES, NOSCRIPT, READONLY, WRITE, rows};
-        for row in rows().iter().flat_map(|row| row.subs.iter().chain([*row])) {
-            let Some(fact) = of(row.name) else { continue };
-            for (flag, name) in FLAG_NAMES {
-                if flag & (WRITE | READONLY | DENYOOM | ADMIN | NOSCRIPT) != 0 {
-                    assert_eq!(row.is(flag), fact.flags.contains(&name), "{name} of {}", row.name);
-                }
-            }
-        }
-    }
-
-    #[test]
     fn every_recorded_category_is_known_and_names_are_in_order() {
         assert!(FACTS.len() > 400, "{}", FACTS.len());
         assert_eq!(FACTS.len(), RECORDED.lines().count());

@@ -10,12 +10,13 @@ pub mod late;
 mod parse;
 pub mod reply;
 pub mod request;
+mod standalone;
 pub mod syntax;
 pub mod table;
 #[cfg(test)]
 mod tests;
 
 pub use errors::{Refused, error};
-pub use parse::standalone::Standalone;
 pub use request::{Block, Control, Request, ScanCall};
+pub use standalone::Standalone;
 pub use table::{parse, parse_as};

@@ -115,7 +115,7 @@ pub(crate) fn pexpiretime(args: &[Bytes]) -> Parsed {
 }
 
 /// The options DB and REPLACE of COPY.
-pub(super) fn copy_options<D>(
+pub(crate) fn copy_options<D>(
     args: &[Bytes],
     database: impl Fn(&Bytes) -> Parsed<D>,
 ) -> Parsed<(Option<D>, bool)> {

@@ -30,7 +30,6 @@ pub(crate) mod server;
 pub(crate) mod sets;
 pub(crate) mod sort;
 pub(crate) mod sorted_sets;
-pub(crate) mod standalone;
 pub(crate) mod strings;
 pub(crate) mod transaction;
 pub(crate) mod transfer;

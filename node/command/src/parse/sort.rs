@@ -12,7 +12,7 @@ pub(crate) fn sort_ro(args: &[Bytes]) -> Parsed {
 }
 
 /// SORT in a database that one shard holds, where patterns may name any key.
-pub(super) fn in_whole_database(args: &[Bytes], may_store: bool, database: Database) -> Parsed {
+pub(crate) fn in_whole_database(args: &[Bytes], may_store: bool, database: Database) -> Parsed {
     let (sort, to) = options(args, may_store, None)?;
     let whole = sort.has_patterns();
     Ok(match request(args, (sort, to)) {

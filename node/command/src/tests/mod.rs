@@ -1,6 +1,7 @@
 //! Tests that run the parsers through the command table.
 
 mod bad_input;
+mod flags;
 mod page;
 mod parsing;
 mod weir;

@@ -1,10 +1,11 @@
 //! The commands that differ on the plain port, where there are databases and the cluster acts as one server.
 
-use super::*;
-use crate::errors::{SHARDED_REMEDIES, SPANS_SHARDS};
-use crate::request::{Control, ScanCall};
+use crate::errors::{Refused, SHARDED_REMEDIES, SPANS_SHARDS};
+use crate::parse::{Parsed, int32, keys, sort};
+use crate::request::{Control, Request, ScanCall};
 use crate::table::{Row, parse_as};
-use weir_stream::{Command, Database, Query, ScanPage};
+use bytes::Bytes;
+use weir_stream::{Command, Database, Query, Reply, ScanPage};
 
 const OUT_OF_RANGE: &str = "ERR DB index is out of range";
 const SAME_OBJECTS: &str = "ERR source and destination objects are the same";
