@@ -109,7 +109,7 @@ impl ShardHandle {
         self.write_tagged(command, park, backlog, None)
     }
 
-    /// As [`ShardHandle::write`], for a forwarded write that may need a [receipt](crate::receipts).
+    /// As [`ShardHandle::write`], for a forwarded write that may need a receipt.
     pub fn write_tagged(
         &self,
         command: Command,
@@ -201,7 +201,7 @@ impl ShardHandle {
         self.submit_script(mode, call, backlog, None)
     }
 
-    /// As [`ShardHandle::script`], for a forwarded script that may need a [receipt](crate::receipts).
+    /// As [`ShardHandle::script`], for a forwarded script that may need a receipt.
     pub fn script_tagged(&self, call: Call, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
         self.submit_script(ReadMode::Leader, call, backlog, tag)
     }

@@ -52,6 +52,11 @@ fn a_write_that_lands_during_the_final_read_is_not_reported_as_invented() {
 }
 
 #[test]
+fn a_lost_step_of_a_handover_is_repeated_without_waiting_for_a_receipt() {
+    passes("databases", "186972472..186972473");
+}
+
+#[test]
 fn the_wal_survives_crashes_and_disk_faults() {
     passes("wal", "1..6");
 }

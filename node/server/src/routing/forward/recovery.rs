@@ -10,6 +10,7 @@ use weir_env::time::{Instant, timeout_at};
 use weir_raft::NodeId;
 use weir_shard::Answer;
 use weir_shard::{Expectation, Tag};
+use weir_stream::Command;
 use weir_stream::receipt::RequestId;
 
 /// Issues the IDs of this process's forwarded writes.
@@ -54,11 +55,16 @@ pub(super) struct Recovery {
     expectations: Vec<Option<Expectation>>,
 }
 
+/// The steps of migrations and loads are safe to repeat. Waiting for their receipts would keep slots frozen for longer.
+fn is_recovered(work: &Work) -> bool {
+    !work.is_read() && !matches!(work, Work::Write(Command::Transfer(_), _))
+}
+
 impl Recovery {
     /// Registers nothing unless this node has a replica of the shard that follows `leader`.
     pub(super) fn prepare(forwarder: &Forwarder, leader: NodeId, shard: ShardId, work: &[Work]) -> Recovery {
         let router = &forwarder.router;
-        if work.iter().all(Work::is_read) || !router.topology.map().level().has(Feature::Receipts) {
+        if !work.iter().any(is_recovered) || !router.topology.map().level().has(Feature::Receipts) {
             return Recovery::default();
         }
         let Some(replica) = router.shards.get(shard) else { return Recovery::default() };
@@ -73,7 +79,7 @@ impl Recovery {
         let backlog = forwarder.backlog(work.len());
         let expect = |(position, work): (usize, &Work)| {
             let blocks = work.ends().is_some();
-            (!work.is_read()).then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
+            is_recovered(work).then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
         };
         Recovery { tracking: Some(tracking), expectations: work.iter().enumerate().map(expect).collect() }
     }
