@@ -232,7 +232,7 @@ console-cost *args: build
 scrape-bench *args: build
     ops/scrape-bench --weir {{target}}/weir {{args}}
 
-# Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--quick, --only PART, --html FILE)
+# Benchmark against Redis, Valkey and NATS, or with --guard the last commit (--only headline --chart FILE, --quick, --json FILE)
 bench *args:
     ops/setup bench
     ops/measure {{args}}

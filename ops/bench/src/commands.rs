@@ -24,7 +24,7 @@ const LOADS: [Load; 2] = [Load { connections: 50, pipeline: 1 }, Load { connecti
 
 /// Weir's commands a second over those of each peer.
 pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
-    let peers = [Kind::RedisMemory, Kind::RedisAlways].into_iter();
+    let peers = [Kind::WeirOneShard, Kind::RedisMemory, Kind::RedisAlways].into_iter();
     let peers = peers.filter(|kind| plan.against.is_empty() || plan.against.contains(kind));
     let mut servers = Vec::new();
     for kind in [Kind::Weir].into_iter().chain(peers) {
@@ -72,7 +72,7 @@ async fn per_second(server: &Server, test: &str, load: Load, plan: &Plan) -> Res
     let address = server.target().await?.address_of("rb");
     let port = address.rsplit(':').next().context("a port")?;
     let what = ["-r", &requests.to_string(), "-t", test];
-    let (rate, _) = redis_benchmark(port, server.kind == Kind::Weir, load, count, &what)?;
+    let (rate, _) = redis_benchmark(port, server.kind.is_weir(), load, count, &what)?;
     ensure!(rate > 0.0, "{test} on {}: redis-benchmark measured nothing", server.kind.name());
     Ok(rate)
 }

@@ -1,44 +1,52 @@
-//! Weir beside its peers, in rounds that take turns.
+//! Measures Weir and its peers in alternating rounds.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::Plan;
 use crate::load::work::Work;
 use crate::load::{self, Load, Measured};
-use crate::report::{Report, Row};
-use crate::servers::peers::Programs;
+use crate::plan::{Chapter, Plan};
+use crate::report::Report;
+use crate::servers::fleet::Fleet;
+use crate::servers::target::Target;
 use crate::servers::{Kind, Server};
-use crate::targets::{self, Verdict};
-use crate::usage::Usage;
+use crate::targets;
+use crate::usage::{Usage, wait_for_idle_disk};
 
-/// One kind of work under one load, on Weir and on whoever it is compared with.
-pub(crate) async fn one(
+/// The result of each round for each system, in the order of [`Fleet::lineup`].
+pub(crate) struct Rounds<T>(pub(crate) Vec<(Kind, Vec<T>)>);
+
+impl<T> Rounds<T> {
+    /// A figure of each round, for each configuration of Weir.
+    pub(crate) fn of_weir(&self, figure: impl Fn(&T) -> f64) -> Vec<Vec<f64>> {
+        let weirs = self.0.iter().filter(|(kind, _)| kind.is_weir());
+        weirs.map(|(_, rounds)| rounds.iter().map(&figure).collect()).collect()
+    }
+
+    /// As [`Rounds::of_weir`], divided by the peer's figure in the same round; `None` if the peer was not measured.
+    pub(crate) fn over(&self, peer: Kind, figure: impl Fn(&T) -> f64) -> Option<Vec<Vec<f64>>> {
+        let (_, theirs) = self.0.iter().find(|(kind, _)| *kind == peer)?;
+        let ratio =
+            |(ours, theirs)| if figure(theirs) > 0.0 { figure(ours) / figure(theirs) } else { f64::NAN };
+        let weirs = self.0.iter().filter(|(kind, _)| kind.is_weir() && *kind != peer);
+        Some(weirs.map(|(_, ours)| ours.iter().zip(theirs).map(ratio).collect()).collect())
+    }
+}
+
+/// Measures the workloads of [`Chapter::Appends`] or [`Chapter::Reads`].
+pub(crate) async fn measure(
+    chapter: Chapter,
     plan: &Plan,
-    programs: &Programs,
+    fleet: &mut Fleet<'_>,
     report: &mut Report,
-    work: Work,
-    load: Load,
 ) -> Result<()> {
-    let mut kinds = vec![Kind::Weir];
-    for kind in targets::peers(work, load) {
-        if !plan.against.is_empty() && !plan.against.contains(&kind) {
-            continue;
-        }
-        if programs.has(kind) {
-            kinds.push(kind);
-        } else {
-            report.left_out(kind.name());
-        }
-    }
-    let (servers, rounds) = work_in_turns(&kinds, plan, programs, work, load).await?;
-    for (server, rounds) in servers.iter().zip(&rounds) {
-        report.rows.push(Row::of(&work.name(), &load.name(), server.kind.name(), rounds));
-    }
-    for target in targets::of(work, load) {
-        let peer = servers.iter().position(|server| server.kind == target.peer);
-        if let Some(peer) = peer {
-            report.verdicts.push(Verdict::of(target, &rounds[0], &rounds[peer]));
-        }
+    let headline_only = plan.headline_only(chapter);
+    for (work, load) in plan.works(chapter) {
+        let kinds = fleet.lineup(&targets::peers(work, load, headline_only), report);
+        let rounds = work_in_turns(&kinds, plan, fleet, work, load).await?;
+        report.add_rows(&work.name(), &load.name(), &rounds);
+        report
+            .verdicts
+            .extend(targets::of(work, load, headline_only).filter_map(|target| target.verdict(&rounds)));
     }
     Ok(())
 }
@@ -47,58 +55,55 @@ pub(crate) async fn one(
 pub(crate) async fn work_in_turns(
     kinds: &[Kind],
     plan: &Plan,
-    programs: &Programs,
+    fleet: &mut Fleet<'_>,
     work: Work,
     load: Load,
-) -> Result<(Vec<Server>, Vec<Vec<Measured>>)> {
+) -> Result<Rounds<Measured>> {
+    fleet.run(kinds).await?;
     let name = format!("{}, {}", work.name(), load.name());
-    take_turns(kinds, plan, programs, &name, async |server, round| {
-        let label = format!("{}-{}-{round}", load.connections, load.pipeline);
-        measured(server, plan, work, load, &label).await
-    })
-    .await
+    take_turns(kinds, plan, &name, async |kind, _| measured(fleet.get(kind), plan, work, load).await).await
 }
 
-/// Starts servers and measures them round by round, one after the other; each with its rounds.
-pub(crate) async fn take_turns(
+/// Calls `measure` with each system and round. Each round starts with the next system.
+pub(crate) async fn take_turns<T>(
     kinds: &[Kind],
     plan: &Plan,
-    programs: &Programs,
     name: &str,
-    measure: impl AsyncFn(&mut Server, usize) -> Result<Measured>,
-) -> Result<(Vec<Server>, Vec<Vec<Measured>>)> {
-    let mut servers = Vec::new();
-    for kind in kinds {
-        servers.push(Server::start(*kind, plan, programs).await?);
-    }
-    let mut rounds: Vec<Vec<Measured>> = servers.iter().map(|_| Vec::new()).collect();
+    mut measure: impl AsyncFnMut(Kind, usize) -> Result<T>,
+) -> Result<Rounds<T>> {
+    let mut all: Vec<(Kind, Vec<T>)> = kinds.iter().map(|kind| (*kind, Vec::new())).collect();
     for round in 0..plan.rounds {
         eprintln!("  {name}, round {} of {}", round + 1, plan.rounds);
-        // Whoever comes first in one round comes later in the next.
-        for turn in 0..servers.len() {
-            let at = (turn + round) % servers.len();
-            rounds[at].push(measure(&mut servers[at], round).await?);
+        for turn in 0..kinds.len() {
+            wait_for_idle_disk(&plan.dir).await?;
+            let (kind, rounds) = &mut all[(turn + round) % kinds.len()];
+            rounds.push(measure(*kind, round).await.with_context(|| format!("{name}, {}", kind.name()))?);
         }
     }
-    Ok((servers, rounds))
+    Ok(Rounds(all))
 }
 
-/// A round, what it cost the server's processes, and its traces removed.
-pub(crate) async fn measured(
+/// Runs one round, adds its cost to the server's processes, and deletes its streams.
+pub(crate) async fn measured(server: &mut Server, plan: &Plan, work: Work, load: Load) -> Result<Measured> {
+    let target = server.target().await?;
+    measured_at(&target, server, plan, work, load).await
+}
+
+/// As [`measured`], with clients that connect to `target`.
+pub(crate) async fn measured_at(
+    target: &Target,
     server: &mut Server,
     plan: &Plan,
     work: Work,
     load: Load,
-    label: &str,
 ) -> Result<Measured> {
     let pids = server.pids()?;
-    let target = server.target().await?;
-    let prepared = load::prepare(&target, work, load, label).await?;
+    let prepared = load::prepare(target, work, load).await?;
     let before = Usage::of(&pids, &plan.dir)?;
     let mut measured = load::run(prepared, load, plan.round).await?;
     let used = Usage::of(&pids, &plan.dir)?.since(&before);
     measured.cpu_seconds = used.cpu_seconds;
     measured.disk_bytes = used.disk_bytes;
-    target.delete(label, load.connections).await?;
+    target.delete(&work.streams(load.connections)).await?;
     Ok(measured)
 }

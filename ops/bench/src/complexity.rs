@@ -15,7 +15,7 @@ use crate::Plan;
 use crate::report::{Cost, Report, median};
 use crate::servers::peers::Programs;
 use crate::servers::redis;
-use crate::targets::Verdict;
+use crate::verdict::Verdict;
 
 /// The servers as the table calls them.
 pub(crate) const WEIR: &str = "weir";

@@ -1,132 +1,93 @@
-//! How long an entry takes from its producer to a consumer that waits for it, at a steady rate.
-//!
-//! An open loop: entries are due at fixed moments. One that leaves late because the answer before it was late counts from
-//! when it was due, so that a slow server cannot hide behind producers that wait for it.
+//! Latency from the scheduled time of an append until a blocked consumer has the entry, in an open loop.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
-use tokio::time::{Instant, sleep_until};
-use weir_harness::connection::{Connection, words};
+use anyhow::{Context, Result};
+use futures_util::future::try_join_all;
+use weir_harness::connection::{Connection, show, words};
 use weir_resp::Value;
 
-use crate::Plan;
 use crate::compare::take_turns;
 use crate::complexity::expect;
 use crate::load::Measured;
-use crate::report::{Report, Row};
+use crate::load::keys::{self, STREAMS};
+use crate::load::open::{self, Schedule};
+use crate::plan::{Chapter, Plan};
+use crate::report::Report;
 use crate::servers::Kind;
-use crate::servers::peers::Programs;
+use crate::servers::fleet::Fleet;
 use crate::servers::target::Target;
-use crate::targets::{Figure, Verdict};
+use crate::targets::Figure;
 
-/// Each with a producer and a consumer that waits.
-const STREAMS: u32 = 20;
-/// Entries a second, over all streams.
+/// Entries per second over all streams, each of which has one producer and one consumer.
 const RATE: u32 = 2000;
 const LIMIT: Duration = Duration::from_secs(20);
 const WORK: &str = "XADD to a waiting XREADGROUP";
 
-/// Weir beside redis-server, in rounds that take turns.
-pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
+/// Compares Weir with one Redis.
+pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Report) -> Result<()> {
     let load = format!("{RATE}/s");
     let what = format!("{WORK}, {load}");
-    let kinds = [Kind::Weir, Kind::RedisAlways];
-    let (servers, rounds) = take_turns(&kinds, plan, programs, &what, async |server, round| {
-        one_round(&server.target().await?, round, plan.round).await
+    let kinds = fleet.lineup(&[Kind::RedisAlways], report);
+    fleet.run(&kinds).await?;
+    let rounds = take_turns(&kinds, plan, &what, async |kind, _| {
+        one_round(&fleet.get(kind).target().await?, plan.round).await
     })
     .await?;
-    for (server, rounds) in servers.iter().zip(&rounds) {
-        report.rows.push(Row::of(WORK, &load, server.kind.name(), rounds));
-    }
-    for (figure, bound) in [(Figure::P50, 2.0), (Figure::P99, 1.0)] {
-        let ratios = figure.ratios(&rounds[0], &rounds[1]);
-        report.verdicts.push(Verdict::of_ratios(what.clone(), kinds[1].name(), figure, ratios, bound));
+    report.add_rows(WORK, &load, &rounds);
+    report.verdicts.extend(Figure::P50.verdict(what.clone(), &rounds, Kind::RedisAlways, 2.5));
+    if !plan.headline_only(Chapter::Delivery) {
+        report.verdicts.extend(Figure::P99.verdict(what, &rounds, Kind::RedisAlways, 1.0));
     }
     Ok(())
 }
 
-async fn one_round(target: &Target, round: usize, long: Duration) -> Result<Measured> {
-    let keys: Vec<String> = (0..STREAMS).map(|n| format!("delivery:{round}:{n}")).collect();
-    let origin = Instant::now() + Duration::from_millis(500);
-    let until = origin + long;
-    let (mut producers, mut consumers) = (Vec::new(), Vec::new());
-    for (n, key) in (0..STREAMS).zip(keys) {
-        let address = target.address_of(&key);
-        let mut connection = Connection::open(&address, LIMIT).await?;
-        let group = format!("XGROUP CREATE {key} g $ MKSTREAM");
-        expect(connection.call(&words(&group), LIMIT).await?)?;
-        consumers.push(tokio::spawn(consume(connection, key.clone(), origin, long)));
-        let connection = Connection::open(&address, LIMIT).await?;
-        producers.push(tokio::spawn(produce(
-            connection,
-            key,
-            origin,
-            origin + n * Duration::from_secs(1) / RATE,
-            until,
-        )));
+async fn one_round(target: &Target, long: Duration) -> Result<Measured> {
+    let keys = keys::spread(STREAMS);
+    let mut connections = Vec::new();
+    for key in &keys {
+        let mut connection = Connection::open(&target.address_of(key), LIMIT).await?;
+        expect(connection.call(&words(&format!("XGROUP CREATE {key} g $ MKSTREAM")), LIMIT).await?)?;
+        connections.push(connection);
     }
-    for producer in producers {
-        producer.await??;
-    }
+    let schedule = Schedule::new(RATE, STREAMS, long);
+    let consumers = connections.into_iter().zip(&keys).enumerate();
+    let consumers =
+        consumers.map(|(number, (connection, key))| consume(connection, key, schedule, number, long));
+    let (parts, _) = tokio::try_join!(try_join_all(consumers), open::run(target, &keys, schedule, LIMIT))?;
     let mut sum = Measured::nothing(long)?;
-    for consumer in consumers {
-        sum.add(consumer.await??)?;
+    for part in parts {
+        sum.add(part)?;
     }
+    target.delete(&keys).await?;
     Ok(sum)
 }
 
-/// Adds entries that say when they left, in microseconds since `origin`; then one that ends the consumer.
-async fn produce(
-    mut connection: Connection,
-    key: String,
-    origin: Instant,
-    mut due: Instant,
-    until: Instant,
-) -> Result<()> {
-    while due < until {
-        let is_late = Instant::now() > due;
-        sleep_until(due).await;
-        // A timer has milliseconds; that is not the server's fault.
-        let left = if is_late { due } else { Instant::now() };
-        let line = format!("XADD {key} * at {}", (left - origin).as_micros());
-        expect(connection.call(&words(&line), LIMIT).await?)?;
-        due += STREAMS * Duration::from_secs(1) / RATE;
-    }
-    expect(connection.call(&words(&format!("XADD {key} * end 1")), LIMIT).await?)?;
-    Ok(())
-}
-
-/// Waits for entries until the one that ends it.
+/// Reads all entries of one stream. It has one producer, so the n-th entry is that producer's n-th append.
 async fn consume(
     mut connection: Connection,
-    key: String,
-    origin: Instant,
+    key: &str,
+    schedule: Schedule,
+    number: usize,
     long: Duration,
 ) -> Result<Measured> {
     let mut measured = Measured::nothing(long)?;
     let read = words(&format!("XREADGROUP GROUP g c COUNT 100 BLOCK 0 STREAMS {key} >"));
-    loop {
-        let reply = expect(connection.call(&read, LIMIT).await?)?;
-        let now = origin.elapsed();
-        for fields in entries(&reply).context("XREADGROUP answers no entries")? {
-            let [name, value] = fields else { return Err(anyhow!("an entry has one field")) };
-            if name.bytes().is_some_and(|name| name == "end") {
-                return Ok(measured);
-            }
-            let left: u64 = std::str::from_utf8(value.bytes().context("a number")?)?.parse()?;
-            measured.latency_us.record(u64::try_from(now.as_micros())?.saturating_sub(left))?;
-            measured.answered += 1;
-            measured.all += 1;
+    while measured.all < schedule.count(number) {
+        let reply = connection.call(&read, LIMIT).await?;
+        let now = Instant::now();
+        let count = entries(&reply).with_context(|| format!("XREADGROUP replied {}", show(&reply)))?.len();
+        for index in measured.all..measured.all + count as u64 {
+            schedule.record(&mut measured, number, index, now)?;
         }
     }
+    Ok(measured)
 }
 
-/// The fields of the entries of one stream: `[[key, [[id, fields], ...]]]`.
-fn entries(reply: &Value) -> Option<Vec<&[Value]>> {
+/// The entries of one stream: `[[key, [entry, ...]]]`.
+fn entries(reply: &Value) -> Option<&[Value]> {
     fn items(value: &Value) -> Option<&[Value]> {
         if let Value::Array(items) = value { Some(items) } else { None }
     }
-    let stream = items(items(reply)?.first()?)?;
-    items(stream.get(1)?)?.iter().map(|entry| items(items(entry)?.get(1)?)).collect()
+    items(items(items(reply)?.first()?)?.get(1)?)
 }

@@ -3,33 +3,38 @@
 use crate::{Plan, report::Report, report::median};
 use anyhow::Result;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 pub(crate) fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let long = plan.round.min(Duration::from_secs(3));
     for writers in [1, 3] {
-        let threads: Vec<_> = (0..writers)
-            .map(|n| {
-                let path = plan.dir.join(format!("floor-{n}"));
-                std::thread::spawn(move || sync_times(&path, long))
-            })
-            .collect();
-        let mut times = Vec::new();
-        for thread in threads {
-            times.extend(thread.join().expect("writer")?);
-        }
         let name = format!("fdatasync p50, {writers} writer{}", if writers == 1 { "" } else { "s at once" });
-        report.figure(&name, median(times), "ms", "512 B into a preallocated file");
+        report.figure(&name, sync_ms(plan, writers, long)?, "ms", "512 B into a preallocated file");
     }
     report.figure(
         "loopback round trip p50",
-        median(round_trips(long)?),
+        round_trip_ms(long, Ok)?,
         "ms",
         "64 B there and back, two threads",
     );
     Ok(())
+}
+
+/// Median time of a write and its fdatasync, with this many writers at once.
+pub(crate) fn sync_ms(plan: &Plan, writers: usize, long: Duration) -> Result<f64> {
+    let threads: Vec<_> = (0..writers)
+        .map(|n| {
+            let path = plan.dir.join(format!("floor-{n}"));
+            std::thread::spawn(move || sync_times(&path, long))
+        })
+        .collect();
+    let mut times = Vec::new();
+    for thread in threads {
+        times.extend(thread.join().expect("writer")?);
+    }
+    Ok(median(times))
 }
 
 fn sync_times(path: &std::path::Path, long: Duration) -> Result<Vec<f64>> {
@@ -53,9 +58,13 @@ fn sync_times(path: &std::path::Path, long: Duration) -> Result<Vec<f64>> {
     Ok(times)
 }
 
-fn round_trips(long: Duration) -> Result<Vec<f64>> {
+/// Median round trip to an echo server. `route` maps the server's address to the one to connect to.
+pub(crate) fn round_trip_ms(
+    long: Duration,
+    route: impl FnOnce(SocketAddr) -> Result<SocketAddr>,
+) -> Result<f64> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut here = TcpStream::connect(listener.local_addr()?)?;
+    let mut here = TcpStream::connect(route(listener.local_addr()?)?)?;
     let (mut there, _) = listener.accept()?;
     here.set_nodelay(true)?;
     there.set_nodelay(true)?;
@@ -73,5 +82,5 @@ fn round_trips(long: Duration) -> Result<Vec<f64>> {
     }
     drop(here);
     echo.join().expect("echo");
-    Ok(times)
+    Ok(median(times))
 }

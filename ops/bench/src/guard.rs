@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 
+use crate::Plan;
 use crate::compare::work_in_turns;
 use crate::load::Measured;
+use crate::plan::Chapter;
 use crate::report::median;
 use crate::servers::Kind;
-use crate::servers::peers::Programs;
-use crate::{Chapter, Plan};
+use crate::servers::fleet::Fleet;
 
 /// Rounds when nothing is chosen: of eleven, ten that fall are no accident.
 pub(crate) const ROUNDS: usize = 11;
@@ -17,20 +18,15 @@ const FALL_MAX: f64 = 0.9;
 const CHANCE_MAX: f64 = 0.01;
 
 /// Measures appends and reads; an error when one of them fell.
-pub(crate) async fn measure(
-    plan: &Plan,
-    programs: &Programs,
-    wanted: impl Fn(Chapter) -> bool,
-) -> Result<()> {
+pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>) -> Result<()> {
     let mut fallen = Vec::new();
     println!(
         "{:<44}{:>12}{:>12}{:>8}{:>16}{:>8}",
         "this build over the older, median", "before /s", "now /s", "ratio", "spread", "CPU"
     );
-    for (work, load) in plan.works(wanted) {
-        let (_servers, rounds) =
-            work_in_turns(&[Kind::Weir, Kind::Before], plan, programs, work, load).await?;
-        let [now, before] = &rounds[..] else { unreachable!("two were measured") };
+    for (work, load) in plan.works(Chapter::Appends).into_iter().chain(plan.works(Chapter::Reads)) {
+        let rounds = work_in_turns(&[Kind::Weir, Kind::Before], plan, fleet, work, load).await?;
+        let [(_, now), (_, before)] = &rounds.0[..] else { unreachable!("two were measured") };
         let of = |figure: fn(&Measured) -> f64| -> Vec<f64> {
             now.iter().zip(before).map(|(now, before)| figure(now) / figure(before)).collect()
         };

@@ -11,6 +11,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc as threads;
 
 use anyhow::{Context, Result};
@@ -20,8 +21,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{LocalSet, spawn_local};
 
+use crate::cost;
+
 /// Size of the file: written with zeros before the start, then over and over, so that no sync has to write metadata.
 const FILE_BYTES: u64 = 64 << 20;
+
+/// Distance from a process's port to that of its counters, as for Weir's admin port.
+pub(crate) const METRICS_OFFSET: u16 = 20_000;
+
+static BATCHES: AtomicU64 = AtomicU64::new(0);
+static COMMANDS: AtomicU64 = AtomicU64::new(0);
+static SYNCS: AtomicU64 = AtomicU64::new(0);
 
 /// One of the three.
 #[derive(Debug, clap::Args)]
@@ -41,6 +51,8 @@ impl Ideal {
     pub(crate) async fn run(self) -> Result<()> {
         std::fs::create_dir_all(&self.dir)?;
         let copy = Copy::create(&self.dir.join("copy"))?;
+        let metrics = std::net::TcpListener::bind(("127.0.0.1", self.port + METRICS_OFFSET))?;
+        std::thread::spawn(move || metrics.incoming().flatten().for_each(|client| _ = serve_metrics(client)));
         if self.followers.is_empty() {
             let listener = std::net::TcpListener::bind(("127.0.0.1", self.port))?;
             println!("ready follower");
@@ -48,6 +60,15 @@ impl Ideal {
         }
         LocalSet::new().run_until(lead(self.port, &self.followers, copy)).await
     }
+}
+
+/// Replies to a request with the counters that the `cost` benchmark reads, under Weir's names for them.
+fn serve_metrics(mut client: std::net::TcpStream) -> std::io::Result<()> {
+    _ = client.read(&mut [0; 1024])?;
+    let [batches, commands, syncs] = [&BATCHES, &COMMANDS, &SYNCS].map(|counter| counter.load(Relaxed));
+    let body =
+        format!("{} {batches}\n{} {commands}\n{} {syncs}\n", cost::ENTRIES, cost::COMMANDS, cost::SYNCS);
+    write!(client, "HTTP/1.0 200 OK\r\n\r\n{body}")
 }
 
 /// The file.
@@ -73,6 +94,7 @@ impl Copy {
         }
         self.file.write_all_at(bytes, self.at)?;
         self.at += bytes.len() as u64;
+        SYNCS.fetch_add(1, Relaxed);
         Ok(self.file.sync_data()?)
     }
 }
@@ -160,6 +182,8 @@ async fn lead(port: u16, followers: &[u16], copy: Copy) -> Result<()> {
             let batch = gathered.requests.take();
             let asked = gathered.asked.take();
             let last = gathered.last.get();
+            BATCHES.fetch_add(1, Relaxed);
+            COMMANDS.store(last, Relaxed);
             send(&mut others, last, &batch).await?;
             to_disk.send((last, batch)).context("the disk's thread ended")?;
             let mut copies = 0;

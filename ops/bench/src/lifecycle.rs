@@ -18,20 +18,20 @@ use crate::report::Report;
 use crate::servers::peers::Programs;
 use crate::servers::redis::{self, redis_benchmark};
 use crate::servers::target::Target;
-use crate::servers::{self, Kind, Server};
-use crate::targets::Verdict;
+use crate::servers::{Kind, Server, weir};
 use crate::usage::{Usage, resident_bytes};
+use crate::verdict::Verdict;
 
 /// Appends as `redis-benchmark` measures them.
 pub(crate) async fn benchmark(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
     for (connections, requests) in [(50, 40_000), (200, 80_000)] {
         let requests = if plan.rounds == 1 { requests / 4 } else { requests };
-        for kind in [Kind::RedisAlways, Kind::Weir] {
+        for kind in [Kind::Weir, Kind::WeirOneShard, Kind::RedisAlways] {
             let server = Server::start(kind, plan, programs).await?;
             let address = server.target().await?.address_of("rb");
             let port = address.rsplit(':').next().context("a port")?;
             let name = format!("redis-benchmark -c {connections}, {}", kind.name());
-            let (load, is_cluster) = (Load { connections, pipeline: 1 }, kind == Kind::Weir);
+            let (load, is_cluster) = (Load { connections, pipeline: 1 }, kind.is_weir());
             let key = if is_cluster { "rb:{tag}:__rand_int__" } else { "rb:__rand_int__" };
             let entry = "x".repeat(ENTRY_BYTES - 1);
             let append = ["-r", "1000", "XADD", key, "*", "f", &entry];
@@ -49,7 +49,7 @@ pub(crate) async fn benchmark(plan: &Plan, programs: &Programs, report: &mut Rep
 /// What three idle processes cost.
 pub(crate) async fn idle(plan: &Plan, report: &mut Report) -> Result<()> {
     const SHARDS: u32 = 8;
-    let mut cluster = servers::weir(plan, &plan.dir.join("idle"), SHARDS).await?;
+    let mut cluster = weir::with_shards(plan, &plan.dir.join("idle"), SHARDS).await?;
     sleep(Duration::from_secs(3)).await;
     let pids = pids(&mut cluster)?;
     let before = Usage::of(&pids, &plan.dir)?;
@@ -64,7 +64,7 @@ pub(crate) async fn idle(plan: &Plan, report: &mut Report) -> Result<()> {
 /// How long writers stand still when their leader is killed or told to stop.
 pub(crate) async fn failover(plan: &Plan, report: &mut Report) -> Result<()> {
     const SHARDS: u32 = 3;
-    let mut cluster = servers::weir(plan, &plan.dir.join("failover"), SHARDS).await?;
+    let mut cluster = weir::with_shards(plan, &plan.dir.join("failover"), SHARDS).await?;
     for end in [End::Killed, End::Terminated] {
         let mut gaps = Vec::new();
         for round in 0..plan.kills {
@@ -175,7 +175,7 @@ pub(crate) async fn restart(
 ) -> Result<()> {
     let each = if large { 10 * plan.entries } else { plan.entries } / STREAMS;
     let redis = redis_restart(plan, programs, each).await?;
-    let mut cluster = servers::weir(plan, &plan.dir.join("restart"), 3).await?;
+    let mut cluster = weir::with_shards(plan, &plan.dir.join("restart"), 3).await?;
     let seeds = cluster.addresses();
     let target = Target::cluster(&seeds).await?;
     let per_second = fill_all(&target, each).await?;

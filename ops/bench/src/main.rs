@@ -1,9 +1,12 @@
 //! Measures three `weir` processes beside their peers and beside the machine's own limit, in one run on one machine,
 //! in rounds that take turns, and prints tables.
 
+mod bullmq;
+mod chart;
 mod commands;
 mod compare;
 mod complexity;
+mod cost;
 mod delivery;
 mod floor;
 mod guard;
@@ -12,23 +15,37 @@ mod lifecycle;
 mod load;
 mod memory;
 mod model;
+mod one_slot;
 mod page;
+mod plan;
+mod relay;
 mod report;
+mod rss;
 mod servers;
+mod slow_link;
 mod stalls;
+mod sweep;
+mod syscalls;
 mod targets;
 mod usage;
+mod verdict;
 
-use anyhow::{Context, Result};
-use clap::Parser;
-use load::work::Work;
+use anyhow::{Context, Result, ensure};
+use clap::builder::RangedU64ValueParser;
+use clap::{Parser, ValueEnum};
+use plan::{Chapter, Plan};
+use report::Report;
 use servers::Kind;
-use std::path::PathBuf;
+use servers::fleet::Fleet;
+use servers::peers::Programs;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const EXAMPLES: &str = "Examples:
   weir-bench --quick
+  weir-bench --only headline --seconds 1 --chart latency.svg --json headline.json
+  weir-bench --only cost --rounds 3
   weir-bench --only appends --against redis-always --loads 50x16 -- --shards 1
   weir-bench --before old/weir";
 
@@ -50,21 +67,27 @@ struct Arguments {
     /// Write an HTML report with charts.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    /// Write an SVG chart of the sweep: p50 and p99 against offered load.
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
     /// Use ten million entries for the restart, complexity and stalls benchmarks (takes minutes and several GB of memory).
     #[arg(long)]
     large: bool,
-    /// Stream length for the memory, restart and complexity benchmarks; `--large` uses ten times as many entries.
+    /// Stream length for the rss, memory, restart and complexity benchmarks; `--large` uses ten times as many entries.
     #[arg(long)]
     entries: Option<usize>,
     /// Benchmarks to run, comma-separated (default: all).
     #[arg(long, value_delimiter = ',')]
     only: Vec<Chapter>,
-    /// Systems to compare with, comma-separated.
+    /// Systems to compare with, comma-separated (default: all that a benchmark uses, including weir-one-shard).
     #[arg(long, value_delimiter = ',')]
     against: Vec<Kind>,
     /// Client loads as CONNECTIONSxPIPELINE, comma-separated, such as 1x1,50x1,200x1,50x16.
     #[arg(long, value_delimiter = ',', value_parser = load::Load::parse)]
     loads: Vec<load::Load>,
+    /// Offered loads of the sweep in appends per second, comma-separated. A system stops at the first that saturates it.
+    #[arg(long, value_delimiter = ',', default_values_t = sweep::RATES, value_parser = clap::value_parser!(u32).range(10..))]
+    rates: Vec<u32>,
     /// Run only the append and read workloads whose name contains this text, such as "XACK".
     #[arg(long, value_name = "TEXT", default_value = "")]
     named: String,
@@ -77,14 +100,14 @@ struct Arguments {
     /// Compare appends and reads with this older weir binary, and fail on a regression of more than 10%.
     #[arg(long, value_name = "PROGRAM")]
     before: Option<PathBuf>,
-    /// Path to the redis-server binary.
-    #[arg(long, default_value = "redis-server")]
-    redis: String,
-    /// Duration of each round, in seconds (default: 4, or 1 with `--quick`).
+    /// Path to the redis-server binary (default: the version that ops/conda-install pins, else the system's).
     #[arg(long)]
+    redis: Option<PathBuf>,
+    /// Duration of each round, in seconds (default: 4, or 1 with `--quick`).
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
     /// Number of rounds per measurement.
-    #[arg(long)]
+    #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     rounds: Option<usize>,
     /// Extra arguments for `weir start`.
     #[arg(last = true)]
@@ -98,70 +121,7 @@ enum Part {
     Ideal(ideal::Ideal),
 }
 
-/// A group of measurements.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Chapter {
-    /// Disk sync and loopback latency of this machine.
-    Floor,
-    /// Append throughput and latency under several loads.
-    Appends,
-    /// Accuracy of a three-parameter cost model of append throughput.
-    Model,
-    /// Reads, group deliveries and acknowledgements.
-    Reads,
-    /// Appends, measured with redis-benchmark.
-    RedisBenchmark,
-    /// Common commands, measured with redis-benchmark with and without pipelining.
-    Commands,
-    /// Latency from a producer to a blocked consumer.
-    Delivery,
-    /// Memory per stream entry and per pending entry.
-    Streams,
-    /// Memory per element of each data type.
-    Memory,
-    /// Write downtime when a leader is killed or shut down.
-    Failover,
-    /// CPU usage of three idle nodes.
-    Idle,
-    /// Restart time.
-    Restart,
-    /// Latency of each stream command on small and large streams.
-    Complexity,
-    /// Time for which expensive commands block other clients.
-    Stalls,
-}
-
-impl Plan {
-    /// The kinds of work that were asked for.
-    fn works(&self, wanted: impl Fn(Chapter) -> bool) -> Vec<(Work, load::Load)> {
-        let appends =
-            self.loads.iter().map(|load| (Work::Append, *load)).filter(|_| wanted(Chapter::Appends));
-        let reads = targets::reads().into_iter().filter(|_| wanted(Chapter::Reads));
-        appends
-            .chain(reads)
-            .filter(|(work, load)| format!("{}, {}", work.name(), load.name()).contains(&self.named))
-            .collect()
-    }
-}
-
-/// What to measure, and how long.
-#[derive(Debug)]
-struct Plan {
-    round: Duration,
-    rounds: usize,
-    kills: usize,
-    idle: Duration,
-    entries: usize,
-    loads: Vec<load::Load>,
-    named: String,
-    against: Vec<Kind>,
-    dir: PathBuf,
-    weir: PathBuf,
-    before: Option<PathBuf>,
-    node_arguments: Vec<String>,
-}
-
-// The load generator is one thread, so that it costs both servers the same.
+// The load generator is one thread, so that it costs all servers the same. Open loops add one that sends on schedule.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
@@ -179,7 +139,6 @@ async fn main() -> ExitCode {
 }
 
 async fn run(arguments: &Arguments) -> Result<()> {
-    let wanted = |chapter| arguments.only.is_empty() || arguments.only.contains(&chapter);
     let quick = arguments.quick;
     std::fs::create_dir_all(&arguments.dir)?;
     let data = tempfile::tempdir_in(arguments.dir.canonicalize()?)?;
@@ -188,13 +147,20 @@ async fn run(arguments: &Arguments) -> Result<()> {
         (false, true) => guard::ROUNDS,
         (false, false) => 5,
     };
+    let loads_or = |default: &[load::Load]| {
+        if arguments.loads.is_empty() { default.to_vec() } else { arguments.loads.clone() }
+    };
     let plan = Plan {
+        only: arguments.only.clone(),
         round: Duration::from_secs(arguments.seconds.unwrap_or(if quick { 1 } else { 4 })),
         rounds: arguments.rounds.unwrap_or(rounds),
         kills: if quick { 2 } else { 50 },
         idle: Duration::from_secs(if quick { 5 } else { 20 }),
         entries: arguments.entries.unwrap_or(if quick { 100_000 } else { 1_000_000 }),
-        loads: if arguments.loads.is_empty() { load::LOADS.to_vec() } else { arguments.loads.clone() },
+        large: arguments.large,
+        loads: loads_or(&load::LOADS),
+        cost_loads: loads_or(&cost::LOADS),
+        rates: arguments.rates.clone(),
         named: arguments.named.clone(),
         dir: data.path().to_owned(),
         weir: arguments.weir.clone().map_or_else(weir_harness::process::weir_binary, Ok)?,
@@ -202,57 +168,75 @@ async fn run(arguments: &Arguments) -> Result<()> {
         against: arguments.against.clone(),
         node_arguments: arguments.node_arguments.clone(),
     };
-    let programs = servers::peers::Programs::find(&arguments.redis);
+    let programs = Programs::find(arguments.redis.as_deref());
+    let mut fleet = Fleet::new(&plan, &programs);
     if plan.before.is_some() {
-        return guard::measure(&plan, &programs, wanted).await;
+        return guard::measure(&plan, &mut fleet).await;
     }
-    let mut report = report::Report::new();
-    if wanted(Chapter::Floor) {
-        floor::measure(&plan, &mut report)?;
+    let charted = arguments.chart.is_none() || plan.wants(Chapter::Sweep);
+    ensure!(charted, "--chart draws the sweep; add `sweep` or `headline` to --only");
+    let mut report = Report::new();
+    report.versions = programs.versions(&plan.weir);
+    let chapters = Chapter::value_variants().iter().filter(|chapter| **chapter != Chapter::Headline);
+    let chapters: Vec<Chapter> = chapters.copied().filter(|chapter| plan.wants(*chapter)).collect();
+    let began = Instant::now();
+    for (n, &chapter) in chapters.iter().enumerate() {
+        let name = chapter.to_possible_value().context("a hidden chapter")?.get_name().to_owned();
+        eprintln!("[{} of {}, at {} s] {name}", n + 1, chapters.len(), began.elapsed().as_secs());
+        if !chapter.shares_servers() {
+            fleet.stop();
+        }
+        // A failure fails the run, but only after the other results have been measured and written.
+        if let Err(error) = Box::pin(measure(chapter, &plan, &programs, &mut fleet, &mut report)).await {
+            eprintln!("  {name} failed: {error:#}");
+            report.failures.push(format!("{name}: {error:#}"));
+            fleet.stop();
+        }
     }
-    for (work, load) in plan.works(wanted) {
-        compare::one(&plan, &programs, &mut report, work, load).await?;
-    }
-    if wanted(Chapter::Model) {
-        model::measure(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::RedisBenchmark) {
-        lifecycle::benchmark(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::Commands) {
-        commands::measure(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::Delivery) {
-        delivery::measure(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::Streams) {
-        memory::streams(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::Memory) {
-        memory::measure(&plan, &programs, &mut report).await?;
-    }
-    if wanted(Chapter::Failover) {
-        lifecycle::failover(&plan, &mut report).await?;
-    }
-    if wanted(Chapter::Idle) {
-        lifecycle::idle(&plan, &mut report).await?;
-    }
-    if wanted(Chapter::Restart) {
-        lifecycle::restart(&plan, &programs, &mut report, arguments.large).await?;
-    }
-    if wanted(Chapter::Complexity) {
-        complexity::measure(&plan, &programs, &mut report, arguments.large).await?;
-    }
-    if wanted(Chapter::Stalls) {
-        stalls::measure(&plan, &mut report, arguments.large).await?;
-    }
+    eprintln!("finished after {} s", began.elapsed().as_secs());
     report.floor_of_one_connection();
     print!("{report}");
-    if let Some(path) = &arguments.json {
-        std::fs::write(path, report.json()).with_context(|| path.display().to_string())?;
-    }
-    if let Some(path) = &arguments.html {
-        std::fs::write(path, page::page(&report)).with_context(|| path.display().to_string())?;
-    }
+    write(arguments.json.as_deref(), || Ok(report.json()))?;
+    write(arguments.html.as_deref(), || Ok(page::page(&report)))?;
+    write(arguments.chart.as_deref().filter(|_| !report.sweep.is_empty()), || chart::svg(&report.sweep))?;
+    ensure!(report.failures.is_empty(), "{}", report.failures.join("\n"));
     Ok(())
+}
+
+async fn measure(
+    chapter: Chapter,
+    plan: &Plan,
+    programs: &Programs,
+    fleet: &mut Fleet<'_>,
+    report: &mut Report,
+) -> Result<()> {
+    match chapter {
+        Chapter::Headline => unreachable!("it only selects other chapters"),
+        Chapter::Floor => floor::measure(plan, report),
+        Chapter::Appends | Chapter::Reads => compare::measure(chapter, plan, fleet, report).await,
+        Chapter::Sweep => sweep::measure(plan, fleet, report).await,
+        Chapter::Delivery => delivery::measure(plan, fleet, report).await,
+        Chapter::Scripts => one_slot::scripts(plan, fleet, report).await,
+        Chapter::PlainPort => one_slot::plain_port(plan, fleet, report).await,
+        Chapter::Pipelines => one_slot::pipelines(plan, fleet, report).await,
+        Chapter::Bullmq => bullmq::measure(plan, fleet, report).await,
+        Chapter::SlowLink => slow_link::measure(plan, fleet, report).await,
+        Chapter::Rss => rss::measure(plan, fleet, report).await,
+        Chapter::Cost => cost::measure(plan, fleet, report).await,
+        Chapter::Model => model::measure(plan, programs, report).await,
+        Chapter::RedisBenchmark => lifecycle::benchmark(plan, programs, report).await,
+        Chapter::Commands => commands::measure(plan, programs, report).await,
+        Chapter::Streams => memory::streams(plan, programs, report).await,
+        Chapter::Memory => memory::measure(plan, programs, report).await,
+        Chapter::Failover => lifecycle::failover(plan, report).await,
+        Chapter::Idle => lifecycle::idle(plan, report).await,
+        Chapter::Restart => lifecycle::restart(plan, programs, report, plan.large).await,
+        Chapter::Complexity => complexity::measure(plan, programs, report, plan.large).await,
+        Chapter::Stalls => stalls::measure(plan, report, plan.large).await,
+    }
+}
+
+fn write(path: Option<&Path>, content: impl FnOnce() -> Result<String>) -> Result<()> {
+    let Some(path) = path else { return Ok(()) };
+    std::fs::write(path, content()?).with_context(|| path.display().to_string())
 }

@@ -13,8 +13,8 @@ use crate::report::{Report, Table};
 use crate::servers::peers::Programs;
 use crate::servers::{Kind, redis};
 use crate::stalls::together;
-use crate::targets::Verdict;
 use crate::usage::resident_bytes;
+use crate::verdict::Verdict;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Members of a small value.

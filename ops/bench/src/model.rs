@@ -12,8 +12,8 @@ use crate::load::Load;
 use crate::load::work::Work;
 use crate::report::{Report, Table, median};
 use crate::servers::peers::Programs;
-use crate::servers::{Kind, Server};
-use crate::targets::Verdict;
+use crate::servers::{Kind, Server, weir};
+use crate::verdict::Verdict;
 
 const fn load(connections: usize, pipeline: usize) -> Load {
     Load { connections, pipeline }
@@ -58,13 +58,14 @@ fn commands(load: Load) -> f64 {
 /// Measures appends under all these loads in turn, and how well three of them tell the others.
 pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
     let loads: Vec<Load> = KNOWN.into_iter().chain(PREDICTED).collect();
-    let mut server = Server::start(Kind::Weir, plan, programs).await?;
+    // The model describes the batches of one log.
+    let kind = if weir::shards(&plan.node_arguments).is_some() { Kind::Weir } else { Kind::WeirOneShard };
+    let mut server = Server::start(kind, plan, programs).await?;
     let mut rates = vec![Vec::new(); loads.len()];
     for round in 0..plan.rounds {
         eprintln!("  {} loads for the cost model, round {} of {}", loads.len(), round + 1, plan.rounds);
         for (load, rates) in loads.iter().zip(&mut rates) {
-            let label = format!("model-{}-{}-{round}", load.connections, load.pipeline);
-            rates.push(measured(&mut server, plan, Work::Append, *load, &label).await?.per_second());
+            rates.push(measured(&mut server, plan, Work::Append, *load).await?.per_second());
         }
     }
     let rates: Vec<f64> = rates.into_iter().map(median).collect();

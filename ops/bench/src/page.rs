@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::report::{Report, Row};
+use crate::verdict::Outcome;
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;color:#1c2733;background:#fff;max-width:60rem;margin:2rem auto;\
 padding:0 1rem}h1{font-size:1.5rem}h2{font-size:1.05rem;margin:2rem 0 .5rem}table{border-collapse:collapse;width:100%}\
@@ -46,23 +47,19 @@ fn verdicts(out: &mut String, report: &Report) {
     if report.verdicts.is_empty() {
         return;
     }
-    out.push_str("<h2>Targets</h2>\n<table><tr><th></th><th>over</th><th>figure</th><th>measured</th><th>spread</th><th>target</th></tr>\n");
+    out.push_str(
+        "<h2>Targets</h2>\n<table><tr><th></th><th>over</th><th>figure</th><th>target</th><th>measured</th>\
+         <th>spread</th><th>one shard</th><th>spread</th></tr>\n",
+    );
     for v in &report.verdicts {
-        let (class, sign) = (if v.met { "met" } else { "missed" }, if v.at_least { "≥" } else { "≤" });
-        _ = writeln!(
-            out,
-            "<tr><td>{}</td><td>{}</td><td>{}</td><td class=\"{class}\">{:.2} {}</td><td>{:.2} – {:.2}</td>\
-             <td>{sign} {:.2} {}</td></tr>",
-            escaped(&v.what),
-            v.peer.unwrap_or("–"),
-            v.figure,
-            v.median,
-            v.unit,
-            v.low,
-            v.high,
-            v.bound,
-            v.unit
-        );
+        let (what, peer, target) = (escaped(&v.what), v.peer.unwrap_or("–"), escaped(&v.target()));
+        _ = write!(out, "<tr><td>{what}</td><td>{peer}</td><td>{}</td><td>{target}</td>", v.figure);
+        for outcome in std::iter::once(&v.outcome).chain(&v.one_shard) {
+            let Outcome { median, low, high, .. } = outcome;
+            let class = outcome.word();
+            _ = write!(out, "<td class=\"{class}\">{median:.2} {}</td><td>{low:.2} – {high:.2}</td>", v.unit);
+        }
+        out.push_str("</tr>\n");
     }
     out.push_str("</table>\n");
 }
@@ -102,7 +99,7 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::targets::Verdict;
+    use crate::verdict::Verdict;
 
     #[test]
     fn a_missed_target_is_told_and_text_stays_text() {

@@ -1,14 +1,16 @@
 //! Collects numbers; prints an aligned table, or JSON.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
 
+use crate::compare::Rounds;
 use crate::complexity;
 use crate::load::Measured;
 use crate::servers::Kind;
-use crate::targets::Verdict;
+use crate::sweep;
+use crate::verdict::{self, Verdict};
 
 /// One row of the throughput table: medians over the rounds.
 #[derive(Debug, Serialize)]
@@ -24,8 +26,8 @@ pub(crate) struct Row {
     pub(crate) cpu_us: f64,
     /// Bytes that the disk wrote for one command.
     pub(crate) disk_bytes: f64,
+    /// Always 0 and `None`, because an error reply fails the run. Kept for readers of the JSON.
     pub(crate) errors: u64,
-    /// The first error's text.
     pub(crate) error: Option<String>,
 }
 
@@ -43,8 +45,8 @@ impl Row {
             p999_ms: figure(|m| m.quantile_ms(0.999)),
             cpu_us: figure(Measured::cpu_us),
             disk_bytes: figure(Measured::disk_bytes_each),
-            errors: rounds.iter().map(|m| m.errors).sum(),
-            error: rounds.iter().find_map(|m| m.error.clone()),
+            errors: 0,
+            error: None,
         }
     }
 }
@@ -98,25 +100,33 @@ pub(crate) struct Table {
 pub(crate) struct Report {
     /// What it was measured on.
     pub(crate) machine: String,
+    /// Version of each program that was available.
+    pub(crate) versions: BTreeMap<&'static str, String>,
     pub(crate) rows: Vec<Row>,
     pub(crate) verdicts: Vec<Verdict>,
     pub(crate) figures: Vec<Figure>,
     pub(crate) costs: Vec<Cost>,
     pub(crate) tables: Vec<Table>,
+    pub(crate) sweep: Vec<sweep::Point>,
     /// Peers that are not installed.
     pub(crate) missing: BTreeSet<&'static str>,
+    /// The error of each benchmark that failed.
+    pub(crate) failures: Vec<String>,
 }
 
 impl Report {
     pub(crate) fn new() -> Self {
         Report {
             machine: machine(),
+            versions: BTreeMap::new(),
             rows: Vec::new(),
             verdicts: Vec::new(),
             figures: Vec::new(),
             costs: Vec::new(),
             tables: Vec::new(),
+            sweep: Vec::new(),
             missing: BTreeSet::new(),
+            failures: Vec::new(),
         }
     }
 
@@ -124,6 +134,11 @@ impl Report {
         let note = note.into();
         eprintln!("  {name}: {value:.3} {unit}  {note}");
         self.figures.push(Figure { name: name.into(), value, unit, note });
+    }
+
+    /// Adds one row per system.
+    pub(crate) fn add_rows(&mut self, work: &str, load: &str, rounds: &Rounds<Measured>) {
+        self.rows.extend(rounds.0.iter().map(|(kind, rounds)| Row::of(work, load, kind.name(), rounds)));
     }
 
     /// A peer that is not installed.
@@ -159,8 +174,11 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.machine)?;
+        let versions: Vec<String> =
+            self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
+        writeln!(f, "{}", versions.join(", "))?;
         self.rows_to(f)?;
-        self.verdicts_to(f)?;
+        sweep::write_table(f, &self.sweep)?;
         self.costs_to(f)?;
         for table in &self.tables {
             write!(f, "\n{table}")?;
@@ -169,6 +187,10 @@ impl fmt::Display for Report {
         for figure in &self.figures {
             writeln!(f, "{:<46}{:>12.3} {:<6}{}", figure.name, figure.value, figure.unit, figure.note)?;
         }
+        if !self.figures.is_empty() {
+            writeln!(f)?;
+        }
+        verdict::write_table(f, &self.verdicts)?;
         if !self.missing.is_empty() {
             let names: Vec<&str> = self.missing.iter().copied().collect();
             writeln!(f, "\nnot measured, not installed (ops/setup bench): {}", names.join(", "))?;
@@ -201,28 +223,18 @@ impl Report {
         for row in &self.rows {
             if last != Some((&row.work, &row.load)) {
                 last = Some((&row.work, &row.load));
-                let (head, tail) = (format!("{}, {}", row.work, row.load), "errors");
+                let head = format!("{}, {}", row.work, row.load);
                 writeln!(
                     f,
-                    "\n{head:<40}{:>10}{:>10}{:>10}{:>10}{:>9}{:>10}{tail:>8}",
+                    "\n{head:<50}{:>10}{:>10}{:>10}{:>10}{:>9}{:>10}",
                     "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "CPU us", "disk B"
                 )?;
             }
             writeln!(
                 f,
-                "  {:<38}{:>10.0}{:>10.3}{:>10.3}{:>10.3}{:>9.1}{:>10.0}{:>8}",
-                row.server,
-                row.per_second,
-                row.p50_ms,
-                row.p99_ms,
-                row.p999_ms,
-                row.cpu_us,
-                row.disk_bytes,
-                row.errors
+                "  {:<48}{:>10.0}{:>10.3}{:>10.3}{:>10.3}{:>9.1}{:>10.0}",
+                row.server, row.per_second, row.p50_ms, row.p99_ms, row.p999_ms, row.cpu_us, row.disk_bytes,
             )?;
-            if let Some(error) = &row.error {
-                writeln!(f, "    {error}")?;
-            }
         }
         Ok(())
     }
@@ -279,32 +291,6 @@ impl Report {
                     (Some(true), Some(true)) => "  grows, as in Redis",
                     _ => "",
                 }
-            )?;
-        }
-        Ok(())
-    }
-
-    fn verdicts_to(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.verdicts.is_empty() {
-            return Ok(());
-        }
-        let head = "targets, median of rounds";
-        writeln!(
-            f,
-            "\n{head:<46}{:<24}{:<18}{:>10}{:>18}{:>14}",
-            "weir over", "figure", "measured", "spread", "target"
-        )?;
-        for v in &self.verdicts {
-            let (sign, mark) = (if v.at_least { ">=" } else { "<=" }, if v.met { "" } else { "  missed" });
-            writeln!(
-                f,
-                "{:<46}{:<24}{:<18}{:>10}{:>18}{:>14}{mark}",
-                v.what,
-                v.peer.unwrap_or("-"),
-                v.figure,
-                format!("{:.2} {}", v.median, v.unit),
-                format!("{:.2} - {:.2}", v.low, v.high),
-                format!("{sign} {:.2} {}", v.bound, v.unit)
             )?;
         }
         Ok(())

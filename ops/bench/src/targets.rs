@@ -1,11 +1,10 @@
 //! What Weir wants to reach beside its peers. Only ratios within one run count: machines differ.
 
-use serde::Serialize;
-
+use crate::compare::Rounds;
 use crate::load::work::Work;
 use crate::load::{Load, Measured};
-use crate::report::median;
 use crate::servers::Kind;
+use crate::verdict::{Bound, Verdict};
 
 /// What is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,13 +42,17 @@ impl Figure {
         self == Figure::PerSecond
     }
 
-    /// Each round of Weir over the peer's of the same turn.
-    pub(crate) fn ratios(self, weir: &[Measured], peer: &[Measured]) -> Vec<f64> {
-        let ratios = weir.iter().zip(peer).map(|(weir, peer)| {
-            let (weir, peer) = (self.of(weir), self.of(peer));
-            if peer > 0.0 { weir / peer } else { f64::NAN }
-        });
-        ratios.collect()
+    /// Weir's figure over the peer's; `None` if the peer was not measured.
+    pub(crate) fn verdict(
+        self,
+        what: String,
+        rounds: &Rounds<Measured>,
+        peer: Kind,
+        bound: f64,
+    ) -> Option<Verdict> {
+        let bound = if self.is_rate() { Bound::AtLeast(bound) } else { Bound::AtMost(bound) };
+        let ratios = rounds.over(peer, |measured| self.of(measured))?;
+        Some(Verdict::of_ratios(what, peer.name(), self.name(), bound, ratios))
     }
 }
 
@@ -79,26 +82,39 @@ const fn read(work: Work, peer: Kind, bound: f64) -> Target {
 }
 
 use Figure::{CpuEach, DiskBytesEach, P50, PerSecond};
-use Kind::{Ideal, NatsAlways, NatsDefault, RedisAlways, RedisMemory, RedisReplica, ValkeyCluster};
+use Kind::{
+    Ideal, NatsAlways, NatsDefault, RedisAlways, RedisMemory, RedisReplica, ValkeyCluster, ValkeyReplicas,
+    WeirOneShard,
+};
 
-const TARGETS: [Target; 26] = [
-    append(clients(1), Ideal, P50, 1.3),
+/// The append targets of `--only headline`. Its other targets are in the modules that measure them.
+const HEADLINE: [Target; 14] = [
+    append(clients(1), Ideal, P50, 1.5),
+    append(clients(50), ValkeyReplicas, PerSecond, 1.0),
     append(clients(50), Ideal, PerSecond, 0.75),
-    append(clients(50), RedisAlways, PerSecond, 0.6),
-    append(clients(50), RedisAlways, CpuEach, 2.0),
-    append(clients(50), RedisReplica, PerSecond, 1.3),
     append(clients(50), NatsAlways, PerSecond, 3.0),
-    append(clients(50), NatsDefault, PerSecond, 1.3),
+    append(clients(50), WeirOneShard, PerSecond, 0.85),
+    append(clients(50), RedisAlways, CpuEach, 3.0),
+    append(clients(200), ValkeyReplicas, PerSecond, 1.1),
     append(clients(200), Ideal, PerSecond, 0.7),
+    append(clients(200), NatsAlways, PerSecond, 3.0),
+    append(clients(200), WeirOneShard, PerSecond, 0.85),
+    append(PIPELINED, ValkeyReplicas, PerSecond, 1.3),
+    append(PIPELINED, Ideal, PerSecond, 0.5),
+    append(PIPELINED, NatsAlways, PerSecond, 5.0),
+    append(PIPELINED, WeirOneShard, PerSecond, 0.85),
+];
+
+const OTHERS: [Target; 18] = [
+    append(clients(50), RedisAlways, PerSecond, 0.6),
+    append(clients(50), RedisReplica, PerSecond, 1.3),
+    append(clients(50), NatsDefault, PerSecond, 1.3),
     append(clients(200), Ideal, DiskBytesEach, 1.3),
     append(clients(200), RedisAlways, PerSecond, 0.8),
     append(clients(200), RedisReplica, PerSecond, 1.7),
-    append(clients(200), NatsAlways, PerSecond, 3.0),
     append(clients(200), NatsDefault, PerSecond, 1.8),
-    append(PIPELINED, Ideal, PerSecond, 0.5),
     append(PIPELINED, RedisAlways, PerSecond, 1.0),
     append(PIPELINED, RedisReplica, PerSecond, 5.0),
-    append(PIPELINED, NatsAlways, PerSecond, 5.0),
     append(PIPELINED, ValkeyCluster, PerSecond, 1.3),
     read(Work::ReadGroup(100), RedisMemory, 1.3),
     read(Work::ReadGroupAck(100), RedisAlways, 2.0),
@@ -111,19 +127,20 @@ const TARGETS: [Target; 26] = [
 ];
 
 /// The targets of one kind of work under one load.
-pub(crate) fn of(work: Work, load: Load) -> impl Iterator<Item = Target> {
-    TARGETS.into_iter().filter(move |target| target.work == work && target.load == load)
+pub(crate) fn of(work: Work, load: Load, headline_only: bool) -> impl Iterator<Item = Target> {
+    let others = OTHERS.into_iter().filter(move |_| !headline_only);
+    HEADLINE.into_iter().chain(others).filter(move |target| target.work == work && target.load == load)
 }
 
 /// Who is measured beside Weir: those of the targets, and the reference where there are none.
-pub(crate) fn peers(work: Work, load: Load) -> Vec<Kind> {
+pub(crate) fn peers(work: Work, load: Load, headline_only: bool) -> Vec<Kind> {
     let mut kinds = Vec::new();
-    for target in of(work, load) {
-        if !kinds.contains(&target.peer) {
+    for target in of(work, load, headline_only) {
+        if !target.peer.is_weir() && !kinds.contains(&target.peer) {
             kinds.push(target.peer);
         }
     }
-    if !kinds.contains(&Kind::RedisAlways) && work == Work::Append {
+    if !kinds.contains(&Kind::RedisAlways) && work == Work::Append && !headline_only {
         kinds.push(Kind::RedisAlways);
     }
     kinds
@@ -132,7 +149,7 @@ pub(crate) fn peers(work: Work, load: Load) -> Vec<Kind> {
 /// All that is measured beside appends.
 pub(crate) fn reads() -> Vec<(Work, Load)> {
     let mut all = Vec::new();
-    for target in TARGETS.iter().filter(|target| target.work != Work::Append) {
+    for target in OTHERS.iter().filter(|target| target.work != Work::Append) {
         if !all.contains(&(target.work, target.load)) {
             all.push((target.work, target.load));
         }
@@ -140,67 +157,11 @@ pub(crate) fn reads() -> Vec<(Work, Load)> {
     all
 }
 
-/// How a target was met.
-#[derive(Debug, Serialize)]
-pub(crate) struct Verdict {
-    pub(crate) what: String,
-    /// `None`: the bound is a figure by itself.
-    pub(crate) peer: Option<&'static str>,
-    pub(crate) figure: &'static str,
-    /// `x` for a ratio.
-    pub(crate) unit: &'static str,
-    pub(crate) median: f64,
-    pub(crate) low: f64,
-    pub(crate) high: f64,
-    pub(crate) bound: f64,
-    pub(crate) at_least: bool,
-    pub(crate) met: bool,
-}
-
-impl Verdict {
-    pub(crate) fn of(target: Target, weir: &[Measured], peer: &[Measured]) -> Verdict {
-        let what = format!("{}, {}", target.work.name(), target.load.name());
-        let ratios = target.figure.ratios(weir, peer);
-        Verdict::of_ratios(what, target.peer.name(), target.figure, ratios, target.bound)
-    }
-
-    /// Weir over a peer.
-    pub(crate) fn of_ratios(
-        what: String,
-        peer: &'static str,
-        figure: Figure,
-        ratios: Vec<f64>,
-        bound: f64,
-    ) -> Verdict {
-        let verdict = Verdict::at_most(what, figure.name(), "x", ratios, bound);
-        let at_least = figure.is_rate();
-        let met = if at_least { verdict.median >= bound } else { verdict.met };
-        Verdict { peer: Some(peer), at_least, met, ..verdict }
-    }
-
-    /// A cost that has a bound of its own.
-    pub(crate) fn at_most(
-        what: impl Into<String>,
-        figure: &'static str,
-        unit: &'static str,
-        rounds: Vec<f64>,
-        bound: f64,
-    ) -> Verdict {
-        let low = rounds.iter().copied().fold(f64::INFINITY, f64::min);
-        let high = rounds.iter().copied().fold(0.0, f64::max);
-        let (median, what) = (median(rounds), what.into());
-        Verdict {
-            what,
-            peer: None,
-            figure,
-            unit,
-            median,
-            low,
-            high,
-            bound,
-            at_least: false,
-            met: median <= bound,
-        }
+impl Target {
+    /// `None` if the peer was not measured.
+    pub(crate) fn verdict(self, rounds: &Rounds<Measured>) -> Option<Verdict> {
+        let what = format!("{}, {}", self.work.name(), self.load.name());
+        self.figure.verdict(what, rounds, self.peer, self.bound)
     }
 }
 
@@ -209,22 +170,40 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn rounds(answered: &[u64]) -> Vec<Measured> {
-        answered
-            .iter()
-            .map(|&answered| {
-                let long = Duration::from_secs(1);
-                Measured { answered, all: answered, cpu_seconds: 1.0, ..Measured::nothing(long).unwrap() }
-            })
-            .collect()
+    fn rounds(answered: [u64; 3]) -> Vec<Measured> {
+        let nothing = || Measured::nothing(Duration::from_secs(1)).unwrap();
+        answered.map(|answered| Measured { answered, all: answered, cpu_seconds: 1.0, ..nothing() }).into()
+    }
+
+    fn three_systems() -> Rounds<Measured> {
+        Rounds(vec![
+            (Kind::Weir, rounds([50, 120, 90])),
+            (WeirOneShard, rounds([100, 200, 100])),
+            (RedisAlways, rounds([100, 200, 100])),
+        ])
     }
 
     #[test]
     fn a_rate_has_to_be_high_and_a_cost_low() {
-        let (weir, peer) = (rounds(&[50, 60, 90]), rounds(&[100, 100, 100]));
-        let rate = Verdict::of(append(clients(50), RedisAlways, PerSecond, 0.6), &weir, &peer);
-        assert_eq!((rate.median, rate.low, rate.high, rate.met), (0.6, 0.5, 0.9, true));
-        let cost = Verdict::of(append(clients(50), RedisAlways, CpuEach, 1.5), &weir, &peer);
-        assert!(!cost.met, "1/60 s an operation over 1/100 s");
+        let rate = append(clients(50), RedisAlways, PerSecond, 0.6).verdict(&three_systems()).unwrap();
+        let first = &rate.outcome;
+        assert_eq!((first.median, first.low, first.high, first.met), (0.6, 0.5, 0.9, Some(true)));
+        let cost = append(clients(50), RedisAlways, CpuEach, 1.5).verdict(&three_systems()).unwrap();
+        assert_eq!(cost.outcome.met, Some(false), "1/120 s per operation over 1/200 s");
+        assert_eq!(cost.one_shard.map(|second| (second.median, second.met)), Some((1.0, Some(true))));
+    }
+
+    #[test]
+    fn one_shard_is_not_compared_with_itself_or_an_absent_peer() {
+        let verdict = append(clients(50), WeirOneShard, PerSecond, 0.85).verdict(&three_systems()).unwrap();
+        assert_eq!((verdict.outcome.median, verdict.outcome.met), (0.6, Some(false)));
+        assert!(verdict.one_shard.is_none());
+        assert!(append(clients(50), Ideal, PerSecond, 0.75).verdict(&three_systems()).is_none());
+    }
+
+    #[test]
+    fn the_headline_needs_fewer_peers() {
+        assert_eq!(peers(Work::Append, PIPELINED, true), [ValkeyReplicas, Ideal, NatsAlways]);
+        assert!(peers(Work::Append, PIPELINED, false).contains(&RedisReplica));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -37,6 +38,22 @@ impl Usage {
     }
 }
 
+/// Waits briefly for the disk to fall idle, so that one system's background writes do not slow down the next system.
+pub(crate) async fn wait_for_idle_disk(dir: &Path) -> Result<()> {
+    const IDLE: Duration = Duration::from_millis(20);
+    const WAIT_MAX: Duration = Duration::from_millis(500);
+    /// More than idle servers write in that time.
+    const BUSY_BYTES: f64 = 256e3;
+    let began = Instant::now();
+    loop {
+        let before = written_to(dir)?;
+        tokio::time::sleep(IDLE).await;
+        if written_to(dir)? - before < BUSY_BYTES || began.elapsed() > WAIT_MAX {
+            return Ok(());
+        }
+    }
+}
+
 /// The seventh number of a disk's statistics is sectors of 512 bytes written.
 fn written_to(dir: &Path) -> Result<f64> {
     let device = std::fs::metadata(dir)?.dev();
@@ -48,6 +65,34 @@ fn written_to(dir: &Path) -> Result<f64> {
     };
     let sectors: f64 = stat.split_whitespace().nth(6).context("block statistics")?.parse()?;
     Ok(sectors * 512.0)
+}
+
+/// Voluntary and involuntary context switches of the live threads of some processes.
+pub(crate) fn context_switches(pids: &[u32]) -> Result<f64> {
+    let mut switches = 0.0;
+    for pid in pids {
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+            // A thread may exit between the listing and the read.
+            let status = std::fs::read_to_string(thread?.path().join("status")).unwrap_or_default();
+            switches +=
+                field(&status, "voluntary_ctxt_switches:") + field(&status, "nonvoluntary_ctxt_switches:");
+        }
+    }
+    Ok(switches)
+}
+
+/// Calls of the `read` and `write` families, which do not include `recv` and `send`.
+pub(crate) fn read_and_write_calls(pids: &[u32]) -> Result<f64> {
+    let mut calls = 0.0;
+    for pid in pids {
+        let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+        calls += field(&io, "syscr:") + field(&io, "syscw:");
+    }
+    Ok(calls)
+}
+
+fn field(text: &str, name: &str) -> f64 {
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0.0)
 }
 
 /// Memory of a process that is in RAM, in bytes.

@@ -1,5 +1,7 @@
 //! A closed loop: every connection sends, waits for its replies, sends again.
 
+pub(crate) mod keys;
+pub(crate) mod open;
 pub(crate) mod speech;
 pub(crate) mod work;
 
@@ -63,9 +65,6 @@ pub(crate) struct Measured {
     pub(crate) answered: u64,
     /// Operations done, the warm-up included.
     pub(crate) all: u64,
-    pub(crate) errors: u64,
-    /// The first error's text.
-    pub(crate) error: Option<String>,
     pub(crate) long: Duration,
     /// User and system time of the server's processes, over the whole round.
     pub(crate) cpu_seconds: f64,
@@ -79,8 +78,6 @@ impl Measured {
         Ok(Measured {
             answered: 0,
             all: 0,
-            errors: 0,
-            error: None,
             long,
             cpu_seconds: 0.0,
             disk_bytes: 0.0,
@@ -91,8 +88,6 @@ impl Measured {
     pub(crate) fn add(&mut self, part: Measured) -> Result<()> {
         self.answered += part.answered;
         self.all += part.all;
-        self.errors += part.errors;
-        self.error = self.error.take().or(part.error);
         Ok(self.latency_us.add(&part.latency_us)?)
     }
 
@@ -119,10 +114,10 @@ impl Measured {
 pub(crate) struct Prepared(Vec<(Connection, Job)>);
 
 /// Opens the connections and lays out their streams.
-pub(crate) async fn prepare(target: &Target, work: Work, load: Load, label: &str) -> Result<Prepared> {
+pub(crate) async fn prepare(target: &Target, work: Work, load: Load) -> Result<Prepared> {
     let mut ready = Vec::new();
-    for n in 0..load.connections {
-        let (address, key) = target.place(label, n);
+    for (n, key) in work.streams(load.connections).iter().cycle().take(load.connections).enumerate() {
+        let (address, key) = target.place(key, n);
         let mut connection = Connection::open(address, target.speech(), &key).await?;
         let mut job = Job::new(work, target.speech(), key, n);
         let (requests, answers) = job.preparation();
@@ -164,7 +159,7 @@ async fn one(
         if began >= until {
             return Ok(measured);
         }
-        let (mut errors, mut moved) = (0, false);
+        let mut moved = false;
         for (bytes, answers) in job.next(pipeline) {
             for answer in connection.exchange(&bytes, answers).await? {
                 match answer {
@@ -173,10 +168,7 @@ async fn one(
                         moved = true;
                         connection.address = to;
                     }
-                    Answer::Error(text) => {
-                        errors += 1;
-                        measured.error.get_or_insert(text);
-                    }
+                    Answer::Error(text) => anyhow::bail!("{}: {text}", connection.address),
                 }
             }
         }
@@ -184,8 +176,7 @@ async fn one(
             connection.reopen().await?;
             continue;
         }
-        let done = (pipeline as u64).saturating_sub(errors);
-        measured.errors += errors;
+        let done = pipeline as u64;
         measured.all += done;
         if began >= warm {
             measured.answered += done;
@@ -250,7 +241,7 @@ impl Connection {
     }
 
     /// As [`Connection::exchange`], where redirects are followed and an error ends the measurement.
-    async fn insist(&mut self, bytes: &[u8], answers: usize) -> Result<()> {
+    pub(crate) async fn insist(&mut self, bytes: &[u8], answers: usize) -> Result<()> {
         loop {
             let got = timeout(ANSWER_WITHIN, self.exchange(bytes, answers)).await??;
             match got.into_iter().find(|answer| *answer != Answer::Done) {

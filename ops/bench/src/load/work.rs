@@ -1,18 +1,29 @@
 //! What a client does, again and again.
 
 use bytes::Bytes;
+use sha1::{Digest, Sha1};
 use weir_resp::encode_command;
 
+use super::keys::{self, STREAMS};
 use super::speech::{ENTRY_BYTES, Speech};
 
 /// Entries of a prepared stream.
 const PREPARED: usize = 2000;
 
-/// One kind of work. Each connection has a stream of its own, and a group on it where there is one.
+/// Three writes to three keys of one slot.
+const SCRIPT: &str = "local id = redis.call('XADD', KEYS[1], '*', 'f', ARGV[1]) \
+                      redis.call('HSET', KEYS[2], 'last', id) \
+                      return redis.call('INCR', KEYS[3])";
+
+/// One kind of work. Writers share streams; each reader has its own stream, and its own group if it needs one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Adds an entry.
     Append,
+    /// Adds an entry, with all connections on one stream.
+    AppendToOneKey,
+    /// Calls [`SCRIPT`] with EVALSHA, with all connections on the same keys.
+    Script,
     /// Reads that many new entries for a consumer.
     ReadGroup(usize),
     /// Reads that many new entries for a consumer, then acknowledges all of them.
@@ -29,6 +40,8 @@ impl Work {
     pub(crate) fn name(self) -> String {
         match self {
             Work::Append => "XADD 100 B".into(),
+            Work::AppendToOneKey => "XADD to one key".into(),
+            Work::Script => "script with 3 writes".into(),
             Work::ReadGroup(count) => format!("XREADGROUP COUNT {count}"),
             Work::ReadGroupAck(count) => format!("XREADGROUP {count} + XACK"),
             Work::Ack => "XACK".into(),
@@ -37,9 +50,18 @@ impl Work {
         }
     }
 
+    /// The streams that this many connections use in turn.
+    pub(crate) fn streams(self, connections: usize) -> Vec<String> {
+        keys::spread(match self {
+            Work::Append => connections.min(STREAMS),
+            Work::AppendToOneKey | Work::Script => 1,
+            _ => connections,
+        })
+    }
+
     /// Whether it needs entries before it begins.
     fn prepared(self) -> bool {
-        self != Work::Append
+        !matches!(self, Work::Append | Work::AppendToOneKey | Work::Script)
     }
 
     fn grouped(self) -> bool {
@@ -68,6 +90,9 @@ impl Job {
     /// Lays out the stream: requests, and the number of answers to them.
     pub(crate) fn preparation(&mut self) -> (Vec<u8>, usize) {
         let mut requests = Vec::new();
+        if self.work == Work::Script {
+            return (command(&[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()]), 1);
+        }
         if !self.work.prepared() {
             return (Vec::new(), 0);
         }
@@ -106,13 +131,14 @@ impl Job {
         }
         let steps: Vec<(Bytes, usize)> =
             steps.into_iter().map(|(bytes, answers)| (bytes.into(), answers)).collect();
-        self.appends = (self.work == Work::Append).then(|| steps.clone());
+        self.appends = (!self.work.prepared()).then(|| steps.clone());
         steps
     }
 
     fn operation(&mut self) -> Vec<(Vec<u8>, usize)> {
         match self.work {
-            Work::Append => vec![self.speech.append(&self.key)],
+            Work::Append | Work::AppendToOneKey => vec![self.speech.append(&self.key)],
+            Work::Script => vec![(self.call_script(), 1)],
             Work::ReadGroup(count) => vec![self.read_group_again(count)],
             Work::ReadGroupAck(count) => {
                 let first = self.at % PREPARED;
@@ -161,6 +187,13 @@ impl Job {
                 )]
             }
         }
+    }
+
+    fn call_script(&self) -> Vec<u8> {
+        let sha: String = Sha1::digest(SCRIPT).iter().map(|byte| format!("{byte:02x}")).collect();
+        let [hash, counter] = ["last", "count"].map(|name| format!("{{{}}}:{name}", self.key));
+        let value = "x".repeat(ENTRY_BYTES - 1);
+        command(&["EVALSHA", &sha, "3", &self.key, &hash, &counter, &value].map(str::as_bytes))
     }
 
     /// Reads on; from the first entry again after the last.

@@ -1,10 +1,12 @@
 //! What is measured: Weir, the machine's own limit, and the peers.
 
+pub(crate) mod fleet;
 pub(crate) mod nats;
 pub(crate) mod peers;
 pub(crate) mod redis;
 pub(crate) mod target;
 pub(crate) mod valkey;
+pub(crate) mod weir;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,15 +15,13 @@ use anyhow::{Context, Result, bail};
 use tokio::time::{Instant, sleep};
 use weir_harness::connection::Connection;
 use weir_harness::ports::free_ports;
-use weir_harness::process::{Cluster, ClusterOptions, Process};
+use weir_harness::process::{Cluster, Process};
 
 use crate::Plan;
 use crate::load::speech::Speech;
 use peers::Programs;
 use target::Target;
 
-/// All nodes share the processors of this machine: leaders on each of them would only make smaller log entries.
-const SHARDS_OF_A_COMPARISON: u32 = 1;
 /// How long a peer may take until it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
@@ -30,8 +30,10 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 pub(crate) enum Kind {
     /// Baseline for this machine: three processes that only append, sync and reply.
     Ideal,
-    /// Three Weir nodes.
+    /// Three Weir nodes with default settings.
     Weir,
+    /// Three Weir nodes with `--shards 1`.
+    WeirOneShard,
     /// Three processes of an older build (`--before`).
     #[value(skip)]
     Before,
@@ -43,6 +45,8 @@ pub(crate) enum Kind {
     RedisReplica,
     /// Three Valkey Cluster primaries with `appendfsync always` and no replicas.
     ValkeyCluster,
+    /// Three Valkey Cluster primaries with one asynchronous replica each, all with `appendfsync always`.
+    ValkeyReplicas,
     /// NATS JetStream: three streams with three replicas each and `sync_interval: always`.
     NatsAlways,
     /// NATS JetStream with its default sync interval of two minutes.
@@ -54,14 +58,21 @@ impl Kind {
         match self {
             Kind::Ideal => "ideal, 3 copies",
             Kind::Weir => "weir, 3 copies",
+            Kind::WeirOneShard => "weir, 1 shard",
             Kind::Before => "weir before",
             Kind::RedisAlways => "redis always",
             Kind::RedisMemory => "redis, no disk",
             Kind::RedisReplica => "redis always, WAIT 1",
             Kind::ValkeyCluster => "valkey always",
+            Kind::ValkeyReplicas => "valkey 3+3 always",
             Kind::NatsAlways => "nats R3 always",
             Kind::NatsDefault => "nats R3 default",
         }
+    }
+
+    /// Whether this is the build under test, which has a column in the table of targets.
+    pub(crate) fn is_weir(self) -> bool {
+        matches!(self, Kind::Weir | Kind::WeirOneShard)
     }
 }
 
@@ -73,6 +84,8 @@ pub(crate) struct Server {
     cluster: Option<Cluster>,
     target: Target,
     seeds: Vec<String>,
+    /// Number of nodes that lead slots when the cluster is balanced.
+    leaders: usize,
     dir: PathBuf,
 }
 
@@ -98,16 +111,18 @@ impl Server {
             cluster: None,
             target: Target::Single(address, speech),
             seeds: Vec::new(),
+            leaders: 1,
             dir: dir.clone(),
         };
         Ok(match kind {
-            Kind::Weir | Kind::Before => {
-                let program = if kind == Kind::Weir { Some(&plan.weir) } else { plan.before.as_ref() };
-                let program = program.context("no older build was named (--before)")?;
-                let cluster = weir_of(program, plan, &dir, SHARDS_OF_A_COMPARISON).await?;
+            Kind::Weir | Kind::WeirOneShard | Kind::Before => {
+                let mut options = weir::options(kind, plan, &dir)?;
+                let leaders = weir::leaders(&options.arguments);
+                options.arguments.extend(["--plain-port", "{plain-port}"].map(str::to_owned));
+                let cluster = Cluster::start(options).await?;
                 let seeds = cluster.addresses();
-                let target = Target::cluster(&seeds).await?;
-                Server { kind, processes: Vec::new(), cluster: Some(cluster), target, seeds, dir }
+                let target = Target::balanced(&seeds, leaders).await?;
+                Server { kind, processes: Vec::new(), cluster: Some(cluster), target, seeds, leaders, dir }
             }
             Kind::Ideal => {
                 let (processes, address) = ideal(&dir).await?;
@@ -125,10 +140,11 @@ impl Server {
                 let (processes, address) = redis::with_replica(&programs.redis, &dir).await?;
                 single(processes, address, Speech::RespWait)
             }
-            Kind::ValkeyCluster => {
-                let (processes, seeds) = valkey::start(programs.valkey()?, &dir).await?;
+            Kind::ValkeyCluster | Kind::ValkeyReplicas => {
+                let replicated = kind == Kind::ValkeyReplicas;
+                let (processes, seeds) = valkey::start(programs.valkey()?, &dir, replicated).await?;
                 let target = Target::cluster(&seeds).await?;
-                Server { kind, processes, cluster: None, target, seeds, dir }
+                Server { kind, processes, cluster: None, target, seeds, leaders: 3, dir }
             }
             Kind::NatsAlways | Kind::NatsDefault => {
                 let always = kind == Kind::NatsAlways;
@@ -139,6 +155,7 @@ impl Server {
                     cluster: None,
                     target: Target::Nats(leaders),
                     seeds: Vec::new(),
+                    leaders: 1,
                     dir,
                 }
             }
@@ -147,7 +164,25 @@ impl Server {
 
     /// Where its clients go now.
     pub(crate) async fn target(&self) -> Result<Target> {
-        if self.seeds.is_empty() { Ok(self.target.clone()) } else { Target::cluster(&self.seeds).await }
+        if self.seeds.is_empty() {
+            Ok(self.target.clone())
+        } else {
+            Target::balanced(&self.seeds, self.leaders).await
+        }
+    }
+
+    /// The plain port of a Weir node that does not lead the shard of `key`.
+    pub(crate) async fn follower_plain_port(&self, key: &str) -> Result<Target> {
+        let cluster = self.cluster.as_ref().context("only Weir has a plain port")?;
+        let leader = self.target().await?.address_of(key);
+        let follower =
+            (0..cluster.len()).find(|node| cluster.address(*node) != leader).context("no follower")?;
+        Ok(Target::Single(format!("127.0.0.1:{}", cluster.plain_port(follower)), Speech::Resp))
+    }
+
+    /// The client address of each node of Weir or Valkey, or the only address of another server.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        if self.seeds.is_empty() { vec![self.target.address_of("")] } else { self.seeds.clone() }
     }
 
     /// Its processes.
@@ -157,26 +192,6 @@ impl Server {
             None => Ok(self.processes.iter().map(Process::pid).collect()),
         }
     }
-}
-
-/// Three nodes of Weir with this many shards, unless the command line says how many.
-pub(crate) async fn weir(plan: &Plan, dir: &Path, shards: u32) -> Result<Cluster> {
-    weir_of(&plan.weir, plan, dir, shards).await
-}
-
-async fn weir_of(program: &Path, plan: &Plan, dir: &Path, shards: u32) -> Result<Cluster> {
-    let mut arguments = plan.node_arguments.clone();
-    if !arguments.iter().any(|argument| argument.starts_with("--shards")) {
-        arguments.extend(["--shards".to_owned(), shards.to_string()]);
-    }
-    Cluster::start(ClusterOptions {
-        weir: program.to_owned(),
-        dir: dir.to_owned(),
-        nodes: 3,
-        arguments,
-        hosts: Vec::new(),
-    })
-    .await
 }
 
 /// Two followers and their leader.

@@ -1,11 +1,14 @@
 //! Where a client's commands go.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
+use tokio::time::{Instant, sleep};
 use weir_harness::client::{ClusterClient, slot_map};
 use weir_harness::slots::slot_of;
 
+use super::ANSWERS_WITHIN;
 use crate::load::speech::Speech;
 
 /// A single server, the leaders of a cluster, or the leaders of NATS' streams.
@@ -23,6 +26,19 @@ impl Target {
         Ok(Target::Cluster(slot_map(seeds).await.map_err(|e| anyhow!("no slot map: {e}"))?))
     }
 
+    /// As [`Target::cluster`], once at least `leaders` different nodes lead slots.
+    pub(crate) async fn balanced(seeds: &[String], leaders: usize) -> Result<Target> {
+        let deadline = Instant::now() + ANSWERS_WITHIN;
+        loop {
+            let rows = slot_map(seeds).await.unwrap_or_default();
+            if rows.iter().map(|(_, _, leader)| leader).collect::<BTreeSet<_>>().len() >= leaders {
+                return Ok(Target::Cluster(rows));
+            }
+            ensure!(Instant::now() < deadline, "the slots are not spread over {leaders} leaders: {rows:?}");
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     pub(crate) fn speech(&self) -> Speech {
         match self {
             Target::Single(_, speech) => *speech,
@@ -32,14 +48,15 @@ impl Target {
     }
 
     /// The address and the stream of a client.
-    pub(crate) fn place(&self, label: &str, client: usize) -> (String, String) {
-        let key = format!("bench:{label}:{client}");
+    pub(crate) fn place(&self, key: &str, client: usize) -> (String, String) {
+        let key = key.to_owned();
         match self {
             Target::Single(address, _) => (address.clone(), key),
             Target::Cluster(_) => (self.address_of(&key), key),
             Target::Nats(leaders) => {
+                // The subject also names the inbox for replies, so it must differ between clients.
                 let stream = client % leaders.len();
-                (leaders[stream].clone(), format!("s{stream}.{key}"))
+                (leaders[stream].clone(), format!("s{stream}.{key}.{client}"))
             }
         }
     }
@@ -58,16 +75,15 @@ impl Target {
     }
 
     /// Deletes the streams of a round, where rounds would pile up.
-    pub(crate) async fn delete(&self, label: &str, clients: usize) -> Result<()> {
+    pub(crate) async fn delete(&self, keys: &[String]) -> Result<()> {
         let seeds: Vec<String> = match self {
             Target::Single(address, Speech::Resp | Speech::RespWait) => vec![address.clone()],
             Target::Single(..) | Target::Nats(_) => return Ok(()),
             Target::Cluster(rows) => rows.iter().map(|(_, _, leader)| leader.clone()).collect(),
         };
         let mut client = ClusterClient::new(&seeds, Duration::from_secs(10));
-        for n in 0..clients {
-            let key = format!("bench:{label}:{n}");
-            client.insist(&key, &["DEL", &key], Duration::from_secs(20)).await.map_err(|e| anyhow!(e))?;
+        for key in keys {
+            client.insist(key, &["DEL", key], Duration::from_secs(20)).await.map_err(|e| anyhow!(e))?;
         }
         Ok(())
     }
