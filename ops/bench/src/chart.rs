@@ -50,10 +50,13 @@ fn panel(area: &Area<'_>, title: &str, points: &[Point], latency_ms: fn(&Point) 
     let rates = extent(points.iter().map(|point| f64::from(point.offered_per_second)));
     // Both panels have the same scale.
     let latencies = extent(points.iter().flat_map(|point| [point.p50_ms, point.p99_ms]));
-    let decades = 10f64.powf(latencies.start.log10().floor())..10f64.powf(latencies.end.log10().ceil());
+    // Starts just below a power of ten, so that rounding cannot drop the lowest label.
+    let decades =
+        0.99 * 10f64.powf(latencies.start.log10().floor())..10f64.powf(latencies.end.log10().ceil());
     let mut chart = ChartBuilder::on(area)
         .caption(title, (FONT, 21).into_font().color(&INK))
         .margin(14)
+        .margin_right(22)
         .x_label_area_size(48)
         .y_label_area_size(62)
         .build_cartesian_2d((rates.start / 1.25..rates.end * 1.25).log_scale(), decades.log_scale())?;
@@ -63,8 +66,10 @@ fn panel(area: &Area<'_>, title: &str, points: &[Point], latency_ms: fn(&Point) 
         .y_desc("milliseconds")
         .x_labels(6)
         .y_labels(7)
-        .x_label_formatter(&|rate| {
-            if *rate >= 1e3 { format!("{:.0}k", rate / 1e3) } else { format!("{rate:.0}") }
+        .x_label_formatter(&|rate| match rate.round() {
+            rate if rate >= 1e6 => format!("{}M", rate / 1e6),
+            rate if rate >= 1e3 => format!("{}k", rate / 1e3),
+            rate => rate.to_string(),
         })
         .y_label_formatter(&|ms| format!("{}", (ms * 1e3).round() / 1e3))
         .label_style((FONT, 16).into_font().color(&INK))

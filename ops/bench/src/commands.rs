@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use weir_harness::connection::Connection;
+use weir_harness::ports::PLAIN_OFFSET;
 use weir_resp::Value;
 
 use crate::Plan;
@@ -14,7 +15,7 @@ use crate::report::{Report, Table, median};
 use crate::servers::peers::Programs;
 use crate::servers::redis::redis_benchmark;
 use crate::servers::target::Target;
-use crate::servers::{Kind, Server};
+use crate::servers::{Kind, Server, weir};
 
 /// Tests of `redis-benchmark` in an order in which each finds what it needs.
 const TESTS: [&str; 13] = [
@@ -24,10 +25,11 @@ const LOADS: [Load; 2] = [Load { connections: 50, pipeline: 1 }, Load { connecti
 
 /// Weir's commands a second over those of each peer.
 pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
-    let peers = [Kind::WeirOneShard, Kind::RedisMemory, Kind::RedisAlways].into_iter();
+    let peers = [Kind::RedisMemory, Kind::RedisAlways].into_iter();
     let peers = peers.filter(|kind| plan.against.is_empty() || plan.against.contains(kind));
     let mut servers = Vec::new();
-    for kind in [Kind::Weir].into_iter().chain(peers) {
+    // With --cluster, redis-benchmark measures time in steps of 250 ms, which is too coarse for these short tests.
+    for kind in [weir::one_shard_by_default(plan)].into_iter().chain(peers) {
         servers.push(Server::start(kind, plan, programs).await?);
     }
     let mut columns = Vec::new();
@@ -70,9 +72,13 @@ async fn per_second(server: &Server, test: &str, load: Load, plan: &Plan) -> Res
         _ => requests,
     };
     let address = server.target().await?.address_of("rb");
-    let port = address.rsplit(':').next().context("a port")?;
+    let mut port: u16 = address.rsplit(':').next().context("a port")?.parse()?;
+    if server.kind.is_weir() && !server.is_sharded() {
+        // Without --cluster the keys of MSET have no hash tag, which only the leader's plain port accepts.
+        port += PLAIN_OFFSET;
+    }
     let what = ["-r", &requests.to_string(), "-t", test];
-    let (rate, _) = redis_benchmark(port, server.kind.is_weir(), load, count, &what)?;
+    let (rate, _) = redis_benchmark(&port.to_string(), server.is_sharded(), load, count, &what)?;
     ensure!(rate > 0.0, "{test} on {}: redis-benchmark measured nothing", server.kind.name());
     Ok(rate)
 }

@@ -31,7 +31,7 @@ pub(crate) async fn benchmark(plan: &Plan, programs: &Programs, report: &mut Rep
             let address = server.target().await?.address_of("rb");
             let port = address.rsplit(':').next().context("a port")?;
             let name = format!("redis-benchmark -c {connections}, {}", kind.name());
-            let (load, is_cluster) = (Load { connections, pipeline: 1 }, kind.is_weir());
+            let (load, is_cluster) = (Load { connections, pipeline: 1 }, server.is_sharded());
             let key = if is_cluster { "rb:{tag}:__rand_int__" } else { "rb:__rand_int__" };
             let entry = "x".repeat(ENTRY_BYTES - 1);
             let append = ["-r", "1000", "XADD", key, "*", "f", &entry];

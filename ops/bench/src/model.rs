@@ -12,7 +12,7 @@ use crate::load::Load;
 use crate::load::work::Work;
 use crate::report::{Report, Table, median};
 use crate::servers::peers::Programs;
-use crate::servers::{Kind, Server, weir};
+use crate::servers::{Server, weir};
 use crate::verdict::Verdict;
 
 const fn load(connections: usize, pipeline: usize) -> Load {
@@ -59,7 +59,7 @@ fn commands(load: Load) -> f64 {
 pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Report) -> Result<()> {
     let loads: Vec<Load> = KNOWN.into_iter().chain(PREDICTED).collect();
     // The model describes the batches of one log.
-    let kind = if weir::shards(&plan.node_arguments).is_some() { Kind::Weir } else { Kind::WeirOneShard };
+    let kind = weir::one_shard_by_default(plan);
     let mut server = Server::start(kind, plan, programs).await?;
     let mut rates = vec![Vec::new(); loads.len()];
     for round in 0..plan.rounds {

@@ -35,13 +35,13 @@ pub(crate) enum Chapter {
     Rss,
     /// CPU time, syncs, system calls, context switches and disk bytes per log entry.
     Cost,
-    /// Accuracy of a three-parameter cost model of append throughput.
+    /// Accuracy of a three-parameter cost model of append throughput, on one shard.
     Model,
     /// Reads, group deliveries and acknowledgements.
     Reads,
     /// Appends, measured with redis-benchmark.
     RedisBenchmark,
-    /// Common commands, measured with redis-benchmark with and without pipelining.
+    /// Common commands, measured with redis-benchmark with and without pipelining, on one shard.
     Commands,
     /// Memory per stream entry and per pending entry.
     Streams,

@@ -84,7 +84,7 @@ impl DelayedCluster {
         let first = free_ports(weir::NODES);
         let (mut seeds, mut relays) = (Vec::new(), Vec::new());
         for port in first..first + weir::NODES {
-            // A new node asks for the peer port on the client port.
+            // `--cluster` lists client ports, so those are relayed too.
             for port in [port, port + PEER_OFFSET] {
                 let node = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
                 relays.push(Relay::start((RELAY_HOST, port).into(), node, ROUND_TRIP / 2)?);

@@ -256,3 +256,34 @@ impl Connection {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    /// A server whose first reply is an error.
+    async fn failing_server() -> Target {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut client, _) = listener.accept().await.unwrap();
+            client.read_u8().await.unwrap();
+            client.write_all(b"-OOM full\r\n").await.unwrap();
+            _ = client.read_to_end(&mut Vec::new()).await;
+        });
+        Target::Single(address, Speech::Resp)
+    }
+
+    #[tokio::test]
+    async fn an_error_reply_fails_closed_and_open_loops() {
+        let (load, long) = (LOADS[0], ANSWER_WITHIN);
+        let prepared = prepare(&failing_server().await, Work::Append, load).await.unwrap();
+        let error = run(prepared, load, long).await.unwrap_err();
+        assert!(error.to_string().ends_with("OOM full"), "{error}");
+
+        let schedule = open::Schedule::new(100, 1, long);
+        let paced = open::run(&failing_server().await, &keys::spread(1), schedule, long).await;
+        assert_eq!(paced.err().unwrap().to_string(), "OOM full");
+    }
+}

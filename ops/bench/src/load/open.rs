@@ -175,6 +175,7 @@ fn send(
     let (mut delays_us, mut dropped_us) = (Histogram::new(3)?, Histogram::new(3)?);
     while Instant::now() < schedule.end() + patience {
         for (number, sender) in senders.iter_mut().enumerate() {
+            ensure!(!sender.total.is_closed() || sender.sent == schedule.count(number), "the run has failed");
             let now = Instant::now();
             let until = schedule.due_by(number, now).min(sender.acknowledged.load(Relaxed) + IN_FLIGHT_MAX);
             for index in sender.sent..until {

@@ -171,6 +171,11 @@ impl Server {
         }
     }
 
+    /// Whether several nodes lead slots. `redis-benchmark --cluster` rejects a cluster with one leader.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.leaders > 1
+    }
+
     /// The plain port of a Weir node that does not lead the shard of `key`.
     pub(crate) async fn follower_plain_port(&self, key: &str) -> Result<Target> {
         let cluster = self.cluster.as_ref().context("only Weir has a plain port")?;

@@ -30,6 +30,11 @@ pub(crate) async fn with_shards(plan: &Plan, dir: &Path, count: u32) -> Result<C
     Cluster::start(options).await
 }
 
+/// Weir with one shard, unless the arguments after `--` set another number.
+pub(crate) fn one_shard_by_default(plan: &Plan) -> Kind {
+    if shards(&plan.node_arguments).is_some() { Kind::Weir } else { Kind::WeirOneShard }
+}
+
 /// The value of `--shards`.
 pub(crate) fn shards(arguments: &[String]) -> Option<u32> {
     let mut words = arguments.iter().flat_map(|argument| argument.split('='));
