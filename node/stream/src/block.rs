@@ -174,6 +174,9 @@ impl Block {
 
     /// Id of the last entry that is not deleted.
     pub(crate) fn last_live(&self) -> Option<EntryId> {
+        if self.count > 0 && self.live == self.count {
+            return Some(self.last);
+        }
         self.iter().filter(|entry| !entry.deleted).last().map(|entry| entry.id)
     }
 

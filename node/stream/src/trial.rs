@@ -7,7 +7,7 @@ use crate::machine::{Machine, ready};
 use crate::scope::{Touch, Visitor};
 use crate::stream_settings::StreamSettings;
 use crate::unit::Unit;
-use crate::{Command, Condition, Database, Key, Lookups, Op, Query, Reply, SetEdit, Slot, Stamp};
+use crate::{Command, Condition, Database, Key, Lookups, Op, Query, Refusal, Reply, SetEdit, Slot, Stamp};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -25,6 +25,8 @@ pub struct Trial {
     key_bytes: usize,
     level: u32,
     stream_settings: StreamSettings,
+    declines_long: bool,
+    declined: bool,
 }
 
 /// What was tried for some keys.
@@ -56,6 +58,8 @@ impl Trial {
             key_bytes: 0,
             level: u32::MAX,
             stream_settings: StreamSettings::default(),
+            declines_long: false,
+            declined: false,
         }
     }
 
@@ -67,6 +71,21 @@ impl Trial {
     /// Records the settings that the script's stream commands have to carry.
     pub fn with_stream_settings(self, stream_settings: StreamSettings) -> Trial {
         Trial { stream_settings, ..self }
+    }
+
+    /// Skips commands that may take milliseconds, for a caller that must not block. See [`Trial::take_declined`].
+    pub fn declining_long_commands(self) -> Trial {
+        Trial { declines_long: true, ..self }
+    }
+
+    /// Whether a command was skipped since the last call. What was tried since then is meaningless.
+    pub fn take_declined(&mut self) -> bool {
+        core::mem::take(&mut self.declined)
+    }
+
+    fn decline(&mut self) -> Reply {
+        self.declined = true;
+        Reply::Error(Refusal::Text("ERR the command was skipped".into()))
     }
 
     /// See [`Trial::with_stream_settings`].
@@ -91,6 +110,9 @@ impl Trial {
 
     /// What the command answers after all that was tried before.
     pub fn write(&mut self, command: Command) -> Reply {
+        if self.declines_long && self.machine.is_long_write(&command) {
+            return self.decline();
+        }
         self.see(|visit| command.visit(Database::ZERO, visit));
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
@@ -100,10 +122,18 @@ impl Trial {
 
     /// What the query answers after all that was tried before.
     pub fn read(&mut self, query: &Query) -> Reply {
+        if self.declines_long && self.machine.is_long(query) {
+            return self.decline();
+        }
         self.see(|visit| query.visit(Database::ZERO, visit));
         let reply = self.machine.query_as_logged(self.now_ms, query);
         self.tried.lookups += self.machine.lookups(query, &reply);
         reply
+    }
+
+    /// The state after all that was tried.
+    pub fn machine(&self) -> &Machine {
+        &self.machine
     }
 
     /// An element of a transaction.

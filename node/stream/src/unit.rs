@@ -60,7 +60,12 @@ impl Unit {
     /// An entry came; `may_be_gone`: the same command may have trimmed it away again.
     pub(crate) fn entry_added(&mut self, key: &Key, id: EntryId, may_be_gone: bool) {
         if may_be_gone || self.in_exec {
-            self.added.push((self.database, key.clone(), id));
+            match self.added.last_mut() {
+                Some((database, last, first)) if *database == self.database && last == key => {
+                    *first = id.min(*first)
+                }
+                _ => self.added.push((self.database, key.clone(), id)),
+            }
         } else {
             self.wake(key);
         }

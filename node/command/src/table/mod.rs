@@ -421,7 +421,20 @@ pub fn find(name: &[u8]) -> Option<&'static Row> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    SORTED.binary_search_by(|row| row.name.as_bytes().cmp(lower)).ok().map(|at| SORTED[at])
+    let wanted = prefix(lower);
+    let first = PREFIXES.partition_point(|known| *known < wanted);
+    let candidates =
+        SORTED[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, known)| **known == wanted);
+    candidates.map(|(row, _)| *row).find(|row| row.name.as_bytes() == lower)
+}
+
+/// The [`prefix`] of each name in [`SORTED`]. Searching integers is several times faster than searching strings.
+static PREFIXES: LazyLock<Vec<u64>> =
+    LazyLock::new(|| SORTED.iter().map(|row| prefix(row.name.as_bytes())).collect());
+
+/// The first eight bytes of a name, as an integer that sorts as they do.
+fn prefix(name: &[u8]) -> u64 {
+    name.iter().zip((0..8).rev()).map(|(byte, place)| u64::from(*byte) << (8 * place)).sum()
 }
 
 /// The row of a subcommand, whatever its case.
