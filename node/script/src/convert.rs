@@ -27,6 +27,7 @@ pub(crate) fn to_lua(lua: &Lua, answer: &Reply, proto: Proto) -> Result<LuaValue
         Reply::Ok => field(lua, "ok", lua.create_string("OK")?),
         Reply::Int(n) => Ok(LuaValue::Number(*n as f64)),
         Reply::Bulk(bytes) => string(lua, bytes),
+        Reply::Id(id) => string(lua, id.to_string().as_bytes()),
         Reply::NilBulk | Reply::NilArray if proto == Proto::Resp2 => Ok(LuaValue::Boolean(false)),
         Reply::Error(refusal) => failure(lua, &refusal.to_string()),
         Reply::Array(items) => sequence(lua, items.iter().map(|item| to_lua(lua, item, proto))),

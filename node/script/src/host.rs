@@ -36,7 +36,8 @@ pub trait Services: Send + Sync {
 /// See the module.
 #[derive(Default)]
 pub struct Host {
-    idle: Mutex<Vec<Vm>>,
+    #[expect(clippy::vec_box, reason = "a VM is large, and moves twice per script")]
+    idle: Mutex<Vec<Box<Vm>>>,
     cached: Mutex<Cached>,
     functions: Mutex<Index>,
     /// Scripts that are given long to run.
@@ -78,9 +79,9 @@ impl Host {
         let idle = self.idle.lock().pop();
         let mut vm = match idle {
             Some(vm) => vm,
-            None => {
-                Vm::sharing(self.resources.clone()).map_err(|e| format!("ERR no script can run now: {e}"))?
-            }
+            None => Box::new(
+                Vm::sharing(self.resources.clone()).map_err(|e| format!("ERR no script can run now: {e}"))?,
+            ),
         };
         let done = work(&mut vm);
         let mut idle = self.idle.lock();

@@ -7,7 +7,7 @@ local error, next, rawset, select, setmetatable, tostring, type = error, next, r
 local raw_pcall, raw_xpcall, loadstring, raw_next = pcall, xpcall, loadstring, host.raw_next
 local resume, create, concat = coroutine.resume, coroutine.create, table.concat
 
-local covers = {}
+local covers, all_empty = {}, host.all_empty
 
 local function cover(table)
     local shown = {}
@@ -145,6 +145,7 @@ end
 -- `rawset` reaches behind the covers: what it left there goes with its script.
 local function clean()
     globals.KEYS, globals.ARGV, library.__index = nil, nil, globals
+    if all_empty(covers) then return end
     for i = 1, #covers do
         local shown = covers[i]
         for name in raw_next, shown do rawset(shown, name, nil) end

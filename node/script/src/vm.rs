@@ -7,13 +7,13 @@ use crate::api::context::{Now, Running};
 use crate::api::declare::registered;
 use crate::api::random::Random;
 use crate::api::{libraries, redis};
-use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, Usage};
+use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, STEP, Usage};
 use crate::calls::Calls;
 use crate::convert::from_lua;
 use crate::job::Job;
+use crate::native;
 use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use crate::source::Source;
-use crate::{native, values};
 use mlua::{Function, Lua, LuaOptions, Result, StdLib, Table, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ use weir_stream::{Machine, Reply, Trial};
 
 /// Heap that an interpreter may keep between two scripts.
 const MEMORY_KEPT_MAX: usize = 16 << 20;
+/// Heap that a string in a table takes besides its bytes.
+const STRING_BYTES: usize = 40;
 /// Scripts that are kept compiled. When there are more, all are forgotten.
 const COMPILED_MAX: usize = 1000;
 /// A library that takes longer to register its functions is refused.
@@ -40,6 +42,8 @@ pub struct Vm {
     compiled: BTreeMap<String, Function>,
     /// For each library, a table of its functions by lower-case name.
     registered: BTreeMap<String, Table>,
+    /// Takes the place of the caller's trial while a script has that.
+    placeholder: Option<Trial>,
     random: Random,
     resources: Arc<Resources>,
     /// Cleaning up after a script failed, so no other script may run here.
@@ -75,6 +79,7 @@ impl Vm {
         let now = Now::default();
         let host = redis::host(&lua, &now)?;
         host.raw_set("raw_next", raw_next)?;
+        host.raw_set("all_empty", native::all_empty(&lua)?)?;
         libraries::install(&lua, &now, &host)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
         let given: Table = prelude.call(host)?;
@@ -94,6 +99,7 @@ impl Vm {
             prelude,
             compiled,
             registered,
+            placeholder: None,
             random: Random::default(),
             resources,
             tainted: false,
@@ -232,7 +238,7 @@ impl Vm {
         let reply = self.answer(job);
         let stopped;
         (*usage, stopped) = budget.finish();
-        let Running { calls: Calls { messages, refused, .. }, line, .. } = self.end(trial, progress);
+        let (messages, refused, line) = self.end(trial, progress);
         let wrote = trial.mark() > before;
         let refused = refused.filter(|_| wrote);
         let Reason(end, text) = match conclude(reply, stopped.or(refused)) {
@@ -257,7 +263,8 @@ impl Vm {
     fn begin(&mut self, job: &Arc<Job>, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) {
         self.random.stir(trial.now_ms());
         *progress.function.lock() = job.source.function.is_some().then(|| job.clone());
-        let lent = std::mem::replace(trial, Trial::new(Machine::new(), 0));
+        let placeholder = self.placeholder.take().unwrap_or_else(|| Trial::new(Machine::new(), 0));
+        let lent = std::mem::replace(trial, placeholder);
         let calls = Calls::new(job.clone(), lent, disk_full);
         *self.now.lock() = Some(Running {
             calls,
@@ -268,16 +275,21 @@ impl Vm {
         });
     }
 
-    /// Call this after the budget has finished: a limit must not interrupt the cleanup.
-    fn end(&mut self, trial: &mut Trial, progress: &Progress) -> Running {
+    /// Call this after the budget has finished: a limit must not interrupt the cleanup. Returns the script's messages,
+    /// the limit that it saw as an error reply, and the line at which it was stopped.
+    fn end(
+        &mut self,
+        trial: &mut Trial,
+        progress: &Progress,
+    ) -> (Vec<Message>, Option<Reason>, Option<usize>) {
         self.tainted |= self.prelude.clean.call::<()>(()).is_err();
-        let Some(mut running) = self.now.lock().take() else {
+        let Some(running) = self.now.lock().take() else {
             unreachable!("begin put it there, and nobody else takes it")
         };
         self.random = running.random;
         *progress.function.lock() = None;
-        std::mem::swap(trial, &mut running.calls.trial);
-        running
+        self.placeholder = Some(std::mem::replace(trial, running.calls.trial));
+        (running.calls.messages, running.calls.refused, running.line)
     }
 
     /// The reply of a script, or an error for want of memory, or since it was ended.
@@ -293,14 +305,12 @@ impl Vm {
             },
             None => None,
         };
-        let strings = |all: &[bytes::Bytes]| {
-            values::sequence(&self.lua, all.iter().map(|one| values::string(&self.lua, one)))
-        };
-        let (keys, args) = (strings(&job.keys)?, strings(&job.args)?);
-        let (fine, value): (bool, Value) = match function {
-            Some(function) => self.prelude.call.call((function, keys, args))?,
-            None => self.prelude.run.call((script, keys, args))?,
-        };
+        let strings = || job.keys.iter().chain(&job.args);
+        budget::spend(strings().map(|string| 2 * STEP + string.len() / 4).sum())?;
+        budget::observe_heap(strings().map(|string| string.len() + STRING_BYTES).sum())?;
+        let entry = if function.is_some() { &self.prelude.call } else { &self.prelude.run };
+        let (fine, value) =
+            native::run(&self.lua, entry, function.as_ref().unwrap_or(&script), [&job.keys, &job.args])?;
         match (fine, value) {
             (true, value) => {
                 let proto = self.now.lock().as_ref().map_or(Proto::Resp2, |running| running.proto);

@@ -89,18 +89,24 @@ fn calls(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
         (Reply::Error(refusal), _) => refuse(refusal.to_string()),
         (reply, proto) => to_lua(lua, &reply, proto),
     };
-    redis.raw_set("call", native::variadic(lua, lua.create_function(raising)?)?)?;
+    redis.raw_set("call", native::command(lua, lua.create_function(raising)?)?)?;
     let running = now.clone();
     let telling = move |lua: &Lua, args: Values| {
         let (reply, proto) = call(&running, &args)?;
         to_lua(lua, &reply, proto)
     };
-    redis.raw_set("pcall", native::variadic(lua, lua.create_function(telling)?)?)
+    redis.raw_set("pcall", native::command(lua, lua.create_function(telling)?)?)
 }
 
 /// The reply, and the version that the script speaks.
 fn call(now: &Now, args: &Values) -> Result<(Reply, Proto)> {
-    let args = arguments(args)?;
+    let args = match native::take_arguments() {
+        Some(copied) => {
+            budget::spend(copied.iter().map(|arg| arg.len() + budget::STEP).sum())?;
+            Some(copied)
+        }
+        None => arguments(args)?,
+    };
     let mut now = now.lock();
     let Some(running) = now.as_mut() else { return refuse("ERR no script is running") };
     let reply = match args {

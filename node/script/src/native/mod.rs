@@ -11,11 +11,13 @@
 //! * Lua raises errors with `longjmp`, so no value with a destructor is alive across a call of the C API.
 //! * A slice of a Lua string is used only while that string is on the stack or in an upvalue.
 
+mod calls;
 mod load;
 mod read_only;
 mod strings;
 mod tables;
 
+pub(super) use calls::{command, run, take_arguments};
 pub(super) use load::compile;
 
 use crate::budget::{self, CHECK_INTERVAL, STEP, Stopped};
@@ -67,6 +69,12 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
 /// Lets `function` take and return [`crate::values::Values`].
 pub(crate) fn variadic(lua: &Lua, function: Function) -> Result<Function> {
     wrap(lua, function, call_packed)
+}
+
+/// A function that tells whether all tables of a list are empty. Scripts must not reach it: it checks no types.
+pub(crate) fn all_empty(lua: &Lua) -> Result<Function> {
+    // SAFETY: only the prelude calls it, with a list of tables.
+    unsafe { lua.create_c_function(calls::all_empty) }
 }
 
 /// Creates a closure of `guard` whose only upvalue is `inner`.
