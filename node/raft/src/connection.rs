@@ -17,6 +17,7 @@ use crate::Error;
 use crate::access::{Access, Callee, HANDSHAKE_MAX};
 use crate::latency::{Path, transfer_time, window_time, within};
 use crate::peers::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
+use crate::shared_calls::SharedCalls;
 use crate::watchdog::{Role, Silence, Watched};
 
 /// A connection is closed after this much silence, plus slack.
@@ -98,7 +99,8 @@ impl Dialer {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .connect_with_connector_lazy(connector);
-        Connection { channel, callee, line, dialer: self.clone(), last_read, trips: Arc::default() }
+        let (trips, shared) = Default::default();
+        Connection { channel, callee, shared, line, dialer: self.clone(), last_read, trips }
     }
 
     /// The handshake runs under the watchdog and is not measured as part of the dial: it waits for the peer's process,
@@ -213,6 +215,7 @@ impl DialError {
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) callee: Callee,
+    pub(crate) shared: Arc<SharedCalls>,
     line: Line,
     dialer: Dialer,
     last_read: Arc<Mutex<Instant>>,

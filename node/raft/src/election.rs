@@ -327,12 +327,17 @@ fn unavailable(error: impl ToString) -> Status {
 /// This follower's turns to campaign. The order differs between groups, so that one node does not inherit every
 /// group of a dead leader. Empty for a leader or a learner.
 fn turns(led: &GroupStatus, me: NodeId, group: GroupId) -> Vec<u32> {
-    let followers: Vec<NodeId> =
-        led.voters.iter().copied().filter(|voter| Some(*voter) != led.leader).collect();
-    let Some(place) = followers.iter().position(|follower| *follower == me) else { return Vec::new() };
-    let first = group.0 as usize % followers.len();
-    let turn = (place + followers.len() - first) % followers.len();
+    let followers = campaign_order(&led.voters, led.leader, group);
+    let Some(turn) = followers.iter().position(|follower| *follower == me) else { return Vec::new() };
     (0..ROUNDS).map(|round| round * followers.len() as u32 + turn as u32).collect()
+}
+
+/// The followers of `leader`, in the order in which they campaign when it dies.
+pub(crate) fn campaign_order(voters: &[NodeId], leader: Option<NodeId>, group: GroupId) -> Vec<NodeId> {
+    let mut followers: Vec<NodeId> = voters.iter().copied().filter(|voter| Some(*voter) != leader).collect();
+    let first = (group.0 as usize).checked_rem(followers.len()).unwrap_or(0);
+    followers.rotate_left(first);
+    followers
 }
 
 #[cfg(test)]

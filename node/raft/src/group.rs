@@ -34,10 +34,11 @@ use crate::heartbeat::{LastTick, send_heartbeats};
 use crate::latency::{Path, within};
 use crate::lease::Lease;
 use crate::log_pins::{LogPins, Pinning};
-use crate::log_store::LogStore;
+use crate::log_store::{LogStore, META_LOG};
 use crate::lost_tail::{LostTail, Question, Standing, term_of};
 use crate::machine::{Applier, SharedMachine};
 use crate::network::Network;
+use crate::pacing::Pacing;
 use crate::propose::{PROPOSAL_BYTES_MAX, Waiting};
 use crate::read_index::ReadIndex;
 use crate::reversion::Reversions;
@@ -149,6 +150,7 @@ struct Inner {
     lost_tail: Arc<LostTail>,
     reversions: Arc<Reversions>,
     contact: Arc<Contact>,
+    pacing: Arc<Pacing>,
     elector: Arc<Elector>,
     last_tick: LastTick,
     /// The last term in which this replica began to transfer its leadership.
@@ -203,7 +205,15 @@ impl Group {
         }
         let (waiting, never_appended) = Waiting::new();
         let lease = Arc::new(Lease::new(timings, peers.clone()));
-        let log_store = LogStore::new(log.clone(), waiting.clone(), lease.clone(), machine.always_synced());
+        // Without syncs there is little to save, and every further copy counts.
+        let pacing = Pacing::new(id, id != META_LOG && !log.may_lose_tail(), lease.clone());
+        let log_store = LogStore::new(
+            log.clone(),
+            waiting.clone(),
+            lease.clone(),
+            pacing.clone(),
+            machine.always_synced(),
+        );
         let machine: SharedMachine = Arc::new(Mutex::new(machine));
         let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
         let applied = Watermark::new(0);
@@ -231,6 +241,7 @@ impl Group {
             lease: lease.clone(),
             lost_tail: lost_tail.clone(),
             reversions: reversions.clone(),
+            pacing: pacing.clone(),
         };
         let pins = Arc::new(LogPins::default());
         let network = Pinning { network, pins: pins.clone() };
@@ -245,6 +256,8 @@ impl Group {
         let publisher = Publisher {
             me,
             lease: lease.clone(),
+            pacing: pacing.clone(),
+            log: log.clone(),
             applied: applied.clone(),
             status: status_sender,
             matched: matched.clone(),
@@ -333,6 +346,7 @@ impl Group {
             lost_tail,
             reversions,
             contact,
+            pacing,
             elector,
             last_tick,
             resigned_term: AtomicU64::new(0),
@@ -423,8 +437,10 @@ impl Group {
         self.0.matched.read().clone()
     }
 
-    /// A version that changes whenever [`Group::matched`] does.
+    /// A version that changes whenever [`Group::matched`] does. For a while after this call, all followers get every
+    /// entry at once.
     pub fn matched_changed(&self) -> watch::Receiver<u64> {
+        self.0.pacing.hurry();
         self.0.matched_version.clone()
     }
 
@@ -490,6 +506,11 @@ impl Group {
         self.lease().commit_latency() * 4 + self.lease().slowest(Path::backlog)
     }
 
+    /// The network's share of a commit: the round trip to the nearest majority, without queueing.
+    pub fn quorum_round_trip(&self) -> Duration {
+        self.lease().quorum_round_trip()
+    }
+
     /// How far the machine has applied the log.
     pub fn applied(&self) -> &Watermark {
         &self.0.applied
@@ -520,6 +541,7 @@ impl Group {
                 return Err(Error::Invalid(format!("node {to} is not a voter")));
             }
         }
+        self.0.pacing.hurry();
         self.0.elector.check_successor(to).await?;
         if let Some(vote) = self.lease().vote().filter(|vote| vote.leader_id.voted_for == self.0.elector.me) {
             self.lease().resign(vote, to);
@@ -643,6 +665,8 @@ fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Conf
         // Only timeouts of ours bound a snapshot's transfer, chunk by chunk.
         install_snapshot_timeout: 3_600_000,
         max_payload_entries: 1024,
+        // Replication starts before the other work of the same turn.
+        broadcast_submitted_on_append: Some(true),
         // Snapshots and purging go by bytes, see `compaction.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -65,6 +65,29 @@ impl Estimate {
     }
 }
 
+/// The smallest sample of the last one or two periods. Unlike [`Estimate`], it does not rise with the load.
+#[derive(Debug, Default)]
+struct Floor {
+    /// The start and the minimum of the current period.
+    current: Option<(Instant, Duration)>,
+    previous: Duration,
+}
+
+impl Floor {
+    const PERIOD: Duration = Duration::from_secs(2);
+
+    fn record(&mut self, took: Duration, now: Instant) {
+        match &mut self.current {
+            Some((start, least)) if now < *start + Self::PERIOD => *least = took.min(*least),
+            current => self.previous = current.replace((now, took)).map_or(took, |(_, least)| least),
+        }
+    }
+
+    fn get(&self) -> Duration {
+        self.current.map_or(Duration::ZERO, |(_, least)| least.min(self.previous))
+    }
+}
+
 /// The part of a measured latency that the configured timeouts do not allow for.
 pub(crate) fn excess(measured: Duration) -> Duration {
     if planted(Bug::FixedTimeouts) { Duration::ZERO } else { measured.saturating_sub(FAST).min(LATENCY_MAX) }
@@ -140,6 +163,7 @@ pub(crate) struct Path {
     name: String,
     pub(crate) local: Arc<Local>,
     round_trip: Mutex<Estimate>,
+    base_round_trip: Mutex<Floor>,
     connect: Mutex<Duration>,
     unacknowledged: AtomicUsize,
     /// When a socket last accepted some of those bytes.
@@ -153,6 +177,7 @@ impl Path {
             name,
             local,
             round_trip: Mutex::default(),
+            base_round_trip: Mutex::default(),
             connect: Mutex::default(),
             unacknowledged: AtomicUsize::new(0),
             wrote_at: Mutex::new(Instant::now()),
@@ -167,7 +192,9 @@ impl Path {
 
     /// A small request sent at `began` has its reply.
     pub(crate) fn replied(&self, began: Instant) {
-        let slow = self.round_trip.lock().record(began, Instant::now());
+        let now = Instant::now();
+        self.base_round_trip.lock().record(now.saturating_duration_since(began), now);
+        let slow = self.round_trip.lock().record(began, now);
         if let Some(took) = slow {
             tracing::warn!(
                 peer = self.name,
@@ -179,6 +206,11 @@ impl Path {
 
     pub(crate) fn round_trip(&self) -> Duration {
         self.round_trip.lock().get()
+    }
+
+    /// The round trip without the time that messages wait in queues.
+    pub(crate) fn base_round_trip(&self) -> Duration {
+        self.base_round_trip.lock().get()
     }
 
     pub(crate) fn connected(&self, took: Duration) {

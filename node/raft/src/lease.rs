@@ -138,6 +138,19 @@ impl Lease {
         voters.clone_into(&mut self.state.lock().voters);
     }
 
+    pub(crate) fn with_voters<R>(&self, look: impl FnOnce(&[NodeId]) -> R) -> R {
+        look(&self.state.lock().voters)
+    }
+
+    /// The unloaded round trip to the nearest majority.
+    pub(crate) fn quorum_round_trip(&self) -> Duration {
+        let (me, state) = (self.peers.me(), self.state.lock());
+        let others = state.voters.iter().filter(|voter| **voter != me && !state.unreachable.contains(voter));
+        let mut trips: Vec<_> = others.map(|voter| self.peers.path(*voter).base_round_trip()).collect();
+        trips.sort_unstable();
+        trips.into_iter().take(state.voters.len() / 2).max().unwrap_or_default()
+    }
+
     /// The largest `measure` among the paths to the other voters that are up.
     pub(crate) fn slowest(&self, measure: impl Fn(&Path) -> Duration) -> Duration {
         let (me, state) = (self.peers.me(), self.state.lock());

@@ -9,8 +9,10 @@
 //! who may read what is left to the server.
 
 mod access;
+mod append_stream;
 mod catch_up;
 mod compaction;
+mod confirmed;
 mod connection;
 mod contact;
 mod election;
@@ -25,12 +27,14 @@ mod lost_tail;
 mod machine;
 mod network;
 pub mod offline;
+mod pacing;
 mod peer_server;
 mod peers;
 mod propose;
 mod read_index;
 mod reversion;
 mod runtime;
+mod shared_calls;
 mod snapshot_codec;
 mod snapshot_file;
 mod snapshot_receiver;

@@ -17,6 +17,7 @@ use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
 use crate::lease::Lease;
+use crate::pacing::Pacing;
 use crate::propose::Waiting;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use crate::wire;
@@ -28,13 +29,14 @@ const READ_BYTES: usize = 1 << 20;
 const APPEND_BYTES: usize = 64 << 20;
 
 /// Nodes delete replicas because of the meta group's entries, so those are synced in every durability mode.
-const META_LOG: GroupId = GroupId(0);
+pub(crate) const META_LOG: GroupId = GroupId(0);
 
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: GroupLog,
     waiting: Arc<Waiting>,
     lease: Arc<Lease>,
+    pacing: Arc<Pacing>,
     always_synced: fn(&[u8]) -> bool,
 }
 
@@ -47,9 +49,10 @@ impl LogStore {
         log: GroupLog,
         waiting: Arc<Waiting>,
         lease: Arc<Lease>,
+        pacing: Arc<Pacing>,
         always_synced: fn(&[u8]) -> bool,
     ) -> Self {
-        Self { log, waiting, lease, always_synced }
+        Self { log, waiting, lease, pacing, always_synced }
     }
 
     fn clip(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -178,6 +181,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Only a hint: it rides with the next batch and is never synced for its own sake.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
+            self.pacing.committed(committed.index);
             self.log.save_committed(wire::encode_position(&committed));
         }
         Ok(())
@@ -196,7 +200,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut encoded = Vec::new();
+        let (mut encoded, began) = (Vec::new(), Instant::now());
         let mut bytes = 0;
         let mut sync = self.log.id() == META_LOG;
         for entry in entries {
@@ -206,6 +210,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 sync |= (self.always_synced)(&proposal.payload);
                 if let Some(nonce) = proposal.nonce {
                     self.waiting.appended(nonce, position(&entry.log_id));
+                    self.pacing.appended(entry.log_id.index, began);
                 }
             }
             let entry = wire::encode_entry(&entry);
@@ -258,7 +263,8 @@ mod tests {
         let wal = Wal::open(&Env::system(), dir.path(), WalOptions::default()).await.unwrap();
         let peers = crate::Peers::new(Env::system(), 1, crate::PeerIdentity::default());
         let lease = Arc::new(Lease::new(crate::RaftTimings::default(), peers));
-        let mut store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease, |_| false);
+        let pacing = Pacing::new(GroupId(1), false, lease.clone());
+        let mut store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease, pacing, |_| false);
         let entries = (0..10)
             .map(|index| Entry { log_id: log_id(LogPosition::new(1, index)), payload: EntryPayload::Blank });
         store.append(entries, IOFlushed::noop()).await.unwrap();

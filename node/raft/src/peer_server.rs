@@ -36,7 +36,7 @@ use crate::peers::{
 };
 use crate::types::TypeConfig;
 use crate::watchdog::{Role, Silence, Watched, metered};
-use crate::{Group, NodeId, Peers, wire};
+use crate::{Group, NodeId, Peers, shared_calls, wire};
 
 type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
@@ -247,6 +247,7 @@ impl PeerService {
         let request = request.map(|body| metered(Body::new(body), self.peers.local().clone()));
         match request.uri().path() {
             method::CALL => self.call(caller, request).await,
+            method::SHARED_CALLS => self.shared_calls(caller, request).await,
             path @ (method::APPEND | method::BEAT) => match self.group(caller, request.headers()) {
                 Ok(group) if path == method::BEAT => beats(group, request).await,
                 Ok(group) => append(group, request).await,
@@ -301,16 +302,33 @@ impl PeerService {
         }
     }
 
-    async fn call(&self, caller: &Caller, request: Request<Body>) -> Response<Body> {
-        let headers = request.headers();
-        let verified = self.verify(caller, headers);
-        let from = CallFrom {
-            verified: verified.is_ok(),
+    fn identify(&self, caller: &Caller, headers: &HeaderMap, verified: bool) -> CallFrom {
+        CallFrom {
+            verified,
             admitted: self.peers.access().may_serve(caller),
             node: number(headers, HEADER_FROM).unwrap_or_default(),
             node_hex: text(headers, HEADER_FROM_HEX).to_owned(),
             cluster_id: text(headers, HEADER_CLUSTER).to_owned(),
-        };
+        }
+    }
+
+    /// Only for members.
+    async fn shared_calls(&self, caller: &Caller, request: Request<Body>) -> Response<Body> {
+        if let Err(reason) = self.verify(caller, request.headers()) {
+            return Status::permission_denied(reason).into_http();
+        }
+        let from = self.identify(caller, request.headers(), true);
+        let serve = tower::service_fn(|request: tonic::Request<Streaming<Bytes>>| {
+            let replies = shared_calls::serve(self.handler.clone(), from.clone(), request.into_inner());
+            std::future::ready(Ok::<_, Status>(tonic::Response::new(replies.map(Ok).boxed())))
+        });
+        server().streaming(serve, request).await
+    }
+
+    async fn call(&self, caller: &Caller, request: Request<Body>) -> Response<Body> {
+        let headers = request.headers();
+        let verified = self.verify(caller, headers);
+        let from = self.identify(caller, headers, verified.is_ok());
         // A caller that names the receiver is past bootstrap and must be right about it.
         if headers.contains_key(HEADER_TO)
             && let Err(reason) = verified

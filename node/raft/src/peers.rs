@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
+use openraft::errors::{NetworkError, RPCError, Unreachable};
 use parking_lot::RwLock;
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -25,6 +26,8 @@ use weir_store::GroupId;
 use crate::access::Access;
 use crate::connection::{Connection, DialError, Dialer, Line};
 use crate::latency::{Local, Path, excess};
+use crate::shared_calls::PART_BYTES_MAX;
+use crate::types::TypeConfig;
 use crate::watchdog::metered;
 use crate::{Error, NodeId};
 
@@ -57,6 +60,7 @@ pub(crate) mod method {
     pub(crate) const SNAPSHOT: &str = "/weir.Peer/Snapshot";
     pub(crate) const STANDING: &str = "/weir.Peer/Standing";
     pub(crate) const CALL: &str = "/weir.Peer/Call";
+    pub(crate) const SHARED_CALLS: &str = "/weir.Peer/SharedCalls";
 
     /// The connection for it. Messages of some may be so large that others should not wait behind them.
     pub(super) fn line(method: &str) -> super::Line {
@@ -275,6 +279,46 @@ impl Peers {
         self.call_on(Line::Work, to, kind, payload, timeout).await
     }
 
+    /// As [`Peers::call_work`], at a fraction of the cost for small calls, which share a stream. The peer does not learn
+    /// that a call was dropped, so the call must end by itself.
+    ///
+    /// # Errors
+    /// As [`Peers::call`].
+    pub async fn call_shared(
+        &self,
+        to: NodeId,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        if payload.len() <= PART_BYTES_MAX {
+            let connection = self.connection(to, Line::Work)?;
+            if let Some(call) = connection.shared.start(connection.path().name(), kind, &payload) {
+                return connection.call(timeout, payload.len(), call).await;
+            }
+            if connection.shared.claim_opening() {
+                self.open_shared(to, &connection);
+            }
+        }
+        Box::pin(self.call_work(to, kind, payload, timeout)).await
+    }
+
+    fn open_shared(&self, to: NodeId, connection: &Connection) {
+        let (peers, channel) = (self.clone(), connection.channel.clone());
+        let open = async move |calls| {
+            let (mut request, peer, local) = (Request::new(calls), to.to_string(), peers.local().clone());
+            peers.sign(&mut request, Some(to));
+            let meter = move |response: http::Response<Body>| response.map(|body| metered(body, local));
+            let mut grpc = client(channel.map_response(meter));
+            grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
+            let replies =
+                grpc.streaming(request, PathAndQuery::from_static(method::SHARED_CALLS), RawCodec).await;
+            Ok(replies.map_err(|status| refusal(&peer, &status))?.into_inner())
+        };
+        let run = connection.shared.clone().run(to.to_string(), open);
+        self.0.env.spawn.spawn("shared calls", Box::pin(run));
+    }
+
     async fn call_on(
         &self,
         line: Line,
@@ -468,6 +512,14 @@ fn innermost(error: &dyn std::error::Error) -> String {
         error = source;
     }
     error.to_string()
+}
+
+pub(crate) fn rpc_error(error: Error) -> RPCError<TypeConfig> {
+    match error {
+        // The request may have arrived; the next one tells.
+        Error::Timeout { .. } | Error::Remote { .. } => NetworkError::new(&error).into(),
+        _ => Unreachable::new(&error).into(),
+    }
 }
 
 pub(crate) fn refusal(peer: &str, status: &Status) -> Error {

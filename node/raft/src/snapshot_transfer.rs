@@ -20,8 +20,8 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep};
 use weir_store::{Error, GroupId, SnapshotReader};
 
-use crate::network::rpc_error;
 use crate::peers::method;
+use crate::peers::rpc_error;
 use crate::snapshot_file::{Label, Origin, SnapshotFile};
 use crate::types::{TypeConfig, Vote};
 use crate::{NodeId, Peers, wire};

@@ -8,14 +8,18 @@ use openraft::{Instant as _, LogIdOptionExt, RaftMetrics, ServerState};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use weir_env::time::Instant;
+use weir_store::GroupLog;
 
 use crate::latency::RECHECK;
 use crate::lease::Lease;
+use crate::pacing::Pacing;
 use crate::types::{TypeConfig, why};
 use crate::{NodeId, Watermark};
 
 /// Progress is published at most this often; a change of leadership is never held back.
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
+/// The same while somebody waits for the followers' progress.
+const HURRIED_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A group as this node sees it. Indexes are 0 before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -52,6 +56,8 @@ pub struct GroupStatus {
 pub(crate) struct Publisher {
     pub(crate) me: NodeId,
     pub(crate) lease: Arc<Lease>,
+    pub(crate) pacing: Arc<Pacing>,
+    pub(crate) log: GroupLog,
     pub(crate) applied: Watermark,
     pub(crate) status: watch::Sender<GroupStatus>,
     pub(crate) matched: Arc<RwLock<Vec<(NodeId, u64)>>>,
@@ -96,9 +102,11 @@ impl Publisher {
         seen: &Seen,
         published: Instant,
     ) -> bool {
-        let pause = weir_env::time::sleep_until(published + PUBLISH_INTERVAL);
+        let hurried = seen.lacks_quorum || self.pacing.is_hurried(published);
+        let interval = if hurried { HURRIED_INTERVAL } else { PUBLISH_INTERVAL };
+        let pause = weir_env::time::sleep_until(published + interval);
         tokio::pin!(pause);
-        while published.elapsed() < PUBLISH_INTERVAL {
+        while published.elapsed() < interval {
             if leadership_of(&metrics.borrow_and_update()) != seen.leadership {
                 break;
             }
@@ -161,6 +169,10 @@ impl Publisher {
             stopped: stopped.clone(),
         };
         self.publish_matched(&fresh, metrics);
+        // The cache serves apply, and replication to followers that lag.
+        let replicated =
+            metrics.replication.iter().flatten().map(|(_, matched)| matched.index().unwrap_or(0));
+        self.log.release_cached(replicated.fold(fresh.applied, u64::min));
         self.status.send_if_modified(|status| {
             let changed = *status != fresh;
             *status = fresh;
@@ -168,7 +180,14 @@ impl Publisher {
         });
         let alive_until = left.filter(|_| quorum_alive && !alone).map(|left| Instant::now() + left);
         let settled = !is_leader || applied_own;
-        Seen { leadership: leadership_of(metrics), settled, alive_until, stopped: stopped.is_some() }
+        let lacks_quorum = is_leader && !quorum_alive;
+        Seen {
+            leadership: leadership_of(metrics),
+            settled,
+            lacks_quorum,
+            alive_until,
+            stopped: stopped.is_some(),
+        }
     }
 
     /// If an acknowledgement of this age still counts: the time until that has to be checked again.
@@ -199,6 +218,8 @@ struct Seen {
     leadership: Leadership,
     /// Only another term or leader can change the leadership.
     settled: bool,
+    /// A leader that serves again as soon as a quorum has replied.
+    lacks_quorum: bool,
     /// When the quorum's acknowledgement expires, if one counts now.
     alive_until: Option<Instant>,
     stopped: bool,

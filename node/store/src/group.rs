@@ -163,6 +163,15 @@ impl GroupState {
         }
         before - self.logical.recent_bytes
     }
+
+    /// Forgets the written entries in memory up to `index`.
+    pub(crate) fn release_recent(&mut self, index: u64) {
+        while self.logical.recent_first <= index
+            && self.logical.recent.front().is_some_and(|oldest| oldest.ticket <= self.written_ticket)
+        {
+            self.logical.drop_oldest();
+        }
+    }
 }
 
 /// One entry of a planned read.

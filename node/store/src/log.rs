@@ -379,6 +379,12 @@ impl GroupLog {
         self.handle.shared.queue.lock().hint(&self.group, hint);
     }
 
+    /// Drops the entries up to `index` from the cache, because nobody is expected to read them again. They stay
+    /// readable from disk.
+    pub fn release_cached(&self, index: u64) {
+        self.group.state.lock().release_recent(index);
+    }
+
     /// Cuts off all entries above `last_kept`; `None` cuts off all.
     ///
     /// # Errors

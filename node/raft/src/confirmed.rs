@@ -1,0 +1,54 @@
+//! Notices when a follower takes back entries that it had confirmed.
+
+use std::sync::Arc;
+
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
+use parking_lot::Mutex;
+
+use crate::NodeId;
+use crate::reversion::Reversions;
+use crate::types::{LogId, TypeConfig};
+
+type AppendAnswer = StreamAppendResult<TypeConfig>;
+
+/// What a follower confirmed to this leader.
+#[derive(Clone)]
+pub(crate) struct Confirmed {
+    to: NodeId,
+    reversions: Arc<Reversions>,
+    last: Arc<Mutex<Option<LogId>>>,
+}
+
+impl Confirmed {
+    pub(crate) fn new(to: NodeId, reversions: Arc<Reversions>) -> Self {
+        Self { to, reversions, last: Arc::default() }
+    }
+
+    pub(crate) fn reset(&self, matched: Option<LogId>) {
+        *self.last.lock() = matched;
+    }
+
+    pub(crate) fn acknowledged(&self, matched: &LogId) {
+        self.reversions.acknowledged(self.to, matched);
+    }
+
+    /// Lets an answer through unless it takes back what was confirmed.
+    pub(crate) fn check(&self, answer: AppendAnswer) -> Result<AppendAnswer, RPCError<TypeConfig>> {
+        match &answer {
+            Ok(matched) => {
+                let mut last = self.last.lock();
+                *last = (*last).max(*matched);
+            }
+            Err(StreamAppendError::Conflict(at)) => {
+                let back = self.last.lock().is_some_and(|last| at.index <= last.index);
+                if back {
+                    self.reversions.check(self.to, at).map_err(NetworkError::from_string)?;
+                    *self.last.lock() = None;
+                }
+            }
+            Err(StreamAppendError::HigherVote(_)) => {}
+        }
+        Ok(answer)
+    }
+}
