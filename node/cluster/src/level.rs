@@ -92,6 +92,8 @@ pub enum Feature {
     Receipts,
     /// Settings, statistics and administration on the plain port cover all nodes.
     OneServer,
+    /// A forwarded call may mix writes, reads and scripts, and may name a script by its SHA-1.
+    MixedCalls,
 }
 
 impl Feature {
@@ -103,7 +105,7 @@ impl Feature {
             Feature::BitCommands | Feature::RecordExpiry => Level(4),
             Feature::Databases | Feature::StreamSettings => Level(4),
             Feature::OneServer | Feature::ReplicaPorts => Level(4),
-            Feature::Receipts => Level(4),
+            Feature::Receipts | Feature::MixedCalls => Level(4),
         }
     }
 
@@ -111,6 +113,7 @@ impl Feature {
         match self {
             Feature::Membership => "changing nodes, their addresses or their replicas",
             Feature::PeerAuthentication => "peer authentication",
+            Feature::MixedCalls => "forwarding a mixed pipeline as one call",
             Feature::Checksums => "comparing replica checksums",
             Feature::StreamSettings => "changing a stream setting",
             Feature::BitCommands => "a bit command",

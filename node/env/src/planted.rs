@@ -81,6 +81,7 @@ bugs! {
     ForgetDatabase, "forget-database", "Followers apply a write to database 0";
     RepeatLoadStep, "repeat-load-step", "A step of a restore that is sent again runs twice";
     ForgetSharedSettings, "forget-shared-settings", "A restarted node ignores the settings in the cluster map";
+    IgnoreProposals, "ignore-proposals", "A pipelined command runs on a state without the writes ahead of it";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

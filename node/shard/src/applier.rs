@@ -121,7 +121,7 @@ impl Applier {
         let (batch, waiting) = match proposal {
             Some(proposal) => {
                 self.core.metrics.commit_time.time(proposal.started.elapsed());
-                self.core.answered.fetch_add(proposal.waiting.len(), Ordering::Relaxed);
+                self.core.answered.fetch_add(proposal.clients, Ordering::Relaxed);
                 (proposal.batch, proposal.waiting)
             }
             None => (Arc::new(decode(index, payload)), Vec::new()),
@@ -205,6 +205,7 @@ impl Applier {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
         }
+        waiting.for_each(|observer| observer.answer(Answer::Reply { reply: Reply::Ok, index }));
         if !wake.is_empty() {
             self.core.wake_locked(&mut state, &wake);
         }

@@ -48,8 +48,11 @@ pub(crate) struct Arranger {
 /// The entry that is being filled.
 pub(crate) struct Entry<'a> {
     pub(crate) nonce: Nonce,
-    /// No submission is added once the entry is this large.
-    pub(crate) bytes_max: usize,
+    /// No submission is added after this many bytes.
+    pub(crate) room: usize,
+    /// `false` when scripts are appended. They have run on the state at this point of the log, so clients that were
+    /// woken since the start of the entry must not come between.
+    pub(crate) is_start: bool,
     pub(crate) held: &'a mut Held,
 }
 
@@ -62,7 +65,9 @@ impl Arranger {
         entry: Entry<'_>,
     ) -> Vec<Submission> {
         let mut locked = core.lock();
-        self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));
+        if entry.is_start {
+            self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));
+        }
         if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
             drop(locked);
             self.futile_ends = 0;
@@ -75,14 +80,14 @@ impl Arranger {
         let carried = next.iter().take_while(|one| one.woken).count();
         let mut riders: VecDeque<_> = next.drain(..carried).collect();
         loop {
-            let woken = waiters.take_ready().into_iter();
+            let woken = if entry.is_start { waiters.take_ready() } else { Vec::new() }.into_iter();
             let (held, free): (Vec<_>, Vec<_>) = woken.partition(|one| core.holds.stops(&one.command));
             entry.held.waiting.splice(..0, held);
             riders.extend(free);
             if arranged.is_empty() && !riders.is_empty() {
                 self.futile_ends = 0;
             }
-            if bytes > entry.bytes_max {
+            if bytes > entry.room {
                 break;
             }
             if riders.is_empty() && next.front().is_some_and(|one| self.stops(one)) {

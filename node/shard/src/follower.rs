@@ -46,6 +46,14 @@ impl Freshness {
         }
         fresh.is_valid().then_some(fresh)
     }
+
+    /// As [`Freshness::wait`], and returns a clone of the state with the time of a read.
+    pub(crate) async fn copy(&self) -> Option<(Machine, u64)> {
+        self.wait().await?;
+        let machine = self.core.lock().machine.clone();
+        let now_ms = now_ms(&self.core, &machine);
+        Some((machine, now_ms))
+    }
 }
 
 /// The time of a follower's read. It follows the cluster clock, so that TTLs and idle times advance on an idle shard,

@@ -6,11 +6,11 @@ use crate::chunked_read::Reading;
 use crate::limits::{Limits, Load, Unanswered};
 use crate::reader::ReadRequest;
 use crate::request::{AnswerSender, Long, Submission, Work};
+use crate::script_request::ScriptRequest;
 use crate::services::Services;
-use crate::speculation::ScriptRequest;
 use crate::state::Core;
 use crate::tag::Tag;
-use crate::types::{Answer, Park, ReadMode, Unblock};
+use crate::types::{Answer, Park, ReadMode, Task, Unblock};
 use parking_lot::RwLock;
 use std::future::Future;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use weir_cluster::ShardId;
 use weir_command::cost::command_grows;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
-use weir_script::Call;
+use weir_script::{Call, Reach};
 use weir_stream::receipt::ReplySource;
 use weir_stream::{Command, Machine, Query};
 
@@ -150,6 +150,7 @@ impl ShardHandle {
                 None => (command, sender.with_marks(mark(ReplySource::Command))),
             };
             let submission = Submission {
+                bytes,
                 command,
                 park,
                 ticket,
@@ -191,38 +192,65 @@ impl ShardHandle {
         Pending { receiver, parked, backlog }
     }
 
-    /// Submits a script. Those of one slot run one after another, in the order of calls.
+    /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot.
     pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
         self.script_in(ReadMode::Leader, call, backlog)
     }
 
     /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
     pub fn script_in(&self, mode: ReadMode, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
-        self.submit_script(mode, call, backlog, None)
+        self.submit_task(mode, call.reach(), Task::Script(call), false, backlog, None)
     }
 
     /// As [`ShardHandle::script`], for a forwarded script that may need a receipt.
     pub fn script_tagged(&self, call: Call, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
-        self.submit_script(ReadMode::Leader, call, backlog, tag)
+        self.submit_task(ReadMode::Leader, call.reach(), Task::Script(call), false, backlog, tag)
     }
 
-    fn submit_script(
+    /// Submits a command that runs after the writes, scripts and pipelined commands that were submitted before it for
+    /// `reach`, without waiting for their commit. The commands of one pipeline share a `backlog`. The answer may be
+    /// [`Answer::Returned`].
+    pub fn pipelined(&self, task: Task, reach: Reach, backlog: Arc<Backlog>, tag: Option<Tag>) -> Pending {
+        self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), tag)
+    }
+
+    fn submit_task(
         &self,
         mode: ReadMode,
-        call: Call,
+        reach: Reach,
+        task: Task,
+        pipelined: bool,
         backlog: Option<Arc<Backlog>>,
         tag: Option<Tag>,
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let pass = self.0.core.gate.pass(|slots| call.reach().meets_any(slots));
+        let pass = self.0.core.gate.pass(|slots| reach.meets_any(slots));
         let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let queues = self.0.queues.read();
         let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serves(tag)) else {
             sender.send(Answer::Moved);
             return Pending { receiver, parked: None, backlog };
         };
-        if let Some(charge) = self.0.load.charge(call.weight(), &self.0.limits) {
-            let _ = queues.scripts.send(ScriptRequest::new(call, mode, sender, charge, tag));
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let (bytes, task) = match task {
+            Task::Script(ref call) => (call.weight(), task),
+            Task::Write(ref command) => (weir_command::cost::weight(command), task),
+            Task::Read(query) => (0, Task::Read(query.with_luck(ticket))),
+        };
+        if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
+            let _ = queues.scripts.send(ScriptRequest {
+                task,
+                reach,
+                mode,
+                pipelined,
+                ticket,
+                sender,
+                _charge: charge,
+                tag,
+                discards: 0,
+                overtaken: false,
+                over_all_keys: false,
+            });
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);

@@ -31,6 +31,16 @@ pub(crate) struct Held {
 impl Held {
     /// The next one that may go on, before any that came later.
     pub(crate) fn next(&mut self, holds: &Holds) -> Option<Submission> {
+        self.refresh(holds);
+        self.freed.pop_front()
+    }
+
+    pub(crate) fn freed(&self) -> impl Iterator<Item = &Submission> {
+        self.freed.iter()
+    }
+
+    /// Frees what is waiting if a hold has ended.
+    pub(crate) fn refresh(&mut self, holds: &Holds) {
         let ended = holds.ended.load(Ordering::Acquire);
         if self.seen != ended {
             self.seen = ended;
@@ -38,7 +48,6 @@ impl Held {
             let waiting = std::mem::take(&mut self.waiting).into_iter();
             self.freed = waiting.chain(std::mem::take(&mut self.freed)).collect();
         }
-        self.freed.pop_front()
     }
 }
 

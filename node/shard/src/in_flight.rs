@@ -8,6 +8,7 @@ use crate::request::Waiting;
 use crate::types::Answer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 use weir_env::time::Instant;
 use weir_raft::Nonce;
 use weir_stream::Batch;
@@ -16,7 +17,13 @@ use weir_stream::Batch;
 pub(crate) struct Proposal {
     /// As decoded here, so that the leader does not decode its own bytes again.
     pub(crate) batch: Arc<Batch>,
-    /// One a command, in the batch's order.
+    /// The only term in which it can be appended.
+    pub(crate) term: u64,
+    /// Its encoded size.
+    pub(crate) bytes: usize,
+    /// The replies that it releases.
+    pub(crate) clients: usize,
+    /// One a command, in the batch's order, and then its observers.
     pub(crate) waiting: Vec<Waiting>,
     /// When it was proposed.
     pub(crate) started: Instant,
@@ -28,11 +35,35 @@ pub(crate) struct Proposal {
 #[derive(Default)]
 pub(crate) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
+    /// Proposals whose clients have timed out. They may still be applied, ahead of all others.
+    expired: BTreeMap<u64, (u64, Arc<Batch>)>,
 }
 
 impl InFlight {
     pub(crate) fn len(&self) -> usize {
         self.proposals.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.proposals.values().map(|proposal| proposal.bytes).sum()
+    }
+
+    /// The batches of `term` that are not applied yet, in log order.
+    pub(crate) fn batches(&self, term: u64) -> Vec<Arc<Batch>> {
+        let expired = self.expired.values().map(|(term, batch)| (*term, batch));
+        let all = expired.chain(self.proposals.values().map(|proposal| (proposal.term, &proposal.batch)));
+        all.filter(|(of, _)| *of == term).map(|(_, batch)| batch.clone()).collect()
+    }
+
+    /// Asks for the outcome of the last of [`InFlight::batches`]. The receiver fails if that has expired.
+    pub(crate) fn observe_last(&mut self, term: u64) -> Option<oneshot::Receiver<Answer>> {
+        let (observer, outcome) = Waiting::observer();
+        match self.proposals.values_mut().next_back().filter(|last| last.term == term) {
+            Some(last) => last.waiting.push(observer),
+            None if self.expired.values().any(|(of, _)| *of == term) => {}
+            None => return None,
+        }
+        Some(outcome)
     }
 
     pub(crate) fn contains(&self, nonce: Nonce) -> bool {
@@ -46,13 +77,13 @@ impl InFlight {
 
     /// Takes the proposal that was applied.
     pub(crate) fn take(&mut self, nonce: Nonce) -> Option<Proposal> {
+        self.expired.remove(&nonce.0);
         self.proposals.remove(&nonce.0)
     }
 
     /// Answers every client of `nonce` alike; tells how many there were.
     pub(crate) fn end(&mut self, nonce: Nonce, answer: fn() -> Answer) -> usize {
-        let waiting = self.take(nonce).map(|proposal| proposal.waiting).unwrap_or_default();
-        let clients = waiting.len();
+        let Some(Proposal { waiting, clients, .. }) = self.take(nonce) else { return 0 };
         for one in waiting {
             one.answer(answer());
         }
@@ -62,7 +93,9 @@ impl InFlight {
     /// Replies *unknown* to all clients, and returns their number.
     pub(crate) fn abandon(&mut self) -> usize {
         let last = self.proposals.values().map(|proposal| proposal.deadline).max();
-        last.map_or(0, |last| self.expire(last))
+        let clients = last.map_or(0, |last| self.expire(last));
+        self.expired.clear();
+        clients
     }
 
     /// When the oldest proposal was made.
@@ -84,10 +117,10 @@ impl InFlight {
         while let Some(first) = self.proposals.first_entry()
             && first.get().deadline <= now
         {
-            for waiting in first.remove().waiting {
-                clients += 1;
-                waiting.answer(Answer::Unknown);
-            }
+            let (nonce, proposal) = first.remove_entry();
+            self.expired.insert(nonce, (proposal.term, proposal.batch));
+            clients += proposal.clients;
+            proposal.waiting.into_iter().for_each(|waiting| waiting.answer(Answer::Unknown));
         }
         clients
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! write:  handle -> batcher -> weir_raft -> applier -> weir_stream::Machine -> in_flight (reply) | waiters (block)
 //! read:   handle -> reader (read index, applied index) -> weir_stream::Machine
-//! script: handle -> scripts (order) -> speculation (weir_script on a copy) -> batcher
+//! script: handle -> scripts (order) -> batcher -> script_round (weir_script on a copy) -> settlement
 //! ```
 //!
 //! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. The tasks share `state`, and reach the rest of
@@ -20,6 +20,7 @@ mod checksum;
 pub mod chunked;
 mod chunked_read;
 mod coalesce;
+mod draft;
 mod expectation;
 mod follower;
 mod gate;
@@ -28,6 +29,7 @@ mod handle;
 mod holds;
 mod in_flight;
 mod limits;
+mod long_scripts;
 pub mod memory;
 pub mod metrics;
 mod pause;
@@ -38,9 +40,13 @@ mod reader;
 mod receipts;
 mod record_expiry;
 mod registry;
+mod replay;
 mod request;
+mod script_request;
+mod script_round;
 mod scripts;
 mod services;
+mod settlement;
 mod snapshots;
 mod speculation;
 mod start;
@@ -60,4 +66,4 @@ pub use registry::Shards;
 pub use services::{EventSink, Services};
 pub use start::{ShardOptions, start, start_above};
 pub use tag::{ReplyCodec, Tag};
-pub use types::{Answer, Park, ReadMode, Unblock};
+pub use types::{Answer, Park, ReadMode, Task, Unblock};

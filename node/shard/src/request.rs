@@ -20,6 +20,8 @@ const RECEIPT_BYTES: usize = 24;
 /// A write on its way to a batch.
 pub(crate) struct Submission {
     pub(crate) command: Command,
+    /// The [`weight`] of the command.
+    pub(crate) bytes: usize,
     pub(crate) park: Option<Park>,
     /// Names the waiter if the command parks; also its place in the queue of waiters.
     pub(crate) ticket: u64,
@@ -41,17 +43,23 @@ impl Submission {
             _ => RECEIPT_BYTES,
         };
         let marks = self.sender.iter().flat_map(|sender| &sender.marks);
-        weight(&self.command) + marks.map(receipt).sum::<usize>()
+        self.bytes + marks.map(receipt).sum::<usize>()
     }
 
     /// A proposal of the server's own, bound to nothing.
     pub(crate) fn internal(command: Command, sender: oneshot::Sender<Answer>) -> Self {
+        Self::marked(command, Vec::new(), sender)
+    }
+
+    /// As [`Submission::internal`], for a command that carries out the forwarded writes of `marks`.
+    pub(crate) fn marked(command: Command, marks: Vec<Mark>, sender: oneshot::Sender<Answer>) -> Self {
         Submission {
+            bytes: weight(&command),
             command,
             park: None,
             ticket: 0,
             woken: false,
-            sender: Some(sender.into()),
+            sender: Some(AnswerSender::from(sender).with_marks(marks)),
             charge: None,
             since: Instant::now(),
         }
@@ -68,6 +76,12 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
+    /// Waits for a whole proposal. It gets OK once that is applied.
+    pub(crate) fn observer() -> (Waiting, oneshot::Receiver<Answer>) {
+        let (sender, outcome) = oneshot::channel();
+        (Waiting { park: None, ticket: 0, woken: false, sender: Some(sender.into()), _charge: None }, outcome)
+    }
+
     /// Answers, unless nobody listens any more.
     pub(crate) fn answer(self, answer: Answer) {
         if let Some(sender) = self.sender {
@@ -115,9 +129,7 @@ pub(crate) async fn submit_marked(
     marks: Vec<Mark>,
 ) -> Option<Answer> {
     let (sender, receiver) = oneshot::channel();
-    let mut submission = Submission::internal(command, sender);
-    submission.sender = submission.sender.map(|sender| sender.with_marks(marks));
-    writes.upgrade()?.send(submission).ok()?;
+    writes.upgrade()?.send(Submission::marked(command, marks, sender)).ok()?;
     receiver.await.ok()
 }
 

@@ -1,40 +1,46 @@
-//! The order of a shard's scripts.
+//! The order of a shard's scripts and pipelined commands.
 //!
-//! All that waits runs at once (`speculation.rs`); while it is on its way through the log, others run, but for those that may
-//! touch the same keys: these come after it. What is long, or was overtaken, goes on in a task of its own.
+//! Requests are ready for the batcher's next round (`script_round.rs`), unless a long script is running on their keys.
 
-use crate::speculation::{Ended, ScriptRequest, Trials};
+use crate::long_scripts::LongScripts;
+use crate::script_request::ScriptRequest;
+use crate::settlement::Outcome;
+use crate::speculation::{Group, Trials};
 use crate::types::Answer;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use weir_command::error;
 use weir_script::Reach;
 use weir_script::progress::{Progress, steps_in, steps_max};
 
-/// Scripts that run in one go.
+/// Requests in one round.
 const ROUND_MAX: usize = 128;
 
 const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 
-/// Runs the scripts of one shard.
-pub(crate) struct Runner {
+pub(crate) type ByReach = BTreeMap<Reach, VecDeque<ScriptRequest>>;
+
+pub(crate) struct ScriptQueue {
     trials: Arc<Trials>,
-    /// What may run now.
+    long: Arc<LongScripts>,
+    requests: mpsc::UnboundedReceiver<ScriptRequest>,
     ready: VecDeque<ScriptRequest>,
-    /// Keys of scripts that are on their way.
     busy: BTreeMap<Reach, Busy>,
-    /// Begins with a script that may touch any key: it and all behind it wait until nothing is on its way.
+    /// Begins with a script that may touch any key: it and all behind it wait until nothing is busy.
     whole: VecDeque<ScriptRequest>,
     ended: mpsc::UnboundedSender<Ended>,
     endings: mpsc::UnboundedReceiver<Ended>,
 }
 
-/// What is on its way for some keys.
+/// Keys that are no longer busy, with the requests that have to run again.
+type Ended = (Reach, VecDeque<ScriptRequest>);
+
+/// Keys on which something is running outside the batcher.
 #[derive(Default)]
 struct Busy {
-    /// Of a script that may be long.
+    /// Of a long script.
     progress: Option<Arc<Progress>>,
     behind: VecDeque<ScriptRequest>,
 }
@@ -47,106 +53,144 @@ impl Busy {
     }
 }
 
-impl Runner {
-    pub(crate) fn new(trials: Trials) -> Runner {
+impl ScriptQueue {
+    pub(crate) fn new(
+        trials: Arc<Trials>,
+        long: LongScripts,
+        requests: mpsc::UnboundedReceiver<ScriptRequest>,
+    ) -> ScriptQueue {
         let (ended, endings) = mpsc::unbounded_channel();
-        let (ready, whole) = (VecDeque::new(), VecDeque::new());
-        Runner { trials: Arc::new(trials), ready, busy: BTreeMap::new(), whole, ended, endings }
+        let (ready, busy, whole) = Default::default();
+        ScriptQueue { trials, long: Arc::new(long), requests, ready, busy, whole, ended, endings }
     }
 
-    /// Runs until the queue is closed and every script has its reply.
-    pub(crate) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<ScriptRequest>) {
-        let mut open = true;
-        while open || !self.busy.is_empty() || !self.ready.is_empty() {
-            tokio::select! {
-                biased;
-                Some(ended) = self.endings.recv() => self.end(ended),
-                next = requests.recv(), if open && self.ready.is_empty() => match next {
-                    Some(next) => self.admit(next),
-                    None => open = false,
-                },
-                () = std::future::ready(()), if !self.ready.is_empty() => {}
-            }
-            while let Ok(ended) = self.endings.try_recv() {
-                self.end(ended);
-            }
-            while self.ready.len() < ROUND_MAX
-                && let Ok(next) = requests.try_recv()
-            {
-                self.admit(next);
-            }
-            if !self.ready.is_empty() {
-                self.round().await;
-            }
+    pub(crate) fn ready(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Takes what has arrived.
+    pub(crate) fn refresh(&mut self) {
+        while let Ok(ended) = self.endings.try_recv() {
+            self.end(ended);
+        }
+        while let Ok(next) = self.requests.try_recv() {
+            self.admit(next);
         }
     }
 
-    /// Lets a script run, or wait for those that may touch the same keys.
-    fn admit(&mut self, request: ScriptRequest) {
-        let (reach, threshold_ms) = (request.call.reach(), self.trials.busy_threshold_ms());
-        if !self.whole.is_empty() || (reach == Reach::Shard && !self.busy.is_empty()) {
-            match self.busy.values().any(|busy| busy.is_too_long(threshold_ms)) {
-                true => refuse(request),
-                false => self.whole.push_back(request),
-            }
-            return;
-        }
-        let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { reach };
-        match self.busy.get_mut(&met) {
-            None => self.ready.push_back(request),
-            Some(busy) if busy.is_too_long(threshold_ms) => refuse(request),
-            Some(busy) => busy.behind.push_back(request),
+    /// Waits for a request, or for busy keys to become free. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        tokio::select! {
+            biased;
+            Some(ended) = self.endings.recv() => self.end(ended),
+            Some(next) = self.requests.recv() => self.admit(next),
         }
     }
 
-    async fn round(&mut self) {
-        let round = self.ready.drain(..self.ready.len().min(ROUND_MAX)).collect();
-        let ran = self.trials.clone().run_short(round).await;
-        for group in &ran.groups {
-            self.busy.insert(group.reach, Busy::default());
+    /// Takes the next round: the first ready requests whose ticket is below `horizon`.
+    pub(crate) fn take_round(&mut self, horizon: u64) -> ByReach {
+        let count = self.ready.iter().take(ROUND_MAX).take_while(|request| request.ticket < horizon).count();
+        let together = self.ready.iter().take(count).any(|request| request.reach == Reach::Shard);
+        let mut round = ByReach::new();
+        for request in self.ready.drain(..count) {
+            round.entry(if together { Reach::Shard } else { request.reach }).or_default().push_back(request);
         }
-        for (reach, requests) in ran.left {
-            match self.busy.get_mut(&reach) {
-                // Behind what ran before it.
-                Some(busy) => busy.behind.extend(requests),
-                None => self.go_apart(reach, requests.into()),
-            }
-        }
-        self.trials.clone().settle_all(ran.groups, &self.ended);
-        for request in std::mem::take(&mut self.ready) {
-            self.admit(request);
-        }
+        round
     }
 
-    /// The first of these scripts is long, or all were overtaken.
-    fn go_apart(&mut self, reach: Reach, mut requests: VecDeque<ScriptRequest>) {
-        let busy = self.busy.entry(reach).or_default();
+    /// Puts requests of the last round back, ahead of all others.
+    pub(crate) fn put_back(&mut self, requests: VecDeque<ScriptRequest>) {
+        requests.into_iter().rev().for_each(|request| self.ready.push_front(request));
+    }
+
+    /// Runs the first of `requests` outside the batcher once `earlier` has ended. The others wait for it.
+    pub(crate) fn run_alone(
+        &mut self,
+        reach: Reach,
+        mut requests: VecDeque<ScriptRequest>,
+        earlier: Option<Outcome>,
+    ) {
+        let first = requests.pop_front();
+        self.put_back(requests);
+        let Some(request) = first else { return };
+        if !request.is_script() {
+            return request.give_back();
+        }
         let progress = Progress::up_to(steps_max(self.trials.busy_threshold_ms()));
-        busy.progress = Some(progress.clone());
-        if !requests.iter().any(|request| request.overtaken) {
-            busy.behind.extend(requests.split_off(requests.len().min(1)));
-        }
-        self.trials.clone().run_apart(reach, requests.into(), progress, &self.ended);
-    }
-
-    fn end(&mut self, Ended { reach, overtaken }: Ended) {
-        let Some(mut busy) = self.busy.remove(&reach) else { return };
-        if !overtaken.is_empty() {
-            // Whoever waits for them joins them: others are made to wait once.
-            let requests = overtaken.into_iter().chain(std::mem::take(&mut busy.behind)).collect();
-            return self.go_apart(reach, requests);
-        }
-        for request in busy.behind {
-            self.admit(request);
-        }
-        if self.busy.is_empty() {
-            for request in std::mem::take(&mut self.whole) {
-                self.admit(request);
+        self.occupy([reach], Some(progress.clone()));
+        let (long, ended) = (self.long.clone(), self.ended.clone());
+        let run = async move {
+            if let Some(earlier) = earlier {
+                let _ = earlier.await;
             }
+            long.run(request, progress).await;
+            let _ = ended.send((reach, VecDeque::new()));
+        };
+        self.trials.spawn.spawn("long script", Box::pin(run));
+    }
+
+    /// Keeps the keys of an overdue round busy until it ends, and then queues its requests again.
+    pub(crate) fn abandon(&mut self, reaches: Vec<Reach>, round: oneshot::Receiver<Vec<Group>>) {
+        self.occupy(reaches.iter().copied(), None);
+        let ended = self.ended.clone();
+        let wait = async move {
+            let mut groups = round.await.unwrap_or_default().into_iter();
+            for reach in reaches {
+                let mut requests = groups.next().map(Group::discard).unwrap_or_default();
+                // Any of those that ran may be the slow one.
+                requests.iter_mut().filter(|one| one.discards > 0).for_each(|one| one.discards = u8::MAX);
+                let _ = ended.send((reach, requests));
+            }
+        };
+        self.trials.spawn.spawn("slow scripts", Box::pin(wait));
+    }
+
+    /// Redirects everything that is waiting.
+    pub(crate) fn close(mut self) {
+        self.refresh();
+        let behind = self.busy.into_values().flat_map(|busy| busy.behind);
+        self.ready
+            .into_iter()
+            .chain(behind)
+            .chain(self.whole)
+            .for_each(|request| request.fail(Answer::Moved));
+    }
+
+    fn occupy(&mut self, reaches: impl IntoIterator<Item = Reach>, progress: Option<Arc<Progress>>) {
+        for reach in reaches {
+            self.busy.insert(reach, Busy { progress: progress.clone(), behind: VecDeque::new() });
+        }
+        let later = std::mem::take(&mut self.whole);
+        std::mem::take(&mut self.ready).into_iter().chain(later).for_each(|request| self.admit(request));
+    }
+
+    /// Lets a request run, or wait for the keys that it may touch. An ordinary command does not wait for a script.
+    fn admit(&mut self, request: ScriptRequest) {
+        if self.busy.is_empty() && self.whole.is_empty() {
+            return self.ready.push_back(request);
+        }
+        let threshold_ms = self.trials.busy_threshold_ms();
+        let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { request.reach };
+        let (too_long, queue) = if !self.whole.is_empty() || request.reach == Reach::Shard {
+            (self.busy.values().any(|busy| busy.is_too_long(threshold_ms)), &mut self.whole)
+        } else if let Some(busy) = self.busy.get_mut(&met) {
+            (busy.is_too_long(threshold_ms), &mut busy.behind)
+        } else {
+            return self.ready.push_back(request);
+        };
+        match request.is_script() {
+            false => request.give_back(),
+            true if too_long => request.reply(error(BUSY), 0),
+            true => queue.push_back(request),
         }
     }
-}
 
-fn refuse(request: ScriptRequest) {
-    request.sender.send(Answer::Reply { reply: error(BUSY), index: 0 });
+    fn end(&mut self, (reach, again): Ended) {
+        let Some(busy) = self.busy.remove(&reach) else { return };
+        // They are older than all that waits in `whole`.
+        self.ready.extend(again.into_iter().chain(busy.behind));
+        if self.busy.is_empty() {
+            self.ready.append(&mut self.whole);
+        }
+    }
 }

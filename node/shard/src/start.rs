@@ -4,12 +4,14 @@ use crate::applier::Applier;
 use crate::batcher::Batcher;
 use crate::follower::Freshness;
 use crate::handle::{Inner, Queues, ShardHandle};
-use crate::holds::Held;
 use crate::limits::{Limits, Load};
+use crate::long_scripts::LongScripts;
 use crate::metrics::ShardMetrics;
 use crate::progress::Progress;
 use crate::reader::Reader;
-use crate::scripts::Runner;
+use crate::script_round::ScriptRounds;
+use crate::scripts::ScriptQueue;
+use crate::settlement::Settlement;
 use crate::speculation::Trials;
 use crate::state::Core;
 use crate::{admission, background, chunked};
@@ -104,27 +106,42 @@ pub async fn start_above(
     let (writes, submissions) = mpsc::unbounded_channel();
     let (reads, requests) = mpsc::unbounded_channel();
     let spawn = &options.env.spawn;
+    let staleness_max = options.follower_read_staleness_max;
+    let freshness = Freshness { core: core.clone(), group: group.clone(), staleness_max };
+    let (scripts, script_requests) = mpsc::unbounded_channel();
+    let (placed, rounds) = mpsc::unbounded_channel();
+    let trials = Arc::new(Trials { core: core.clone(), host: options.scripts, spawn: spawn.clone() });
+    let settlement = Settlement::new(trials.clone(), reads.downgrade());
+    spawn.spawn("shard-scripts", Box::pin(settlement.clone().run(rounds)));
+    let long_scripts =
+        LongScripts::new(trials.clone(), settlement.clone(), freshness.clone(), writes.downgrade());
+    let queue = ScriptQueue::new(trials.clone(), long_scripts, script_requests);
     let batcher = Batcher {
         core: core.clone(),
         group: group.clone(),
         submissions,
-        held: Held::default(),
-        arranger: Default::default(),
+        scripts: ScriptRounds {
+            queue,
+            trials,
+            settlement,
+            placed,
+            freshness: freshness.clone(),
+            met_long_command: None,
+        },
+        carried: Default::default(),
         // Nonces of an earlier life of this process must not match: the upper half is drawn.
         next_nonce: options.env.rng.u64() << 32,
         limits: options.limits,
         write_timeout: options.write_timeout,
     };
     spawn.spawn("shard-batcher", Box::pin(batcher.run()));
-    let staleness_max = options.follower_read_staleness_max;
-    let freshness = Freshness { core: core.clone(), group: group.clone(), staleness_max };
     let reader = Reader {
         core: core.clone(),
         group: group.clone(),
         requests,
         writes: writes.downgrade(),
         spawn: spawn.clone(),
-        freshness: freshness.clone(),
+        freshness,
     };
     spawn.spawn("shard-reader", Box::pin(reader.run()));
     let progress = Progress::new(group.clone(), options.write_timeout);
@@ -135,9 +152,6 @@ pub async fn start_above(
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));
-    let (scripts, script_requests) = mpsc::unbounded_channel();
-    let trials = Trials::new(&options.env, freshness, options.scripts, writes.downgrade(), reads.downgrade());
-    spawn.spawn("shard-scripts", Box::pin(Runner::new(trials).run(script_requests)));
     let (long, long_commands) = mpsc::unbounded_channel();
     spawn.spawn(
         "shard-parts",

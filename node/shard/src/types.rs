@@ -1,7 +1,8 @@
 //! Options and outcomes of a call to a shard.
 
 use weir_env::time::Instant;
-use weir_stream::{Query, Reply};
+use weir_script::Call;
+use weir_stream::{Command, Query, Reply};
 
 /// How a command ended.
 #[derive(Debug)]
@@ -27,6 +28,20 @@ pub enum Answer {
     TooLarge,
     /// A blocking XREAD whose slot is moving. This query continues it at the slot's owner without missing an entry.
     Resume(Box<Query>),
+    /// A pipelined task that was not done, nor will any later one of its pipeline be. Submit it in the usual way once
+    /// the earlier ones have their answers.
+    Returned(Box<Task>),
+}
+
+/// A command of a pipeline that mixes writes, reads and scripts.
+#[derive(Debug, Clone)]
+pub enum Task {
+    /// A script, or a transaction with scripts.
+    Script(Call),
+    /// A write that does not block, and is not a transaction.
+    Write(Command),
+    /// A read that does not block.
+    Read(Query),
 }
 
 /// What a command does when there is nothing to answer yet (XREAD, XREADGROUP with BLOCK, BLPOP and its like).

@@ -38,6 +38,7 @@ impl Bug {
                 Scenario::PlainPort
             }
             ServerBug::SplitScript | ServerBug::DrawForItself | ServerBug::PopTwice => Scenario::Collections,
+            ServerBug::IgnoreProposals => Scenario::Collections,
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
@@ -95,6 +96,7 @@ impl Bug {
             ServerBug::ClockInApply | ServerBug::UnorderedApply => {
                 &["equal_state_at_equal_index", "pipelines_keep_order", "ids_increase"]
             }
+            ServerBug::IgnoreProposals => &["pipelines_keep_order"],
             ServerBug::KeepExpiredRecords => &["records_expire_on_time"],
             ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
             ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],

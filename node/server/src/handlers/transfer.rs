@@ -95,7 +95,7 @@ async fn forward(node: &Node, shard: ShardId, work: Work) -> Result<Reply, Strin
         Ok(Answer::OutOfSpace) => Err(DISK_FULL.to_owned()),
         Ok(Answer::TooLarge) => Err("ERR the step is too large for a log entry".to_owned()),
         Ok(Answer::Busy) => Err(format!("TRYAGAIN shard {} has too many commands in flight", shard.0)),
-        Ok(Answer::Moved | Answer::Later(_) | Answer::Resume(_)) | Err(_) => {
+        Ok(Answer::Moved | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) | Err(_) => {
             Err(format!("TRYAGAIN shard {} has no leader", shard.0))
         }
     }

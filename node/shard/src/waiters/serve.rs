@@ -148,6 +148,7 @@ impl Waiters {
         #[cfg(debug_assertions)]
         let park = with_its_time_again(park);
         Some(Submission {
+            bytes: weir_command::cost::weight(&command),
             command: command.woken(),
             park: Some(park),
             ticket,

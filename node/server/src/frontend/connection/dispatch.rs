@@ -60,6 +60,8 @@ pub(super) enum Class {
     Reads,
     /// Scripts.
     Scripts,
+    /// Writes, reads and scripts for the same keys, which their shard orders.
+    Mixed,
     /// Messages that are on their way, and whose receivers are being counted.
     Publishes,
     /// One that nothing may overtake: it waits, is routed late, or looks at all before it.
@@ -132,7 +134,8 @@ impl Connection {
         let looks_first = call.row.name == "exec"
             && self.class != Class::Idle
             && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
-        if call.class(self.node.config.command_part_max).may_join(self.class)
+        let class = call.class(self.node.config.command_part_max);
+        if (class.may_join(self.class) || self.may_pipeline(call.row, &call.request, class, call.slot))
             && !looks_first
             && !self.is_paused(&call)
             && !self.awaits_scripts(&call.request)
@@ -598,6 +601,7 @@ impl Connection {
             Job::Read(..) => Class::Reads,
             Job::Script(..) => Class::Scripts,
         };
+        let class = self.extend_sequence(&job, class, slot);
         if let Some(lane) = &self.lane {
             let writes = job.access() == Access::Write;
             if waits {
@@ -626,7 +630,10 @@ impl Connection {
                 let may_again = job.waits_the_same_later() && finish.is_none() && self.in_flight.is_empty();
                 let again = may_again.then(|| Box::new(job.clone()));
                 let backlog = self.session.client.backlog.clone();
-                let pending = job.submit(&shard, &self.session.client, Some(backlog));
+                let pending = match class {
+                    Class::Mixed => job.pipeline(&shard, slot, backlog),
+                    _ => job.submit(&shard, &self.session.client, Some(backlog)),
+                };
                 let stage = Stage::Shard { pending, shard: shard.id(), slot, access, again, park };
                 self.push(row.name, stage, class, waits, finish);
             }

@@ -27,7 +27,7 @@ use weir_env::time::{Duration, Instant, sleep};
 use weir_script::Call;
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::reply_limit;
-use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle};
+use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task};
 use weir_stream::{Command, Query, Refusal, Reply, Slot};
 
 /// One call on its way.
@@ -192,6 +192,24 @@ impl Job {
             Job::Read(query, _, park) => shard.read(query, mode, park, backlog),
         }
     }
+
+    /// Hands it to the shard behind calls of another class for `slot`.
+    pub(super) fn pipeline(self, shard: &ShardHandle, slot: Slot, backlog: Arc<Backlog>) -> Pending {
+        let task = match self {
+            Job::Write(command, _) => Task::Write(command),
+            Job::Read(query, ..) => Task::Read(query),
+            Job::Script(call, _) => Task::Script(call),
+        };
+        shard.pipelined(task, slot.into(), backlog, None)
+    }
+
+    fn returned(task: Task, access: Access) -> Job {
+        match task {
+            Task::Write(command) => Job::Write(command, None),
+            Task::Read(query) => Job::Read(query, access, None),
+            Task::Script(call) => Job::Script(call, access),
+        }
+    }
 }
 
 /// Pause before a shard that said it does not lead, while the map says it does, is asked again.
@@ -219,7 +237,7 @@ pub(super) async fn send(
         // All before it were sent by now. What is finished behind it must not put it off: it would wait for itself.
         match settle(job.clone().submit(&shard, &client, None).await, shard.id(), slot, writes) {
             Ok(done) => return done,
-            Err(Unsettled::Later(_)) => unreachable!("only a backlog puts reads off"),
+            Err(Unsettled::Later(_)) => unreachable!("only a backlog puts calls off"),
             Err(Unsettled::Resume(query)) => {
                 return Box::pin(resume(node, client, slot, *query, job.park())).await;
             }
@@ -276,12 +294,12 @@ pub(super) fn redirected(redirect: &Redirect, client: &Client) -> Reply {
 }
 
 /// What has to be sent again.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 enum Unsettled {
     /// Not done here: route the slot again.
     Moved(Slot),
-    /// A read whose turn had not come.
-    Later(Box<Query>),
+    /// A call whose turn had not come.
+    Later(Box<Task>),
     /// A blocking read whose slot is moving.
     Resume(Box<Query>),
 }
@@ -290,7 +308,8 @@ enum Unsettled {
 fn settle(answer: Answer, shard: ShardId, slot: Slot, writes: bool) -> Result<Done, Unsettled> {
     match answer {
         Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. } => Err(Unsettled::Moved(slot)),
-        Answer::Later(query) => Err(Unsettled::Later(query)),
+        Answer::Later(query) => Err(Unsettled::Later(Box::new(Task::Read(*query)))),
+        Answer::Returned(task) => Err(Unsettled::Later(task)),
         Answer::Resume(query) => Err(Unsettled::Resume(query)),
         Answer::Reply { reply, index } => {
             Ok(Done { written: (index > 0).then_some((shard, Some(index))), ..Done::reply(reply) })
@@ -342,9 +361,9 @@ impl InFlight {
                         Poll::Ready(answer) => {
                             match settle(answer, *shard, *slot, *access == Access::Write) {
                                 Ok(done) => break done,
-                                Err(Unsettled::Later(query)) => {
+                                Err(Unsettled::Later(task)) => {
                                     // All before it are sent: its turn has come. Those behind it are still put off.
-                                    let job = Job::Read(*query, *access, None);
+                                    let job = Job::returned(*task, *access);
                                     let until = Instant::now() + node.router.hold_max();
                                     let again = send(node.clone(), client.clone(), *slot, job, 0, until);
                                     self.stage = Stage::Task(Box::pin(again));
@@ -453,10 +472,11 @@ mod tests {
     fn each_answer_of_a_shard_has_one_meaning() {
         let settle = |answer, writes| settle(answer, ShardId(0), Slot(7), writes);
         let ended = |done: Done| (done.reply, done.written);
-        let settled = |answer| settle(answer, true).map(ended);
-        assert_eq!(settled(Answer::Moved), Err(Unsettled::Moved(Slot(7))));
+        let moved = |left| if let Unsettled::Moved(slot) = left { slot } else { panic!("{left:?}") };
+        let settled = |answer| settle(answer, true).map(ended).map_err(moved);
+        assert_eq!(settled(Answer::Moved), Err(Slot(7)));
         let refused = Reply::Error(Refusal::NotOwned(Slot(9)));
-        assert_eq!(settled(Answer::Reply { reply: refused, index: 3 }), Err(Unsettled::Moved(Slot(9))));
+        assert_eq!(settled(Answer::Reply { reply: refused, index: 3 }), Err(Slot(9)));
         assert_eq!(
             settled(Answer::Reply { reply: Reply::Ok, index: 3 }),
             Ok((Reply::Ok, Some((ShardId(0), Some(3)))))
@@ -464,6 +484,10 @@ mod tests {
         assert_eq!(settled(Answer::Reply { reply: Reply::Ok, index: 0 }), Ok((Reply::Ok, None)));
         let unknown = "UNKNOWN the command may or may not have been applied";
         assert_eq!(settled(Answer::Unknown), Ok((error(unknown), Some((ShardId(0), None)))));
-        assert_eq!(settle(Answer::Unknown, false).map(ended), Ok((error(unknown), None)), "a read");
+        assert_eq!(
+            settle(Answer::Unknown, false).map(ended).map_err(moved),
+            Ok((error(unknown), None)),
+            "a read"
+        );
     }
 }

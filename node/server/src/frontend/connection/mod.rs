@@ -2,7 +2,8 @@
 //!
 //! The task is one loop over four steps: collect answers, write, read, take commands. Answers go out strictly in
 //! the order of commands. Commands of one kind (writes, or reads) are submitted without waiting for each other, which
-//! feeds the batcher; a change of kind first waits for what is in flight, so a read sees the writes before it. A command
+//! feeds the batcher. A change of kind first waits for what is in flight, so a read sees the writes before it, unless the
+//! shard can order them (`connection/pipelining.rs`). A command
 //! that waits (BLOCK, WAIT) runs alone: what was pipelined behind it is read and not taken, so that the end of the
 //! connection is noticed; other connections do not notice.
 //!
@@ -23,6 +24,7 @@ mod metadata_changes;
 mod observed;
 mod output;
 mod permissions;
+mod pipelining;
 mod script_lookup;
 mod scripts;
 mod subscriptions;
@@ -85,6 +87,7 @@ pub(crate) struct Connection {
     in_flight: VecDeque<InFlight>,
     /// Of what is in flight.
     class: Class,
+    sequence: pipelining::Sequence,
     /// The next command, which may not join what is in flight.
     held: Option<Call>,
     /// Of a client that knows no cluster.
@@ -116,6 +119,7 @@ impl Connection {
             flow: Flow::default(),
             in_flight: VecDeque::new(),
             class: Class::Idle,
+            sequence: Default::default(),
             held: None,
             lane,
             script_lookup: None,

@@ -165,7 +165,8 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         let began = Instant::now();
         let shards = by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, shard, items));
         let rounds = join_all(shards).await;
-        if rounds.iter().any(|round| round.answered) {
+        let answered = rounds.iter().any(|round| round.answered);
+        if answered {
             until = Instant::now() + forwarder.router.hold_max();
         } else if rounds.iter().any(|round| round.begun) {
             // A reader may have waited for long before its leader was lost.
@@ -174,6 +175,10 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         left = rounds.into_iter().flat_map(|round| round.left).collect();
         if left.is_empty() {
             return;
+        }
+        // The rest of a mixed pipeline, or reads that were put off.
+        if answered {
+            continue;
         }
         if place.is_none() {
             place = forwarder.router.held.enter(left.iter().map(|item| item.bytes).sum());

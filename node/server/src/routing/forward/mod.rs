@@ -2,6 +2,7 @@
 //!
 //! * [`wire`]: requests and answers between nodes.
 //! * [`lane`]: what one client has under way, in order.
+//! * [`order`]: a call that mixes writes, reads and scripts.
 //! * [`recovery`]: the outcome of writes whose reply was lost.
 //! * This file: one shard, wherever it is led.
 //!
@@ -10,6 +11,7 @@
 //! given up in front is given up at the leader too, so that a parked reader goes with its client.
 
 pub(crate) mod lane;
+mod order;
 mod recovery;
 pub(crate) mod wire;
 
@@ -18,6 +20,7 @@ pub(crate) use recovery::RequestIds;
 use super::redirect::{NO_LEADER, Redirect};
 use super::router::Router;
 use bytes::Bytes;
+use order::{Order, Path};
 use recovery::{Recovery, Tracking};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +38,10 @@ use weir_raft::NodeId;
 use weir_script::{Call, Host};
 use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
-use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Unblock};
+use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Command, Query, ReadId, Refusal, Reply};
-use wire::{Request, Told};
+use wire::{Request, Told, UNKNOWN_SCRIPT};
 
 /// A forwarded call is given this much longer than the leader takes at most.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -111,6 +114,15 @@ impl Work {
             Work::Read(query, _) => query.find_slot(|slot| slots.contains(slot)).is_some(),
             Work::Script(call) => call.reach().meets_any(slots),
             Work::Replicas { .. } | Work::Unblock { .. } => false,
+        }
+    }
+
+    fn into_task(self) -> Option<Task> {
+        match self {
+            Work::Write(command, None) => Some(Task::Write(command)),
+            Work::Read(query, None) => Some(Task::Read(query)),
+            Work::Script(call) => Some(Task::Script(call)),
+            _ => None,
         }
     }
 
@@ -203,10 +215,18 @@ impl Forwarder {
         }
         let backlog = self.backlog(work.len());
         let tag = |position| tracking.map(|tracking| tracking.tag(position));
+        let order = Order::of(&work);
         let started: Vec<Started<'_>> = work
             .into_iter()
             .enumerate()
             .map(|(position, work)| match work {
+                _ if order.path(position) == Path::NextCall => Started::Left,
+                Work::Write(..) | Work::Read(..) | Work::Script(_)
+                    if let (Path::Pipelined(reach), Some(backlog)) = (order.path(position), &backlog) =>
+                {
+                    let pipelined = |task| shard.pipelined(task, reach, backlog.clone(), tag(position));
+                    work.into_task().map(pipelined).map_or(Started::Left, Started::Pending)
+                }
                 Work::Write(command, wait) => Started::Pending(shard.write_tagged(
                     command,
                     wait.map(park),
@@ -230,11 +250,12 @@ impl Forwarder {
         for started in started {
             all.push(match started {
                 Started::Pending(pending) => match pending.await {
-                    Answer::Moved | Answer::Later(_) => Tried::Moved,
+                    Answer::Moved | Answer::Later(_) | Answer::Returned(_) => Tried::Moved,
                     answer => Tried::Answered(answer),
                 },
                 Started::Replicas(count) => number(count.await),
                 Started::Ended(count) => number(count),
+                Started::Left => Tried::Moved,
             });
         }
         all
@@ -260,15 +281,23 @@ impl Forwarder {
         let write_timeout = Duration::from_millis(self.router.config.write_timeout_ms);
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + write_timeout + MARGIN;
         let mut recovery = Recovery::prepare(self, leader, shard, &work);
-        let mut request = Request::of(shard, &work, now);
-        request.tracking = recovery.tracking;
-        let payload = request.encode();
-        drop(request);
         let nobody = |_: &Work| Tried::NotReached;
-        let full = work.iter().any(is_script_without_memory)
-            && self.router.topology.map().level().has(Feature::OneServer);
-        let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward };
-        match self.router.peers.call_work(leader, rpc.number(), payload, limit).await {
+        let level = self.router.topology.map().level();
+        let full = work.iter().any(is_script_without_memory) && level.has(Feature::OneServer);
+        let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward }.number();
+        let (peers, tracking) = (&self.router.peers, recovery.tracking);
+        let encode = |by_digest| Request::of(shard, &work, now, by_digest).with_tracking(tracking).encode();
+        let mut result = match longest {
+            None if level.has(Feature::MixedCalls) => {
+                peers.call_shared(leader, rpc, encode(true), limit).await
+            }
+            // Dropping the call ends the wait at the leader.
+            _ => Box::pin(peers.call_work(leader, rpc, encode(false), limit)).await,
+        };
+        if matches!(&result, Err(weir_raft::Error::Remote { reason, .. }) if reason == UNKNOWN_SCRIPT) {
+            result = Box::pin(peers.call_work(leader, rpc, encode(false), limit)).await;
+        }
+        match result {
             Ok(bytes)
                 if bytes.len() > REPLY_BYTES_MIN
                     && work.iter().all(Work::is_read)
@@ -311,6 +340,7 @@ impl Forwarder {
                     all.push(match work {
                         Work::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
                         Work::Write(..) | Work::Script(_) => recovery.outcome(position, until).await,
+                        _ if recovery.expects(position) => recovery.outcome_of_read(position, until).await,
                         // A read can be sent again.
                         _ => Tried::Moved,
                     });
@@ -380,6 +410,8 @@ enum Started<'a> {
     Pending(Pending),
     Replicas(BoxFuture<'a, i64>),
     Ended(i64),
+    /// Not submitted: it goes into the next call.
+    Left,
 }
 
 fn number(n: i64) -> Tried {

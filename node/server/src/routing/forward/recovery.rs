@@ -1,5 +1,6 @@
 //! Recovers the replies to forwarded writes from this node's replica when the leader dies. See ADR 0035.
 
+use super::order::{Order, Path};
 use super::wire::REPLY_CODEC;
 use super::{Forwarder, Tried, Work};
 use serde::{Deserialize, Serialize};
@@ -77,11 +78,26 @@ impl Recovery {
         let sequence = ids.next.fetch_add(work.len() as u64, Ordering::Relaxed);
         let tracking = Tracking { first: RequestId { origin: ids.origin, sequence }, term };
         let backlog = forwarder.backlog(work.len());
+        let order = Order::of(work);
         let expect = |(position, work): (usize, &Work)| {
             let blocks = work.ends().is_some();
-            is_recovered(work).then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
+            // A read between writes cannot be repeated after them.
+            (is_recovered(work) || matches!(order.path(position), Path::Pipelined(_)))
+                .then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
         };
         Recovery { tracking: Some(tracking), expectations: work.iter().enumerate().map(expect).collect() }
+    }
+
+    pub(super) fn expects(&self, position: usize) -> bool {
+        matches!(self.expectations.get(position), Some(Some(_)))
+    }
+
+    /// As [`Recovery::outcome`]. A read without a known reply counts as not done.
+    pub(super) async fn outcome_of_read(&mut self, position: usize, until: Instant) -> Tried {
+        match self.outcome(position, until).await {
+            Tried::Answered(Answer::Unknown) => Tried::Moved,
+            known => known,
+        }
     }
 
     /// The outcome of the write at `position`, as far as the replica shows it by `until`.

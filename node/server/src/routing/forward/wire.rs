@@ -19,6 +19,9 @@ use weir_stream::{Command, Condition, Database, Entries, EntryId, Op, Query, Ref
 
 const VERSION: u8 = 1;
 
+/// The error for a [`Job::Digest`] that the leader does not know. Nothing was done, and the caller sends the text.
+pub(super) const UNKNOWN_SCRIPT: &str = "unknown script";
+
 /// The form of a script's reply in a receipt.
 pub(super) static REPLY_CODEC: ReplyCodec = ReplyCodec {
     encode: |reply| encode(&Value::from(reply)),
@@ -53,6 +56,8 @@ enum Job {
     Function(Bytes, Script),
     /// From format level 4 on: a script, or the named function, with its database.
     InDatabase(Database, Option<Bytes>, Script),
+    /// From format level 4 on: a script with its SHA-1 in place of its text.
+    Digest(Option<Database>, Script),
 }
 
 /// A transaction with scripts in it.
@@ -93,7 +98,8 @@ struct Within {
 }
 
 impl Request {
-    pub(super) fn of(shard: ShardId, work: &[Work], now: Instant) -> Request {
+    /// `by_digest`: scripts are sent without their text.
+    pub(super) fn of(shard: ShardId, work: &[Work], now: Instant, by_digest: bool) -> Request {
         let ms = |until: Option<Instant>| {
             until.map(|until| {
                 u64::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u64::MAX)
@@ -107,6 +113,9 @@ impl Request {
                 Job::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
             }
             Work::Unblock { waiter, how } => Job::Unblock { waiter: *waiter, error: *how == Unblock::Error },
+            Work::Script(Call::Script(job)) if by_digest && job.source.function.is_none() => {
+                Job::Digest(job.database, Script { text: job.source.sha.clone().into(), ..Script::of(job) })
+            }
             Work::Script(Call::Script(job)) => match (job.database, function_of(job)) {
                 (Some(database), function) => Job::InDatabase(database, function, Script::of(job)),
                 (None, Some(name)) => Job::Function(name, Script::of(job)),
@@ -129,6 +138,10 @@ impl Request {
         Request { shard, jobs: work.iter().map(job).collect(), tracking: None }
     }
 
+    pub(super) fn with_tracking(self, tracking: Option<Tracking>) -> Request {
+        Request { tracking, ..self }
+    }
+
     /// `full`: this node has no memory left.
     ///
     /// # Errors
@@ -145,6 +158,12 @@ impl Request {
             Ok(match job {
                 Job::Script(script) => {
                     Work::Script(Call::Script(script.into_job(None, None, forwarder, full)?))
+                }
+                Job::Digest(database, script) => {
+                    let known =
+                        forwarder.scripts.find(&script.text, &forwarder.router.topology.map().scripts);
+                    let job = script.with_source(known.ok_or(UNKNOWN_SCRIPT)?, database, forwarder, full)?;
+                    Work::Script(Call::Script(job))
                 }
                 Job::Function(name, library) => {
                     Work::Script(Call::Script(library.into_job(None, Some(&name), forwarder, full)?))
@@ -232,10 +251,20 @@ impl Script {
                 Some(known) if known.text == self.text => known,
                 _ => {
                     let name = String::from_utf8_lossy(name).into_owned();
-                    Arc::new(weir_script::Source::function(self.text, name, self.read_only))
+                    Arc::new(weir_script::Source::function(self.text.clone(), name, self.read_only))
                 }
             },
         };
+        self.with_source(source, database, forwarder, full)
+    }
+
+    fn with_source(
+        self,
+        source: Arc<weir_script::Source>,
+        database: Option<Database>,
+        forwarder: &Forwarder,
+        full: bool,
+    ) -> Result<Arc<weir_script::Job>, String> {
         Ok(Arc::new(weir_script::Job {
             source,
             keys: self.keys,
@@ -309,7 +338,9 @@ impl From<Tried> for Told {
     fn from(tried: Tried) -> Told {
         match tried {
             Tried::NotReached => Told::NotLed,
-            Tried::Moved | Tried::Answered(Answer::Moved | Answer::Later(_)) => Told::Moved,
+            Tried::Moved | Tried::Answered(Answer::Moved | Answer::Later(_) | Answer::Returned(_)) => {
+                Told::Moved
+            }
             Tried::Answered(Answer::Reply { reply, index }) => Told::Reply { reply: reply.into(), index },
             Tried::Answered(Answer::Busy) => Told::Busy,
             Tried::Answered(Answer::Unknown) => Told::Unknown,

@@ -1,0 +1,69 @@
+//! How the leader submits a call that mixes writes, reads and scripts, so that they take effect in order.
+
+use super::Work;
+use std::mem::discriminant;
+use weir_script::Reach;
+use weir_stream::Slot;
+
+/// How one piece of work is submitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Path {
+    Usual,
+    Pipelined(Reach),
+    /// Not at all: nothing can be ordered after a read on its usual path.
+    NextCall,
+}
+
+/// The first pieces of a call, up to the first change of kind, take their usual path.
+pub(super) struct Order {
+    usual: usize,
+    rest: Path,
+}
+
+impl Order {
+    pub(super) fn of(work: &[Work]) -> Order {
+        let usual = work.iter().take_while(|one| discriminant(*one) == discriminant(&work[0])).count();
+        let rest = if usual == work.len() || work[0].is_read() {
+            Path::NextCall
+        } else {
+            Path::Pipelined(reach(work))
+        };
+        Order { usual, rest }
+    }
+
+    pub(super) fn path(&self, position: usize) -> Path {
+        if position < self.usual { Path::Usual } else { self.rest }
+    }
+}
+
+/// The one slot of all keys, or else the whole shard.
+fn reach(work: &[Work]) -> Reach {
+    let mut first = None;
+    let mut differs = |slot: Slot| *first.get_or_insert(slot) != slot;
+    let spans_slots = work.iter().any(|one| match one {
+        Work::Write(command, _) => command.find_slot(&mut differs).is_some(),
+        Work::Read(query, _) => query.find_slot(&mut differs).is_some(),
+        Work::Script(call) => !matches!(call.reach(), Reach::Slot(slot) if !differs(Slot(slot))),
+        Work::Replicas { .. } | Work::Unblock { .. } => false,
+    });
+    first.filter(|_| !spans_slots).map_or(Reach::Shard, Reach::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Path::{NextCall, Pipelined, Usual};
+    use super::*;
+    use weir_stream::{Command, Query, key_slot};
+
+    #[test]
+    fn work_after_the_first_change_of_kind_is_pipelined() {
+        let write = |key: &'static str| Work::Write(Command::Persist { key: key.into() }, None);
+        let read = |key: &'static str| Work::Read(Query::Xlen { key: key.into() }, None);
+        let paths = |work: &[Work]| (0..work.len()).map(|at| Order::of(work).path(at)).collect::<Vec<_>>();
+        let in_a = Pipelined(key_slot(b"a").into());
+        assert_eq!(paths(&[write("a"), write("b")]), [Usual, Usual]);
+        assert_eq!(paths(&[write("a"), write("a"), read("{a}x"), write("a")]), [Usual, Usual, in_a, in_a]);
+        assert_eq!(paths(&[write("a"), read("b")]), [Usual, Pipelined(Reach::Shard)]);
+        assert_eq!(paths(&[read("a"), write("a"), read("a")]), [Usual, NextCall, NextCall]);
+    }
+}

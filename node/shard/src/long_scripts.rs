@@ -1,0 +1,159 @@
+//! Runs one script in a task of its own, on the applied state, while the shard's other work continues.
+//!
+//! Its writes count only if the keys that it touched are unchanged by then. Otherwise it runs again while writes to those
+//! keys wait.
+
+use crate::follower::Freshness;
+use crate::request::{Submission, submit, submit_marked};
+use crate::script_request::ScriptRequest;
+use crate::settlement::Settlement;
+use crate::speculation::{Group, Trials};
+use crate::state::Core;
+use crate::tag::Mark;
+use crate::types::{Answer, ReadMode};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::{Semaphore, mpsc};
+use weir_script::Reach;
+use weir_script::progress::{Progress, STEPS_PER_SECOND};
+use weir_stream::{Command, Reply};
+
+/// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
+const MEDIUM_STEPS: u64 = STEPS_PER_SECOND / 4;
+/// Long scripts of one shard that run at the same time, and likewise medium ones.
+const RUNNING_MAX: usize = 4;
+
+pub(crate) struct LongScripts {
+    trials: Arc<Trials>,
+    settlement: Settlement,
+    freshness: Freshness,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+    long_permits: Semaphore,
+    medium_permits: Semaphore,
+}
+
+impl LongScripts {
+    pub(crate) fn new(
+        trials: Arc<Trials>,
+        settlement: Settlement,
+        freshness: Freshness,
+        writes: mpsc::WeakUnboundedSender<Submission>,
+    ) -> LongScripts {
+        let (long_permits, medium_permits) = (Semaphore::new(RUNNING_MAX), Semaphore::new(RUNNING_MAX));
+        LongScripts { trials, settlement, freshness, writes, long_permits, medium_permits }
+    }
+
+    /// Returns once the script has its answer.
+    pub(crate) async fn run(&self, request: ScriptRequest, progress: Arc<Progress>) {
+        let (mut next, mut permit) = (Some(request), self.long_permits.try_acquire().ok());
+        if let Some(request) = next.take_if(|_| permit.is_none()) {
+            let _permit = self.medium_permits.acquire().await;
+            let medium = Progress::up_to(MEDIUM_STEPS);
+            self.trials.host.show(&medium);
+            next = self.attempt(request, medium).await;
+        }
+        self.trials.host.show(&progress);
+        while let Some(request) = next {
+            if permit.is_none() {
+                permit = self.long_permits.acquire().await.ok();
+            }
+            next = self.attempt(request, progress.clone()).await;
+        }
+    }
+
+    /// Returns the script if it was overtaken or did not finish.
+    async fn attempt(&self, request: ScriptRequest, progress: Arc<Progress>) -> Option<ScriptRequest> {
+        let (core, reach) = (&self.trials.core, request.reach);
+        let _hold = match request.overtaken {
+            true => Some(self.hold(reach, request.over_all_keys).await),
+            false => None,
+        };
+        let term = Some(core.term()).filter(|_| core.serving());
+        let (machine, now_ms) = match term {
+            Some(_) => (core.lock().machine.clone(), core.clock.stamp_ms()),
+            None if request.mode == ReadMode::Follower
+                && let Some(copy) = self.freshness.copy().await =>
+            {
+                copy
+            }
+            None => {
+                request.fail(Answer::Moved);
+                return None;
+            }
+        };
+        let trials = self.trials.clone();
+        let run = move || {
+            trials.run_group(reach, [request].into(), &mut trials.trial(machine, now_ms), &progress, None)
+        };
+        let mut group = self.trials.elsewhere(run).await.ok()?;
+        match term {
+            _ if group.len() == 0 => group.left.pop_front(),
+            Some(term) => self.settle(group, term).await,
+            None => {
+                self.settlement.on_follower(group);
+                None
+            }
+        }
+    }
+
+    /// Lets writes to these keys wait, and returns once all that were before them are applied.
+    async fn hold(&self, reach: Reach, over_all_keys: bool) -> Hold {
+        let core = &self.trials.core;
+        core.holds.hold(reach);
+        core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
+        let hold = Hold { reach, over_all_keys, core: core.clone() };
+        // It does nothing but come after them. If it fails this node does not lead, and that is seen next.
+        submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
+        hold
+    }
+
+    /// Logs what the script did, or proves that it read the newest state, and answers. Returns it if it was overtaken.
+    async fn settle(&self, mut group: Group, term: u64) -> Option<ScriptRequest> {
+        let (over_all_keys, due) = (group.tried.depends_on_all_keys(), group.tried.due_keys().to_vec());
+        // It could be waiting for the hold of this very script.
+        let expiry_would_wait = !due.is_empty() && self.trials.core.holds.pauses_expiry();
+        let outcome = if let Some(refusal) = group.not_owned() {
+            Some(refusal)
+        } else if group.needs_log_entry() || expiry_would_wait {
+            let (command, marks) = group.take_command();
+            self.log(command, marks).await
+        } else if due.is_empty() {
+            self.settlement.in_term(self.settlement.confirm_leadership().await.ok(), term)
+        } else {
+            self.settlement.in_term(submit(&self.writes, Command::ExpireDue { keys: due }).await, term)
+        };
+        if matches!(outcome, Some(Answer::Reply { reply: Reply::NilArray, .. })) {
+            let again = |request| ScriptRequest { overtaken: true, over_all_keys, ..request };
+            return group.discard().pop_front().map(again);
+        }
+        self.trials.answer(group, outcome);
+        None
+    }
+
+    async fn log(&self, command: Command, marks: Vec<Mark>) -> Option<Answer> {
+        #[cfg(debug_assertions)]
+        if let Some((first, rest)) = crate::planted::halves(&command) {
+            return match submit_marked(&self.writes, first, marks).await {
+                Some(Answer::Reply { reply: Reply::Ok, .. }) => submit(&self.writes, rest).await,
+                other => other,
+            };
+        }
+        submit_marked(&self.writes, command, marks).await
+    }
+}
+
+/// Ends with its drop; what waited goes on in its order.
+struct Hold {
+    reach: Reach,
+    over_all_keys: bool,
+    core: Arc<Core>,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
+        self.core.holds.release(self.reach);
+        // The batcher looks again.
+        self.core.proposal_ended();
+    }
+}

@@ -1,0 +1,42 @@
+//! Applies proposals ahead of their commit to a clone of the state.
+
+use crate::state::Core;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use weir_env::planted::{Bug, planted};
+use weir_stream::{Batch, Effect, Machine};
+
+pub(crate) struct Replay {
+    pub(crate) machine: Machine,
+    ahead: VecDeque<Arc<Batch>>,
+    /// The commands of the first batch that have been applied.
+    done: usize,
+}
+
+impl Replay {
+    pub(crate) fn new(machine: Machine, ahead: Vec<Arc<Batch>>) -> Replay {
+        let ahead = if planted(Bug::IgnoreProposals) { VecDeque::new() } else { ahead.into() };
+        Replay { machine, ahead, done: 0 }
+    }
+
+    /// Applies the remaining commands. With `only_short`, stops before one that may take long and returns `false`.
+    pub(crate) fn advance(&mut self, core: &Core, only_short: bool) -> bool {
+        while let Some(batch) = self.ahead.front() {
+            for command in &batch.commands[self.done..] {
+                if only_short && self.machine.is_long_write(command) {
+                    return false;
+                }
+                for effect in self.machine.apply(batch.stamp, command, false).effects {
+                    // The clone may be the last owner by now.
+                    if let Effect::Garbage(garbage) = effect {
+                        core.garbage.send(garbage);
+                    }
+                }
+                self.done += 1;
+            }
+            self.ahead.pop_front();
+            self.done = 0;
+        }
+        true
+    }
+}
