@@ -256,6 +256,7 @@ impl Answers {
 mod tests {
     use futures_util::StreamExt;
     use openraft::EntryPayload;
+    use tokio::sync::mpsc;
     use weir_store::LogPosition;
 
     use super::*;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use weir_env::time::Instant;
 use weir_store::GroupId;
 
@@ -35,6 +36,8 @@ pub(crate) struct Pacing {
     enabled: bool,
     lease: Arc<Lease>,
     state: Mutex<State>,
+    /// Notified when a hurry begins.
+    pub(crate) hurried: Notify,
 }
 
 #[derive(Default)]
@@ -54,7 +57,7 @@ struct State {
 
 impl Pacing {
     pub(crate) fn new(group: GroupId, enabled: bool, lease: Arc<Lease>) -> Arc<Self> {
-        Arc::new(Self { group, enabled, lease, state: Mutex::default() })
+        Arc::new(Self { group, enabled, lease, state: Mutex::default(), hurried: Notify::new() })
     }
 
     /// Whether a majority forms without `follower`. The needed followers are those that campaign first when the leader
@@ -69,7 +72,10 @@ impl Pacing {
 
     /// Somebody is waiting for the progress of particular followers.
     pub(crate) fn hurry(&self) {
-        self.state.lock().hurried_until = Some(Instant::now() + HURRY);
+        let now = Instant::now();
+        if self.state.lock().hurried_until.replace(now + HURRY) <= Some(now) {
+            self.hurried.notify_one();
+        }
     }
 
     pub(crate) fn is_hurried(&self, now: Instant) -> bool {

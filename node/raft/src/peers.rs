@@ -306,16 +306,14 @@ impl Peers {
     fn open_shared(&self, to: NodeId, connection: &Connection) {
         let (peers, channel) = (self.clone(), connection.channel.clone());
         let open = async move |calls| {
-            let (mut request, peer, local) = (Request::new(calls), to.to_string(), peers.local().clone());
+            let (mut request, peer, mut grpc) = (Request::new(calls), to.to_string(), client(channel));
             peers.sign(&mut request, Some(to));
-            let meter = move |response: http::Response<Body>| response.map(|body| metered(body, local));
-            let mut grpc = client(channel.map_response(meter));
             grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
             let replies =
                 grpc.streaming(request, PathAndQuery::from_static(method::SHARED_CALLS), RawCodec).await;
             Ok(replies.map_err(|status| refusal(&peer, &status))?.into_inner())
         };
-        let run = connection.shared.clone().run(to.to_string(), open);
+        let run = connection.shared.clone().run(connection.path().clone(), open);
         self.0.env.spawn.spawn("shared calls", Box::pin(run));
     }
 

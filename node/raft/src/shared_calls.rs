@@ -17,8 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 use weir_env::time::Instant;
 
+use crate::latency::Path;
 use crate::peer_server::{CallFrom, PeerHandler};
 use crate::peers::MESSAGE_BYTES_MAX;
+use crate::watchdog::SLOW_MESSAGE;
 use crate::{Error, wire};
 
 /// The largest request, and the largest part of a reply. A large reply is sent in parts, so others can pass it.
@@ -58,8 +60,13 @@ struct State {
     opening: bool,
     next_attempt: Option<Instant>,
     next_id: u64,
-    /// With the parts that have arrived.
-    waiting: BTreeMap<u64, (oneshot::Sender<Outcome>, Vec<u8>)>,
+    waiting: BTreeMap<u64, Waiting>,
+}
+
+struct Waiting {
+    sender: oneshot::Sender<Outcome>,
+    /// The parts that have arrived, and when the first did.
+    parts: Option<(Vec<u8>, Instant)>,
 }
 
 /// Forgets a call that was given up.
@@ -84,7 +91,7 @@ impl SharedCalls {
         state.outbox.as_ref()?.send(Call { id, kind, payload: payload.clone() }).ok()?;
         let (sender, outcome) = oneshot::channel();
         state.next_id += 1;
-        state.waiting.insert(id, (sender, Vec::new()));
+        state.waiting.insert(id, Waiting { sender, parts: None });
         let registration = Registration(self, id);
         Some(async move {
             let _registration = registration;
@@ -103,7 +110,7 @@ impl SharedCalls {
     /// Opens the stream and delivers its replies. Ends when it breaks, or when its connection has no other user.
     pub(crate) async fn run<F: Future<Output = Result<Streaming<Bytes>, Error>>>(
         self: Arc<Self>,
-        peer: String,
+        path: Arc<Path>,
         open: impl FnOnce(stream::BoxStream<'static, Bytes>) -> F,
     ) {
         let (outbox, calls) = mpsc::unbounded_channel();
@@ -118,7 +125,7 @@ impl SharedCalls {
                 && let Some(this) = weak.upgrade()
             {
                 let mut state = this.0.lock();
-                frames.into_iter().for_each(|(id, reply)| state.receive(&peer, id, reply));
+                frames.into_iter().for_each(|(id, reply)| state.receive(&path, id, reply));
             }
         }
         if let Some(this) = weak.upgrade() {
@@ -130,15 +137,21 @@ impl SharedCalls {
 }
 
 impl State {
-    fn receive(&mut self, peer: &str, id: u64, reply: Reply) {
-        let Some((sender, mut received)) = self.waiting.remove(&id) else { return };
+    fn receive(&mut self, path: &Path, id: u64, reply: Reply) {
+        let Some(Waiting { sender, parts }) = self.waiting.remove(&id) else { return };
+        let peer = path.name();
         let outcome = match reply {
             Reply::Part { total, bytes } if bytes.len() == total as usize => Ok(bytes),
             Reply::Part { total, bytes } => {
-                received.reserve_exact((total as usize).saturating_sub(received.len()));
+                let now = Instant::now();
+                let (mut received, began) =
+                    parts.unwrap_or_else(|| (Vec::with_capacity(total as usize), now));
+                if now - began >= SLOW_MESSAGE {
+                    path.local.note_congestion(now);
+                }
                 received.extend_from_slice(&bytes);
                 if received.len() < total as usize {
-                    self.waiting.insert(id, (sender, received));
+                    self.waiting.insert(id, Waiting { sender, parts: Some((received, began)) });
                     return;
                 }
                 Ok(received.into())

@@ -119,7 +119,9 @@ impl Publisher {
                 }
             };
             tokio::select! {
+                biased;
                 () = &mut pause => break,
+                () = self.pacing.hurried.notified() => break,
                 alive = changed => if alive.is_err() { return false },
             }
         }

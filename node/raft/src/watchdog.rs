@@ -23,7 +23,7 @@ const FRAME_BYTES: usize = 16 << 10;
 /// Pings and other control frames are shorter than this.
 const PACKET_BYTES: usize = 1 << 10;
 /// A message that is still arriving after this long is evidence of a congested link.
-const SLOW_MESSAGE: Duration = Duration::from_millis(50);
+pub(crate) const SLOW_MESSAGE: Duration = Duration::from_millis(50);
 /// Silence up to this long is the gap between two pings.
 const QUIET: Duration = Duration::from_millis(1200);
 

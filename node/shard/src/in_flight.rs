@@ -36,7 +36,7 @@ pub(crate) struct Proposal {
 pub(crate) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
     /// Proposals whose clients have timed out. They may still be applied, ahead of all others.
-    expired: BTreeMap<u64, (u64, Arc<Batch>)>,
+    expired: BTreeMap<u64, Proposal>,
 }
 
 impl InFlight {
@@ -45,14 +45,13 @@ impl InFlight {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.proposals.values().map(|proposal| proposal.bytes).sum()
+        self.expired.values().chain(self.proposals.values()).map(|proposal| proposal.bytes).sum()
     }
 
     /// The batches of `term` that are not applied yet, in log order.
     pub(crate) fn batches(&self, term: u64) -> Vec<Arc<Batch>> {
-        let expired = self.expired.values().map(|(term, batch)| (*term, batch));
-        let all = expired.chain(self.proposals.values().map(|proposal| (proposal.term, &proposal.batch)));
-        all.filter(|(of, _)| *of == term).map(|(_, batch)| batch.clone()).collect()
+        let all = self.expired.values().chain(self.proposals.values());
+        all.filter(|proposal| proposal.term == term).map(|proposal| proposal.batch.clone()).collect()
     }
 
     /// Asks for the outcome of the last of [`InFlight::batches`]. The receiver fails if that has expired.
@@ -60,7 +59,7 @@ impl InFlight {
         let (observer, outcome) = Waiting::observer();
         match self.proposals.values_mut().next_back().filter(|last| last.term == term) {
             Some(last) => last.waiting.push(observer),
-            None if self.expired.values().any(|(of, _)| *of == term) => {}
+            None if self.expired.values().any(|expired| expired.term == term) => {}
             None => return None,
         }
         Some(outcome)
@@ -117,10 +116,12 @@ impl InFlight {
         while let Some(first) = self.proposals.first_entry()
             && first.get().deadline <= now
         {
-            let (nonce, proposal) = first.remove_entry();
-            self.expired.insert(nonce, (proposal.term, proposal.batch));
+            let (nonce, mut proposal) = first.remove_entry();
             clients += proposal.clients;
-            proposal.waiting.into_iter().for_each(|waiting| waiting.answer(Answer::Unknown));
+            std::mem::take(&mut proposal.waiting)
+                .into_iter()
+                .for_each(|waiting| waiting.answer(Answer::Unknown));
+            self.expired.insert(nonce, proposal);
         }
         clients
     }

@@ -60,7 +60,13 @@ impl ScriptRounds {
         }
         let mut alone: Vec<_> =
             round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
-        let mut placed = Placed { term, logged: Vec::new(), read_only: Vec::new(), conditions: Vec::new() };
+        let mut placed = Placed {
+            term,
+            logged: Vec::new(),
+            read_only: Vec::new(),
+            conditions: Vec::new(),
+            pauses: Vec::new(),
+        };
         let (mut all_placed, mut in_flight) = (true, None);
         if !round.is_empty() {
             // Apply removes a proposal and changes the state under this lock.
@@ -77,6 +83,8 @@ impl ScriptRounds {
             {
                 if let Some(refusal) = group.not_owned() {
                     self.queue.put_back(std::mem::take(&mut group.left));
+                    // The slot may be another request's.
+                    group.give_back_pipelined();
                     self.trials.answer(group, Some(refusal));
                     continue;
                 }
@@ -107,6 +115,9 @@ impl ScriptRounds {
             };
         }
         placing.draft.clients += placed.logged.iter().map(|(group, _)| group.len() - 1).sum::<usize>();
+        let groups = placed.logged.iter().map(|(group, _)| group).chain(&placed.read_only);
+        let large = groups.filter(|group| group.has_large_output && !group.met_long);
+        placed.pauses = large.map(|group| self.queue.pause(group.reach)).collect();
         let _ = self.placed.send(placed);
         for (reach, requests) in alone {
             let earlier = placing.draft.observe().or_else(|| core.in_flight.lock().observe_last(term));
@@ -139,7 +150,9 @@ impl ScriptRounds {
     /// Runs a round on the state after the batches `ahead`. A thread hop costs more than most rounds, so it runs on this
     /// thread unless something may take long. Returns nothing if it is overdue.
     async fn run(&mut self, round: ByReach, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
-        let trials = self.trials.clone();
+        let (trials, mut round) = (self.trials.clone(), Vec::from_iter(round));
+        // Time may run out before the last ones.
+        round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
         let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
         if !may_block && replay.advance(&trials.core, true) {
             let groups =
@@ -149,7 +162,7 @@ impl ScriptRounds {
             }
             return groups;
         }
-        let reaches = round.keys().copied().collect();
+        let reaches = round.iter().map(|(reach, _)| *reach).collect();
         let mut running = self.trials.elsewhere(move || {
             replay.advance(&trials.core, false);
             trials.run_round(round, trials.trial(replay.machine, now_ms))

@@ -4,7 +4,6 @@
 
 use crate::long_scripts::LongScripts;
 use crate::script_request::ScriptRequest;
-use crate::settlement::Outcome;
 use crate::speculation::{Group, Trials};
 use crate::types::Answer;
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +35,15 @@ pub(crate) struct ScriptQueue {
 
 /// Keys that are no longer busy, with the requests that have to run again.
 type Ended = (Reach, VecDeque<ScriptRequest>);
+
+/// See [`ScriptQueue::pause`].
+struct Pause(Reach, mpsc::UnboundedSender<Ended>);
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        let _ = self.1.send((self.0, VecDeque::new()));
+    }
+}
 
 /// Keys on which something is running outside the batcher.
 #[derive(Default)]
@@ -108,12 +116,12 @@ impl ScriptQueue {
         &mut self,
         reach: Reach,
         mut requests: VecDeque<ScriptRequest>,
-        earlier: Option<Outcome>,
+        earlier: Option<oneshot::Receiver<Answer>>,
     ) {
         let first = requests.pop_front();
         self.put_back(requests);
         let Some(request) = first else { return };
-        if !request.is_script() {
+        if !request.is_script() || request.must_return() {
             return request.give_back();
         }
         let progress = Progress::up_to(steps_max(self.trials.busy_threshold_ms()));
@@ -127,6 +135,12 @@ impl ScriptQueue {
             let _ = ended.send((reach, VecDeque::new()));
         };
         self.trials.spawn.spawn("long script", Box::pin(run));
+    }
+
+    /// Lets requests for `reach` wait until the result is dropped.
+    pub(crate) fn pause(&mut self, reach: Reach) -> Box<dyn Send> {
+        self.occupy([reach], None);
+        Box::new(Pause(reach, self.ended.clone()))
     }
 
     /// Keeps the keys of an overdue round busy until it ends, and then queues its requests again.

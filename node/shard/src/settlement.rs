@@ -17,6 +17,8 @@ pub(crate) struct Placed {
     pub(crate) read_only: Vec<Group>,
     /// What must succeed, within `term`, for the read-only groups to count.
     pub(crate) conditions: Vec<Outcome>,
+    /// Dropped once the groups are answered, which lets more scripts run on the keys of those with large replies.
+    pub(crate) pauses: Vec<Box<dyn Send>>,
 }
 
 #[derive(Clone)]
@@ -32,7 +34,7 @@ impl Settlement {
 
     /// Answers one round after another, so that the messages of scripts are published in log order.
     pub(crate) async fn run(self, mut rounds: mpsc::UnboundedReceiver<Placed>) {
-        while let Some(Placed { term, logged, read_only, conditions }) = rounds.recv().await {
+        while let Some(Placed { term, logged, read_only, conditions, pauses }) = rounds.recv().await {
             for (group, outcome) in logged {
                 self.trials.answer(group, outcome.await.ok());
             }
@@ -44,6 +46,7 @@ impl Settlement {
             for group in read_only {
                 self.trials.answer(group, Some(if holds { ok() } else { Answer::Moved }));
             }
+            drop(pauses);
         }
     }
 

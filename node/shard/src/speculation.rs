@@ -48,6 +48,15 @@ pub(crate) struct Group {
     pub(crate) met_long: bool,
     /// The first of `left` has a command that the trial declined.
     pub(crate) declined: bool,
+    /// Its scripts hold more output on average than an ordinary command may.
+    pub(crate) has_large_output: bool,
+}
+
+/// The bytes that a group has produced.
+#[derive(Default)]
+struct Output {
+    scripts: usize,
+    commands: usize,
 }
 
 /// Why a request did not run to its end. It has left no trace.
@@ -88,82 +97,67 @@ impl Trials {
         mut trial: Trial,
     ) -> Vec<Group> {
         let (progress, until) = (Progress::up_to(SHORT_STEPS), Instant::now() + ROUND_TIME_MAX);
-        let run = |(reach, requests)| self.run_group(reach, requests, &mut trial, &progress, Some(until));
-        requests.into_iter().map(run).collect()
+        let run = |(at, (reach, left))| match at > 0 && Instant::now() > until {
+            true => Group::new(reach, left, trial.now_ms()),
+            false => self.run_group(reach, left, &mut trial, &progress, Some(until)),
+        };
+        requests.into_iter().enumerate().map(run).collect()
     }
 
-    /// Runs requests in order, until one has to wait for a later group. A round starts none after `until`, except the
-    /// first of each group.
+    /// Runs requests in order, until one has to wait for a later group. In a round, none but the first starts after
+    /// `until`.
     pub(crate) fn run_group(
         &self,
         reach: Reach,
-        mut left: VecDeque<ScriptRequest>,
+        left: VecDeque<ScriptRequest>,
         trial: &mut Trial,
         progress: &Arc<Progress>,
         until: Option<Instant>,
     ) -> Group {
-        let (mut ran, mut messages) = (Vec::with_capacity(left.len()), Vec::new());
-        let (mut bytes, mut lookups, mut met_long, mut declined) = (0, Lookups::default(), false, false);
         let mut fed = (left.len() > 1 && self.core.lock().waiters.any()).then(FedKeys::default);
-        while let Some(request) = left.pop_front() {
-            if until.is_some() && request.must_return() {
+        let (mut group, mut output) = (Group::new(reach, left, trial.now_ms()), Output::default());
+        while let Some(request) = group.left.pop_front() {
+            if until.is_some() && request.must_return() || is_abandoned(&request) {
                 request.give_back();
                 continue;
             }
-            if is_abandoned(&request) {
-                continue;
-            }
             let mark = trial.mark();
-            let result = self.run_one(&request, trial, progress, &mut bytes);
+            let result = self.run_one(&request, trial, progress, &mut output);
             let looked_up = trial.take_lookups();
-            declined = trial.take_declined();
+            group.declined = trial.take_declined();
+            group.met_long = !group.declined && matches!(result, Err(Unfinished::TooLong));
+            let mut may_follow =
+                || fed.as_mut().is_none_or(|fed| fed.admit(&self.core, trial.writes_since(mark)));
             match result {
-                _ if declined => {
-                    trial.undo(mark);
-                    left.push_front(request);
-                    break;
-                }
                 Err(Unfinished::Unsuitable) => request.give_back(),
-                Err(Unfinished::TooLong) => {
-                    left.push_front(request);
-                    met_long = true;
-                    break;
+                Ok((reply, published)) if !group.declined && may_follow() => {
+                    group.ran.push((request, reply));
+                    group.messages.extend(published);
+                    group.lookups += looked_up;
                 }
-                Ok(_) if fed.as_mut().is_some_and(|fed| !fed.admit(&self.core, trial.writes_since(mark))) => {
-                    trial.undo(mark);
-                    left.push_front(request);
+                _ => {
+                    if trial.mark() > mark {
+                        trial.undo(mark);
+                    }
+                    group.left.push_front(request);
                     break;
-                }
-                Ok((reply, published)) => {
-                    ran.push((request, reply));
-                    messages.extend(published);
-                    lookups += looked_up;
                 }
             }
-            if bytes > GROUP_BYTES_MAX || until.is_some_and(|until| Instant::now() > until) {
+            let is_full = output.scripts > GROUP_BYTES_MAX || output.commands > COMMAND_REPLY_BYTES_MAX;
+            if is_full || until.is_some_and(|until| Instant::now() > until) {
                 break;
             }
         }
-        Group {
-            reach,
-            tried: trial.take(),
-            now_ms: trial.now_ms(),
-            ran,
-            messages,
-            lookups,
-            left,
-            met_long,
-            declined,
-        }
+        let has_large_output = output.scripts > group.len() * SCRIPT_REPLY_BYTES_MAX;
+        Group { tried: trial.take(), has_large_output, ..group }
     }
 
-    /// Adds the request's share of [`GROUP_BYTES_MAX`] to `bytes`.
     fn run_one(
         &self,
         request: &ScriptRequest,
         trial: &mut Trial,
         progress: &Arc<Progress>,
-        bytes: &mut usize,
+        output: &mut Output,
     ) -> Result<(Reply, Vec<Message>), Unfinished> {
         let mark = trial.mark();
         let reply = match &request.task {
@@ -172,7 +166,7 @@ impl Trials {
                 progress.steps.store(0, Ordering::Relaxed);
                 let (reply, published) =
                     self.host.run_metered(call, trial, self.core.space_low(), progress, &mut usage);
-                *bytes += usage.output_bytes;
+                output.scripts += usage.output_bytes;
                 return match reply {
                     Err((End::TooLong, _)) if progress.steps_max < LONG_STEPS => Err(Unfinished::TooLong),
                     Ok(reply) | Err((_, reply)) => Ok((reply, published)),
@@ -191,7 +185,7 @@ impl Trials {
             }
             return Err(Unfinished::Unsuitable);
         }
-        *bytes += size * (GROUP_BYTES_MAX / COMMAND_REPLY_BYTES_MAX);
+        output.commands += size;
         Ok((reply, Vec::new()))
     }
 
@@ -215,6 +209,29 @@ impl Trials {
 }
 
 impl Group {
+    /// Nothing has run yet.
+    fn new(reach: Reach, left: VecDeque<ScriptRequest>, now_ms: u64) -> Group {
+        Group {
+            reach,
+            tried: Tried::default(),
+            now_ms,
+            ran: Vec::new(),
+            messages: Vec::new(),
+            lookups: Lookups::default(),
+            left,
+            met_long: false,
+            declined: false,
+            has_large_output: false,
+        }
+    }
+
+    /// For a group that will not count.
+    pub(crate) fn give_back_pipelined(&mut self) {
+        self.ran
+            .extract_if(.., |(request, _)| request.pipelined)
+            .for_each(|(request, _)| request.give_back());
+    }
+
     /// The number of requests that ran.
     pub(crate) fn len(&self) -> usize {
         self.ran.len()
@@ -250,7 +267,8 @@ impl Group {
     }
 }
 
-/// Whether its client has gone. A write goes on, as on its usual path, unless it would deliver entries.
+/// Whether its client has gone. A write goes on, as on its usual path, unless it would deliver entries
+/// or something before it was skipped.
 fn is_abandoned(request: &ScriptRequest) -> bool {
     request.sender.is_closed()
         && !matches!(&request.task, Task::Write(command) if command.group_read().is_none())

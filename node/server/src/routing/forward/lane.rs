@@ -218,6 +218,9 @@ struct Round {
 }
 
 async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Item>) -> Round {
+    // The leader cannot order anything after a read that begins a call.
+    let reads = items.iter().take_while(|item| item.work.is_read()).count();
+    let later = if reads > 0 { items.split_off(reads) } else { Vec::new() };
     let work = items.iter().map(|item| item.work.clone()).collect();
     let attempt = forwarder.attempt(shard, work);
     // A waiting reader runs alone; if its client goes, so does the call.
@@ -272,6 +275,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
             _ => round.left.push(item),
         }
     }
+    round.left.extend(later);
     round
 }
 

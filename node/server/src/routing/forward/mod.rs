@@ -220,7 +220,6 @@ impl Forwarder {
             .into_iter()
             .enumerate()
             .map(|(position, work)| match work {
-                _ if order.path(position) == Path::NextCall => Started::Left,
                 Work::Write(..) | Work::Read(..) | Work::Script(_)
                     if let (Path::Pipelined(reach), Some(backlog)) = (order.path(position), &backlog) =>
                 {
@@ -410,7 +409,7 @@ enum Started<'a> {
     Pending(Pending),
     Replicas(BoxFuture<'a, i64>),
     Ended(i64),
-    /// Not submitted: it goes into the next call.
+    /// Not submitted, because it cannot be pipelined.
     Left,
 }
 

@@ -10,11 +10,10 @@ use weir_stream::Slot;
 pub(super) enum Path {
     Usual,
     Pipelined(Reach),
-    /// Not at all: nothing can be ordered after a read on its usual path.
-    NextCall,
 }
 
-/// The first pieces of a call, up to the first change of kind, take their usual path.
+/// The first pieces of a call, up to the first change of kind, take their usual path. If those are reads, the call has
+/// nothing else.
 pub(super) struct Order {
     usual: usize,
     rest: Path,
@@ -23,11 +22,7 @@ pub(super) struct Order {
 impl Order {
     pub(super) fn of(work: &[Work]) -> Order {
         let usual = work.iter().take_while(|one| discriminant(*one) == discriminant(&work[0])).count();
-        let rest = if usual == work.len() || work[0].is_read() {
-            Path::NextCall
-        } else {
-            Path::Pipelined(reach(work))
-        };
+        let rest = if usual == work.len() { Path::Usual } else { Path::Pipelined(reach(work)) };
         Order { usual, rest }
     }
 
@@ -51,7 +46,7 @@ fn reach(work: &[Work]) -> Reach {
 
 #[cfg(test)]
 mod tests {
-    use super::Path::{NextCall, Pipelined, Usual};
+    use super::Path::{Pipelined, Usual};
     use super::*;
     use weir_stream::{Command, Query, key_slot};
 
@@ -64,6 +59,5 @@ mod tests {
         assert_eq!(paths(&[write("a"), write("b")]), [Usual, Usual]);
         assert_eq!(paths(&[write("a"), write("a"), read("{a}x"), write("a")]), [Usual, Usual, in_a, in_a]);
         assert_eq!(paths(&[write("a"), read("b")]), [Usual, Pipelined(Reach::Shard)]);
-        assert_eq!(paths(&[read("a"), write("a"), read("a")]), [Usual, NextCall, NextCall]);
     }
 }
