@@ -66,6 +66,17 @@ impl PeerHandler for RpcHandler {
     async fn call(&self, from: CallFrom, kind: u16, payload: Bytes) -> Result<Bytes, String> {
         let rpc = Rpc::from_number(kind)
             .ok_or_else(|| format!("unknown call {kind}; the peer may run a newer version of weir"))?;
+        if matches!(rpc, Rpc::Forward | Rpc::ForwardOutOfMemory) && from.verified {
+            let forwarder = self.forwarder.get().ok_or("not serving yet")?;
+            return forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory).await;
+        }
+        // Boxed, or its large future would be allocated and moved for every forwarded command.
+        Box::pin(self.control(from, rpc, payload)).await
+    }
+}
+
+impl RpcHandler {
+    async fn control(&self, from: CallFrom, rpc: Rpc, payload: Bytes) -> Result<Bytes, String> {
         match (rpc, self.topology.get()) {
             (Rpc::Hello, _) => Ok(self.introduction.answer()),
             (Rpc::Announce, Some(topology)) if from.verified => {
@@ -113,10 +124,6 @@ impl PeerHandler for RpcHandler {
                 Some(publisher) => publisher.receive(from.node, payload, rpc == Rpc::PublishCounted),
                 // Nobody listens yet.
                 None => Ok(Bytes::new()),
-            },
-            (Rpc::Forward | Rpc::ForwardOutOfMemory, _) if from.verified => match self.forwarder.get() {
-                Some(forwarder) => forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory).await,
-                None => Err("not serving yet".to_owned()),
             },
             _ => Err("not a member of this cluster yet".to_owned()),
         }

@@ -145,7 +145,8 @@ async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>
 
 /// Sees all through. What was certainly not done goes again, in the same order.
 async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
-    let mut until = Instant::now() + forwarder.router.hold_max();
+    // Time spent waiting for a leader counts from here.
+    let mut since = Instant::now();
     let mut place = None;
     loop {
         // Whoever does not listen any more has gone: a waiting reader is taken back by dropping its call.
@@ -154,32 +155,23 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             return;
         }
         let mut changed = forwarder.router.topology.changed();
-        let mut by_shard: BTreeMap<ShardId, Vec<Item>> = BTreeMap::new();
-        let view = forwarder.router.topology.view();
-        for item in std::mem::take(&mut left) {
-            match view.shard_of(item.slot) {
-                Some(shard) => by_shard.entry(shard.id).or_default().push(item),
-                None => item.refuse(&NOT_SERVED.to_string()),
-            }
-        }
         let began = Instant::now();
-        let shards = by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, shard, items));
-        let rounds = join_all(shards).await;
-        let answered = rounds.iter().any(|round| round.answered);
-        if answered {
-            until = Instant::now() + forwarder.router.hold_max();
-        } else if rounds.iter().any(|round| round.begun) {
-            // A reader may have waited for long before its leader was lost.
-            until += began.elapsed();
-        }
-        left = rounds.into_iter().flat_map(|round| round.left).collect();
-        if left.is_empty() {
+        let rounds = at_shards(forwarder, std::mem::take(&mut left)).await;
+        if rounds.iter().all(|round| round.left.is_empty()) {
             return;
         }
+        let answered = rounds.iter().any(|round| round.answered);
+        if rounds.iter().any(|round| round.begun) {
+            // A reader may have waited for long before its leader was lost.
+            since += began.elapsed();
+        }
+        left = rounds.into_iter().flat_map(|round| round.left).collect();
         // The rest of a mixed pipeline, or reads that were put off.
         if answered {
+            since = Instant::now();
             continue;
         }
+        let until = since + forwarder.router.hold_max();
         if place.is_none() {
             place = forwarder.router.held.enter(left.iter().map(|item| item.bytes).sum());
         }
@@ -209,6 +201,27 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
     }
 }
 
+/// Makes one call to each shard, all at once.
+async fn at_shards(forwarder: &Arc<Forwarder>, items: Vec<Item>) -> Vec<Round> {
+    let view = forwarder.router.topology.view();
+    let shard_of = |item: &Item| view.shard_of(item.slot).map(|shard| shard.id);
+    if let Some(shard) = items.first().and_then(shard_of)
+        && items[1..].iter().all(|item| shard_of(item) == Some(shard))
+    {
+        drop(view);
+        return vec![at_shard(forwarder, shard, items).await];
+    }
+    let mut by_shard: BTreeMap<ShardId, Vec<Item>> = BTreeMap::new();
+    for item in items {
+        match shard_of(&item) {
+            Some(shard) => by_shard.entry(shard).or_default().push(item),
+            None => item.refuse(&NOT_SERVED.to_string()),
+        }
+    }
+    drop(view);
+    join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, shard, items))).await
+}
+
 /// What a round left to do.
 struct Round {
     left: Vec<Item>,
@@ -234,6 +247,14 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
         }
         _ => attempt.await,
     };
+    let is_final = |tried: &Tried| matches!(tried, Tried::Answered(answer) if !End::is_redirect(answer));
+    if tried.iter().all(is_final) {
+        for (item, tried) in items.into_iter().zip(tried) {
+            let Tried::Answered(answer) = tried else { continue };
+            item.end(shard, answer);
+        }
+        return Round { left: later, answered: true, begun: false };
+    }
     let ends = tried.into_iter().map(End::of).collect::<Vec<_>>();
     let writes = items.first().is_some_and(|item| !item.work.is_read());
     let begun = ends.iter().any(|end| matches!(end, End::Moved | End::NotOwned(_) | End::Resume(_)));
@@ -289,6 +310,10 @@ enum End {
 }
 
 impl End {
+    fn is_redirect(answer: &Answer) -> bool {
+        matches!(answer, Answer::Reply { reply: Reply::Error(Refusal::NotOwned(_)), .. } | Answer::Resume(_))
+    }
+
     fn of(tried: Tried) -> End {
         match tried {
             Tried::Moved => End::Moved,

@@ -167,7 +167,7 @@ impl Forwarder {
     /// Does `work` at one shard, in order, once. There are as many answers.
     pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
-            return self.here(&local, work, None).await;
+            return Box::pin(self.here(&local, work, None)).await;
         }
         let view = self.router.topology.view();
         let Some(leader) =
@@ -209,7 +209,8 @@ impl Forwarder {
     /// All is submitted before the first answer is waited for: the order of submission is the order in the log.
     async fn here(&self, shard: &ShardHandle, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
         let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
-        let stuck = shard.is_paused(touches) && timeout(PAUSE_MAX, shard.unpaused(touches)).await.is_err();
+        let stuck =
+            shard.is_paused(touches) && Box::pin(timeout(PAUSE_MAX, shard.unpaused(touches))).await.is_err();
         if stuck || !shard.serving() {
             return work.iter().map(|_| Tried::NotReached).collect();
         }
@@ -310,9 +311,11 @@ impl Forwarder {
                         told.into_iter().map(Tried::from).collect()
                     });
                     // A leader that was deposed or is stopping may know less than this node's replica will.
-                    let until = (Instant::now() + write_timeout).min(now + limit);
+                    let mut until = None;
                     for (position, tried) in all.iter_mut().enumerate() {
                         if matches!(tried, Tried::Answered(Answer::Unknown)) {
+                            let until = *until
+                                .get_or_insert_with(|| (Instant::now() + write_timeout).min(now + limit));
                             *tried = recovery.outcome(position, until).await;
                         }
                     }
@@ -369,7 +372,7 @@ impl Forwarder {
                 let tracking = tracking.map(|tracking| tracking.skip(position));
                 match grows(&one) {
                     true => all.push(refused()),
-                    false => all.extend(self.at_home(shard, vec![one], tracking).await),
+                    false => all.extend(Box::pin(self.at_home(shard, vec![one], tracking)).await),
                 }
             }
             return Ok(Told::encode(all));
