@@ -649,7 +649,7 @@ impl Group {
 }
 
 fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Config, Error> {
-    /// A year. openraft's timeouts cannot change while it runs, so those of `lease.rs` and `network.rs` apply instead.
+    /// A year. openraft's timeouts cannot change while it runs, so those of `lease.rs` and the transport apply instead.
     const NEVER_MS: u64 = 365 * 24 * 3_600_000;
     if timings.election_min_ms >= timings.election_max_ms {
         return Err(Error::Invalid("the minimum election timeout must be below the maximum".to_owned()));

@@ -1,7 +1,7 @@
 //! Replies on the plain port that need other nodes, alone or as elements of a transaction.
 
 use super::Connection;
-use super::dispatch::Class;
+use super::class::Class;
 use super::in_flight::{Done, Stage};
 use crate::client::Kind;
 use crate::handlers::all_nodes;

@@ -1,6 +1,7 @@
 //! From one received command to a call in flight.
 
 use super::Connection;
+use super::class::Class;
 use super::databases::{not_in_transaction, slot_without_keys};
 use super::deferred::{Started, covers_all_nodes};
 use super::imports::{self, Imports};
@@ -49,27 +50,6 @@ pub(super) struct Call {
     args: Vec<Bytes>,
 }
 
-/// What may be in flight together: answers come in order anyway, but a read must see the writes before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
-    /// Nothing that matters is in flight.
-    Idle,
-    /// Writes: their order of submission is their order in the log.
-    Writes,
-    /// Reads.
-    Reads,
-    /// Scripts.
-    Scripts,
-    /// Writes, reads and scripts for the same keys, which their shard orders.
-    Mixed,
-    /// Messages that are on their way, and whose receivers are being counted.
-    Publishes,
-    /// One that nothing may overtake: it waits, is routed late, or looks at all before it.
-    Alone,
-    /// Answered here at once.
-    Here,
-}
-
 impl Call {
     /// Its row and its arguments, which are taken out.
     pub(super) fn take_seen(&mut self) -> (&'static Row, Vec<Bytes>) {
@@ -92,18 +72,6 @@ impl Call {
             Request::Control(Control::Hello { .. } | Control::Reset | Control::Quit) => Class::Alone,
             Request::Control(call) if call.looks_at_state() => Class::Alone,
             Request::Control(_) => Class::Here,
-        }
-    }
-}
-
-impl Class {
-    /// Whether a call of this class may start while those in flight are of class `running`.
-    fn may_join(self, running: Class) -> bool {
-        match (running, self) {
-            (Class::Alone, _) => false,
-            (Class::Idle, _) | (_, Class::Here) => true,
-            (Class::Publishes, class) => class != Class::Alone,
-            (running, class) => running == class && class != Class::Alone,
         }
     }
 }
@@ -743,25 +711,6 @@ pub(crate) fn stores_too_much(node: &Node, database: Database, request: &Request
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn classes_join_only_their_own() {
-        use Class::{Alone, Here, Idle, Reads, Writes};
-        for (running, next, may) in [
-            (Idle, Alone, true),
-            (Idle, Writes, true),
-            (Writes, Writes, true),
-            (Reads, Reads, true),
-            (Writes, Reads, false),
-            (Reads, Writes, false),
-            (Writes, Alone, false),
-            (Writes, Here, true),
-            (Alone, Here, false),
-            (Alone, Writes, false),
-        ] {
-            assert_eq!(next.may_join(running), may, "{next:?} while {running:?}");
-        }
-    }
 
     #[test]
     fn keys_of_two_slots_cross() {

@@ -12,6 +12,7 @@
 //! and [`READ_AHEAD_BYTES`] of input that cannot be taken yet. `connection/input.rs` widens these for a client that sends
 //! without reading. An idle connection holds no buffer.
 
+mod class;
 mod cross_slot;
 mod databases;
 mod deferred;
@@ -34,7 +35,8 @@ use crate::node::Node;
 use crate::routing::forward::lane::{Lane, READS_TOGETHER_MAX};
 use crate::session::Session;
 use bytes::BytesMut;
-use dispatch::{Call, Class};
+use class::Class;
+use dispatch::Call;
 use in_flight::InFlight;
 use input::Flow;
 use output::Output;

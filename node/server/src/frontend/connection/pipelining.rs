@@ -4,7 +4,7 @@
 //! that includes the writes ahead of them.
 
 use super::Connection;
-use super::dispatch::Class;
+use super::class::Class;
 use super::in_flight::Job;
 use weir_cluster::level::Feature;
 use weir_command::Request;

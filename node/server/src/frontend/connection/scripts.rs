@@ -1,7 +1,7 @@
 //! From EVAL to the shard that runs it.
 
 use super::Connection;
-use super::dispatch::Class;
+use super::class::Class;
 use super::in_flight::{Done, Job, Stage, send};
 use crate::client::Client;
 use crate::node::Node;

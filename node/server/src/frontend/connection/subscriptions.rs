@@ -1,8 +1,8 @@
 //! What a connection listens to: commands that change it, and the sending of what arrived.
 
 use super::Connection;
+use super::class::Class;
 use super::deferred::{Started, covers_all_nodes};
-use super::dispatch::Class;
 use super::in_flight::{InFlight, Place};
 use crate::client::Kind;
 use crate::handlers::{all_nodes, dispatch};
