@@ -70,7 +70,7 @@ impl Dialer {
     }
 
     /// A connection that is opened on first use, and again by the next use after it broke.
-    pub(crate) fn lazy(&self, addr: String, line: Line, callee: Callee) -> Connection {
+    pub(crate) fn lazy(&self, addr: String, line: Line, callee: Callee) -> Arc<Connection> {
         let last_read = Arc::new(Mutex::new(Instant::now()));
         let shared = (self.clone(), addr, last_read.clone());
         let connector = tower::service_fn(move |_: Uri| {
@@ -100,7 +100,7 @@ impl Dialer {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .connect_with_connector_lazy(connector);
         let (trips, shared) = Default::default();
-        Connection { channel, callee, shared, line, dialer: self.clone(), last_read, trips }
+        Arc::new(Connection { channel, callee, shared, line, dialer: self.clone(), last_read, trips })
     }
 
     /// The handshake runs under the watchdog and is not measured as part of the dial: it waits for the peer's process,
@@ -210,8 +210,6 @@ impl DialError {
     }
 }
 
-/// Clones share the connection.
-#[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) callee: Callee,
@@ -219,7 +217,7 @@ pub(crate) struct Connection {
     line: Line,
     dialer: Dialer,
     last_read: Arc<Mutex<Instant>>,
-    trips: Arc<Mutex<Trips>>,
+    trips: Mutex<Trips>,
 }
 
 impl Connection {
@@ -245,7 +243,7 @@ impl Connection {
 
     /// Runs a call that takes one round trip, and uses it to measure the path and to check the connection.
     pub(crate) async fn round_trip<T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         base: Duration,
         call: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {

@@ -91,7 +91,7 @@ struct Inner {
     me: RwLock<Me>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// Connections by address, for calls made before node numbers are known.
-    by_addr: RwLock<BTreeMap<String, Connection>>,
+    by_addr: RwLock<BTreeMap<String, Arc<Connection>>>,
     local: Arc<Local>,
     made: Instant,
 }
@@ -107,7 +107,7 @@ struct Peer {
     hex: RwLock<Option<String>>,
     dialer: Dialer,
     /// Indexed by [`Line`].
-    connections: RwLock<[Option<Connection>; 4]>,
+    connections: RwLock<[Option<Arc<Connection>>; 4]>,
 }
 
 impl Peers {
@@ -435,7 +435,7 @@ impl Peers {
         Dialer::new(self.0.env.clone(), self.0.access.clone(), Path::new(name, self.0.local.clone()))
     }
 
-    fn connection(&self, to: NodeId, line: Line) -> Result<Connection, Error> {
+    fn connection(&self, to: NodeId, line: Line) -> Result<Arc<Connection>, Error> {
         if self.0.access.is_removed(to) {
             return Err(Error::NoAddress(to));
         }
@@ -486,14 +486,14 @@ fn client<T>(channel: T) -> tonic::client::Grpc<T> {
 }
 
 async fn unary(
-    connection: Connection,
+    connection: Arc<Connection>,
     method: &'static str,
     request: Request<Bytes>,
 ) -> Result<Bytes, Error> {
     let path = connection.path().clone();
     let local = path.local.clone();
     let meter = move |response: http::Response<Body>| response.map(|body| metered(body, local));
-    let mut grpc = client(connection.channel.map_response(meter));
+    let mut grpc = client(connection.channel.clone().map_response(meter));
     grpc.ready().await.map_err(|error| unreachable(path.name(), &error))?;
     let response = grpc.unary(request, PathAndQuery::from_static(method), RawCodec).await;
     Ok(response.map_err(|status| refusal(path.name(), &status))?.into_inner())

@@ -7,6 +7,7 @@ use crate::progress::{End, LONG_STEPS, Progress};
 use crate::source::Source;
 use crate::vm::{Ran, Vm};
 use parking_lot::Mutex;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -232,7 +233,10 @@ impl Host {
 
     /// The script of this name, whatever its case, if this node or the cluster knows it.
     pub fn find(&self, sha: &[u8], library: &Library) -> Option<Arc<Source>> {
-        let sha = std::str::from_utf8(sha).ok()?.to_ascii_lowercase();
+        let mut sha = Cow::from(std::str::from_utf8(sha).ok()?);
+        if sha.bytes().any(|digit| digit.is_ascii_uppercase()) {
+            sha.to_mut().make_ascii_lowercase();
+        }
         self.lookup(&sha, library).or_else(|| self.remember(library.find(&sha)?, library).ok())
     }
 
