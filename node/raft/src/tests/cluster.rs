@@ -109,11 +109,19 @@ pub(super) struct Settings {
     pub(super) timings: RaftTimings,
     pub(super) snapshot_log_bytes: u64,
     pub(super) durability: Durability,
+    /// What the cuttable links and the slow disks are built on.
+    pub(super) env: Env,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { nodes: 3, timings: TIMINGS, snapshot_log_bytes: 1 << 30, durability: Durability::Always }
+        Self {
+            nodes: 3,
+            timings: TIMINGS,
+            snapshot_log_bytes: 1 << 30,
+            durability: Durability::Always,
+            env: Env::system(),
+        }
     }
 }
 
@@ -137,7 +145,7 @@ impl Cluster {
         let mut cluster = Self {
             _permit: CLUSTERS.acquire().await.unwrap(),
             nodes: BTreeMap::new(),
-            net: Loopback::new(Env::system().net),
+            net: Loopback::new(settings.env.net.clone()),
             disks: (1..=9).map(|id| (id, SlowDisk::new(Env::system().disk))).collect(),
             addrs: BTreeMap::new(),
             dir: tempfile::tempdir().unwrap(),
@@ -146,7 +154,7 @@ impl Cluster {
         // All addresses are known before any node starts.
         let mut listeners = BTreeMap::new();
         for id in 1..=settings.nodes {
-            let listener = Env::system().net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+            let listener = settings.env.net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
             let addr = listener.local_addr().unwrap().to_string();
             cluster.net.place(id, addr.clone());
             cluster.addrs.insert(id, addr);
@@ -170,7 +178,7 @@ impl Cluster {
     /// Starts one more node, a member of nothing yet.
     pub(super) async fn add_node(&mut self) -> u64 {
         let id = self.addrs.len() as u64 + 1;
-        let listener = Env::system().net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = self.settings.env.net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         self.net.place(id, addr.clone());
         self.addrs.insert(id, addr.clone());
@@ -190,7 +198,7 @@ impl Cluster {
     }
 
     pub(super) fn env(&self, id: u64) -> Env {
-        let mut env = Env::system();
+        let mut env = self.settings.env.clone();
         env.net = self.net.of(id);
         env.disk = Arc::new(self.disks[&id].clone());
         env
@@ -281,7 +289,7 @@ impl Cluster {
     pub(super) async fn restart(&mut self, id: u64, list: ListView) {
         let addr = self.addrs[&id].parse().unwrap();
         let listener = loop {
-            match Env::system().net.bind(addr).await {
+            match self.settings.env.net.bind(addr).await {
                 Ok(listener) => break listener,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }

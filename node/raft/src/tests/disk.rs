@@ -17,6 +17,7 @@ struct Gate {
     no_room: AtomicBool,
     /// Snapshots begun to be taken.
     takes: AtomicU64,
+    syncs: AtomicU64,
     /// Times that power failed.
     boots: AtomicU64,
     /// No file gets space any more.
@@ -58,6 +59,10 @@ impl SlowDisk {
     /// Power failed and came back.
     pub(super) fn reboot(&self) {
         self.gate.boots.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn syncs(&self) -> u64 {
+        self.gate.syncs.load(Ordering::Relaxed)
     }
 
     /// How many snapshots were begun to be taken.
@@ -135,6 +140,7 @@ impl File for SlowFile {
 
     fn sync_data(&mut self) -> io::Result<()> {
         self.gate.opened.wait_while(&mut self.gate.held.lock(), |held| *held);
+        self.gate.syncs.fetch_add(1, Ordering::Relaxed);
         self.file.sync_data()
     }
 

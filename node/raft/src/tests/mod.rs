@@ -2,12 +2,15 @@
 
 mod authentication;
 mod cluster;
+mod costs;
 mod disk;
 mod elections;
 mod list;
 mod net;
+mod paused;
 mod peers;
 mod power;
 mod proposals;
 mod reads;
+mod shared_calls;
 mod snapshots;
