@@ -15,6 +15,7 @@ pub(crate) mod linearizable;
 pub(crate) mod log_matching;
 pub(crate) mod membership_converges;
 pub(crate) mod migrations_leave_nothing;
+pub(crate) mod mixed_pipelines_keep_order;
 pub(crate) mod no_false_alarms;
 pub(crate) mod nothing_panics;
 pub(crate) mod one_history_per_group;
@@ -44,7 +45,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 37] = [
+pub(crate) const WORDS: [(&str, &str); 38] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -61,6 +62,10 @@ pub(crate) const WORDS: [(&str, &str); 37] = [
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),
     (surface::NAME, "transactions, entry deletions, XNACK and bit commands are linearizable"),
     (collections::NAME, "list, sorted set and hash commands are linearizable"),
+    (
+        mixed_pipelines_keep_order::NAME,
+        "pipelined writes, reads and scripts take effect in order, at most once, and see only committed writes",
+    ),
     (records_expire_on_time::NAME, "a deduplication record lasts for its duration and is then freed"),
     (databases_act_as_servers::NAME, "databases share no keys, and a script that lists keys is atomic"),
     (one_lease_holder::NAME, "a lease has at most one holder at a time"),

@@ -21,7 +21,7 @@ use crate::{
     invariants::{
         collections, ends_in_time, equal_state_at_equal_index, heals_in_time, linearizable,
         log_matching::{self, Logs},
-        one_lease_holder, replicas_converge, settings_converge, surface,
+        mixed_pipelines_keep_order, one_lease_holder, replicas_converge, settings_converge, surface,
     },
     operator::Operator,
     runner::{Options, Verdict},
@@ -395,6 +395,10 @@ impl Run {
         let undecided = undecided + undecided_too + undecided_as_well;
         found.extend(more);
         found.extend(one_lease_holder::check(&leases, &self.stage.leases));
+        let journals = self.stage.recorder.journals();
+        found.extend(
+            journals.iter().filter_map(|(key, journal)| mixed_pipelines_keep_order::check(key, journal)),
+        );
         found.sort_by_key(|violation| violation.at);
         (found, undecided)
     }

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 53] = [
+const TOPICS: [(&str, &str); 54] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -20,6 +20,7 @@ const TOPICS: [(&str, &str); 53] = [
     ("noack_leaves_nothing", "delivery"),
     ("ids_increase", "ordering"),
     ("pipelines_keep_order", "ordering"),
+    ("mixed_pipelines_keep_order", "ordering"),
     ("refusals_did_nothing", "atomicity"),
     ("errors_are_expected", "atomicity"),
     ("transactions_are_whole", "atomicity"),

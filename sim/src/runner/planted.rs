@@ -37,8 +37,10 @@ impl Bug {
             ServerBug::ForwardAgain | ServerBug::IgnoreReceipts | ServerBug::ForgetSharedSettings => {
                 Scenario::PlainPort
             }
-            ServerBug::SplitScript | ServerBug::DrawForItself | ServerBug::PopTwice => Scenario::Collections,
-            ServerBug::IgnoreProposals => Scenario::Collections,
+            ServerBug::SplitScript
+            | ServerBug::DrawForItself
+            | ServerBug::PopTwice
+            | ServerBug::IgnoreProposals => Scenario::Collections,
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
@@ -96,7 +98,7 @@ impl Bug {
             ServerBug::ClockInApply | ServerBug::UnorderedApply => {
                 &["equal_state_at_equal_index", "pipelines_keep_order", "ids_increase"]
             }
-            ServerBug::IgnoreProposals => &["pipelines_keep_order"],
+            ServerBug::IgnoreProposals => &["mixed_pipelines_keep_order"],
             ServerBug::KeepExpiredRecords => &["records_expire_on_time"],
             ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
             ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],
@@ -122,7 +124,7 @@ impl Bug {
             ServerBug::RepeatLoadStep => &["restores_are_exact"],
             ServerBug::SnapshotWithoutReleased => &["surface", "equal_state_at_equal_index"],
             ServerBug::ForwardAgain | ServerBug::IgnoreReceipts => {
-                &["nothing_invented", "surface", "pipelines_keep_order"]
+                &["nothing_invented", "surface", "pipelines_keep_order", "mixed_pipelines_keep_order"]
             }
             ServerBug::ForgetSharedSettings => &["settings_converge"],
             ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],

@@ -81,6 +81,7 @@ impl Plan {
                 tenants: 0,
                 restorers: 0,
                 configurers: 0,
+                pipeliners: 0,
                 plain: false,
                 pause_ms_max: 140,
             },
@@ -118,7 +119,7 @@ impl Plan {
         ClusterConfig {
             nodes: self.nodes,
             shards: self.shards,
-            plain_port: self.crowd.plain,
+            plain_port: self.crowd.plain || self.crowd.pipeliners > 0,
             settings: self.settings.clone(),
             conditions: self.conditions,
             layout: self.operator.as_ref().map(|script| script.layout.clone()).unwrap_or_default(),

@@ -35,6 +35,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     }
     let crowd = &mut script.plan.crowd;
     (crowd.pause_ms_max, crowd.plain) = (150, script.rng.random_bool(0.4));
+    crowd.pipeliners = 3;
     match script.rng.random_range(0..5u32) {
         0 => crowd.surface = 2,
         1 => crowd.collections = 2,

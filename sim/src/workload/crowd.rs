@@ -49,6 +49,9 @@ pub(crate) struct Crowd {
     /// CONFIG SET on plain ports. At most one.
     #[serde(default)]
     pub(crate) configurers: usize,
+    /// Pipelines that mix writes, reads and scripts, on cluster and plain ports, and plain writes to the same keys.
+    #[serde(default)]
+    pub(crate) pipeliners: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

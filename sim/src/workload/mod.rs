@@ -11,6 +11,7 @@ mod crowd;
 mod deduplicator;
 mod leaseholder;
 mod overwriter;
+mod pipeliner;
 mod prober;
 mod producer;
 mod quitter;
@@ -122,6 +123,7 @@ impl Stage {
         first.client.patience = Duration::from_millis(600) + self.write_time;
         first.make_streams().await;
         first.make_surface().await;
+        first.pad_journals().await;
         self.trace.line("c0", "every key has its groups and was written");
         self.phase.set(Phase::Ready);
         while self.phase.get() < Phase::Work {
@@ -140,6 +142,7 @@ impl Stage {
         for worker in workers {
             worker.await?;
         }
+        first.read_journals().await;
         first.finish().await;
         self.phase.set(Phase::Finished);
         Ok(())
@@ -200,6 +203,9 @@ impl Stage {
         }
         if crowd.configurers > 0 {
             workers.push(spawn_local(configurer::run(worker())));
+        }
+        for number in 0..crowd.pipeliners {
+            workers.push(spawn_local(pipeliner::run(worker(), number)));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

@@ -1,6 +1,7 @@
 //! Records the history of a run: requests, outages, and violations detected along the way.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -11,7 +12,14 @@ use weir_checker::{
 };
 
 use crate::{
-    invariants::{collections, ends_in_time::Timed, linearizable::Call, one_lease_holder::Lease, surface},
+    invariants::{
+        collections,
+        ends_in_time::Timed,
+        linearizable::Call,
+        mixed_pipelines_keep_order::{self, Journal},
+        one_lease_holder::Lease,
+        surface,
+    },
     world::{disk::medium::lock, micros, trace::Trace},
 };
 
@@ -31,6 +39,7 @@ struct Inner {
     timed: Vec<Timed>,
     collections: Vec<collections::Call>,
     leases: Vec<Lease>,
+    journals: BTreeMap<String, Journal>,
     violations: Vec<Violation>,
     tokens: u64,
     calls: u64,
@@ -87,6 +96,21 @@ impl Recorder {
         let mut inner = lock(&self.inner);
         inner.calls += 1;
         inner.leases.push(call);
+    }
+
+    pub(crate) fn write_pipelined(&self, journal: &str, call: mixed_pipelines_keep_order::Call) {
+        let mut inner = lock(&self.inner);
+        inner.calls += 1;
+        inner.journals.entry(journal.to_owned()).or_default().calls.push(call);
+    }
+
+    pub(crate) fn close_journal(&self, journal: &str, tokens: Vec<u64>) {
+        lock(&self.inner).journals.entry(journal.to_owned()).or_default().tokens = Some(tokens);
+    }
+
+    /// The history of each key of the mixed pipelines.
+    pub(crate) fn journals(&self) -> BTreeMap<String, Journal> {
+        std::mem::take(&mut lock(&self.inner).journals)
     }
 
     /// The calls on collections, and about leases.

@@ -78,6 +78,18 @@ fn a_leader_crash_costs_its_lease_and_less_than_a_random_timeout_more() {
 }
 
 #[test]
+fn a_write_on_a_slow_link_does_not_wait_for_the_batch_in_flight() {
+    let links = [("a", "b"), ("a", "c"), ("b", "c")]
+        .map(|(one, other)| format!("{{ zones = [\"{one}\", \"{other}\"], rtt-ms = 80 }}"));
+    let spec = SMALL
+        .replace("rtt-ms = 1", &format!("rtt-ms = 1\nbetween = [{}]", links.join(", ")))
+        .replace("producers = 1\nrate = 40", "producers = 20\nrate = 100\nzones = [\"a\"]");
+    let Report { text, json, .. } = report(0, &spec, &[]);
+    // The clients are in the leader's zone. The bound is 1.2 times the round trip plus the median sync.
+    assert!((80.0..=1.2 * 80.5).contains(&number(&json, "/appends/p50_ms")), "{text}");
+}
+
+#[test]
 fn simultaneous_faults_each_show_the_whole_outage() {
     let zones = ["a", "b", "c"].map(|zone| fault(1.0, "power-off", &format!("zone = \"{zone}\", for-s = 2")));
     let Report { text, json, .. } = report(0, &format!("{SMALL}{}", zones.concat()), &[]);

@@ -77,6 +77,16 @@ fn a_wal_that_does_not_sync_is_detected() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn a_pipelined_command_that_misses_the_writes_ahead_of_it_is_detected() {
+    let report = expect_status(
+        1,
+        &["run", "collections", "--seed", "1", "--seconds", "2", "--break", "ignore-proposals"],
+    );
+    assert!(report.contains("mixed_pipelines_keep_order"), "{report}");
+}
+
+#[test]
 fn replicas_that_overlook_a_power_loss_are_detected() {
     // On some seeds an assertion in openraft fails before the invariant does.
     detects("power", "9..19", "boot");
