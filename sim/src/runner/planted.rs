@@ -127,7 +127,8 @@ impl Bug {
                 &["nothing_invented", "surface", "pipelines_keep_order", "mixed_pipelines_keep_order"]
             }
             ServerBug::ForgetSharedSettings => &["settings_converge"],
-            ServerBug::SplitScript | ServerBug::PopTwice => &["collections"],
+            ServerBug::SplitScript => &["collections", "mixed_pipelines_keep_order"],
+            ServerBug::PopTwice => &["collections"],
             ServerBug::DrawForItself => &["equal_state_at_equal_index"],
             ServerBug::KeepTheEnded => &["one_lease_holder"],
             ServerBug::IgnoreFreeSpace => &["space_is_reclaimed"],

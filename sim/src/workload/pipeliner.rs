@@ -23,7 +23,9 @@ const PADDING_COPIES: usize = 17;
 const LOOK: &str = "local seen = {redis.call('STRLEN', KEYS[1]), redis.call('GETRANGE', KEYS[1], -8, -1)}";
 /// More instructions than a script may take within a batch.
 const SPIN: &str = "for _ = 1, 150000 do end";
-const APPEND: &str = "redis.call('APPEND', KEYS[1], ARGV[1])";
+/// In two halves, so that a script that is not atomic leaves a broken token.
+const APPEND: &str =
+    "redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 4)) redis.call('APPEND', KEYS[1], ARGV[1]:sub(5))";
 
 #[derive(Clone, Copy)]
 enum Step {
