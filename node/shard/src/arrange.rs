@@ -11,7 +11,7 @@ use crate::waiters::{AwaitedKey, Waiters, awaited};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
-use weir_stream::{Added, Command, Impact};
+use weir_stream::{Added, Command, Impact, Query};
 
 /// After ending this many batches in a row without waking a client, the marks are ignored for one batch. Otherwise a
 /// pipeline that never serves the blocked client would take a replication round per command.
@@ -220,6 +220,12 @@ fn is_abandoned(submission: &Submission) -> bool {
 pub(crate) struct FedKeys(BTreeSet<AwaitedKey>);
 
 impl FedKeys {
+    /// Whether `query` would see what a blocked pop is about to take.
+    pub(crate) fn hides_a_pop_from(&self, core: &Core, query: &Query) -> bool {
+        let mut keys = query.keys().map(|key| (query.database(), key.clone()));
+        keys.any(|key| self.0.contains(&key) && core.lock().waiters.has_pops(&key))
+    }
+
     /// Records the writes of the next script. Returns `false` if it has to run in a later group, because it may remove
     /// what an earlier script added for a blocked client.
     pub(crate) fn admit<'a>(&mut self, core: &Core, writes: impl Iterator<Item = &'a Command>) -> bool {

@@ -121,6 +121,12 @@ impl Trials {
                 request.give_back();
                 continue;
             }
+            if let (Task::Read(query), Some(fed)) = (&request.task, &fed)
+                && fed.hides_a_pop_from(&self.core, query)
+            {
+                group.left.push_front(request);
+                break;
+            }
             let mark = trial.mark();
             let result = self.run_one(&request, trial, progress, &mut output);
             let looked_up = trial.take_lookups();

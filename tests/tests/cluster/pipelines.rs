@@ -157,14 +157,7 @@ async fn a_blocked_client_is_served_before_the_rest_of_the_pipeline_that_feeds_i
                 true => pipeline.script("return redis.call('RPUSH', KEYS[1], 'job')", "1 {q}list", 1),
                 false => pipeline.command("RPUSH {q}list job", 1),
             };
-            // Commands that run in one group may count the element before the blocked client takes it.
-            let length = if in_the_middle { ANY } else { "0" };
-            pipeline
-                .command("LLEN {q}list", length)
-                .command("LPOP {q}list", "nil")
-                .count()
-                .check(&mut c)
-                .await;
+            pipeline.command("LLEN {q}list", "0").command("LPOP {q}list", "nil").count().check(&mut c).await;
             assert_eq!(receive(&mut blocked).await, "[{q}list, job]");
         }
     }

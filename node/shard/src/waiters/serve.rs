@@ -30,6 +30,13 @@ impl Waiters {
         self.by_key.get(key).is_some_and(|queue| queue.keys().any(Option::is_some))
     }
 
+    /// Whether a pop is blocked on `key`.
+    pub(crate) fn has_pops(&self, key: &AwaitedKey) -> bool {
+        let is_pop =
+            |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Elements(_) | Awaited::Member));
+        self.by_key.get(key).is_some_and(|queue| queue.keys().any(is_pop))
+    }
+
     /// Whether a client waits until the list at `key` has several elements, so that the list may not be empty.
     pub(crate) fn awaits_exact_count(&self, key: &AwaitedKey) -> bool {
         let is_exact = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Elements(2..)));
