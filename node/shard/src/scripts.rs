@@ -192,7 +192,8 @@ impl ScriptQueue {
         } else {
             return self.ready.push_back(request);
         };
-        match request.is_script() {
+        // A refusal must not pass the commands that its pipeline got back.
+        match request.is_script() && !request.must_return() {
             false => request.give_back(),
             true if too_long => request.reply(error(BUSY), 0),
             true => queue.push_back(request),
