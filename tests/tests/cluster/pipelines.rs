@@ -142,6 +142,25 @@ async fn commands_behind_a_long_script_keep_their_order() {
 }
 
 #[tokio::test]
+async fn commands_succeed_in_a_pipeline_whose_script_gets_busy() {
+    let cluster = settled_cluster().await;
+    let (mut pipeline, mut other) = (Pipeline::default(), connect(&cluster, LEADER).await);
+    assert_eq!(ask(&mut other, "CONFIG SET busy-reply-threshold 1").await, "OK");
+    let (mut c, ended) = (through_follower(&cluster).await, Cell::new(false));
+    let script = async {
+        Pipeline::default().script("for _ = 1, 2e7 do end return 1", "1 {q}z", 1).check(&mut other).await;
+        ended.set(true);
+    };
+    let pipelines = async {
+        while !ended.get() {
+            pipeline.command("SET {q}y 1", "OK").command("GET {q}y", 1).script(INCR, "1 {q}y", ANY);
+            pipeline.check(&mut c).await;
+        }
+    };
+    tokio::join!(script, pipelines);
+}
+
+#[tokio::test]
 async fn a_blocked_client_is_served_before_the_rest_of_the_pipeline_that_feeds_it() {
     let cluster = settled_cluster().await;
     let (mut blocked, mut observer) = (connect(&cluster, LEADER).await, connect(&cluster, LEADER).await);
