@@ -20,14 +20,13 @@ use crate::confirmed::Confirmed;
 use crate::latency::{Path, Sending, within};
 use crate::pacing::Pacing;
 use crate::peers::{self, rpc_error};
-use crate::types::{LogId, TypeConfig};
+use crate::types::TypeConfig;
 use crate::{NodeId, wire};
 
 /// A stream is given up when a request has had no reply for this long, plus the time that its bytes may need. The
 /// watchdog finds dead connections much earlier; this is for a peer that is alive and does not reply.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A new commit index waits this long for entries to travel with, and entries carry a new one at most this often.
-/// A heartbeat may announce it earlier.
+/// A new commit index waits this long for entries to travel with. A heartbeat may announce it earlier.
 const COMMIT_HOLD: Duration = Duration::from_millis(5);
 
 type RpcError = RPCError<TypeConfig>;
@@ -93,12 +92,10 @@ struct Requests<S> {
     output_dropped: oneshot::Receiver<()>,
     sent: Arc<Unanswered>,
     held: Option<AppendRequest>,
-    /// The end of a spare follower's pause.
+    /// The end of a spare follower's pause. Nothing is held during one.
     paused_until: Option<Instant>,
     /// Ends the hold, or the wait within a pause.
     timer: Pin<Box<Sleep>>,
-    /// The commit index that entries carry, and since when.
-    announced: Option<(Option<LogId>, Instant)>,
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
@@ -111,29 +108,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
             held: None,
             paused_until: None,
             timer: Box::pin(sleep(Duration::ZERO)),
-            announced: None,
         }
     }
 
-    fn send(&mut self, mut request: AppendRequest) -> Poll<Option<Bytes>> {
+    fn send(&mut self, request: &AppendRequest) -> Poll<Option<Bytes>> {
         let (now, has_entries) = (Instant::now(), !request.entries.is_empty());
-        match self.announced {
-            // The follower then applies several entries at a time.
-            Some((commit, since)) if has_entries && now < since + COMMIT_HOLD => {
-                let leader_commit = std::mem::replace(&mut request.leader_commit, commit);
-                if leader_commit != commit {
-                    let prev_log_id = request.entries.last().map(|entry| entry.log_id);
-                    self.hold(AppendRequest {
-                        vote: request.vote,
-                        prev_log_id,
-                        entries: Vec::new(),
-                        leader_commit,
-                    });
-                }
-            }
-            _ => self.announced = Some((request.leader_commit, now)),
-        }
-        let (message, sent) = (wire::encode_append(&request), &self.sent);
+        let (message, sent) = (wire::encode_append(request), &self.sent);
         let is_spare = has_entries && sent.pacing.is_spare(sent.to);
         sent.requests.lock().push_back((sent.path.sending(message.len()), is_spare.then_some(now)));
         if is_spare {
@@ -179,25 +159,25 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
             let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
             // The first may be a probe, which the library waits for.
             if let Some(first) = this.first.take() {
-                return this.send(first);
+                return this.send(&first);
             }
             match rest.poll_next_unpin(cx) {
                 Poll::Ready(Some(request)) if request.entries.is_empty() => this.hold(request),
                 Poll::Ready(Some(request)) => {
                     this.held = None;
-                    return this.send(request);
+                    return this.send(&request);
                 }
                 Poll::Ready(None) => {
                     this.rest = None;
                     return match this.held.take() {
-                        Some(held) => this.send(held),
+                        Some(held) => this.send(&held),
                         None => Poll::Ready(None),
                     };
                 }
                 Poll::Pending if this.held.is_some() => {
                     ready!(this.timer.as_mut().poll(cx));
                     let held = this.held.take().expect("looked at above");
-                    return this.send(held);
+                    return this.send(&held);
                 }
                 Poll::Pending => return Poll::Pending,
             }
@@ -300,10 +280,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_of_entries_carries_one_commit_index_and_ends_with_the_newest() {
+    async fn the_commit_index_travels_with_the_next_entries() {
         let burst =
             vec![request(5, 5, 1), request(6, 6, 0), request(6, 6, 2), request(8, 8, 1), request(9, 9, 0)];
-        assert_eq!(sent(burst).await, [(5, 5, 1), (6, 5, 2), (8, 5, 1), (9, 9, 0)]);
+        assert_eq!(sent(burst).await, [(5, 5, 1), (6, 6, 2), (8, 8, 1), (9, 9, 0)]);
     }
 
     #[tokio::test]
