@@ -56,7 +56,9 @@ impl Settlement {
         let query = Query::Versions { keys: Vec::new() };
         let request =
             ReadRequest { query, mode: ReadMode::Leader, park: None, ticket: 0, sender: sender.into() };
-        self.reads.upgrade().map(|reads| reads.send(request));
+        if let Some(reads) = self.reads.upgrade() {
+            let _ = reads.send(request);
+        }
         outcome
     }
 

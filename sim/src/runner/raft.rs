@@ -161,7 +161,12 @@ impl Run {
         self.run_for(2_000)?;
         lock(&self.ledger).stop = true;
         let end = self.world.now() + Duration::from_secs(20);
-        while !self.is_level() {
+        // A published status trails its replica, so it has to hold for longer than that.
+        let mut before = None;
+        while let now = self.common_index()
+            && (now.is_none() || now != before)
+        {
+            before = now;
             if self.world.now() > end {
                 return Err(format!("did not recover: {}", self.places()));
             }
@@ -298,7 +303,7 @@ impl Run {
         })
     }
 
-    fn is_level(&self) -> bool {
+    fn common_index(&self) -> Option<u64> {
         let statuses: Vec<_> = self
             .groups
             .iter()
@@ -308,7 +313,9 @@ impl Run {
                 Some((status.last_index, status.committed, status.applied))
             })
             .collect();
-        statuses.len() == self.groups.len() && statuses.iter().all(|s| *s == statuses[0] && s.0 == s.2)
+        let first = *statuses.first()?;
+        let equal = statuses.len() == self.groups.len() && statuses.iter().all(|status| *status == first);
+        (equal && first.0 == first.2).then_some(first.0)
     }
 
     fn places(&self) -> String {
