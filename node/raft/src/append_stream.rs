@@ -92,6 +92,8 @@ struct Requests<S> {
     output_dropped: oneshot::Receiver<()>,
     sent: Arc<Unanswered>,
     held: Option<AppendRequest>,
+    /// Entries have been sent. No pause follows the first, because a probe's stream would stay open during it.
+    is_streaming: bool,
     /// The end of a spare follower's pause. Nothing is held during one.
     paused_until: Option<Instant>,
     /// Ends the hold, or the wait within a pause.
@@ -106,6 +108,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
             output_dropped: ended,
             sent,
             held: None,
+            is_streaming: false,
             paused_until: None,
             timer: Box::pin(sleep(Duration::ZERO)),
         }
@@ -116,7 +119,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
         let (message, sent) = (wire::encode_append(request), &self.sent);
         let is_spare = has_entries && sent.pacing.is_spare(sent.to);
         sent.requests.lock().push_back((sent.path.sending(message.len()), is_spare.then_some(now)));
-        if is_spare {
+        if is_spare && std::mem::replace(&mut self.is_streaming, true) {
             self.paused_until = sent.pacing.pause(message.len(), now);
         }
         Poll::Ready(Some(message))
@@ -157,7 +160,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
                 ready!(this.poll_pause(cx));
             }
             let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
-            // The first may be a probe, which the library waits for.
+            // The first may be a probe. openraft sends the next one only after this stream has ended.
             if let Some(first) = this.first.take() {
                 return this.send(&first);
             }
@@ -257,9 +260,15 @@ mod tests {
     }
 
     fn unanswered() -> Arc<Unanswered> {
+        to_spare_follower(false)
+    }
+
+    fn to_spare_follower(paced: bool) -> Arc<Unanswered> {
         let peers = crate::Peers::new(weir_env::Env::system(), 1, crate::PeerIdentity::default());
         let lease = Arc::new(crate::lease::Lease::new(crate::RaftTimings::default(), peers));
-        let pacing = Pacing::new(weir_store::GroupId(1), false, lease);
+        lease.set_voters(&[1, 2, 3]);
+        let pacing = Pacing::new(weir_store::GroupId(1), paced, lease);
+        pacing.acknowledged(Duration::from_micros(300));
         Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing))
     }
 
@@ -295,6 +304,16 @@ mod tests {
     #[tokio::test]
     async fn the_first_request_is_a_probe_and_never_held() {
         assert_eq!(sent(vec![request(5, 5, 0), request(5, 5, 1)]).await, [(5, 5, 0), (5, 5, 1)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_of_a_spare_follower_ends_without_a_pause() {
+        for (further, pauses) in [(None, false), (Some(request(6, 5, 1)), true)] {
+            let ((_alive, ended), began) = (oneshot::channel(), Instant::now());
+            let sent = to_spare_follower(true);
+            Requests::new(request(5, 5, 1), stream::iter(further), ended, sent).count().await;
+            assert_eq!(!began.elapsed().is_zero(), pauses);
+        }
     }
 
     #[tokio::test]

@@ -38,6 +38,8 @@ pub(crate) struct LogStore {
     lease: Arc<Lease>,
     pacing: Arc<Pacing>,
     always_synced: fn(&[u8]) -> bool,
+    /// The index after the last entry that this reader returned for replication.
+    read_end: Option<u64>,
 }
 
 fn failed(error: weir_store::Error) -> io::Error {
@@ -52,7 +54,7 @@ impl LogStore {
         pacing: Arc<Pacing>,
         always_synced: fn(&[u8]) -> bool,
     ) -> Self {
-        Self { log, waiting, lease, pacing, always_synced }
+        Self { log, waiting, lease, pacing, always_synced, read_end: None }
     }
 
     fn clip(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -140,10 +142,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// had, may ask for what is purged by now. The library would send what is left behind the old position, so such
     /// a read has to come back empty: it is then a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let mut entries = self.read(start, end).await?;
+        // A new leader finds the end of a follower's log by binary search. One entry is enough for a step of it.
+        let is_probe =
+            self.read_end != Some(start) && self.log.state().last.is_some_and(|last| end <= last.index);
+        let mut entries = self.read(start, if is_probe { end.min(start + 1) } else { end }).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }
+        self.read_end = Some(start + entries.len() as u64);
         Ok(entries)
     }
 
@@ -275,6 +281,10 @@ mod tests {
         assert_eq!(indexes(store.limited_get_log_entries(4, 10).await.unwrap()), []);
         assert_eq!(indexes(store.limited_get_log_entries(5, 10).await.unwrap()), [5, 6, 7, 8, 9]);
         assert_eq!(indexes(store.try_get_log_entries(0..10).await.unwrap()), [5, 6, 7, 8, 9]);
+
+        // A probe in the middle of the log gets one entry, and a read that continues it gets all.
+        assert_eq!(indexes(store.limited_get_log_entries(5, 8).await.unwrap()), [5]);
+        assert_eq!(indexes(store.limited_get_log_entries(6, 9).await.unwrap()), [6, 7, 8]);
 
         // Apply has to be told that something is missing.
         let applied: Vec<_> = store.entries_stream(8..11).await.collect().await;

@@ -60,13 +60,16 @@ impl Pacing {
         Arc::new(Self { group, enabled, lease, state: Mutex::default(), hurried: Notify::new() })
     }
 
-    /// Whether a majority forms without `follower`. The needed followers are those that campaign first when the leader
+    /// Whether a majority forms without `follower`. The needed followers are the live ones that campaign first when the leader
     /// dies, so that the first candidate has the whole log.
     pub(crate) fn is_spare(&self, follower: NodeId) -> bool {
         self.enabled
             && self.lease.with_voters(|voters| {
                 let order = campaign_order(voters, Some(self.lease.peers.me()), self.group);
-                order.iter().position(|voter| *voter == follower).is_some_and(|at| at >= voters.len() / 2)
+                let mut ahead = order.iter().take_while(|voter| **voter != follower);
+                order.contains(&follower)
+                    && (0..voters.len() / 2)
+                        .all(|_| ahead.any(|voter| !self.lease.peers.path(*voter).is_down()))
             })
     }
 
@@ -164,6 +167,13 @@ mod tests {
         assert_eq!(spare(4, &[1, 2, 3, 4, 5]), [4, 5]);
         assert_eq!(spare(3, &[1, 2, 3, 4]), [4]);
         assert_eq!(spare(1, &[1, 2]), []);
+    }
+
+    #[test]
+    fn a_spare_follower_replaces_a_needed_one_that_is_down() {
+        let pacing = led_by_1(4, &[1, 2, 3, 4, 5]);
+        pacing.lease.peers.path(2).lost();
+        assert_eq!([3, 4, 5].map(|node| pacing.is_spare(node)), [false, false, true]);
     }
 
     #[tokio::test(start_paused = true)]
