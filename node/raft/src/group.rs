@@ -4,11 +4,16 @@
 //! why, reads and proposals are refused, and every proposal that still waited is settled.
 
 mod committed;
+mod config;
 pub(crate) mod inspect;
 mod probes;
 pub(crate) mod roster;
 mod space;
+mod start;
 mod witness;
+
+pub use config::RaftTimings;
+pub use start::GroupOptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,103 +22,35 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
-use openraft::{BasicNode, ChangeMembers, Config, SnapshotPolicy};
+use openraft::{BasicNode, ChangeMembers};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tonic::Status;
-use weir_env::planted::{Bug, planted};
+use weir_env::TaskHandle;
 use weir_env::time::Instant;
-use weir_env::{BoxFuture, Env, TaskHandle};
-use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
+use weir_store::{GroupId, GroupLog, SnapshotStore};
 
-use crate::catch_up::CatchUp;
-use crate::compaction::{Compaction, Compactor};
+use crate::compaction::Compaction;
 use crate::contact::Contact;
 use crate::election::Elector;
-use crate::heartbeat::{LastTick, send_heartbeats};
+use crate::heartbeat::LastTick;
 use crate::latency::{Path, within};
 use crate::lease::Lease;
-use crate::log_pins::{LogPins, Pinning};
-use crate::log_store::{LogStore, META_LOG};
-use crate::lost_tail::{LostTail, Question, Standing, term_of};
-use crate::machine::{Applier, SharedMachine};
-use crate::network::Network;
+use crate::lost_tail::{LostTail, Question, Standing};
+use crate::machine::SharedMachine;
 use crate::pacing::Pacing;
 use crate::propose::{PROPOSAL_BYTES_MAX, Waiting};
 use crate::read_index::ReadIndex;
 use crate::reversion::Reversions;
-use crate::snapshot_file::SnapshotFile;
 use crate::snapshot_receiver::Receiver;
-use crate::status::Publisher;
-use crate::types::{LogId, Raft, TypeConfig, Vote, inspect, log_id, why};
-use crate::{
-    Error, Fate, GroupStatus, NodeId, Nonce, Peers, ProposeError, ReadError, StateMachine, Watermark,
-    runtime, wire,
-};
+use crate::types::{LogId, Raft, TypeConfig, inspect};
+use crate::{Error, GroupStatus, NodeId, Nonce, Peers, ProposeError, ReadError, Watermark, wire};
 
 /// Bytes of state that are written in the time in which one byte of log is applied.
 const STATE_PER_LOG: u64 = 3;
 
 type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 type AppendAnswer = openraft::raft::StreamAppendResult<TypeConfig>;
-
-/// The timing of elections, in milliseconds. All nodes of a cluster use the same.
-///
-/// A follower grants no vote for `election_max_ms` after it heard from a leader. A leader whose process died is
-/// replaced then, a few round trips later, since its connections end (`election.rs`). Of one that fell silent the followers
-/// wait for another `election_min_ms..election_max_ms` before they campaign. Slow links and disks extend these
-/// times by what is measured (`latency.rs`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RaftTimings {
-    /// Between a leader's heartbeats.
-    pub heartbeat_ms: u64,
-    /// The shortest election timeout.
-    pub election_min_ms: u64,
-    /// The longest election timeout; also how long a quorum's acknowledgement counts.
-    pub election_max_ms: u64,
-}
-
-impl Default for RaftTimings {
-    fn default() -> Self {
-        Self { heartbeat_ms: 150, election_min_ms: 300, election_max_ms: 450 }
-    }
-}
-
-impl RaftTimings {
-    pub(crate) fn election_min(&self) -> Duration {
-        Duration::from_millis(self.election_min_ms)
-    }
-
-    /// The longest election timeout.
-    pub fn election_max(&self) -> Duration {
-        Duration::from_millis(self.election_max_ms)
-    }
-}
-
-/// What a group is made of.
-pub struct GroupOptions {
-    /// The group's number, the same on all nodes.
-    pub id: GroupId,
-    /// This node.
-    pub me: NodeId,
-    /// Elections.
-    pub timings: RaftTimings,
-    /// The group's part of the node's log.
-    pub log: GroupLog,
-    /// The group's snapshots.
-    pub snapshots: SnapshotStore,
-    /// Clients of the other nodes.
-    pub peers: Peers,
-    /// The edges of the process.
-    pub env: Env,
-    /// The replicated thing, empty.
-    pub machine: Box<dyn StateMachine>,
-    /// The voters as they were founded, for as long as the log does not name any.
-    pub founders: BTreeSet<NodeId>,
-    /// A snapshot is taken after this many bytes of log, or the size of the last snapshot if that is more, and
-    /// earlier when disk space is short. The log is then purged but for at most a quarter of this.
-    pub snapshot_log_bytes: u64,
-}
 
 /// Numbers for metrics that [`GroupStatus`] does not hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,201 +96,6 @@ struct Inner {
 }
 
 impl Group {
-    /// Restores the newest snapshot and the log behind it as far as it was known to be committed, and joins
-    /// the group's elections. A group that was never initialized waits for a leader to call.
-    ///
-    /// # Errors
-    /// [`Error::Storage`]: the log or a snapshot cannot be read; this replica must not serve.
-    pub async fn start(options: GroupOptions) -> Result<Group, Error> {
-        Group::start_above(options, None).await
-    }
-
-    /// [`Group::start`] for a replica whose node may have held, and deleted, an earlier one. `floor` is a committed
-    /// entry at or after that replica's removal. Older leaders and candidates may still count on what the deleted replica
-    /// promised, so this one rejects them.
-    ///
-    /// # Errors
-    /// As [`Group::start`].
-    // An async body is compiled in each crate that awaits it. The box keeps all of openraft in this one.
-    #[inline(never)]
-    pub fn start_above(
-        options: GroupOptions,
-        floor: Option<LogPosition>,
-    ) -> BoxFuture<'static, Result<Group, Error>> {
-        Box::pin(Group::open(options, floor))
-    }
-
-    async fn open(options: GroupOptions, floor: Option<LogPosition>) -> Result<Group, Error> {
-        let GroupOptions {
-            id,
-            me,
-            timings,
-            log,
-            snapshots,
-            peers,
-            env,
-            machine,
-            founders,
-            snapshot_log_bytes,
-        } = options;
-        runtime::seed_process(env.rng.u64());
-        let config = config(id, timings, log.may_lose_tail())?;
-        if let Some(floor) = floor.filter(|floor| floor.term > term_of(&log)) {
-            // No node has the number 0, so this grants nothing.
-            let vote = wire::encode_vote(&Vote::new(floor.term, 0));
-            log.save_vote(vote).await.map_err(|error| Error::Storage(error.to_string()))?;
-        }
-        let (waiting, never_appended) = Waiting::new();
-        let lease = Arc::new(Lease::new(timings, peers.clone()));
-        // Without syncs there is little to save, and every further copy counts.
-        let pacing = Pacing::new(id, id != META_LOG && !log.may_lose_tail(), lease.clone());
-        let log_store = LogStore::new(
-            log.clone(),
-            waiting.clone(),
-            lease.clone(),
-            pacing.clone(),
-            machine.always_synced(),
-        );
-        let machine: SharedMachine = Arc::new(Mutex::new(machine));
-        let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
-        let applied = Watermark::new(0);
-        let receiver =
-            Arc::new(Receiver::new(env.clone(), machine.clone(), snapshots.clone(), compaction.clone()));
-        SnapshotFile::check(&snapshots, log.state().purged)
-            .await
-            .map_err(|error| Error::Storage(error.to_string()))?;
-        let applier = Applier::open(
-            peers.clone(),
-            env.clone(),
-            machine.clone(),
-            snapshots.clone(),
-            waiting.clone(),
-            compaction.clone(),
-            applied.clone(),
-        )
-        .await
-        .map_err(|error| Error::Storage(error.to_string()))?;
-        let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
-        let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
-        let network = Network {
-            peers: peers.clone(),
-            group: id,
-            lease: lease.clone(),
-            lost_tail: lost_tail.clone(),
-            reversions: reversions.clone(),
-            pacing: pacing.clone(),
-        };
-        let pins = Arc::new(LogPins::default());
-        let network = Pinning { network, pins: pins.clone() };
-        let raft = Raft::new(me, Arc::new(config), network, log_store, applier)
-            .await
-            .map_err(|error| Error::Storage(why(&error)))?;
-
-        let (status_sender, status) = watch::channel(GroupStatus::default());
-        let (matched_sender, matched_version) = watch::channel(0);
-        let matched = Arc::new(RwLock::new(Vec::new()));
-        let reads = Arc::new(ReadIndex::default());
-        let publisher = Publisher {
-            me,
-            lease: lease.clone(),
-            pacing: pacing.clone(),
-            log: log.clone(),
-            applied: applied.clone(),
-            status: status_sender,
-            matched: matched.clone(),
-            matched_version: matched_sender,
-        };
-        let spawn = |name, future| env.spawn.spawn(name, future);
-        let end = End { waiting: waiting.clone(), machine: machine.clone(), reads: reads.clone() };
-        let (contact, last_tick) = (Arc::new(Contact::default()), Arc::new(Mutex::new(Instant::now())));
-        let elector = Arc::new(Elector {
-            group: id,
-            me,
-            raft: raft.clone(),
-            lease: lease.clone(),
-            lost_tail: lost_tail.clone(),
-            status: status.clone(),
-            rng: env.rng.clone(),
-            rivals: Mutex::default(),
-        });
-        let compactor = Compactor {
-            raft: raft.clone(),
-            log: log.clone(),
-            shared: compaction.clone(),
-            pins,
-            status: status.clone(),
-        };
-        let caught_up = Arc::new(AtomicBool::new(false));
-        let catch_up = CatchUp {
-            caught_up: caught_up.clone(),
-            contact: contact.clone(),
-            applied: applied.clone(),
-            receiver: receiver.clone(),
-            status: status.clone(),
-        };
-        let tasks = vec![
-            spawn("raft reads", Box::pin(reads.clone().run(raft.clone(), lease))),
-            spawn(
-                "raft lost tail",
-                Box::pin(lost_tail.clone().restore(
-                    raft.clone(),
-                    peers.clone(),
-                    founders,
-                    Duration::from_millis(timings.election_min_ms),
-                )),
-            ),
-            spawn(
-                "raft heartbeats",
-                Box::pin(send_heartbeats(
-                    raft.clone(),
-                    status.clone(),
-                    peers.made(),
-                    Duration::from_millis(timings.heartbeat_ms),
-                    last_tick.clone(),
-                )),
-            ),
-            spawn("raft elections", Box::pin(elector.clone().run())),
-            spawn("raft snapshots", Box::pin(compactor.run())),
-            spawn("raft catch-up", Box::pin(catch_up.run())),
-        ];
-        // Not among the tasks that shutdown aborts: they end by themselves, after the library.
-        spawn("raft fates", Box::pin(settle_never_appended(never_appended, machine.clone())));
-        let publish = publisher.run(raft.metrics(), raft.server_metrics());
-        env.spawn.spawn(
-            "raft status",
-            Box::pin(async move {
-                publish.await;
-                end.settle_all();
-            }),
-        );
-        Ok(Group(Arc::new(Inner {
-            id,
-            timings,
-            peers,
-            raft,
-            waiting,
-            machine,
-            status,
-            matched,
-            matched_version,
-            log,
-            compaction,
-            caught_up,
-            snapshots,
-            applied,
-            reads,
-            receiver,
-            lost_tail,
-            reversions,
-            contact,
-            pacing,
-            elector,
-            last_tick,
-            resigned_term: AtomicU64::new(0),
-            tasks: Mutex::new(tasks),
-        })))
-    }
-
     /// The group's number.
     pub fn id(&self) -> GroupId {
         self.0.id
@@ -648,40 +390,6 @@ impl Group {
     }
 }
 
-fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Config, Error> {
-    /// A year. openraft's timeouts cannot change while it runs, so those of `lease.rs` and the transport apply instead.
-    const NEVER_MS: u64 = 365 * 24 * 3_600_000;
-    if timings.election_min_ms >= timings.election_max_ms {
-        return Err(Error::Invalid("the minimum election timeout must be below the maximum".to_owned()));
-    }
-    let config = Config {
-        cluster_name: format!("group {id}"),
-        enable_heartbeat: false,
-        enable_elect: false,
-        enable_tick: false,
-        heartbeat_interval: 60_000,
-        election_timeout_min: NEVER_MS,
-        election_timeout_max: NEVER_MS + 1,
-        // Only timeouts of ours bound a snapshot's transfer, chunk by chunk.
-        install_snapshot_timeout: 3_600_000,
-        max_payload_entries: 1024,
-        // Replication starts before the other work of the same turn.
-        broadcast_submitted_on_append: Some(true),
-        // Snapshots and purging go by bytes, see `compaction.rs`.
-        snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: u64::MAX,
-        // A leader that crashed after replicating and before its own sync would come back in the same
-        // term without those entries, and reuse their positions for others.
-        enable_leader_restore: Some(planted(Bug::LeaderRestore)),
-        // A replica that lost its log's tail in a power loss (possible in the modes that do not sync every
-        // batch) is sent that tail again; otherwise the leader would take it for replicated for ever. Who may
-        // claim that is decided in `reversion.rs`.
-        allow_log_reversion: Some(may_lose_tail),
-        ..Config::default()
-    };
-    config.validate().map_err(|error| Error::Invalid(error.to_string()))
-}
-
 fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
@@ -707,11 +415,5 @@ impl End {
         for (nonce, fate) in fates {
             machine.settle(nonce, fate);
         }
-    }
-}
-
-async fn settle_never_appended(mut nonces: mpsc::UnboundedReceiver<Nonce>, machine: SharedMachine) {
-    while let Some(nonce) = nonces.recv().await {
-        machine.lock().settle(nonce, Fate::NotDone);
     }
 }

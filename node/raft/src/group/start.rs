@@ -1,0 +1,263 @@
+//! Starts a group: opens its storage, and spawns openraft and the background tasks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{mpsc, watch};
+use weir_env::time::Instant;
+use weir_env::{BoxFuture, Env};
+use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
+
+use super::config::{RaftTimings, config};
+use super::{End, Group, Inner};
+use crate::catch_up::CatchUp;
+use crate::compaction::{Compaction, Compactor};
+use crate::contact::Contact;
+use crate::election::Elector;
+use crate::heartbeat::send_heartbeats;
+use crate::lease::Lease;
+use crate::log_pins::{LogPins, Pinning};
+use crate::log_store::{LogStore, META_LOG};
+use crate::lost_tail::{LostTail, term_of};
+use crate::machine::{Applier, SharedMachine};
+use crate::network::Network;
+use crate::pacing::Pacing;
+use crate::propose::Waiting;
+use crate::read_index::ReadIndex;
+use crate::reversion::Reversions;
+use crate::snapshot_file::SnapshotFile;
+use crate::snapshot_receiver::Receiver;
+use crate::status::Publisher;
+use crate::types::{Raft, Vote, log_id, why};
+use crate::{Error, Fate, GroupStatus, NodeId, Nonce, Peers, StateMachine, Watermark, runtime, wire};
+
+/// What a group is made of.
+pub struct GroupOptions {
+    /// The group's number, the same on all nodes.
+    pub id: GroupId,
+    /// This node.
+    pub me: NodeId,
+    /// Elections.
+    pub timings: RaftTimings,
+    /// The group's part of the node's log.
+    pub log: GroupLog,
+    /// The group's snapshots.
+    pub snapshots: SnapshotStore,
+    /// Clients of the other nodes.
+    pub peers: Peers,
+    /// The edges of the process.
+    pub env: Env,
+    /// The replicated thing, empty.
+    pub machine: Box<dyn StateMachine>,
+    /// The voters as they were founded, for as long as the log does not name any.
+    pub founders: BTreeSet<NodeId>,
+    /// A snapshot is taken after this many bytes of log, or the size of the last snapshot if that is more, and
+    /// earlier when disk space is short. The log is then purged but for at most a quarter of this.
+    pub snapshot_log_bytes: u64,
+}
+
+impl Group {
+    /// Restores the newest snapshot and the log behind it as far as it was known to be committed, and joins
+    /// the group's elections. A group that was never initialized waits for a leader to call.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]: the log or a snapshot cannot be read; this replica must not serve.
+    pub async fn start(options: GroupOptions) -> Result<Group, Error> {
+        Group::start_above(options, None).await
+    }
+
+    /// [`Group::start`] for a replica whose node may have held, and deleted, an earlier one. `floor` is a committed
+    /// entry at or after that replica's removal. Older leaders and candidates may still count on what the deleted replica
+    /// promised, so this one rejects them.
+    ///
+    /// # Errors
+    /// As [`Group::start`].
+    // An async body is compiled in each crate that awaits it. The box keeps all of openraft in this one.
+    #[inline(never)]
+    pub fn start_above(
+        options: GroupOptions,
+        floor: Option<LogPosition>,
+    ) -> BoxFuture<'static, Result<Group, Error>> {
+        Box::pin(Group::open(options, floor))
+    }
+
+    async fn open(options: GroupOptions, floor: Option<LogPosition>) -> Result<Group, Error> {
+        let GroupOptions {
+            id,
+            me,
+            timings,
+            log,
+            snapshots,
+            peers,
+            env,
+            machine,
+            founders,
+            snapshot_log_bytes,
+        } = options;
+        runtime::seed_process(env.rng.u64());
+        let config = config(id, timings, log.may_lose_tail())?;
+        if let Some(floor) = floor.filter(|floor| floor.term > term_of(&log)) {
+            // No node has the number 0, so this grants nothing.
+            let vote = wire::encode_vote(&Vote::new(floor.term, 0));
+            log.save_vote(vote).await.map_err(|error| Error::Storage(error.to_string()))?;
+        }
+        let (waiting, never_appended) = Waiting::new();
+        let lease = Arc::new(Lease::new(timings, peers.clone()));
+        // Without syncs there is little to save, and every further copy counts.
+        let pacing = Pacing::new(id, id != META_LOG && !log.may_lose_tail(), lease.clone());
+        let log_store = LogStore::new(
+            log.clone(),
+            waiting.clone(),
+            lease.clone(),
+            pacing.clone(),
+            machine.always_synced(),
+        );
+        let machine: SharedMachine = Arc::new(Mutex::new(machine));
+        let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
+        let applied = Watermark::new(0);
+        let receiver =
+            Arc::new(Receiver::new(env.clone(), machine.clone(), snapshots.clone(), compaction.clone()));
+        SnapshotFile::check(&snapshots, log.state().purged)
+            .await
+            .map_err(|error| Error::Storage(error.to_string()))?;
+        let applier = Applier::open(
+            peers.clone(),
+            env.clone(),
+            machine.clone(),
+            snapshots.clone(),
+            waiting.clone(),
+            compaction.clone(),
+            applied.clone(),
+        )
+        .await
+        .map_err(|error| Error::Storage(error.to_string()))?;
+        let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
+        let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
+        let network = Network {
+            peers: peers.clone(),
+            group: id,
+            lease: lease.clone(),
+            lost_tail: lost_tail.clone(),
+            reversions: reversions.clone(),
+            pacing: pacing.clone(),
+        };
+        let pins = Arc::new(LogPins::default());
+        let network = Pinning { network, pins: pins.clone() };
+        let raft = Raft::new(me, Arc::new(config), network, log_store, applier)
+            .await
+            .map_err(|error| Error::Storage(why(&error)))?;
+
+        let (status_sender, status) = watch::channel(GroupStatus::default());
+        let (matched_sender, matched_version) = watch::channel(0);
+        let matched = Arc::new(RwLock::new(Vec::new()));
+        let reads = Arc::new(ReadIndex::default());
+        let publisher = Publisher {
+            me,
+            lease: lease.clone(),
+            pacing: pacing.clone(),
+            log: log.clone(),
+            applied: applied.clone(),
+            status: status_sender,
+            matched: matched.clone(),
+            matched_version: matched_sender,
+        };
+        let spawn = |name, future| env.spawn.spawn(name, future);
+        let end = End { waiting: waiting.clone(), machine: machine.clone(), reads: reads.clone() };
+        let (contact, last_tick) = (Arc::new(Contact::default()), Arc::new(Mutex::new(Instant::now())));
+        let elector = Arc::new(Elector {
+            group: id,
+            me,
+            raft: raft.clone(),
+            lease: lease.clone(),
+            lost_tail: lost_tail.clone(),
+            status: status.clone(),
+            rng: env.rng.clone(),
+            rivals: Mutex::default(),
+        });
+        let compactor = Compactor {
+            raft: raft.clone(),
+            log: log.clone(),
+            shared: compaction.clone(),
+            pins,
+            status: status.clone(),
+        };
+        let caught_up = Arc::new(AtomicBool::new(false));
+        let catch_up = CatchUp {
+            caught_up: caught_up.clone(),
+            contact: contact.clone(),
+            applied: applied.clone(),
+            receiver: receiver.clone(),
+            status: status.clone(),
+        };
+        let tasks = vec![
+            spawn("raft reads", Box::pin(reads.clone().run(raft.clone(), lease))),
+            spawn(
+                "raft lost tail",
+                Box::pin(lost_tail.clone().restore(
+                    raft.clone(),
+                    peers.clone(),
+                    founders,
+                    Duration::from_millis(timings.election_min_ms),
+                )),
+            ),
+            spawn(
+                "raft heartbeats",
+                Box::pin(send_heartbeats(
+                    raft.clone(),
+                    status.clone(),
+                    peers.made(),
+                    Duration::from_millis(timings.heartbeat_ms),
+                    last_tick.clone(),
+                )),
+            ),
+            spawn("raft elections", Box::pin(elector.clone().run())),
+            spawn("raft snapshots", Box::pin(compactor.run())),
+            spawn("raft catch-up", Box::pin(catch_up.run())),
+        ];
+        // Not among the tasks that shutdown aborts: they end by themselves, after the library.
+        spawn("raft fates", Box::pin(settle_never_appended(never_appended, machine.clone())));
+        let publish = publisher.run(raft.metrics(), raft.server_metrics());
+        env.spawn.spawn(
+            "raft status",
+            Box::pin(async move {
+                publish.await;
+                end.settle_all();
+            }),
+        );
+        Ok(Group(Arc::new(Inner {
+            id,
+            timings,
+            peers,
+            raft,
+            waiting,
+            machine,
+            status,
+            matched,
+            matched_version,
+            log,
+            compaction,
+            caught_up,
+            snapshots,
+            applied,
+            reads,
+            receiver,
+            lost_tail,
+            reversions,
+            contact,
+            pacing,
+            elector,
+            last_tick,
+            resigned_term: AtomicU64::new(0),
+            tasks: Mutex::new(tasks),
+        })))
+    }
+}
+
+async fn settle_never_appended(mut nonces: mpsc::UnboundedReceiver<Nonce>, machine: SharedMachine) {
+    while let Some(nonce) = nonces.recv().await {
+        machine.lock().settle(nonce, Fate::NotDone);
+    }
+}

@@ -1,0 +1,253 @@
+//! The replies to forwarded work.
+
+use super::{decode, encode};
+use crate::routing::forward::Tried;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use weir_command::reply::is_long;
+use weir_env::in_place;
+use weir_shard::{Answer, ReplyCodec};
+use weir_stream::{Entries, EntryId, Query, Refusal, Reply, Slot};
+
+/// The form of a script's reply in a receipt.
+pub(in crate::routing::forward) static REPLY_CODEC: ReplyCodec = ReplyCodec {
+    encode: |reply| encode(&Value::from(reply)),
+    decode: |bytes| decode::<Value>(bytes).ok().map(Reply::from),
+};
+
+/// The end of one piece of work on its way between nodes.
+#[derive(Serialize, Deserialize)]
+pub(in crate::routing::forward) enum Told {
+    Reply { reply: Value, index: u64 },
+    Moved,
+    Busy,
+    Unknown,
+    OutOfSpace,
+    TooLarge,
+    NotLed,
+    Resume(Box<Query>),
+}
+
+/// A reply on its way between nodes.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Value {
+    None,
+    Ok,
+    Simple(String),
+    Int(i64),
+    Bulk(Bytes),
+    Id(EntryId),
+    NilBulk,
+    NilArray,
+    Array(Vec<Value>),
+    Map(Vec<(Value, Value)>),
+    Entries(Entries),
+    Streams(Vec<(Bytes, Entries)>),
+    NotOwned(u16),
+    Error(String),
+    Set(Vec<Value>),
+    Double(f64),
+    Pairs(Vec<(Value, Value)>),
+    Number(String),
+    DoubleText(f64),
+    Bool(bool),
+    BigNumber(Bytes),
+    Verbatim(Bytes, Bytes),
+    /// The status reply of a script. Needs format level 4.
+    Line(Bytes),
+}
+
+impl Told {
+    pub(in crate::routing::forward) fn encode(all: Vec<Tried>) -> Bytes {
+        let long = all
+            .iter()
+            .any(|tried| matches!(tried, Tried::Answered(Answer::Reply { reply, .. }) if is_long(reply)));
+        let work = || encode(&all.into_iter().map(Told::from).collect::<Vec<_>>());
+        if long { in_place(work) } else { work() }
+    }
+
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Vec<Told>, String> {
+        decode(bytes)
+    }
+}
+
+impl From<Tried> for Told {
+    fn from(tried: Tried) -> Told {
+        match tried {
+            Tried::NotReached => Told::NotLed,
+            Tried::Moved | Tried::Answered(Answer::Moved | Answer::Later(_) | Answer::Returned(_)) => {
+                Told::Moved
+            }
+            Tried::Answered(Answer::Reply { reply, index }) => Told::Reply { reply: reply.into(), index },
+            Tried::Answered(Answer::Busy) => Told::Busy,
+            Tried::Answered(Answer::Unknown) => Told::Unknown,
+            Tried::Answered(Answer::OutOfSpace) => Told::OutOfSpace,
+            Tried::Answered(Answer::TooLarge) => Told::TooLarge,
+            Tried::Answered(Answer::Resume(query)) => Told::Resume(query),
+        }
+    }
+}
+
+impl From<Told> for Tried {
+    fn from(told: Told) -> Tried {
+        Tried::Answered(match told {
+            Told::NotLed => return Tried::NotReached,
+            Told::Moved => return Tried::Moved,
+            Told::Reply { reply, index } => Answer::Reply { reply: reply.into(), index },
+            Told::Busy => Answer::Busy,
+            Told::Unknown => Answer::Unknown,
+            Told::OutOfSpace => Answer::OutOfSpace,
+            Told::TooLarge => Answer::TooLarge,
+            Told::Resume(query) => Answer::Resume(query),
+        })
+    }
+}
+
+impl From<Reply> for Value {
+    fn from(reply: Reply) -> Value {
+        let all = |replies: Vec<Reply>| replies.into_iter().map(Value::from).collect();
+        match reply {
+            Reply::None => Value::None,
+            Reply::Ok => Value::Ok,
+            Reply::Simple(text) => Value::Simple(text.to_owned()),
+            Reply::Int(n) => Value::Int(n),
+            Reply::Bulk(bytes) => Value::Bulk(bytes),
+            Reply::Dump(dump) => Value::Bulk(dump.payload().into()),
+            Reply::Lcs(strings) => strings.reply().into(),
+            Reply::Id(id) => Value::Id(id),
+            Reply::NilBulk => Value::NilBulk,
+            Reply::NilArray => Value::NilArray,
+            Reply::Array(items) => Value::Array(all(items)),
+            // No shard answers these: they are a connection's own.
+            Reply::Push(items) | Reply::Many(items) => Value::Array(all(items)),
+            Reply::Line(text) => Value::Line(text),
+            Reply::Set(items) => Value::Set(all(items)),
+            Reply::Double(number) => Value::Double(number),
+            Reply::DoubleText(number) => Value::DoubleText(number),
+            Reply::Number(text) => Value::Number(text),
+            Reply::Bool(yes) => Value::Bool(yes),
+            Reply::BigNumber(digits) => Value::BigNumber(digits),
+            Reply::Verbatim(format, text) => Value::Verbatim(format, text),
+            Reply::Map(pairs) => Value::Map(pairs.into_iter().map(|(k, v)| (k.into(), v.into())).collect()),
+            Reply::Pairs(pairs) => {
+                Value::Pairs(pairs.into_iter().map(|(left, right)| (left.into(), right.into())).collect())
+            }
+            Reply::Entries(entries) => Value::Entries(entries),
+            Reply::Streams(streams) => Value::Streams(streams),
+            Reply::Error(Refusal::NotOwned(slot)) => Value::NotOwned(slot.0),
+            Reply::Error(Refusal::Text(text)) => Value::Error(text),
+        }
+    }
+}
+
+impl From<Value> for Reply {
+    fn from(value: Value) -> Reply {
+        let all = |values: Vec<Value>| values.into_iter().map(Reply::from).collect();
+        match value {
+            Value::None => Reply::None,
+            Value::Ok => Reply::Ok,
+            Value::Simple(text) => Reply::Simple(kept(text)),
+            Value::Int(n) => Reply::Int(n),
+            Value::Bulk(bytes) => Reply::Bulk(bytes),
+            Value::Line(text) => Reply::Line(text),
+            Value::Id(id) => Reply::Id(id),
+            Value::NilBulk => Reply::NilBulk,
+            Value::NilArray => Reply::NilArray,
+            Value::Array(items) => Reply::Array(all(items)),
+            Value::Set(items) => Reply::Set(all(items)),
+            Value::Double(number) => Reply::Double(number),
+            Value::DoubleText(number) => Reply::DoubleText(number),
+            Value::Number(text) => Reply::Number(text),
+            Value::Bool(yes) => Reply::Bool(yes),
+            Value::BigNumber(digits) => Reply::BigNumber(digits),
+            Value::Verbatim(format, text) => Reply::Verbatim(format, text),
+            Value::Map(pairs) => Reply::Map(pairs.into_iter().map(|(k, v)| (k.into(), v.into())).collect()),
+            Value::Pairs(pairs) => {
+                Reply::Pairs(pairs.into_iter().map(|(left, right)| (left.into(), right.into())).collect())
+            }
+            Value::Entries(entries) => Reply::Entries(entries),
+            Value::Streams(streams) => Reply::Streams(streams),
+            Value::NotOwned(slot) => Reply::Error(Refusal::NotOwned(Slot(slot))),
+            Value::Error(text) => Reply::Error(Refusal::Text(text)),
+        }
+    }
+}
+
+/// Replaces the status replies of scripts with the nearest form that nodes below format level 4 can read.
+pub(in crate::routing::forward) fn replace_lines(reply: &mut Reply) {
+    match reply {
+        Reply::Line(text) if text == "OK" => *reply = Reply::Ok,
+        Reply::Line(text) => *reply = Reply::Bulk(std::mem::take(text)),
+        Reply::Array(items) | Reply::Set(items) => items.iter_mut().for_each(replace_lines),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            pairs.iter_mut().flat_map(|(left, right)| [left, right]).for_each(replace_lines);
+        }
+        _ => {}
+    }
+}
+
+/// Simple strings are the few fixed words that the state machine says; each is kept once.
+fn kept(text: String) -> &'static str {
+    static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut kept = KEPT.lock();
+    match kept.get(text.as_str()) {
+        Some(known) => known,
+        None => {
+            let text: &'static str = text.leak();
+            kept.insert(text);
+            text
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_nodes_get_no_status_lines() {
+        let nested = |first, second| Reply::Array(vec![Reply::Map(vec![(first, Reply::Set(vec![second]))])]);
+        let mut reply = nested(Reply::Line("OK".into()), Reply::Line("fine".into()));
+        replace_lines(&mut reply);
+        assert_eq!(reply, nested(Reply::Ok, Reply::Bulk("fine".into())));
+    }
+
+    #[test]
+    fn every_kind_of_answer_reads_back() {
+        let mut entries = Entries::new();
+        entries.push(EntryId::new(1, 2), [&b"f"[..], b"v"].into_iter());
+        entries.push_gone(EntryId::new(3, 4));
+        let replies = vec![
+            Reply::Ok,
+            Reply::Simple("QUEUED"),
+            Reply::Line("PONG".into()),
+            Reply::Int(-3),
+            Reply::Bulk(Bytes::from_static(b"\0x")),
+            Reply::Id(EntryId::new(5, 6)),
+            Reply::NilBulk,
+            Reply::NilArray,
+            Reply::Map(vec![(
+                Reply::Int(1),
+                Reply::Set(vec![Reply::Double(0.5), Reply::Number("0.1".into())]),
+            )]),
+            Reply::Pairs(vec![(Reply::DoubleText(1.5), Reply::Double(f64::INFINITY))]),
+            Reply::Entries(entries.clone()),
+            Reply::Streams(vec![(Bytes::from_static(b"k"), entries)]),
+            Reply::Error(Refusal::Text("ERR x".into())),
+            Reply::Error(Refusal::NotOwned(Slot(7))),
+        ];
+        let told = Told::encode(vec![
+            Tried::Answered(Answer::Reply { reply: Reply::Array(replies.clone()), index: 9 }),
+            Tried::Answered(Answer::Busy),
+            Tried::NotReached,
+        ]);
+        let mut back: Vec<Tried> = Told::decode(&told).unwrap().into_iter().map(Tried::from).collect();
+        assert!(matches!(back.pop(), Some(Tried::NotReached)));
+        assert!(matches!(back.pop(), Some(Tried::Answered(Answer::Busy))));
+        let Some(Tried::Answered(Answer::Reply { reply, index: 9 })) = back.pop() else { panic!() };
+        assert_eq!(reply, Reply::Array(replies));
+        assert!(decode::<u8>(&[9, 0]).unwrap_err().contains("version 9"));
+    }
+}

@@ -1,0 +1,272 @@
+//! Forwarded work as it is sent to a shard's leader.
+
+use super::{decode_start, encode, malformed};
+use crate::routing::forward::recovery::Tracking;
+use crate::routing::forward::{Forwarder, Wait, Work};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use weir_cluster::ShardId;
+use weir_env::time::Instant;
+use weir_script::{Call, Reach};
+use weir_shard::Unblock;
+use weir_stream::{Command, Condition, Database, Op, Query};
+
+/// The error for a [`Job::Digest`] that the leader does not know. Nothing was done, and the caller sends the text.
+pub(in crate::routing::forward) const UNKNOWN_SCRIPT: &str = "unknown script";
+
+/// Work for one shard, in order.
+#[derive(Serialize, Deserialize)]
+pub(in crate::routing::forward) struct Request {
+    shard: ShardId,
+    jobs: Vec<Job>,
+    /// Follows the other fields if present, which needs format level 4.
+    #[serde(skip)]
+    pub(in crate::routing::forward) tracking: Option<Tracking>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Job {
+    Write(Command, Option<Within>),
+    Read(Query, Option<Within>),
+    Replicas {
+        index: u64,
+        wanted: u64,
+        ms: Option<u64>,
+    },
+    Unblock {
+        waiter: u64,
+        error: bool,
+    },
+    Script(Script),
+    Exec(Exec),
+    Function(Bytes, Script),
+    /// From format level 4 on: a script, or the named function, with its database.
+    InDatabase(Database, Option<Bytes>, Script),
+    /// From format level 4 on: a script with its SHA-1 in place of its text.
+    Digest(Option<Database>, Script),
+}
+
+/// A transaction with scripts in it.
+#[derive(Serialize, Deserialize)]
+struct Exec {
+    watched: Vec<(Bytes, u64)>,
+    steps: Vec<Step>,
+    reach: Reach,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Step {
+    Op(Op),
+    Script(Script),
+    Function(Bytes, Script),
+    /// This and the next need format level 4.
+    InDatabase(Database, Option<Bytes>, Script),
+    Check(Vec<Condition>),
+}
+
+/// A script, or the library of a function, with the name of its user, whose rights are looked up where it runs.
+#[derive(Serialize, Deserialize)]
+struct Script {
+    text: Bytes,
+    keys: Vec<Bytes>,
+    args: Vec<Bytes>,
+    read_only: bool,
+    user: Bytes,
+    reach: Reach,
+}
+
+/// How a reader waits. Clocks of nodes differ, so moments do not travel.
+#[derive(Serialize, Deserialize)]
+struct Within {
+    /// From when it is sent; `None` is for ever.
+    ms: Option<u64>,
+    waiter: u64,
+}
+
+impl Request {
+    /// `by_digest`: scripts are sent without their text.
+    pub(in crate::routing::forward) fn of(
+        shard: ShardId,
+        work: &[Work],
+        now: Instant,
+        by_digest: bool,
+    ) -> Request {
+        let ms = |until: Option<Instant>| {
+            until.map(|until| {
+                u64::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u64::MAX)
+            })
+        };
+        let within = |wait: Wait| Within { ms: ms(wait.until), waiter: wait.waiter };
+        let job = |work: &Work| match work {
+            Work::Write(command, wait) => Job::Write(command.clone(), wait.map(within)),
+            Work::Read(query, wait) => Job::Read(query.clone(), wait.map(within)),
+            Work::Replicas { index, wanted, until } => {
+                Job::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
+            }
+            Work::Unblock { waiter, how } => Job::Unblock { waiter: *waiter, error: *how == Unblock::Error },
+            Work::Script(Call::Script(job)) if by_digest && job.source.function.is_none() => {
+                Job::Digest(job.database, Script { text: job.source.sha.clone().into(), ..Script::of(job) })
+            }
+            Work::Script(Call::Script(job)) => match (job.database, function_of(job)) {
+                (Some(database), function) => Job::InDatabase(database, function, Script::of(job)),
+                (None, Some(name)) => Job::Function(name, Script::of(job)),
+                (None, None) => Job::Script(Script::of(job)),
+            },
+            Work::Script(Call::Exec(exec)) => {
+                let step = |step: &weir_script::Step| match step {
+                    weir_script::Step::Op(op) => Step::Op(op.clone()),
+                    weir_script::Step::Script(job) => match (job.database, function_of(job)) {
+                        (Some(database), function) => Step::InDatabase(database, function, Script::of(job)),
+                        (None, Some(name)) => Step::Function(name, Script::of(job)),
+                        (None, None) => Step::Script(Script::of(job)),
+                    },
+                    weir_script::Step::Check(conditions) => Step::Check(conditions.clone()),
+                };
+                let steps = exec.steps.iter().map(step).collect();
+                Job::Exec(Exec { watched: exec.watched.clone(), steps, reach: exec.reach })
+            }
+        };
+        Request { shard, jobs: work.iter().map(job).collect(), tracking: None }
+    }
+
+    pub(in crate::routing::forward) fn with_tracking(self, tracking: Option<Tracking>) -> Request {
+        Request { tracking, ..self }
+    }
+
+    /// `full`: this node has no memory left.
+    ///
+    /// # Errors
+    /// It names a user that is unknown here, or a script that makes no sense. Nothing was done.
+    pub(in crate::routing::forward) fn into_work(
+        self,
+        now: Instant,
+        forwarder: &Forwarder,
+        full: bool,
+    ) -> Result<(ShardId, Vec<Work>), String> {
+        let until = |ms: Option<u64>| ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
+        let wait = |within: Within| Wait { until: until(within.ms), waiter: within.waiter };
+        let work = |job| -> Result<Work, String> {
+            Ok(match job {
+                Job::Script(script) => {
+                    Work::Script(Call::Script(script.into_job(None, None, forwarder, full)?))
+                }
+                Job::Digest(database, script) => {
+                    let known =
+                        forwarder.scripts.find(&script.text, &forwarder.router.topology.map().scripts);
+                    let job = script.with_source(known.ok_or(UNKNOWN_SCRIPT)?, database, forwarder, full)?;
+                    Work::Script(Call::Script(job))
+                }
+                Job::Function(name, library) => {
+                    Work::Script(Call::Script(library.into_job(None, Some(&name), forwarder, full)?))
+                }
+                Job::InDatabase(database, name, script) => Work::Script(Call::Script(script.into_job(
+                    Some(database),
+                    name.as_ref(),
+                    forwarder,
+                    full,
+                )?)),
+                Job::Exec(exec) => {
+                    let step =
+                        |step| {
+                            Ok::<_, String>(match step {
+                                Step::Op(op) => weir_script::Step::Op(op),
+                                Step::Check(conditions) => weir_script::Step::Check(conditions),
+                                Step::InDatabase(database, name, script) => weir_script::Step::Script(
+                                    script.into_job(Some(database), name.as_ref(), forwarder, full)?,
+                                ),
+                                Step::Script(script) => {
+                                    weir_script::Step::Script(script.into_job(None, None, forwarder, full)?)
+                                }
+                                Step::Function(name, library) => weir_script::Step::Script(
+                                    library.into_job(None, Some(&name), forwarder, full)?,
+                                ),
+                            })
+                        };
+                    let steps = exec.steps.into_iter().map(step).collect::<Result<_, _>>()?;
+                    let exec = weir_script::Exec { watched: exec.watched, steps, reach: exec.reach };
+                    Work::Script(Call::Exec(Arc::new(exec)))
+                }
+                Job::Write(command, within) => Work::Write(command, within.map(wait)),
+                Job::Read(query, within) => Work::Read(query, within.map(wait)),
+                Job::Replicas { index, wanted, ms } => {
+                    Work::Replicas { index, wanted: wanted as usize, until: until(ms) }
+                }
+                Job::Unblock { waiter, error } => {
+                    let how = if error { Unblock::Error } else { Unblock::Timeout };
+                    Work::Unblock { waiter, how }
+                }
+            })
+        };
+        Ok((self.shard, self.jobs.into_iter().map(work).collect::<Result<_, _>>()?))
+    }
+
+    pub(in crate::routing::forward) fn encode(&self) -> Bytes {
+        self.tracking.map_or_else(|| encode(self), |tracking| encode(&(self, tracking)))
+    }
+
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Request, String> {
+        let (request, rest) = decode_start(bytes)?;
+        let tracking = (!rest.is_empty()).then(|| postcard::from_bytes(rest).map_err(malformed));
+        Ok(Request { tracking: tracking.transpose()?, ..request })
+    }
+}
+
+fn function_of(job: &weir_script::Job) -> Option<Bytes> {
+    job.source.function.clone().map(Bytes::from)
+}
+
+impl Script {
+    fn of(job: &weir_script::Job) -> Script {
+        Script {
+            text: job.source.text.clone(),
+            keys: job.keys.clone(),
+            args: job.args.clone(),
+            read_only: job.read_only || job.source.no_writes,
+            user: job.user.name.clone(),
+            reach: job.reach,
+        }
+    }
+
+    fn into_job(
+        self,
+        database: Option<Database>,
+        function: Option<&Bytes>,
+        forwarder: &Forwarder,
+        full: bool,
+    ) -> Result<Arc<weir_script::Job>, String> {
+        let map = forwarder.router.topology.map();
+        let source = match function {
+            None => forwarder.scripts.remember(&self.text, &map.scripts)?,
+            // This node may know another version of the library.
+            Some(name) => match forwarder.scripts.function(name, &map.functions) {
+                Some(known) if known.text == self.text => known,
+                _ => {
+                    let name = String::from_utf8_lossy(name).into_owned();
+                    Arc::new(weir_script::Source::function(self.text.clone(), name, self.read_only))
+                }
+            },
+        };
+        self.with_source(source, database, forwarder, full)
+    }
+
+    fn with_source(
+        self,
+        source: Arc<weir_script::Source>,
+        database: Option<Database>,
+        forwarder: &Forwarder,
+        full: bool,
+    ) -> Result<Arc<weir_script::Job>, String> {
+        Ok(Arc::new(weir_script::Job {
+            source,
+            keys: self.keys,
+            args: self.args,
+            read_only: self.read_only,
+            user: forwarder.acl.get(&self.user).ok_or("the user is gone")?,
+            reach: self.reach,
+            out_of_memory: full,
+            database,
+        }))
+    }
+}
