@@ -6,7 +6,7 @@ use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_env::time::{Instant, sleep, timeout_at};
@@ -33,6 +33,8 @@ pub(crate) struct Item {
     work: Work,
     slot: Slot,
     bytes: usize,
+    /// Its position among all commands of the lane.
+    number: u64,
     share: Share,
     done: oneshot::Sender<Ended>,
 }
@@ -48,6 +50,7 @@ impl Item {
     fn end(self, shard: ShardId, answer: Answer) {
         let bytes = if let Answer::Reply { reply, .. } = &answer { counted(reply) } else { 0 };
         let unread = (bytes > 0).then(|| Unread::new(self.share.0.clone(), bytes));
+        self.share.0.last_ended.fetch_max(self.number, Ordering::Relaxed);
         // First, or the client would look for room too early.
         drop(self.share);
         let _ = self.done.send(Ended { shard, answer, _unread: unread });
@@ -67,6 +70,22 @@ struct Usage {
     /// Replies that the connection has not taken.
     reply_bytes: AtomicUsize,
     reply_taken: Notify,
+    last_sent: AtomicU64,
+    last_ended: AtomicU64,
+}
+
+/// Waits while the client has too many unread replies, unless one of those is behind an item: the connection takes
+/// replies in order, so it could not take that one.
+async fn await_reader(items: &[Item]) {
+    let Some(Item { number, share: Share(usage, _), .. }) = items.iter().min_by_key(|item| item.number)
+    else {
+        return;
+    };
+    while usage.reply_bytes.load(Ordering::Relaxed) > DEFER_BYTES
+        && usage.last_ended.load(Ordering::Relaxed) < *number
+    {
+        usage.reply_taken.notified().await;
+    }
 }
 
 /// Counts a reply until the connection takes it or closes.
@@ -114,8 +133,9 @@ impl Lane {
         let (done, ended) = oneshot::channel();
         self.usage.command_bytes.fetch_add(bytes, Ordering::Relaxed);
         let share = Share(self.usage.clone(), bytes);
+        let number = self.usage.last_sent.fetch_add(1, Ordering::Relaxed) + 1;
         // A lane that is gone drops the item, and with it the sender of its answer.
-        let _ = self.queue.send(Item { work, slot, bytes, share, done });
+        let _ = self.queue.send(Item { work, slot, bytes, number, share, done });
         ended
     }
 
@@ -127,12 +147,9 @@ impl Lane {
 
 async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>) {
     while let Some(first) = queue.recv().await {
-        let usage = &first.share.0;
-        while usage.reply_bytes.load(Ordering::Relaxed) > DEFER_BYTES {
-            usage.reply_taken.notified().await;
-        }
         let mut bytes = first.bytes;
         let mut together = vec![first];
+        await_reader(&together).await;
         let most = if together[0].work.is_read() { READS_TOGETHER_MAX } else { TOGETHER_MAX };
         while together.len() < most && bytes < TOGETHER_BYTES {
             let Ok(next) = queue.try_recv() else { break };
@@ -168,6 +185,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         left = rounds.into_iter().flat_map(|round| round.left).collect();
         // The rest of a mixed pipeline, or reads that were put off.
         if answered {
+            await_reader(&left).await;
             since = Instant::now();
             continue;
         }
