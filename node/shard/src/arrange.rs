@@ -6,7 +6,9 @@
 
 use crate::holds::Held;
 use crate::request::Submission;
+use crate::script_request::ScriptRequest;
 use crate::state::{Core, State};
+use crate::types::Task;
 use crate::waiters::{AwaitedKey, Waiters, awaited};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use weir_env::planted::{Bug, planted};
@@ -217,13 +219,29 @@ fn is_abandoned(submission: &Submission) -> bool {
 ///
 /// A group of scripts is one command in the log, so no blocked client can be served within it.
 #[derive(Default)]
-pub(crate) struct FedKeys(BTreeSet<AwaitedKey>);
+pub(crate) struct FedKeys {
+    keys: BTreeSet<AwaitedKey>,
+    /// A blocked client is about to move an element from one of them to a list that may be any other key.
+    feeds_a_move: bool,
+}
 
 impl FedKeys {
-    /// Whether `query` would see what a blocked pop is about to take.
-    pub(crate) fn hides_a_pop_from(&self, core: &Core, query: &Query) -> bool {
-        let mut keys = query.keys().map(|key| (query.database(), key.clone()));
-        keys.any(|key| self.0.contains(&key) && core.lock().waiters.has_pops(&key))
+    /// Whether `request` would miss what a blocked client is about to do, and so has to run in a later group.
+    pub(crate) fn hides_a_blocked_client_from(&self, core: &Core, request: &ScriptRequest) -> bool {
+        let hides_from = |query: &Query| {
+            let shows_groups = matches!(
+                query.inner(),
+                Query::Xpending { .. }
+                    | Query::XinfoStream { .. }
+                    | Query::XinfoGroups { .. }
+                    | Query::XinfoConsumers { .. }
+            );
+            let is_changed = if shows_groups { Waiters::has_takers } else { Waiters::has_pops };
+            let mut keys = query.keys().map(|key| (query.database(), key.clone()));
+            keys.any(|key| self.keys.contains(&key) && is_changed(&core.lock().waiters, &key))
+        };
+        self.feeds_a_move && request.pipelined
+            || matches!(&request.task, Task::Read(query) if hides_from(query))
     }
 
     /// Records the writes of the next script. Returns `false` if it has to run in a later group, because it may remove
@@ -235,13 +253,17 @@ impl FedKeys {
                 let key = key.map(|(database, key)| (database, key.clone()));
                 match &key {
                     _ if matches!(impact, Impact::Adds { .. }) => {}
-                    Some(key) => at_risk.extend(self.0.get(key).cloned()),
-                    None => at_risk.extend(self.0.iter().cloned()),
+                    Some(key) => at_risk.extend(self.keys.get(key).cloned()),
+                    None => at_risk.extend(self.keys.iter().cloned()),
                 }
                 fed.extend(key.filter(|_| impact != Impact::Takes));
             });
         }
-        self.0.extend(fed);
+        for key in fed {
+            if self.keys.insert(key.clone()) {
+                self.feeds_a_move |= core.lock().waiters.has_moves(&key);
+            }
+        }
         at_risk.is_empty() || {
             let state = core.lock();
             at_risk.into_iter().all(|key| state.waiters.if_awaited(key).is_none())

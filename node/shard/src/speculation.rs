@@ -121,9 +121,7 @@ impl Trials {
                 request.give_back();
                 continue;
             }
-            if let (Task::Read(query), Some(fed)) = (&request.task, &fed)
-                && fed.hides_a_pop_from(&self.core, query)
-            {
+            if fed.as_ref().is_some_and(|fed| fed.hides_a_blocked_client_from(&self.core, &request)) {
                 group.left.push_front(request);
                 break;
             }

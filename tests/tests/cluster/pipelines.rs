@@ -183,6 +183,60 @@ async fn a_blocked_client_is_served_before_the_rest_of_the_pipeline_that_feeds_i
 }
 
 #[tokio::test]
+async fn a_pipeline_sees_the_effects_of_the_blocked_move_or_group_read_that_it_feeds() {
+    let cluster = settled_cluster().await;
+    let (mut blocked, mut observer) = (connect(&cluster, LEADER).await, connect(&cluster, LEADER).await);
+    let mut pipeline = Pipeline::default();
+    for mut c in both_ports(&cluster).await {
+        for (next, reply) in [("LLEN {q}active", "1"), ("LPOP {q}active", "job")] {
+            blocked.send(&words("BLMOVE {q}list {q}active LEFT LEFT 0")).await.expect("sent");
+            ask_until(&mut observer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+            pipeline.count().command("RPUSH {q}list job", 1).command(next, reply);
+            pipeline.command("DEL {q}active", ANY).check(&mut c).await;
+            assert_eq!(receive(&mut blocked).await, "job");
+        }
+
+        ask(&mut observer, "XGROUP CREATE {q}s g $ MKSTREAM").await;
+        blocked.send(&words("XREADGROUP GROUP g c BLOCK 0 STREAMS {q}s >")).await.expect("sent");
+        ask_until(&mut observer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+        pipeline.count().command("XADD {q}s 1-1 f v", "1-1");
+        pipeline.command("XPENDING {q}s g", "[1, 1-1, 1-1, [[c, 1]]]").command("DEL {q}s", 1);
+        pipeline.check(&mut c).await;
+        assert_eq!(receive(&mut blocked).await, "[[{q}s, [[1-1, [f, v]]]]]");
+    }
+}
+
+#[tokio::test]
+async fn a_mixed_pipeline_pauses_while_its_large_replies_are_unread() {
+    const PAIRS: usize = 100;
+    let cluster = settled_cluster().await;
+    let mut observer = connect(&cluster, LEADER).await;
+    let mut bytes = Vec::new();
+    for _ in 0..PAIRS {
+        encode_command(["INCR", "{q}n"], &mut bytes);
+        encode_command(["GET", "{q}large"], &mut bytes);
+    }
+    assert_eq!(ask(&mut observer, "SETRANGE {q}large 999999 x").await, "1000000");
+    for mut c in both_ports(&cluster).await {
+        ask(&mut observer, "SET {q}n 0").await;
+        c.send_raw(&bytes).await.expect("sent");
+        let mut done = ask_until(&mut observer, "GET {q}n", |n| n != "0").await;
+        loop {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            if std::mem::replace(&mut done, ask(&mut observer, "GET {q}n").await) == done {
+                break;
+            }
+        }
+        // 8 MiB in the server, and a few in the sockets.
+        assert!(done.parse::<usize>().expect("a number") < PAIRS / 2, "{done} MB of replies");
+        for n in 1..=PAIRS {
+            assert_eq!(receive(&mut c).await, n.to_string());
+            timeout(PATIENCE, c.receive()).await.expect("in time").expect("the value");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_follower_forwards_new_scripts_and_large_replies() {
     let cluster = settled_cluster().await;
     let (mut c, mut other) = (through_follower(&cluster).await, through_follower(&cluster).await);

@@ -37,6 +37,15 @@ impl Waiters {
         self.by_key.get(key).is_some_and(|queue| queue.keys().any(is_pop))
     }
 
+    /// Whether a client is blocked on `key` to move its elements to another list.
+    pub(crate) fn has_moves(&self, key: &AwaitedKey) -> bool {
+        let queues = self.by_key.get(key).into_iter().flatten();
+        let lists = queues.filter(|(awaited, _)| matches!(awaited, Some(Awaited::Elements(_))));
+        lists.flat_map(|(_, tickets)| tickets).filter_map(|ticket| self.by_ticket.get(ticket)).any(|waiter| {
+            matches!(&waiter.kind, WaiterKind::Taker(command) if command.keys().count() > command.awaited_keys().count())
+        })
+    }
+
     /// Whether a client waits until the list at `key` has several elements, so that the list may not be empty.
     pub(crate) fn awaits_exact_count(&self, key: &AwaitedKey) -> bool {
         let is_exact = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Elements(2..)));
