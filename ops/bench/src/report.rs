@@ -51,10 +51,14 @@ impl Row {
     }
 }
 
-/// The middle of some numbers; 0 of none.
+/// The median; 0 of no numbers, and NaN if any is NaN, which meets no target.
 pub(crate) fn median(mut numbers: Vec<f64>) -> f64 {
     numbers.sort_by(f64::total_cmp);
-    numbers.get(numbers.len() / 2).copied().unwrap_or(0.0)
+    match numbers.len() {
+        _ if numbers.iter().any(|number| number.is_nan()) => f64::NAN,
+        0 => 0.0,
+        count => numbers[(count - 1) / 2].midpoint(numbers[count / 2]),
+    }
 }
 
 /// Processor, number of cores and system.

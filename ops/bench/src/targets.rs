@@ -194,6 +194,12 @@ mod tests {
     }
 
     #[test]
+    fn the_median_does_not_favor_the_better_round() {
+        assert_eq!(crate::report::median(vec![1.0, 0.5]), 0.75);
+        assert!(crate::report::median(vec![0.7, 0.9, f64::NAN]).is_nan());
+    }
+
+    #[test]
     fn one_shard_is_not_compared_with_itself_or_an_absent_peer() {
         let verdict = append(clients(50), WeirOneShard, PerSecond, 0.85).verdict(&three_systems()).unwrap();
         assert_eq!((verdict.outcome.median, verdict.outcome.met), (0.6, Some(false)));

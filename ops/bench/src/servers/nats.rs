@@ -72,6 +72,16 @@ async fn made(port: u16, name: &str, settings: &Value) -> Result<u16> {
     Ok(leader.trim_start_matches('j').parse()?)
 }
 
+/// Removes all messages. `leaders` is what [`start`] returned.
+pub(crate) async fn purge(leaders: &[String]) -> Result<()> {
+    for (stream, leader) in leaders.iter().enumerate() {
+        let port = leader.rsplit(':').next().context("a port")?.parse()?;
+        let answer = request(port, &format!("$JS.API.STREAM.PURGE.s{stream}"), "").await?;
+        anyhow::ensure!(answer["success"] == true, "cannot purge stream s{stream}: {answer}");
+    }
+    Ok(())
+}
+
 /// One request and its answer.
 async fn request(port: u16, subject: &str, body: &str) -> Result<Value> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;

@@ -78,7 +78,8 @@ impl Target {
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<()> {
         let seeds: Vec<String> = match self {
             Target::Single(address, Speech::Resp | Speech::RespWait) => vec![address.clone()],
-            Target::Single(..) | Target::Nats(_) => return Ok(()),
+            Target::Single(..) => return Ok(()),
+            Target::Nats(leaders) => return super::nats::purge(leaders).await,
             Target::Cluster(rows) => rows.iter().map(|(_, _, leader)| leader.clone()).collect(),
         };
         let mut client = ClusterClient::new(&seeds, Duration::from_secs(10));
