@@ -2,10 +2,10 @@
 //!
 //! Whatever arrived while earlier batches were in flight goes out as one log entry. No timer makes a lone
 //! client wait: with nothing in flight a command leaves at once, unless clients that were answered this moment are
-//! likely to send their next: those get a few turns of the scheduler to do so.
+//! likely to send their next (`coalesce.rs`).
 
 use crate::arrange::{Arranger, Entry};
-use crate::coalesce::gather_answered;
+use crate::coalesce::{Stragglers, gather_answered};
 use crate::draft::Draft;
 use crate::holds::Held;
 use crate::limits::Limits;
@@ -13,6 +13,7 @@ use crate::request::Submission;
 use crate::script_round::{Placing, ScriptRounds};
 use crate::state::Core;
 use crate::types::Answer;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -52,6 +53,7 @@ pub(crate) struct Carried {
     bytes: usize,
     held: Held,
     arranger: Arranger,
+    stragglers: Stragglers,
     /// What is left of the previous batch waits for everything in flight.
     must_drain: bool,
     /// The writes that were submitted before a script with a lower ticket have all been taken.
@@ -102,7 +104,10 @@ impl Batcher {
             let room = self.has_room();
             tokio::select! {
                 biased;
-                () = self.core.wait_proposal_ended() => expected = count + self.core.take_answered(),
+                () = self.core.wait_proposal_ended() => {
+                    expected = count + self.core.take_answered();
+                    self.carried.stragglers.ended(Instant::now());
+                }
                 () = self.core.woken.notified() => woken = true,
                 next = self.submissions.recv(), if room => match next {
                     Some(next) => self.take(next),
@@ -112,12 +117,41 @@ impl Batcher {
                 () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {}
             }
         }
-        gather_answered(expected, || {
-            let count = self.take_waiting();
-            if self.has_room() { count } else { usize::MAX }
-        })
-        .await;
+        gather_answered(expected, || self.fill()).await;
+        if !woken {
+            self.wait_for_stragglers(expected).await;
+        }
         true
+    }
+
+    /// As [`Batcher::take_waiting`], but a full batch counts as any number of commands.
+    fn fill(&mut self) -> usize {
+        let count = self.take_waiting();
+        if self.has_room() { count } else { usize::MAX }
+    }
+
+    /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry.
+    async fn wait_for_stragglers(&mut self, expected: usize) {
+        let (expected, is_slow_link) =
+            (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
+        if is_slow_link || self.fill() >= expected {
+            return;
+        }
+        let Some(deadline) = self.carried.stragglers.deadline(expected, Instant::now()) else { return };
+        let mut timer = pin!(sleep_until(deadline));
+        while self.fill() < expected {
+            tokio::select! {
+                biased;
+                () = &mut timer => break,
+                () = self.core.woken.notified() => return,
+                next = self.submissions.recv() => match next {
+                    Some(next) => self.take(next),
+                    None => return,
+                },
+                () = self.scripts.queue.changed() => {}
+            }
+        }
+        self.carried.stragglers.waited(Instant::now() < deadline);
     }
 
     /// Takes what is there, and returns the number of commands in hand. Scripts come first, so that the writes that
@@ -208,6 +242,7 @@ impl Batcher {
         let Some((proposal, payload)) = draft.finish(core, self.write_timeout) else { return };
         self.next_nonce += 1;
         let started = proposal.started;
+        self.carried.stragglers.proposed(started);
         // Known before it can be applied.
         core.in_flight.lock().insert(nonce, proposal);
         if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {

@@ -2,6 +2,8 @@
 //!
 //! Without this they fall into cohorts that take turns, and each cohort pays for a log entry or a quorum round of its own.
 
+use weir_env::time::{Duration, Instant};
+
 /// So many turns in a row without anything new end the wait. A turn takes microseconds when nothing else is to be done.
 const IDLE_TURNS_MAX: usize = 4;
 
@@ -17,9 +19,98 @@ pub(crate) async fn gather_answered(expected: usize, mut gather: impl FnMut() ->
     }
 }
 
+/// A smaller batch saves too little by waiting.
+const WAIT_COMMANDS_MIN: usize = 8;
+const WAIT_MAX: Duration = Duration::from_millis(5);
+/// After a wait in vain, up to this many are skipped.
+const SKIPS_MAX: u32 = 1024;
+/// So many successful waits make up for one in vain.
+const SUCCESSES_PER_FAILURE: u32 = 8;
+
+/// Decides whether a batch waits for clients that take longer to return than a few turns. See ADR 0007.
+///
+/// A wait is no longer than the previous batch took, which is what a late client would wait for otherwise. Clients that do
+/// not return in that time make waits exponentially rarer.
+#[derive(Default)]
+pub(crate) struct Stragglers {
+    proposed: Option<Instant>,
+    /// When the previous batch ended, and how long it took.
+    ended: Option<(Instant, Duration)>,
+    skips_left: u32,
+    /// The skips after the last wait in vain.
+    back_off: u32,
+    successes: u32,
+}
+
+impl Stragglers {
+    pub(crate) fn proposed(&mut self, at: Instant) {
+        (self.proposed, self.ended) = (Some(at), None);
+    }
+
+    pub(crate) fn ended(&mut self, at: Instant) {
+        self.ended = self.proposed.map(|proposed| (at, WAIT_MAX.min(at - proposed)));
+    }
+
+    /// Until when a batch may wait to have `expected` commands. Report the result with [`Stragglers::waited`].
+    pub(crate) fn deadline(&mut self, expected: usize, now: Instant) -> Option<Instant> {
+        let (_, took) = self.ended.filter(|(at, took)| expected >= WAIT_COMMANDS_MIN && now < *at + *took)?;
+        let skips = std::mem::take(&mut self.skips_left);
+        self.skips_left = skips.saturating_sub(1);
+        (skips == 0).then_some(now + took)
+    }
+
+    pub(crate) fn waited(&mut self, in_time: bool) {
+        if in_time {
+            self.successes += 1;
+            if self.successes == SUCCESSES_PER_FAILURE {
+                (self.successes, self.back_off) = (0, self.back_off / 2);
+            }
+        } else {
+            (self.successes, self.back_off) = (0, (self.back_off * 2).clamp(1, SKIPS_MAX));
+            self.skips_left = self.back_off;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TOOK: Duration = Duration::from_micros(700);
+
+    fn after_a_batch(now: Instant) -> Stragglers {
+        let mut stragglers = Stragglers::default();
+        stragglers.proposed(now);
+        stragglers.ended(now + TOOK);
+        stragglers
+    }
+
+    #[test]
+    fn a_wait_needs_a_recent_batch_of_many_and_is_as_long_as_that_took() {
+        let now = Instant::now();
+        let mut stragglers = after_a_batch(now);
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK), Some(now + TOOK * 2));
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN - 1, now + TOOK), None);
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK * 2), None);
+    }
+
+    #[test]
+    fn waits_become_rare_unless_nearly_all_succeed() {
+        let waits = |fails_every: usize| {
+            let now = Instant::now();
+            let (mut stragglers, mut waits) = (after_a_batch(now), 0);
+            for _ in 0..100_000 {
+                if stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK).is_some() {
+                    waits += 1;
+                    stragglers.waited(waits % fails_every != 0);
+                }
+            }
+            waits
+        };
+        assert!(waits(1) < 120);
+        assert!(waits(4) < 500);
+        assert!(waits(10) > 90_000);
+    }
 
     async fn turns(expected: usize, coming: &[usize]) -> usize {
         let mut turns = 0;
