@@ -82,6 +82,7 @@ impl Plan {
                 restorers: 0,
                 configurers: 0,
                 pipeliners: 0,
+                false_wakers: 0,
                 plain: false,
                 pause_ms_max: 140,
             },

@@ -52,6 +52,9 @@ pub(crate) struct Crowd {
     /// Pipelines that mix writes, reads and scripts, on cluster and plain ports, and plain writes to the same keys.
     #[serde(default)]
     pub(crate) pipeliners: usize,
+    /// XADDs that wake blocked readers and are then refused.
+    #[serde(default)]
+    pub(crate) false_wakers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

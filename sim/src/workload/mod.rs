@@ -9,6 +9,7 @@ mod configurer;
 mod consumer;
 mod crowd;
 mod deduplicator;
+mod false_waker;
 mod leaseholder;
 mod overwriter;
 mod pipeliner;
@@ -206,6 +207,9 @@ impl Stage {
         }
         for number in 0..crowd.pipeliners {
             workers.push(spawn_local(pipeliner::run(worker(), number)));
+        }
+        for _ in 0..crowd.false_wakers {
+            workers.push(spawn_local(false_waker::run(worker())));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {
