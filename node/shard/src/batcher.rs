@@ -1,8 +1,7 @@
 //! Gathers commands into batches, stamps them, and hands them to consensus. See ADR 0007.
 //!
-//! Whatever arrived while earlier batches were in flight goes out as one log entry. No timer makes a lone
-//! client wait: with nothing in flight a command leaves at once, unless clients that were answered this moment are
-//! likely to send their next (`coalesce.rs`).
+//! Whatever arrived while earlier batches were in flight goes out as one log entry. With nothing in flight a command
+//! leaves at once, unless the previous batch has just answered others that are likely to send their next (`coalesce.rs`).
 
 use crate::arrange::{Arranger, Entry};
 use crate::coalesce::{Stragglers, gather_answered};
@@ -130,16 +129,20 @@ impl Batcher {
         if self.has_room() { count } else { usize::MAX }
     }
 
+    fn is_complete(&mut self, expected: usize) -> bool {
+        self.fill() >= expected || self.carried.bytes >= WORTH_AN_ENTRY_BYTES
+    }
+
     /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry.
     async fn wait_for_stragglers(&mut self, expected: usize) {
         let (expected, is_slow_link) =
             (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
-        if is_slow_link || self.fill() >= expected {
+        if is_slow_link || self.is_complete(expected) {
             return;
         }
         let Some(deadline) = self.carried.stragglers.deadline(expected, Instant::now()) else { return };
         let mut timer = pin!(sleep_until(deadline));
-        while self.fill() < expected {
+        while !self.is_complete(expected) {
             tokio::select! {
                 biased;
                 () = &mut timer => break,
