@@ -185,6 +185,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         left = rounds.into_iter().flat_map(|round| round.left).collect();
         // The rest of a mixed pipeline, or reads that were put off.
         if answered {
+            place = None;
             await_reader(&left).await;
             since = Instant::now();
             continue;
