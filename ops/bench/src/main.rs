@@ -82,7 +82,7 @@ struct Arguments {
     /// Systems to compare with, comma-separated (default: all that a benchmark uses, including weir-one-shard).
     #[arg(long, value_delimiter = ',')]
     against: Vec<Kind>,
-    /// Client loads as CONNECTIONSxPIPELINE, comma-separated, such as 1x1,50x1,200x1,50x16.
+    /// Client loads of the appends, cost and commands benchmarks, as CONNECTIONSxPIPELINE, comma-separated, such as 1x1,50x1,200x1,50x16.
     #[arg(long, value_delimiter = ',', value_parser = load::Load::parse)]
     loads: Vec<load::Load>,
     /// Offered loads of the sweep in appends per second, comma-separated. A system stops at the first that saturates it.
@@ -106,7 +106,7 @@ struct Arguments {
     /// Duration of each round, in seconds (default: 4, or 1 with `--quick`).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
-    /// Number of rounds per measurement.
+    /// Number of rounds per measurement (default: 5, or 1 with `--quick`, or 11 with `--before`).
     #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     rounds: Option<usize>,
     /// Extra arguments for `weir start`.
@@ -168,6 +168,12 @@ async fn run(arguments: &Arguments) -> Result<()> {
         against: arguments.against.clone(),
         node_arguments: arguments.node_arguments.clone(),
     };
+    ensure!(
+        [Chapter::Appends, Chapter::Reads].iter().any(|chapter| !plan.works(*chapter).is_empty())
+            || plan.named.is_empty(),
+        "no selected workload has {:?} in its name; try --named XADD, XREADGROUP, XACK, XRANGE or XREAD",
+        plan.named
+    );
     let programs = Programs::find(arguments.redis.as_deref());
     let mut fleet = Fleet::new(&plan, &programs);
     if plan.before.is_some() {
