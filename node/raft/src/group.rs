@@ -120,7 +120,7 @@ impl Group {
     ///
     /// Called by one task a group: the order of calls is the order in the log. Once it returns `Ok`, exactly
     /// one of these follows: the machine applies the entry with this nonce, or it is told the nonce's
-    /// [`Fate`]. A dropped future may or may not have handed the batch over; its fate is told all the same.
+    /// [`Fate`](crate::Fate). A dropped future may or may not have handed the batch over; its fate is told all the same.
     ///
     /// # Errors
     /// Nothing was done and nothing will be told.
