@@ -1,12 +1,13 @@
 //! The inputs of the checks.
 
+use super::usage::{Size, Usage};
 use crate::connection::Failure;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
-use weir_admin::{GroupRow, Name, Status, StreamRow, StreamTotals};
+use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
 
@@ -87,6 +88,11 @@ impl Node {
         Ok(bound.iter().any(|address| !is_loopback(&address.host)))
     }
 
+    /// The memory of the data that cannot be evicted. In an older release, that is all data.
+    pub(super) fn pinned_bytes(&self) -> Fact<u64> {
+        self.field("used_memory_pinned").or_else(|_| self.field("used_memory"))
+    }
+
     /// The memory of its container or machine.
     pub(super) fn system_memory(&self) -> Fact<u64> {
         let bytes = self.field("system_memory_limit_bytes").or_else(|_| self.field("total_system_memory"))?;
@@ -112,7 +118,7 @@ pub(super) struct SlowCommand {
 pub(super) struct Keyspace {
     pub(super) now_ms: u64,
     pub(super) totals: StreamTotals,
-    pub(super) largest_bytes: u64,
+    pub(super) largest: Size,
     /// The hash tag of most listed streams in database 0, if there is one.
     pub(super) common_tag: Fact<Option<TagUse>>,
 }
@@ -172,20 +178,18 @@ pub(super) struct Context {
     pub(super) stale_after: Duration,
     pub(super) blocked_clients: u64,
     pub(super) connected_clients: Option<u64>,
-    /// By shard, the least memory limit among the nodes of its replicas.
-    memory_limits: BTreeMap<u32, u64>,
+    /// By shard, those of the nodes of its replicas.
+    resources: BTreeMap<u32, Vec<Resources>>,
 }
 
 impl Context {
     pub(super) fn new(cluster: &Cluster, stale_after: Duration) -> Context {
         let counts = |name| cluster.nodes.iter().map(move |node| node.field::<u64>(name).ok());
-        let mut memory_limits = BTreeMap::new();
+        let mut resources = BTreeMap::new();
         if let Ok(status) = &cluster.status {
             for shard in &status.shards {
-                let limits = shard
-                    .voters()
-                    .filter_map(|voter| status.node(&voter.node)?.resources?.memory_limit_bytes);
-                memory_limits.extend(shard.shard.zip(limits.min()));
+                let nodes = shard.voters().filter_map(|voter| status.node(&voter.node)?.resources);
+                resources.extend(shard.shard.zip(Some(nodes.collect())));
             }
         }
         Context {
@@ -193,13 +197,23 @@ impl Context {
             stale_after,
             blocked_clients: counts("blocked_clients").flatten().sum(),
             connected_clients: counts("connected_clients").sum(),
-            memory_limits,
+            resources,
         }
     }
 
+    /// The least memory limit among the nodes of the shard's replicas.
     pub(super) fn memory_limit(&self, shard: u32) -> Fact<u64> {
-        let limit = self.memory_limits.get(&shard).copied();
+        let limit = self.resources_of(shard).filter_map(|node| node.memory_limit_bytes).min();
         limit.ok_or_else(|| Gap("WEIR STATUS did not report the nodes' memory limits".to_owned()))
+    }
+
+    /// The largest share of a node's memory or volume that the stream takes.
+    pub(super) fn usage(&self, row: &StreamRow) -> Fact<Usage> {
+        Usage::highest(Size::of(row), self.resources_of(row.shard))
+    }
+
+    fn resources_of(&self, shard: u32) -> impl Iterator<Item = Resources> {
+        self.resources.get(&shard).into_iter().flatten().copied()
     }
 
     /// The age of an entry. `None` if its ID is not a time, because the producer chose it.

@@ -8,6 +8,7 @@ mod facts;
 mod render;
 mod report;
 mod startup;
+mod usage;
 
 pub use startup::startup_warnings;
 

@@ -1,9 +1,12 @@
-//! Measures a stream's memory by running its commands on the server's state machine.
+//! Measures a stream's size by running its commands on the server's state machine.
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
+use std::convert::Infallible;
+use std::sync::Arc;
 use weir_command::Request;
 use weir_config::Config;
+use weir_stream::cold::{Access, Payload};
 use weir_stream::{Command, Machine, Reply, SLOT_COUNT, Settings, Slot, SlotRange, Stamp};
 
 /// Longer streams are extrapolated from a sample of this many entries, or of about this many bytes.
@@ -13,6 +16,13 @@ const SAMPLE_BYTES_MAX: u64 = 16 << 20;
 const READ_COUNT: u64 = 100;
 /// Any recent time gives IDs of a realistic size.
 const START_MS: u64 = 1_800_000_000_000;
+
+/// The size of the extents that a node writes.
+const EXTENT_BYTES: u64 = 128 << 10;
+/// Added to the index of each entry, because real entries differ in length and arrive irregularly.
+const INDEX_ALLOWANCE_BYTES: f64 = 3.0;
+/// An allowance for a stream's key and counters.
+const STREAM_BYTES: f64 = 512.0;
 
 /// One stream's traffic.
 pub(super) struct Traffic {
@@ -27,20 +37,27 @@ pub(super) struct Traffic {
     pub(super) pending: u64,
 }
 
-/// Memory in bytes.
-pub(super) struct Memory {
+/// Sizes in bytes, uncompressed.
+pub(super) struct Sizes {
     pub(super) per_entry: f64,
+    /// The memory that remains of an entry on disk.
+    pub(super) per_cold_entry: f64,
     pub(super) per_pending_entry: f64,
     /// A full stream with its key, groups and pending entries.
     pub(super) stream: f64,
+    /// The part of `stream` that has to stay in memory.
+    pub(super) pinned: f64,
 }
 
-pub(super) fn measure(traffic: &Traffic) -> anyhow::Result<Memory> {
+pub(super) fn measure(traffic: &Traffic) -> anyhow::Result<Sizes> {
     let sample =
         (SAMPLE_BYTES_MAX / (traffic.entry_bytes + 16 * traffic.fields)).clamp(4, SAMPLE_ENTRIES_MAX);
     let mut long = Model::new(traffic);
     let start = long.append(sample / 2, u64::from(u32::MAX))?;
+    let pinned_start = long.pinned_bytes();
     let per_entry = (long.append(sample, u64::from(u32::MAX))? - start) / sample as f64;
+    let per_cold_entry =
+        (long.pinned_bytes() - pinned_start).max(0.0) / sample as f64 + INDEX_ALLOWANCE_BYTES;
 
     // `MAXLEN ~` keeps up to one more block, so the peak comes after the stream is full.
     let (mut stream, kept) = (Model::new(traffic), traffic.maxlen.min(sample));
@@ -56,7 +73,26 @@ pub(super) fn measure(traffic: &Traffic) -> anyhow::Result<Memory> {
     let per_pending_entry =
         (small.deliver(SAMPLE_ENTRIES_MAX - delivered)? - without_group) / SAMPLE_ENTRIES_MAX as f64;
     let group = group + (traffic.pending - delivered) as f64 * per_pending_entry;
-    Ok(Memory { per_entry, per_pending_entry, stream: entries + traffic.groups as f64 * group })
+    let groups = traffic.groups as f64 * group;
+
+    let open_block = per_entry.max(stream.machine.settings().stream_node_max_bytes.into());
+    let pinned = entries.min(STREAM_BYTES + open_block + traffic.maxlen as f64 * per_cold_entry);
+    Ok(Sizes {
+        per_entry,
+        per_cold_entry,
+        per_pending_entry,
+        stream: entries + groups,
+        pinned: pinned + groups,
+    })
+}
+
+/// A payload whose bytes were not kept.
+struct Discarded;
+
+impl Payload for Discarded {
+    fn read(&self, _: Access) -> Option<Bytes> {
+        None
+    }
 }
 
 /// A shard with default settings and one stream.
@@ -97,6 +133,13 @@ impl Model {
             self.appended += 1;
             Ok(peak.max(self.apply(&command)?))
         })
+    }
+
+    /// The memory that would be left with all sealed blocks on disk.
+    fn pinned_bytes(&self) -> f64 {
+        let mut machine = self.machine.clone();
+        let Ok(()) = machine.offload::<Infallible>(EXTENT_BYTES, &mut |_| Ok(Arc::new(Discarded)));
+        machine.stats().memory_bytes as f64
     }
 
     /// Returns the memory afterwards.

@@ -13,16 +13,20 @@ use serde::Serialize;
 use std::time::Duration;
 use weir_config::Config;
 
-/// A volume should hold this many times the data; see `docs/disk.md`.
-pub(crate) const VOLUME_FACTOR: u64 = 5;
-pub(crate) const VOLUME_BYTES_MIN: u64 = 256 << 20;
+/// A volume should hold this many times the data that stays in memory; see `docs/disk.md`.
+const VOLUME_FACTOR: u64 = 5;
+/// And this many times the stream entries on disk.
+const BLOCK_FILES_FACTOR: u64 = 2;
+const VOLUME_BYTES_MIN: u64 = 256 << 20;
 /// `maxmemory` should be at most this share of the memory of the machine or container.
 pub(crate) const MAXMEMORY_PERCENT_MAX: u64 = 80;
 
-/// `maxmemory` is this many times the data.
+/// `maxmemory` is this many times the data that cannot be evicted.
 const DATA_HEADROOM: f64 = 1.25;
-/// And this many times one stream, which should stay under half of it.
+/// And this many times one stream's part of that, which should stay under half of it.
 const STREAM_HEADROOM: f64 = 2.1;
+/// The most that is added to `maxmemory` for the cache of stream entries.
+const CACHE_BYTES_MAX: f64 = (256u64 << 20) as f64;
 /// Memory for the program, its queues and its connections.
 const PROCESS_BYTES: u64 = 128 << 20;
 /// Results are rounded up to a multiple of this.
@@ -88,6 +92,8 @@ pub(crate) fn command() -> Command {
 struct Sizing {
     maxlen: u64,
     bytes_per_entry: f64,
+    /// The memory that remains of an entry on disk.
+    bytes_per_cold_entry: f64,
     bytes_per_pending_entry: f64,
     stream_bytes: u64,
     /// One copy of all streams.
@@ -96,6 +102,8 @@ struct Sizing {
     node_data_bytes: u64,
     /// The same after it has taken over from another node.
     node_takeover_bytes: u64,
+    /// The part of that which has to stay in memory.
+    node_pinned_bytes: u64,
     maxmemory_bytes: u64,
     memory_bytes: u64,
     volume_bytes: u64,
@@ -119,7 +127,7 @@ fn calculate(matches: &ArgMatches) -> anyhow::Result<Sizing> {
     ensure!(!outage.is_zero(), "--outage must be longer than 0, such as 30m");
     // The subtraction keeps a rounding error from adding an entry.
     let maxlen = (factor("rate") * outage.as_secs_f64() * factor("safety") - 1e-6).ceil().max(1.0) as u64;
-    let memory = measure(&Traffic {
+    let sizes = measure(&Traffic {
         rate: factor("rate"),
         entry_bytes: count("entry-bytes").unwrap_or(1),
         fields: count("fields").unwrap_or(1),
@@ -127,29 +135,41 @@ fn calculate(matches: &ArgMatches) -> anyhow::Result<Sizing> {
         groups: count("groups").unwrap_or(1),
         pending: count("pending").unwrap_or_else(|| maxlen.min(1000)),
     })?;
-    let total = memory.stream * streams as f64;
+    let total = sizes.stream * streams as f64;
     ensure!(total < TOTAL_BYTES_MAX, "the data would exceed 8 PiB: lower --rate, --outage or --streams");
 
-    let bytes_in = |shards: u64| streams_in(streams, shards, nodes) * memory.stream;
+    let streams_of = |shards: u64| streams_in(streams, shards, nodes);
     // As in `weir status`, a node may receive every shard that it lacks from the node that leaves.
-    let takeover = bytes_in(2 * replicas);
-    let maxmemory = round_up((takeover * DATA_HEADROOM).max(memory.stream * STREAM_HEADROOM) as u64);
+    let takeover = streams_of(2 * replicas) * sizes.stream;
+    let pinned = streams_of(2 * replicas) * sizes.pinned;
+    let (evictable, with_headroom) =
+        (takeover - pinned, (pinned * DATA_HEADROOM).max(sizes.pinned * STREAM_HEADROOM));
+    let maxmemory = round_up((with_headroom + evictable.min(CACHE_BYTES_MAX)) as u64);
     let defaults = Config::default();
     let buffers = (defaults.wal_cache_bytes + defaults.client_output_buffer_limit) as u64 + PROCESS_BYTES;
-    // A node holds a second copy of a shard while it installs a snapshot.
-    let needed = maxmemory + bytes_in(1) as u64 + buffers;
+    // A node holds a second copy of a shard's pinned data while it installs a snapshot.
+    let needed = maxmemory + (streams_of(1) * sizes.pinned) as u64 + buffers;
+    let rounded = |bytes: f64| (bytes * 10.0).round() / 10.0;
     Ok(Sizing {
         maxlen,
-        bytes_per_entry: (memory.per_entry * 10.0).round() / 10.0,
-        bytes_per_pending_entry: (memory.per_pending_entry * 10.0).round() / 10.0,
-        stream_bytes: memory.stream as u64,
+        bytes_per_entry: rounded(sizes.per_entry),
+        bytes_per_cold_entry: rounded(sizes.per_cold_entry),
+        bytes_per_pending_entry: rounded(sizes.per_pending_entry),
+        stream_bytes: sizes.stream as u64,
         total_bytes: total as u64,
-        node_data_bytes: bytes_in(replicas) as u64,
+        node_data_bytes: (streams_of(replicas) * sizes.stream) as u64,
         node_takeover_bytes: takeover as u64,
+        node_pinned_bytes: pinned as u64,
         maxmemory_bytes: maxmemory,
         memory_bytes: round_up(needed.max(maxmemory.div_ceil(MAXMEMORY_PERCENT_MAX) * 100)),
-        volume_bytes: (maxmemory * VOLUME_FACTOR).max(VOLUME_BYTES_MIN),
+        volume_bytes: round_up(volume_bytes(maxmemory, evictable as u64)),
     })
+}
+
+/// The volume for `memory_bytes` of data that stays in memory, and `block_bytes` of stream entries on disk.
+pub(crate) fn volume_bytes(memory_bytes: u64, block_bytes: u64) -> u64 {
+    let blocks = block_bytes.saturating_mul(BLOCK_FILES_FACTOR);
+    memory_bytes.saturating_mul(VOLUME_FACTOR).saturating_add(blocks).max(VOLUME_BYTES_MIN)
 }
 
 /// The number of streams that hash to `some` of `all` shards: the mean plus three standard deviations.
@@ -168,14 +188,16 @@ fn render(sizing: &Sizing) -> String {
     for (item, value, basis) in [
         ("MAXLEN", HumanCount(sizing.maxlen).to_string(), "rate x outage x safety"),
         ("Entry", format!("{} B", sizing.bytes_per_entry), "measured"),
+        ("Index of an entry", format!("{} B", sizing.bytes_per_cold_entry), "stays in memory; estimated"),
         ("Pending entry", format!("{} B", sizing.bytes_per_pending_entry), "measured"),
         ("Full stream", size(sizing.stream_bytes), "with its groups and pending entries"),
         ("All streams", size(sizing.total_bytes), "one copy"),
         ("Data per node", size(sizing.node_data_bytes), "on the fullest node"),
         ("After a takeover", size(sizing.node_takeover_bytes), "the worst case when a node is removed"),
-        ("maxmemory per node", size(sizing.maxmemory_bytes), "a quarter more, and over twice one stream"),
-        ("Memory per node", size(sizing.memory_bytes), "adds buffers and a second copy of one shard"),
-        ("Volume per node", size(sizing.volume_bytes), "five times maxmemory"),
+        ("Pinned memory", size(sizing.node_pinned_bytes), "its indexes, newest blocks and pending entries"),
+        ("maxmemory per node", size(sizing.maxmemory_bytes), "adds headroom and a cache"),
+        ("Memory per node", size(sizing.memory_bytes), "adds buffers and room to receive a snapshot"),
+        ("Volume per node", size(sizing.volume_bytes), "twice the entries and five times maxmemory"),
     ] {
         table.row([item.to_owned(), value, basis.to_owned()]);
     }

@@ -19,9 +19,12 @@ async fn size(flags: &str) -> Value {
     run(&format!("{flags} --json")).await.json().unwrap()
 }
 
-async fn used_memory(connection: &mut Connection) -> f64 {
+/// The size of the data, in memory and on disk.
+async fn data_bytes(connection: &mut Connection) -> f64 {
     let info = ask(connection, "INFO memory").await;
-    info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).unwrap()
+    let field =
+        |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).unwrap();
+    field("used_memory:") - field("used_memory_stream_cache:") + field("used_disk_streams:")
 }
 
 #[tokio::test]
@@ -41,7 +44,7 @@ async fn the_prediction_matches_a_real_node() {
         assert_eq!(sizing["maxlen"], maxlen);
         let maxmemory = format!("CONFIG SET maxmemory {}", sizing["maxmemory_bytes"]);
         run_all(connection, ["FLUSHALL SYNC", &maxmemory]).await;
-        let before = used_memory(connection).await;
+        let before = data_bytes(connection).await;
         let entry: String = (0..fields).map(|n| format!(" name{n} {}", "v".repeat(value_bytes))).collect();
         for stream in 0..streams {
             let key = format!("s{stream}");
@@ -52,9 +55,9 @@ async fn the_prediction_matches_a_real_node() {
             let reads = (0..groups).map(|n| format!("XREADGROUP GROUP g{n} c COUNT {count} STREAMS {key} >"));
             run_all(connection, reads.cycle().take(groups * pending / count)).await;
         }
-        let ratio = sizing["node_data_bytes"].as_f64().unwrap() / (used_memory(connection).await - before);
+        let ratio = sizing["node_data_bytes"].as_f64().unwrap() / (data_bytes(connection).await - before);
         println!("{flags}: predicted / used = {ratio:.3}");
-        assert!((0.95..1.15).contains(&ratio), "{flags}: predicted {ratio} times the real memory");
+        assert!((0.95..1.15).contains(&ratio), "{flags}: predicted {ratio} times the real size");
         assert!(found_on(&doctor(&cluster, "").await, "stream").is_empty());
     }
 }
@@ -70,9 +73,16 @@ async fn nodes_share_many_streams_but_not_one() {
     assert_eq!((percent("node_data_bytes"), percent("node_takeover_bytes")), (10, 21));
     let maxmemory = bytes(&many, "maxmemory_bytes");
     assert!(
-        bytes(&many, "node_takeover_bytes") < maxmemory && maxmemory * 5 <= bytes(&many, "memory_bytes") * 4
+        bytes(&many, "node_pinned_bytes") < maxmemory && maxmemory * 5 <= bytes(&many, "memory_bytes") * 4
     );
-    assert_eq!(bytes(&many, "volume_bytes"), 5 * maxmemory);
+}
+
+#[tokio::test]
+async fn a_long_backlog_needs_disk_rather_than_memory() {
+    let sizing = size("--rate 1000 --entry-bytes 1kb --outage 1d").await;
+    let bytes = |field: &str| sizing[field].as_u64().unwrap();
+    assert!(bytes("memory_bytes") < bytes("node_data_bytes") / 20, "{sizing}");
+    assert!((2..3).contains(&(bytes("volume_bytes") / bytes("node_data_bytes"))), "{sizing}");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use super::{cases, connect_plain, doctor, found_on, items, run_all};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::start;
+use weir_harness::testing::{prepare, start};
 
 /// A time in 2020.
 const LONG_AGO_MS: u64 = 1_600_000_000_000;
@@ -42,7 +42,10 @@ fn set(items: &[&str]) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn each_anti_pattern_is_named_once_and_its_remedy_works() {
-    let cluster = start(3, "--plain-port {plain-port} --maxmemory 8mb").await;
+    let mut cluster = prepare(3, "--plain-port {plain-port} --maxmemory 8mb");
+    // Keeps the huge stream in memory, because it cannot fill half of the machine's volume.
+    (0..3).for_each(|node| cluster.set_variable(node, "WEIR_TEST_CACHE", "1000000000"));
+    cluster.start_all().await.unwrap();
     let plain = &mut connect_plain(&cluster).await;
     create(plain, "unread", 3, 0).await;
     create(plain, "behind", 200, 1).await;

@@ -3,9 +3,10 @@
 use super::configuration::warning_if_exposed;
 use super::stream::{UNBOUNDED_SHARE, is_untrimmed};
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Cluster, Context, Fact, Gap, Node};
+use crate::doctor::facts::{Cluster, Context, Fact, Node};
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{Note, Warning};
+use crate::doctor::usage::{Size, Usage};
 use crate::terminal::key_name;
 use indicatif::{HumanBytes, HumanCount};
 use std::collections::BTreeMap;
@@ -137,7 +138,9 @@ fn uneven_leaders(cluster: &Cluster, _: &Context) -> Verdict {
 
 fn uneven_shards(cluster: &Cluster, context: &Context) -> Verdict {
     let shards = &cluster.status.as_ref()?.shards;
-    let sizes = shards.iter().filter_map(|shard| shard.data_bytes.zip(shard.shard));
+    let sizes = shards
+        .iter()
+        .filter_map(|shard| Some((shard.data_bytes? + shard.disk_bytes.unwrap_or(0), shard.shard?)));
     let Some((largest, shard)) = sizes.clone().max().filter(|_| shards.len() > 1) else { return Ok(None) };
     let others = (sizes.map(|(bytes, _)| bytes).sum::<u64>() - largest) / (shards.len() as u64 - 1);
     Ok((largest > 3 * others && largest >= context.memory_limit(shard)? / 4).then(|| {
@@ -169,21 +172,18 @@ fn one_hash_tag(cluster: &Cluster, _: &Context) -> Verdict {
 /// Compares with the cluster's capacity, because no single stream stands out.
 fn unbounded_streams(cluster: &Cluster, _: &Context) -> Verdict {
     let (keyspace, status) = (cluster.keyspace.as_ref()?, cluster.status.as_ref()?);
-    let limits: Vec<u64> =
-        status.nodes.iter().filter_map(|node| node.resources?.memory_limit_bytes).collect();
-    let least = limits.iter().min().ok_or_else(|| Gap("no node reports its memory limit".to_owned()))?;
-    let capacity = least.saturating_mul(status.nodes.len() as u64) / status.replication.max(1) as u64;
-    let totals = keyspace.totals;
+    let (totals, nodes) = (keyspace.totals, status.nodes.iter().filter_map(|node| node.resources));
+    let per_node =
+        |bytes: u64| bytes.saturating_mul(status.replication as u64) / status.nodes.len().max(1) as u64;
+    let average =
+        Size { memory_bytes: per_node(totals.memory_bytes), disk_bytes: per_node(totals.disk_bytes) };
+    let usage = Usage::highest(average, nodes.clone())?;
     let applies = is_untrimmed(totals.length, totals.entries_added)
-        && keyspace.largest_bytes < least / UNBOUNDED_SHARE
-        && totals.memory_bytes >= capacity / 2;
+        && Usage::highest(keyspace.largest, nodes)?.share() < UNBOUNDED_SHARE
+        && usage.share() >= 0.5;
     Ok(applies.then(|| {
-        let evidence = format!(
-            "{} streams still hold nearly every entry that was added, in {} of {}",
-            HumanCount(totals.streams),
-            HumanBytes(totals.memory_bytes),
-            HumanBytes(capacity)
-        );
+        let streams = HumanCount(totals.streams);
+        let evidence = format!("{streams} streams still hold nearly every entry that was added, in {usage}");
         Case::new(
             Warning,
             evidence,

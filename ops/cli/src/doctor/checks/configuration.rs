@@ -5,7 +5,7 @@ use super::{Check, Verdict, check};
 use crate::doctor::facts::{Context, Fact, Node};
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
-use crate::size::{MAXMEMORY_PERCENT_MAX, VOLUME_BYTES_MIN, VOLUME_FACTOR};
+use crate::size::{MAXMEMORY_PERCENT_MAX, volume_bytes};
 use indicatif::HumanBytes;
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn certificate_expiring(node: &Node, _: &Context) -> Verdict {
 
 /// Suggests half of the system's memory, unless writes would then soon be refused.
 fn lower_maxmemory(node: &Node) -> String {
-    match (node.system_memory().map(|bytes| bytes / 2), node.field::<u64>("used_memory")) {
+    match (node.system_memory().map(|bytes| bytes / 2), node.pinned_bytes()) {
         (Ok(half), Ok(data)) if data < half / 100 * MAXMEMORY_PERCENT_MAX => format!(
             "run `CONFIG SET maxmemory {}mb` on the node, or use the value from `weir size`, and add it to the settings",
             half >> 20
@@ -124,13 +124,18 @@ fn maxmemory_too_high(node: &Node, _: &Context) -> Verdict {
 
 fn disk_small(node: &Node, _: &Context) -> Verdict {
     let capacity: u64 = node.field("disk_capacity_bytes")?;
-    let limits =
-        [(Warning, "the data", node.field("used_memory")?), (Note, "maxmemory", node.field("maxmemory")?)];
+    let blocks: u64 = node.field("used_disk_block_files").unwrap_or(0);
+    let limits = [
+        (Warning, "the data in memory", node.pinned_bytes()?),
+        (Note, "maxmemory", node.field("maxmemory")?),
+    ];
     Ok(limits.into_iter().find_map(|(severity, what, bytes): (_, _, u64)| {
-        let needed = bytes.saturating_mul(VOLUME_FACTOR).max(VOLUME_BYTES_MIN);
+        let needed = volume_bytes(bytes, blocks);
         (capacity < needed).then(|| {
-            let (capacity, bytes) = (HumanBytes(capacity), HumanBytes(bytes));
-            let evidence = format!("the volume has {capacity} for Weir, and {what} is {bytes}");
+            let (capacity, bytes, blocks) = (HumanBytes(capacity), HumanBytes(bytes), HumanBytes(blocks));
+            let evidence = format!(
+                "the volume has {capacity} for Weir, block files take {blocks}, and {what} is {bytes}"
+            );
             let remedy =
                 format!("enlarge the volume or remove other files, so that Weir has {}", HumanBytes(needed));
             Case::new(severity, evidence, remedy)

@@ -33,10 +33,13 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
 fn memory_full(node: &Node, _: &Context) -> Verdict {
     let remedy =
         "find the largest streams with `weir streams --sort bytes` and trim them, or add memory or nodes";
-    let (data, maxmemory) = (node.field("used_memory")?, node.field("maxmemory")?);
+    let (data, maxmemory) = (node.pinned_bytes()?, node.field("maxmemory")?);
     if is_nearly_full(data, maxmemory) {
-        let evidence =
-            format!("the data is {}, and writes are refused at {}", HumanBytes(data), HumanBytes(maxmemory));
+        let evidence = format!(
+            "{} of data cannot be evicted, and writes are refused at {}",
+            HumanBytes(data),
+            HumanBytes(maxmemory)
+        );
         return Ok(Some(Case::new(if data >= maxmemory { Critical } else { Warning }, evidence, remedy)));
     }
     let (resident, system) = (node.field("used_memory_rss")?, node.system_memory()?);

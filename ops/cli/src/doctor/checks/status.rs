@@ -3,7 +3,7 @@
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::doctor::report::{Case, Report};
 
-const KNOWN: [(&str, Severity, &str); 18] = [
+const KNOWN: [(&str, Severity, &str); 19] = [
     ("no-quorum", Critical, "A Raft group has lost its majority"),
     ("no-leader", Critical, "A Raft group has no leader"),
     ("checksum-mismatch", Critical, "Replicas hold different data"),
@@ -11,6 +11,7 @@ const KNOWN: [(&str, Severity, &str); 18] = [
     ("no-peer-credential", Critical, "Any machine can join the cluster"),
     ("node-down", Warning, "A node does not reply"),
     ("stale-map", Warning, "The reporting node has missed a membership change"),
+    ("damaged-blocks", Warning, "A node has a damaged block file"),
     ("replica-behind", Warning, "A replica has not caught up"),
     ("missing-replicas", Warning, "A shard has fewer replicas than it should"),
     ("single-replica", Warning, "The data is not replicated"),

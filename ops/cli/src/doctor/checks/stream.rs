@@ -8,8 +8,8 @@ use crate::doctor::report::Severity::{Note, Warning};
 use indicatif::{HumanBytes, HumanCount};
 use std::time::Duration;
 
-/// An untrimmed stream is a warning once it takes this fraction of a node's memory.
-pub(super) const UNBOUNDED_SHARE: u64 = 10;
+/// An untrimmed stream is a warning once it takes this share of a node's memory or volume.
+pub(super) const UNBOUNDED_SHARE: f64 = 0.1;
 /// It is a note from this length on.
 const UNBOUNDED_LENGTH: u64 = 1_000_000;
 /// A stream whose last entry is older has stopped growing.
@@ -20,7 +20,7 @@ const HUGE_ENTRY_BYTES: u64 = 1 << 20;
 
 pub(super) const CHECKS: &[Check<Stream>] = &[
     check("unbounded-stream", "A stream grows and is never trimmed", unbounded_stream),
-    check("huge-stream", "A stream takes over half of a node's memory", huge_stream),
+    check("huge-stream", "A stream takes over half of a node's memory or volume", huge_stream),
     check("large-entries", "Large entries delay the other writes of their shard", large_entries),
 ];
 
@@ -34,9 +34,9 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
     if !is_untrimmed(row.length, row.entries_added) {
         return Ok(None);
     }
-    let limit = context.memory_limit(row.shard)?;
+    let usage = context.usage(row)?;
     let severity = match row {
-        _ if row.memory_bytes >= limit / UNBOUNDED_SHARE => Warning,
+        _ if usage.share() >= UNBOUNDED_SHARE => Warning,
         _ if row.length >= UNBOUNDED_LENGTH => Note,
         _ => return Ok(None),
     };
@@ -44,32 +44,31 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
     let grows = context.age(details.last_id).is_none_or(|age| age < GROWING_WITHIN);
     Ok((grows && !details.has_retention).then(|| {
         let evidence = format!(
-            "it has no retention, and holds {} of the {} entries ever added, in {} of {}",
+            "it has no retention, and holds {} of the {} entries ever added, in {usage}",
             HumanCount(row.length),
             HumanCount(row.entries_added),
-            HumanBytes(row.memory_bytes),
-            HumanBytes(limit)
         );
         let key = argument(&row.key, "KEY");
-        let remedy = format!("run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`");
+        let remedy = format!(
+            "run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`, or set RETAIN-BYTES"
+        );
         Case::new(severity, evidence, in_database(row.db, remedy))
     }))
 }
 
 fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
-    let (row, limit) = (&stream.row, context.memory_limit(stream.row.shard)?);
-    Ok((row.memory_bytes > limit / 2).then(|| {
-        let (bytes, limit, key) =
-            (HumanBytes(row.memory_bytes), HumanBytes(limit), argument(&row.key, "KEY"));
-        let evidence = format!("it takes {bytes} of {limit}, and more nodes cannot share one stream");
+    let (row, usage) = (&stream.row, context.usage(&stream.row)?);
+    Ok((usage.share() > 0.5).then(|| {
+        let (key, resource) = (argument(&row.key, "KEY"), usage.resource);
+        let evidence = format!("it takes {usage}, and more nodes cannot share one stream");
         let remedy =
-            format!("trim it with `XTRIM {key} MAXLEN n`, partition it over several keys, or add memory");
+            format!("trim it with `XTRIM {key} MAXLEN n`, partition it over several keys, or add {resource}");
         Case::new(Warning, evidence, in_database(row.db, remedy))
     }))
 }
 
 fn large_entries(stream: &Stream, _: &Context) -> Verdict {
-    if stream.row.memory_bytes < LARGE_ENTRY_BYTES {
+    if stream.row.memory_bytes + stream.row.disk_bytes < LARGE_ENTRY_BYTES {
         return Ok(None);
     }
     let bytes = stream.details.as_ref()?.entry_bytes;

@@ -2,6 +2,7 @@
 
 use super::Inspector;
 use crate::doctor::facts::{Fact, Gap, Keyspace, LAG_MIN, TagUse};
+use crate::doctor::usage::Size;
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ impl Inspector {
     pub(in crate::doctor) async fn list(&mut self, count: usize) -> Fact<Listing> {
         let first = self.streams(&format!("SORT bytes COUNT {count}"), &[]).await?;
         let (totals, now_ms) = (first.totals, first.now_ms);
-        let largest_bytes = first.streams.first().map_or(0, |row| row.memory_bytes);
+        let largest = first.streams.first().map(Size::of).unwrap_or_default();
         let common_tag = self.common_tag(&first.streams).await;
         let mut missing_shards = BTreeSet::from_iter(first.missing_shards);
         let mut rankings = vec![first.streams];
@@ -45,11 +46,7 @@ impl Inspector {
         if worst.iter().any(|row| row.lag >= LAG_MIN) {
             sleep(LAG_INTERVAL).await;
         }
-        Ok(Listing {
-            keyspace: Keyspace { now_ms, totals, largest_bytes, common_tag },
-            worst,
-            missing_shards,
-        })
+        Ok(Listing { keyspace: Keyspace { now_ms, totals, largest, common_tag }, worst, missing_shards })
     }
 
     pub(super) async fn streams(&mut self, options: &str, rest: &[&[u8]]) -> Fact<StreamList> {
