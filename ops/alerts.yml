@@ -40,7 +40,7 @@ groups:
       # The 99th percentile of XPENDING and XAUTOCLAIM.
       - record: weir:threshold:pending_scan_seconds
         expr: 1
-      # All data's share of a node's memory limit.
+      # The share of a node's memory limit that is taken by data that cannot be evicted.
       - record: weir:threshold:memory_ratio
         expr: 0.8
       # The share of a node's volume that must be free.
@@ -49,6 +49,9 @@ groups:
       # The share of the space available to Weir that snapshots may use.
       - record: weir:threshold:disk_snapshot_ratio
         expr: 0.25
+      # The same for block files.
+      - record: weir:threshold:disk_block_ratio
+        expr: 0.5
       # How far a follower may be behind, in time.
       - record: weir:threshold:follower_lag_seconds
         expr: 10
@@ -175,12 +178,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: snapshots use {{ $value | humanizePercentage }} of the available space; enlarge the volume"
           runbook_url: docs/runbooks.md#weirdiskfilling
+      - alert: WeirBlockFilesLarge
+        expr: sum without (shard) (weir_block_file_bytes) / weir_disk_capacity_bytes > scalar(weir:threshold:disk_block_ratio)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: stream entries use {{ $value | humanizePercentage }} of the available space; trim streams or enlarge the volume"
+          runbook_url: docs/runbooks.md#weirblockfileslarge
+      - alert: WeirBlockFileDamaged
+        expr: weir_block_files_damaged > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: a block file of shard {{ $labels.shard }} is damaged and has not been repaired; start the other replicas and check the disk"
+          runbook_url: docs/runbooks.md#weirblockfiledamaged
       - alert: WeirMemoryHigh
-        expr: sum without (shard) (weir_data_bytes) / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
+        expr: weir_data_pinned_bytes / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: data uses {{ $value | humanizePercentage }} of the memory limit; trim streams or add memory"
+          summary: "{{ $labels.instance }}: data that cannot be evicted uses {{ $value | humanizePercentage }} of the memory limit; delete data or add memory"
           runbook_url: docs/runbooks.md#weirmemoryhigh
 
       # --- Backups
@@ -281,7 +298,7 @@ groups:
       - alert: WeirPendingHeavy
         expr: |
           weir_stream_pending_bytes > scalar(weir:threshold:stream_pending_bytes)
-          and weir_stream_pending_bytes > weir_stream_bytes / 2
+          and weir_stream_pending_bytes > (weir_stream_bytes + weir_stream_disk_bytes) / 2
         for: 5m
         labels: { severity: warning }
         annotations:

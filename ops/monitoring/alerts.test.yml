@@ -234,8 +234,41 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'weir_data_bytes{instance="n1",shard="0"}', values: 400x9 500x30 }
-      - { series: 'weir_data_bytes{instance="n1",shard="1"}', values: 400x40 }
+      - { series: 'weir_block_file_bytes{instance="n1",shard="0"}', values: 250x9 350x30 }
+      - { series: 'weir_block_file_bytes{instance="n1",shard="1"}', values: 250x40 }
+      - { series: 'weir_disk_capacity_bytes{instance="n1"}', values: 1000x40 }
+    alert_rule_test:
+      - eval_time: 24m
+        alertname: WeirBlockFilesLarge
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: WeirBlockFilesLarge
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1 }
+            exp_annotations:
+              summary: "n1: stream entries use 60% of the available space; trim streams or enlarge the volume"
+              runbook_url: docs/runbooks.md#weirblockfileslarge
+
+  # The first damage is repaired in time.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_block_files_damaged{instance="n1",shard="2"}', values: 1x2 0x6 1x30 }
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: WeirBlockFileDamaged
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: WeirBlockFileDamaged
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: n1, shard: "2" }
+            exp_annotations:
+              summary: "n1: a block file of shard 2 is damaged and has not been repaired; start the other replicas and check the disk"
+              runbook_url: docs/runbooks.md#weirblockfiledamaged
+
+  - interval: 1m
+    input_series:
+      - { series: 'weir_data_bytes{instance="n1",shard="0"}', values: 950x40 }
+      - { series: 'weir_data_pinned_bytes{instance="n1"}', values: 800x9 900x30 }
       - { series: 'weir_memory_limit_bytes{instance="n1"}', values: 1000x40 }
     alert_rule_test:
       - eval_time: 14m
@@ -246,7 +279,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: n1 }
             exp_annotations:
-              summary: "n1: data uses 90% of the memory limit; trim streams or add memory"
+              summary: "n1: data that cannot be evicted uses 90% of the memory limit; delete data or add memory"
               runbook_url: docs/runbooks.md#weirmemoryhigh
 
   - interval: 1m
@@ -454,7 +487,8 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'weir_stream_pending_bytes{instance="n1",shard="0",stream="s"}', values: 209715200x40 }
-      - { series: 'weir_stream_bytes{instance="n1",shard="0",stream="s"}', values: 500000000x9 300000000x30 }
+      - { series: 'weir_stream_bytes{instance="n1",shard="0",stream="s"}', values: 300000000x40 }
+      - { series: 'weir_stream_disk_bytes{instance="n1",shard="0",stream="s"}', values: 200000000x9 0x30 }
     alert_rule_test:
       - eval_time: 14m
         alertname: WeirPendingHeavy
