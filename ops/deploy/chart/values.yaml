@@ -19,7 +19,8 @@ memory: 2Gi
 cpu: 500m
 
 persistence:
-  # At least five times the data. Kubernetes does not let an upgrade change these two.
+  # At least twice the stream entries and five times the other data.
+  # Kubernetes does not let an upgrade change these two.
   size: 10Gi
   # Empty = the default class.
   storageClass: ""
