@@ -107,8 +107,20 @@ pub enum NodeState {
 /// A node's memory and disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// The memory of the keys and values in its replicas.
+    /// The memory of the keys and values in its replicas, including cached stream entries.
     pub data_bytes: u64,
+    /// The part of `data_bytes` in stream entries that are evicted when memory is needed.
+    #[serde(default)]
+    pub evictable_bytes: u64,
+    /// The uncompressed size of the stream entries that are on disk.
+    #[serde(default)]
+    pub cold_bytes: u64,
+    /// The size of the block files that hold them.
+    #[serde(default)]
+    pub block_file_bytes: u64,
+    /// Block files that are damaged and not yet repaired.
+    #[serde(default)]
+    pub damaged_block_files: u64,
     /// The resident memory of the process.
     pub resident_bytes: Option<u64>,
     /// The least of `maxmemory`, its container's limit and its machine's memory.
@@ -119,6 +131,13 @@ pub struct Resources {
     pub disk_capacity_bytes: u64,
     /// Whether it rejects writes for lack of space.
     pub disk_full: bool,
+}
+
+impl Resources {
+    /// The memory of the data that cannot be evicted. Writes are refused when it exceeds `maxmemory`.
+    pub fn pinned_bytes(&self) -> u64 {
+        self.data_bytes.saturating_sub(self.evictable_bytes)
+    }
 }
 
 /// One Raft group.
@@ -141,6 +160,9 @@ pub struct GroupStatus {
     pub keys: Option<u64>,
     /// The memory of one replica's keys and values.
     pub data_bytes: Option<u64>,
+    /// The uncompressed size of the stream entries that this replica keeps on disk instead.
+    #[serde(default)]
+    pub disk_bytes: Option<u64>,
     /// The voters, then the replicas that a running move adds.
     pub replicas: Vec<ReplicaStatus>,
 }

@@ -122,7 +122,7 @@ impl StreamOrder {
             Self::Pending => row.pending,
             Self::Oldest => row.oldest_pending_ms.map_or(0, |age| age.saturating_add(1)),
             Self::Length => row.length,
-            Self::Bytes => row.memory_bytes,
+            Self::Bytes => row.memory_bytes + row.disk_bytes,
             Self::Name => return None,
         })
     }

@@ -33,6 +33,9 @@ pub struct StreamTotals {
     pub pending: u64,
     /// Their estimated memory.
     pub memory_bytes: u64,
+    /// The uncompressed size of their entries on disk.
+    #[serde(default)]
+    pub disk_bytes: u64,
 }
 
 impl StreamTotals {
@@ -44,13 +47,14 @@ impl StreamTotals {
         self.lag = self.lag.saturating_add(other.lag);
         self.pending += other.pending;
         self.memory_bytes += other.memory_bytes;
+        self.disk_bytes += other.disk_bytes;
     }
 }
 
 impl From<&StreamRow> for StreamTotals {
     fn from(row: &StreamRow) -> Self {
-        let StreamRow { length, entries_added, lag, pending, memory_bytes, .. } = *row;
-        StreamTotals { streams: 1, length, entries_added, lag, pending, memory_bytes }
+        let StreamRow { length, entries_added, lag, pending, memory_bytes, disk_bytes, .. } = *row;
+        StreamTotals { streams: 1, length, entries_added, lag, pending, memory_bytes, disk_bytes }
     }
 }
 
@@ -74,6 +78,9 @@ pub struct StreamRow {
     pub last_id: String,
     /// Its estimated memory.
     pub memory_bytes: u64,
+    /// The uncompressed size of its entries on disk.
+    #[serde(default)]
+    pub disk_bytes: u64,
     /// The number of consumer groups.
     pub group_count: u64,
     /// The consumers of all groups.

@@ -284,7 +284,7 @@ impl Uploader<'_> {
             self.context.topology.map().archive.as_ref().map_or(u64::MAX, |now| now.base_interval_ms);
         base.at_ms < self.archive.started_ms
             || self.context.clock.now_ms().saturating_sub(base.at_ms) >= interval_ms
-            || log_bytes >= BASE_LOG_BYTES && log_bytes / 2 >= self.shard.machine(|m| m.stats().memory_bytes)
+            || log_bytes >= BASE_LOG_BYTES && log_bytes / 2 >= self.shard.machine(|m| m.stats().data_bytes())
     }
 
     async fn upload_base(&self, session: &Session) -> Result<(), Error> {

@@ -245,7 +245,7 @@ async fn every_moment_of_a_migration_has_each_key_once() {
     let step = Command::Transfer;
     source.set(200, "a").await;
     source.apply(201, step(Transfer::Offer { migration: 1, ranges: ranges.clone() })).await;
-    let fragments = source.machine.slice(&SlotSet::all()).chunks(1 << 20).flatten().collect();
+    let fragments = source.machine.slice(&SlotSet::all()).chunks(1 << 20).flat_map(Result::unwrap).collect();
     target.apply(202, step(Transfer::Stage { attempt, sequence: 0, fragments })).await;
     source.apply(205, step(Transfer::Freeze { attempt: 1 })).await;
     // The destination's clock is behind, so its own stamp precedes the freeze.

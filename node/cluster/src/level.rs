@@ -15,7 +15,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(4);
+    pub const NEWEST: Level = Level(5);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -49,6 +49,7 @@ impl Level {
             Format::Databases => Feature::Databases,
             Format::StreamSettings => Feature::StreamSettings,
             Format::Receipts => Feature::Receipts,
+            Format::ColdStreams => Feature::ColdStreams,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -94,6 +95,8 @@ pub enum Feature {
     OneServer,
     /// A forwarded call may mix writes, reads and scripts, and may name a script by its SHA-1.
     MixedCalls,
+    /// Stream entries in block files, snapshots that refer to them, and retention by size.
+    ColdStreams,
 }
 
 impl Feature {
@@ -106,6 +109,7 @@ impl Feature {
             Feature::Databases | Feature::StreamSettings => Level(4),
             Feature::OneServer | Feature::ReplicaPorts => Level(4),
             Feature::Receipts | Feature::MixedCalls => Level(4),
+            Feature::ColdStreams => Level(5),
         }
     }
 
@@ -122,6 +126,7 @@ impl Feature {
             Feature::ReplicaPorts => "a replica port",
             Feature::Receipts => "recovering the replies to forwarded writes",
             Feature::Databases => "a database other than 0",
+            Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
             Feature::OneServer => "a command for all nodes",
         }
     }

@@ -60,6 +60,8 @@ calls! {
     ForwardOutOfMemory = 18,
     /// Ranks and sums the streams of the shards that a node leads.
     Streams = 19,
+    /// Returns stream blocks to a replica whose own copy is damaged.
+    Blocks = 20,
 }
 
 impl Rpc {

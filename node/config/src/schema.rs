@@ -213,6 +213,9 @@ pub struct Config {
     /// The format level of a new data directory, for tests of upgrades. `None` = the newest.
     #[serde(skip)]
     pub bootstrap_level: Option<u32>,
+    /// The memory for stream entries, for tests. `None` = derived from `maxmemory` or from the machine.
+    #[serde(skip)]
+    pub stream_cache_bytes: Option<u64>,
 }
 
 /// Why settings were refused: one line that says what, where and what to do.

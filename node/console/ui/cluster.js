@@ -82,6 +82,7 @@ const NODE_COLUMNS = [
   { title: "Leaders", kind: "num", cell: (node) => number(node.leaders) },
   { title: "Replicas", kind: "num wide", cell: (node) => number(node.replicas) },
   { title: "Data in memory", kind: "wide", cell: memory },
+  { title: "Streams on disk", kind: "num wide", cell: (node) => (node.resources ? bytes(node.resources.cold_bytes) : "–") },
   { title: "Disk", cell: disk },
   { title: "Safe to stop", kind: "wide", cell: (node) => (node.up ? (node.safe_to_stop ? "yes" : "no") : "–") },
 ];

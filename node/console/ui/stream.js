@@ -75,6 +75,7 @@ export function StreamPage({ params }) {
       ["Pending", number(stream.pending)],
       ["Consumers", number(stream.consumers)],
       ["Memory", bytes(stream.memory_bytes)],
+      ["On disk", bytes(stream.disk_bytes)],
     ]} />
     <${Charts} samples=${samples} group=${group} />
     <${Card} title="Groups" tools=${hidden > 0 && html`<span class="hint">${number(hidden)} with a smaller backlog are not shown</span>`}>

@@ -66,7 +66,8 @@ function columns(sort, go) {
     sortable("Length", "length", "num wide", (stream) => number(stream.length)),
     { title: "Groups", kind: "num wide", cell: (stream) => number(stream.group_count) },
     { title: "Consumers", kind: "num wide", cell: (stream) => number(stream.consumers) },
-    sortable("Memory", "bytes", "num wide", (stream) => bytes(stream.memory_bytes)),
+    sortable("Size", "bytes", "num wide", (stream) => bytes(stream.memory_bytes + stream.disk_bytes)),
+    { title: "On disk", kind: "num wide", cell: (stream) => bytes(stream.disk_bytes) },
   ];
 }
 
@@ -95,6 +96,7 @@ export function StreamsPage({ params }) {
       ["Lag", number(totals.lag)],
       ["Pending", number(totals.pending)],
       ["Memory", bytes(totals.memory_bytes)],
+      ["On disk", bytes(totals.disk_bytes)],
     ]} />
     <div class="columns">
       <${Chart} title="Entries per second" samples=${samples} series=${{ Added: added }} />

@@ -27,6 +27,8 @@ pub struct Hooks {
     disk: Option<bool>,
     /// `WEIR_TEST_BUG=NAME`: a bug is planted.
     bug: Option<Bug>,
+    /// `WEIR_TEST_CACHE=BYTES`: the memory for stream entries. With 0, one block is cached.
+    stream_cache_bytes: Option<u64>,
 }
 
 impl Hooks {
@@ -48,6 +50,11 @@ impl Hooks {
                 ("WEIR_TEST_DISK", "forgetful") => hooks.disk = Some(false),
                 ("WEIR_TEST_DISK", "torn") => hooks.disk = Some(true),
                 ("WEIR_TEST_DISK", _) => return Err(format!("{name}={value}: expected forgetful or torn")),
+                ("WEIR_TEST_CACHE", bytes) => {
+                    let bytes =
+                        bytes.parse().map_err(|_| format!("{name}={value}: expected a number of bytes"))?;
+                    hooks.stream_cache_bytes = Some(bytes);
+                }
                 ("WEIR_TEST_BUG", bug) => {
                     let known = || Bug::ALL.map(|(name, _)| name).join(", ");
                     let bug = Bug::ALL.iter().find(|(name, _)| *name == bug);
@@ -56,7 +63,7 @@ impl Hooks {
                 }
                 _ => {
                     return Err(format!(
-                        "{name}={value}: the hooks are WEIR_TEST_CLOCK, WEIR_TEST_DISK, WEIR_TEST_BUG"
+                        "{name}={value}: the hooks are WEIR_TEST_CLOCK, WEIR_TEST_DISK, WEIR_TEST_CACHE, WEIR_TEST_BUG"
                     ));
                 }
             }
@@ -67,6 +74,11 @@ impl Hooks {
     /// Whether any is set.
     pub fn any(&self) -> bool {
         *self != Hooks::default()
+    }
+
+    /// The memory for stream entries, if a test has set it.
+    pub fn stream_cache_bytes(&self) -> Option<u64> {
+        self.stream_cache_bytes
     }
 
     /// The real world with these hooks; plants the bug.

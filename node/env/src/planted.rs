@@ -82,6 +82,8 @@ bugs! {
     RepeatLoadStep, "repeat-load-step", "A step of a restore that is sent again runs twice";
     ForgetSharedSettings, "forget-shared-settings", "A restarted node ignores the settings in the cluster map";
     IgnoreProposals, "ignore-proposals", "A pipelined command runs on a state without the writes ahead of it";
+    UnsyncedManifest, "unsynced-manifest", "The log is purged before the checkpoint's manifest is synced";
+    DeleteReferencedFile, "delete-referenced-file", "A block file is deleted while the stored checkpoint refers to it";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

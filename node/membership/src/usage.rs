@@ -12,8 +12,10 @@ use weir_stream::SlotRange;
 pub(crate) struct Usage {
     /// The shards whose leader has replied.
     pub(crate) shards: BTreeSet<u32>,
-    /// The memory of each slot that has keys.
+    /// The size of each slot that has keys, in memory and on disk.
     pub(crate) slots: BTreeMap<u16, u64>,
+    /// The part of that which need not stay in memory.
+    pub(crate) evictable: BTreeMap<u16, u64>,
     pub(crate) nodes: BTreeMap<NodeId, Capacity>,
 }
 
@@ -26,10 +28,15 @@ pub(crate) struct Capacity {
 
 impl Usage {
     pub(crate) fn bytes(&self, ranges: &[SlotRange]) -> u64 {
-        ranges
-            .iter()
-            .flat_map(|range| self.slots.range(range.first.0..=range.last.0))
-            .map(|(_, bytes)| bytes)
-            .sum()
+        sum(&self.slots, ranges)
     }
+
+    /// The part of [`Usage::bytes`] that has to stay in memory.
+    pub(crate) fn memory_bytes(&self, ranges: &[SlotRange]) -> u64 {
+        self.bytes(ranges).saturating_sub(sum(&self.evictable, ranges))
+    }
+}
+
+fn sum(slots: &BTreeMap<u16, u64>, ranges: &[SlotRange]) -> u64 {
+    ranges.iter().flat_map(|range| slots.range(range.first.0..=range.last.0)).map(|(_, bytes)| bytes).sum()
 }

@@ -130,7 +130,7 @@ impl Run<'_> {
         self.stage(attempt, &mut staged.next, vec![Vec::new()]).await?;
 
         let keys = self.served();
-        let (started_ms, total_bytes) = (self.source.now_ms(), keys.0.stats().memory_bytes);
+        let (started_ms, total_bytes) = (self.source.now_ms(), keys.0.stats().data_bytes());
         self.report(|progress| {
             let Progress { migration, retries, .. } = *progress;
             let phase = Phase::Copying;
@@ -201,8 +201,8 @@ impl Run<'_> {
         let keys = self.pin(keys);
         let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
         let mut steps = Vec::new();
-        while let Some(fragments) = in_place(|| chunks.next()) {
-            if chunks.peek().is_some() {
+        while let Some(fragments) = in_place(|| chunks.next()).transpose()? {
+            if in_place(|| chunks.peek().is_some()) {
                 self.stage(attempt, &mut staged.next, vec![fragments]).await?;
             } else {
                 // The last chunk shares its round trip with the activation.
@@ -225,8 +225,8 @@ impl Run<'_> {
             }
         };
         let mut chunks = keys.0.changes_since(&staged.keys.0, chunk_weight);
-        let mut take = || in_place(|| chunks.by_ref().take(per_call).collect::<Vec<_>>());
-        let (mut call, mut weight, mut fastest) = (take(), 0, Duration::MAX);
+        let mut take = || in_place(|| chunks.by_ref().take(per_call).collect::<Result<Vec<_>, _>>());
+        let (mut call, mut weight, mut fastest) = (take()?, 0, Duration::MAX);
         while !call.is_empty() {
             let bytes: usize = call.iter().flatten().map(Fragment::bytes).sum();
             weight += call.iter().flatten().map(Fragment::weight).sum::<usize>();
@@ -234,7 +234,7 @@ impl Run<'_> {
             let (sent, next) =
                 tokio::join!(biased; self.stage(staged.attempt, &mut staged.next, call), async { take() });
             sent?;
-            call = next;
+            call = next?;
             self.report(|progress| progress.sent_bytes += bytes as u64);
             let took = began.elapsed();
             fastest = fastest.min(took);

@@ -192,6 +192,7 @@ impl Hasher {
                 }
             }
             Change::Stream(info) => self.stream = Some(*info),
+            Change::RetainBytes(bytes) => self.put(Aspect::Value, [], &[*bytes]),
             Change::Database(_) => {}
             other => return self.add_to_stream(other),
         }

@@ -27,6 +27,12 @@ pub(crate) struct Failure {
     pub(crate) transient: bool,
 }
 
+impl From<weir_stream::cold::Unreadable> for Failure {
+    fn from(error: weir_stream::cold::Unreadable) -> Self {
+        error.to_string().as_str().into()
+    }
+}
+
 impl From<&str> for Failure {
     fn from(reason: &str) -> Failure {
         Failure { reason: reason.to_owned(), transient: false }

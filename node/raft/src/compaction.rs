@@ -1,7 +1,8 @@
 //! Decides when a group takes a snapshot and how far it purges its log.
 //!
 //! A snapshot is due when the log behind it outgrows both the configured threshold and the previous snapshot, which
-//! keeps the bytes written linear; when most of the state was deleted; when the disk budget asks; and on request.
+//! keeps the bytes written linear; when most of the state was deleted; when it would free enough block files; when
+//! block files already hold most of the log; when the disk budget asks; and on request.
 //! Purging spares a tail for followers that lag a little, and the entries that followers have pinned (`log_pins.rs`)
 //! or that the archive has yet to upload.
 
@@ -11,12 +12,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
+use weir_env::Env;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout};
-use weir_store::{GroupLog, GroupSpace, Pressure};
+use weir_store::{BlockFiles, FileSet, GroupLog, GroupSpace, Pressure};
 
 use crate::GroupStatus;
 use crate::log_pins::LogPins;
+use crate::offload::Offload;
+use crate::snapshot_codec::off_thread;
 use crate::types::Raft;
 
 /// How often pins and deletions are checked.
@@ -29,11 +33,15 @@ const PURGE_PATIENCE: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(30);
 /// The state must stay small this long before it is worth a snapshot: a queue may fill up again.
 const SHRINK_DELAY: Duration = Duration::from_secs(1);
+/// Obsolete block files wait this long for a regular snapshot before one is taken for their sake.
+const OBSOLETE_DELAY: Duration = Duration::from_secs(5);
 /// How long writes that wait for space also wait for a lagging follower.
 const FOLLOWER_GRACE: Duration = Duration::from_secs(1);
 /// Where the disk has room, followers may pin this much log, or [`PIN_THRESHOLDS`] thresholds if that is more.
 const PIN_BYTES: u64 = 1 << 30;
 const PIN_THRESHOLDS: u64 = 4;
+/// A snapshot before the threshold is reached needs this many times its size in log.
+const EARLY_LOG_FACTOR: u64 = 16;
 
 /// The snapshots that a group has built since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -65,25 +73,40 @@ struct Sizes {
     covered: u64,
     snapshot: u64,
     state: u64,
-    /// The largest state since the snapshot.
+    /// The part of the state in block files, uncompressed. It is not part of `state`.
+    offloaded: u64,
+    /// Its value at the snapshot.
+    offloaded_covered: u64,
+    /// The largest [`Sizes::data`] since the snapshot.
     state_peak: u64,
     /// After a failure: when, or at which value of `applied`, to try again.
     retry: Option<(Instant, u64)>,
 }
 
 impl Sizes {
+    fn data(&self) -> u64 {
+        self.state + self.offloaded
+    }
+
     fn threshold(&self) -> u64 {
         if planted(Bug::IgnoreFreeSpace) { self.threshold_min } else { self.threshold_min.max(self.snapshot) }
     }
 
+    /// Whether the log has mostly been written to block files already. A snapshot is then cheap, and spares a restart
+    /// from writing them again.
+    fn log_is_offloaded(&self) -> bool {
+        let enough = (self.threshold_min / 4).max(self.snapshot.saturating_mul(EARLY_LOG_FACTOR));
+        self.applied - self.covered >= enough && self.offloaded > self.offloaded_covered + enough / 2
+    }
+
     fn log_is_long(&self) -> bool {
-        self.applied - self.covered >= self.threshold()
+        (self.applied - self.covered >= self.threshold() || self.log_is_offloaded())
             && self.retry.is_none_or(|(at, applied)| self.applied >= applied || Instant::now() >= at)
     }
 
     fn failed(&mut self) {
         // Only further deletions are a reason to try earlier.
-        self.state_peak = self.state;
+        self.state_peak = self.data();
         self.retry = Some((Instant::now() + RETRY, self.applied.saturating_add(self.threshold())));
     }
 }
@@ -95,6 +118,9 @@ pub(crate) struct Compaction {
     pub(crate) restored_bytes: AtomicU64,
     /// The archive needs the entries after this index.
     pub(crate) retained: Mutex<Option<u64>>,
+    pub(crate) offload: Option<Arc<dyn Offload>>,
+    /// The block files of the current snapshot.
+    pub(crate) files: Mutex<FileSet>,
     sizes: Mutex<Sizes>,
     stats: watch::Sender<SnapshotStats>,
     /// `None` once the compactor has stopped.
@@ -103,11 +129,13 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(log: &GroupLog, snapshot_log_bytes: u64) -> Self {
+    pub(crate) fn new(log: &GroupLog, snapshot_log_bytes: u64, offload: Option<Arc<dyn Offload>>) -> Self {
         Self {
             space: log.register_space(),
             restored_bytes: AtomicU64::new(0),
             retained: Mutex::default(),
+            offload,
+            files: Mutex::default(),
             sizes: Mutex::new(Sizes { threshold_min: snapshot_log_bytes.max(1), ..Sizes::default() }),
             stats: watch::Sender::default(),
             requests: Mutex::new(Some(Vec::new())),
@@ -129,10 +157,18 @@ impl Compaction {
     pub(crate) fn applied(&self, index: u64, log_bytes: u64, state_bytes: Option<u64>) {
         let mut sizes = self.sizes.lock();
         let state = state_bytes.unwrap_or(sizes.snapshot);
-        sizes.state = state;
-        sizes.state_peak = sizes.state_peak.max(state);
+        (sizes.state, sizes.offloaded) =
+            (state, self.offload.as_ref().map_or(0, |all| all.sizes().offloaded));
+        sizes.state_peak = sizes.state_peak.max(sizes.data());
         drop(sizes);
         self.space.applied(index, log_bytes, state);
+    }
+
+    /// Pauses apply while the machine is short of memory.
+    pub(crate) async fn wait_for_memory(&self) {
+        if let Some(room) = self.offload.as_ref().and_then(|offload| offload.back_pressure()) {
+            room.await;
+        }
     }
 
     /// Bytes of log that a start would have to apply now.
@@ -145,7 +181,7 @@ impl Compaction {
     pub(crate) fn build_started(&self) -> u64 {
         self.stats.send_modify(|stats| stats.building_since = Some(Instant::now()));
         let mut sizes = self.sizes.lock();
-        sizes.state_peak = sizes.state;
+        (sizes.state_peak, sizes.offloaded_covered) = (sizes.data(), sizes.offloaded);
         sizes.applied
     }
 
@@ -179,6 +215,8 @@ impl Compaction {
         (sizes.covered, sizes.snapshot, sizes.state_peak) = (sizes.applied, bytes, 0);
         drop(sizes);
         self.applied(index, 0, state_bytes);
+        let mut sizes = self.sizes.lock();
+        sizes.offloaded_covered = sizes.offloaded;
     }
 
     pub(crate) fn restored(&self, bytes: usize) {
@@ -200,8 +238,28 @@ impl Compaction {
     }
 }
 
+/// Deletes the block files that nothing refers to.
+pub(crate) async fn sweep(env: &Env, blocks: &BlockFiles) {
+    if blocks.needs_sweep() {
+        let blocks = blocks.clone();
+        // It fails only while the process ends.
+        let _ = off_thread(env, move || blocks.sweep()).await;
+    }
+}
+
+/// Why a snapshot is wanted although the log is short.
+#[derive(Clone, Copy, Default)]
+struct Reasons {
+    /// Most of the state was deleted.
+    shrunk: bool,
+    /// Block files are obsolete.
+    obsolete: bool,
+}
+
 /// The task that triggers all of a group's snapshots and purges. Its methods return `None` when the group has stopped.
 pub(crate) struct Compactor {
+    pub(crate) env: Env,
+    pub(crate) blocks: BlockFiles,
     pub(crate) raft: Raft,
     pub(crate) log: GroupLog,
     pub(crate) shared: Arc<Compaction>,
@@ -220,11 +278,19 @@ impl Compactor {
     pub(crate) async fn run(self) {
         // How far the log is purged once no follower needs it.
         let mut target = None;
-        let mut shrunk_since = None;
+        let (mut shrunk_since, mut obsolete_since) = (None, None);
+        let has_lasted = |since: &mut Option<Instant>, holds: bool, delay: Duration| {
+            *since = holds.then(|| since.unwrap_or_else(Instant::now));
+            since.is_some_and(|since| since.elapsed() >= delay)
+        };
         while self.status.borrow().stopped.is_none() {
-            shrunk_since = self.has_shrunk().then(|| shrunk_since.unwrap_or_else(Instant::now));
-            let shrunk = shrunk_since.is_some_and(|since| since.elapsed() >= SHRINK_DELAY);
-            if self.step(shrunk, &mut target).await.is_none() {
+            self.account_for_files().await;
+            let reasons = Reasons {
+                shrunk: has_lasted(&mut shrunk_since, self.has_shrunk(), SHRINK_DELAY),
+                obsolete: has_lasted(&mut obsolete_since, self.has_obsolete_files(), OBSOLETE_DELAY),
+            };
+            obsolete_since = obsolete_since.filter(|_| !reasons.obsolete);
+            if self.step(reasons, &mut target).await.is_none() {
                 return;
             }
             tokio::select! {
@@ -239,21 +305,47 @@ impl Compactor {
     fn has_shrunk(&self) -> bool {
         let gain_min = self.shared.space.segment_bytes() / 4;
         let sizes = self.shared.sizes.lock();
-        sizes.state_peak > 2 * sizes.state + gain_min && !planted(Bug::IgnoreFreeSpace)
+        sizes.state_peak > 2 * sizes.data() + gain_min && !planted(Bug::IgnoreFreeSpace)
     }
 
-    async fn step(&self, shrunk: bool, target: &mut Option<u64>) -> Option<()> {
+    /// Whether a new snapshot would free much more than it writes. That includes an old one whose contents have moved to
+    /// block files.
+    fn has_obsolete_files(&self) -> bool {
+        let (obsolete, gain_min) =
+            (self.shared.files.lock().obsolete_bytes(), self.shared.space.segment_bytes() / 4);
+        let sizes = self.shared.sizes.lock();
+        let moved = sizes.offloaded > 0 && sizes.snapshot > 2 * sizes.state + gain_min;
+        obsolete > 2 * sizes.snapshot + gain_min || moved
+    }
+
+    /// Deletes unused block files, and updates the sizes that change without any entry being applied.
+    async fn account_for_files(&self) {
+        let Some(offload) = &self.shared.offload else { return };
+        sweep(&self.env, &self.blocks).await;
+        let (current, obsolete) = (offload.sizes(), self.shared.files.lock().obsolete_bytes());
+        let mut sizes = self.shared.sizes.lock();
+        (sizes.state, sizes.offloaded) = (current.resident, current.offloaded);
+        drop(sizes);
+        self.shared.space.block_files(self.blocks.bytes(), obsolete, current.resident);
+    }
+
+    async fn step(&self, reasons: Reasons, target: &mut Option<u64>) -> Option<()> {
         let requests = std::mem::take(self.shared.requests.lock().as_mut()?);
         let pressure = self.shared.space.pressure();
         let urgent = pressure == Some(Pressure::Urgent);
-        let forced = shrunk || !requests.is_empty();
-        let due = pressure.is_some() || self.shared.sizes.lock().log_is_long();
+        let files = self.shared.files.lock().clone();
+        let (damaged, frees_files) = (files.has_obsolete_damage(), files.obsolete_bytes() > 0);
+        drop(files);
+        let repairs = damaged && self.shared.sizes.lock().retry.is_none_or(|(at, _)| Instant::now() >= at);
+        let forced = reasons.shrunk || repairs || !requests.is_empty();
+        let due = pressure.is_some() || reasons.obsolete || self.shared.sizes.lock().log_is_long();
         // A new snapshot would free no log, and would replace the file that the follower may be receiving.
         let pinned =
             || self.pin().is_some_and(|pin| pin <= self.snapshot_index() && self.snapshot_index() > 0);
         let mut taken = false;
         if urgent || forced || (due && !pinned()) {
-            taken = self.take_snapshot().await?;
+            taken = self.take_snapshot(damaged || frees_files || reasons.obsolete).await?;
+            self.account_for_files().await;
             let tail = if urgent { 0 } else { self.tail_bytes(forced) };
             *target = (*target).max(self.purge_point(tail));
             if self.shared.sizes.lock().log_is_long() && taken {
@@ -293,7 +385,11 @@ impl Compactor {
         let sizes = self.shared.sizes.lock();
         let tail = affordable.min(sizes.threshold_min / 4);
         // A longer tail would cost a follower more than the snapshot does.
-        if forced && !planted(Bug::IgnoreFreeSpace) { tail.min(sizes.snapshot) } else { tail }
+        if forced && !planted(Bug::IgnoreFreeSpace) {
+            tail.min(sizes.snapshot + sizes.offloaded)
+        } else {
+            tail
+        }
     }
 
     /// The index after which followers need the log, unless the log has outgrown the ceiling for pins.
@@ -303,7 +399,10 @@ impl Compactor {
     }
 
     fn is_below_ceiling(&self) -> bool {
-        let ceiling = self.shared.sizes.lock().threshold().saturating_mul(PIN_THRESHOLDS).max(PIN_BYTES);
+        let sizes = self.shared.sizes.lock();
+        // A transfer takes as long as the block files do.
+        let ceiling = sizes.threshold().max(sizes.offloaded).saturating_mul(PIN_THRESHOLDS).max(PIN_BYTES);
+        drop(sizes);
         self.log.live_bytes() <= ceiling
     }
 
@@ -325,11 +424,16 @@ impl Compactor {
         self.pins.lowest(floor)
     }
 
-    /// Returns whether a snapshot covers everything that was applied before the call.
-    async fn take_snapshot(&self) -> Option<bool> {
+    /// Returns whether a snapshot covers everything that was applied before the call. With `rewrite`, it takes one even
+    /// if the current one does.
+    async fn take_snapshot(&self, rewrite: bool) -> Option<bool> {
         let wanted = self.shared.sizes.lock().index;
-        if self.snapshot_index() >= wanted {
+        if self.snapshot_index() >= wanted && !rewrite {
             return Some(true);
+        }
+        if let Some(offload) = &self.shared.offload {
+            offload.flush().await;
+            self.account_for_files().await;
         }
         let _permit = match self.shared.space.begin_snapshot().await {
             Ok(permit) => permit,
@@ -414,6 +518,14 @@ mod tests {
             assert!(written <= 2 * sizes.applied);
         }
         assert!(sizes.covered >= sizes.applied / 2);
+    }
+
+    #[test]
+    fn a_snapshot_is_due_early_if_block_files_hold_the_log_and_it_is_cheap() {
+        let is_due = |offloaded, snapshot| {
+            Sizes { threshold_min: 1000, applied: 250, offloaded, snapshot, ..Sizes::default() }.log_is_long()
+        };
+        assert_eq!([is_due(200, 10), is_due(100, 10), is_due(200, 20)], [true, false, false]);
     }
 
     #[test]

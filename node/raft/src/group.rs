@@ -351,6 +351,8 @@ impl Group {
         for task in self.0.tasks.lock().drain(..) {
             task.abort();
         }
+        // The directory may be deleted, or opened by a new replica, once this returns.
+        weir_env::in_place(|| self.0.snapshots.blocks().close());
         End { waiting: self.0.waiting.clone(), machine: self.0.machine.clone(), reads: self.0.reads.clone() }
             .settle_all();
     }

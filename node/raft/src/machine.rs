@@ -16,10 +16,11 @@ use weir_env::Env;
 use weir_env::time::Instant;
 use weir_store::{LogPosition, SnapshotStore};
 
-use crate::compaction::Compaction;
+use crate::compaction::{Compaction, sweep};
+use crate::offload::Offload;
 use crate::propose::{Fate, Nonce, Waiting};
-use crate::snapshot_codec::{Decoder, SnapshotSink, SnapshotSource, off_thread};
-use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile};
+use crate::snapshot_codec::{Decoder, SnapshotSink, SnapshotSource};
+use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile, Source};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::{Peers, Watermark, wire};
 
@@ -27,9 +28,6 @@ use crate::{Peers, Watermark, wire};
 /// shards on its thread.
 const BATCH_BYTES_MAX: u64 = 256 << 10;
 const BATCH_ENTRIES_MAX: usize = 256;
-
-/// Chunks of a snapshot are gathered up to about this many bytes before they are written.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// A committed log entry on its way into the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +57,11 @@ pub trait StateMachine: Send + 'static {
     /// An upper estimate of a snapshot's size, in constant time; that much disk space is kept free for it. With
     /// `None` the size of the last snapshot is used.
     fn state_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// `Some` if the machine keeps a part of its state in the group's block files. Called once, at the start.
+    fn offload(&self) -> Option<Arc<dyn Offload>> {
         None
     }
 
@@ -106,7 +109,10 @@ impl Applier {
         compaction: Arc<Compaction>,
         applied: Watermark,
     ) -> Result<Self, weir_store::Error> {
-        let current = SnapshotFile::latest(&snapshots).await?;
+        let current = SnapshotFile::latest(&snapshots).await?.map(SnapshotFile::retaining_files);
+        *compaction.files.lock() = current.iter().map(|file| file.files.clone()).next().unwrap_or_default();
+        // Files that were written after that snapshot, before the log rebuilds them.
+        sweep(&env, snapshots.blocks()).await;
         Ok(Self {
             peers,
             env,
@@ -202,9 +208,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
             if batch.bytes >= BATCH_BYTES_MAX || batch.entries.len() >= BATCH_ENTRIES_MAX {
                 self.enter(std::mem::take(&mut batch));
                 tokio::task::yield_now().await;
+                self.compaction.wait_for_memory().await;
             }
         }
         self.enter(batch);
+        self.compaction.wait_for_memory().await;
         Ok(())
     }
 
@@ -264,7 +272,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         }
         self.last_applied = Some(last);
         self.membership = meta.last_membership.clone();
-        replace_current(&self.current, file);
+        replace_current(&self.current, &self.compaction, file);
         self.applied.raise(last.index);
         Ok(())
     }
@@ -286,9 +294,10 @@ fn not_taken() -> openraft::alias::SnapshotOf<TypeConfig, SnapshotData> {
 }
 
 /// A snapshot that finishes after a newer one was installed does not replace it.
-fn replace_current(current: &Mutex<Option<SnapshotFile>>, file: SnapshotFile) {
+fn replace_current(current: &Mutex<Option<SnapshotFile>>, compaction: &Compaction, file: SnapshotFile) {
     let mut current = current.lock();
     if current.as_ref().is_none_or(|old| old.label.meta.last_log_id <= file.label.meta.last_log_id) {
+        *compaction.files.lock() = file.files.clone();
         *current = Some(file);
     }
 }
@@ -299,7 +308,7 @@ pub(crate) struct Builder {
     /// Bytes of applied log that the view covers.
     covered: u64,
     /// Taken out by the one build; the lock only makes the builder shareable.
-    source: Mutex<Option<Box<dyn SnapshotSource>>>,
+    source: Mutex<Source>,
     label: Label,
     snapshots: SnapshotStore,
     current: Arc<Mutex<Option<SnapshotFile>>>,
@@ -308,23 +317,10 @@ pub(crate) struct Builder {
 
 impl Builder {
     async fn write(&mut self) -> Result<SnapshotFile, weir_store::Error> {
-        let mut writer = SnapshotFile::take(&self.snapshots, self.label.clone()).await?;
-        while let Some(mut source) = self.source.get_mut().take() {
-            let (out, rest) = off_thread(&self.env, move || {
-                let mut out = Vec::new();
-                let mut more = true;
-                while more && out.len() < CHUNK_BYTES {
-                    more = source.next_chunk(&mut out);
-                }
-                // The view may be the last owner of much deleted data, so it is dropped here too.
-                (Bytes::from(out), more.then_some(source))
-            })
-            .await?;
-            *self.source.get_mut() = rest;
-            writer.push(&out).await?;
-            self.compaction.space.snapshot_wrote(out.len() as u64);
-        }
-        writer.seal().await?;
+        let (source, space) = (self.source.get_mut(), &self.compaction.space);
+        let files = SnapshotFile::seal_files(&self.env, &self.snapshots, source).await?;
+        let mut writer = SnapshotFile::take(&self.snapshots, self.label.clone(), files.list(), files).await?;
+        writer.encode(&self.env, source, |bytes| space.snapshot_wrote(bytes as u64)).await?;
         self.compaction.space.snapshot_publishing(writer.bytes());
         writer.finish().await
     }
@@ -337,12 +333,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         &mut self,
     ) -> Result<openraft::alias::SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
         let written = self.write().await;
+        if let Ok(file) = &written {
+            replace_current(&self.current, &self.compaction, file.clone());
+        }
         self.compaction.build_ended(self.covered, written.as_ref().ok().map(SnapshotFile::bytes));
         match written {
-            Ok(file) => {
-                replace_current(&self.current, file.clone());
-                Ok(stored(file))
-            }
+            Ok(file) => Ok(stored(file)),
             Err(error) => {
                 let view = self.source.get_mut().take();
                 self.env.spawn.blocking("snapshot codec", Box::new(move || drop(view)));

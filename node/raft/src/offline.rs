@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::{BasicNode, EntryPayload};
 use tokio::sync::oneshot;
-use weir_store::{Error, GroupId, GroupLog, LogPosition, SnapshotStore, WalReader};
+use weir_store::{Error, FileSet, GroupId, GroupLog, LogPosition, SnapshotStore, WalReader};
 
-use crate::snapshot_file::{Label, Origin, SnapshotFile, Writing};
+use crate::snapshot_file::{FileList, Label, Origin, SnapshotFile, Writing};
 use crate::types::{Entry, SnapshotMeta, StoredMembership, Vote, log_id, position};
 use crate::{Committed, NodeId, wire};
 
@@ -27,7 +27,7 @@ pub struct Replica {
     pub last: Option<LogPosition>,
     /// The voters of its last membership; of both configurations if that is joint.
     pub voters: BTreeSet<NodeId>,
-    /// The size of its snapshot and entries.
+    /// The size of its snapshot, block files and entries.
     pub bytes: u64,
 }
 
@@ -53,6 +53,7 @@ impl Replica {
             last: state.last.max(covered),
             voters: meta.last_membership.voter_ids().collect(),
         };
+        replica.bytes += replica.block_bytes();
         let mut next = replica.first_index();
         while let Some(entries) = replica.read(&mut next)? {
             for entry in entries {
@@ -87,6 +88,15 @@ impl Replica {
             }
         }
         Ok((state, tail))
+    }
+
+    /// The part of [`Replica::bytes`] in block files.
+    pub fn block_bytes(&self) -> u64 {
+        self.file_list().iter().map(|(_, len)| len).sum()
+    }
+
+    fn file_list(&self) -> FileList {
+        self.snapshot.as_ref().map(|snapshot| snapshot.list.clone()).unwrap_or_default()
     }
 
     fn snapshot_position(&self) -> Option<LogPosition> {
@@ -149,7 +159,8 @@ impl SoleVoter {
     pub async fn copy(self, replica: &Replica, copied: &(dyn Fn(u64) + Sync)) -> Result<(), Error> {
         let Some(last) = replica.last else { return Ok(()) };
         if let (Some(snapshot), Some(at)) = (&replica.snapshot, replica.snapshot_position()) {
-            let (mut reader, mut writer) = (snapshot.open().await?, self.begin_snapshot(at).await?);
+            let list = self.copy_blocks(replica, copied)?;
+            let (mut reader, mut writer) = (snapshot.open().await?, self.begin_snapshot(at, list).await?);
             while let Some(chunk) = reader.next_chunk().await? {
                 writer.push(&chunk).await?;
                 copied(chunk.len() as u64);
@@ -173,12 +184,33 @@ impl SoleVoter {
         self.commit(last).await
     }
 
-    /// Creates the group from the chunks of a snapshot at `at`.
+    /// Copies the block files of `replica`, damaged or not, and returns their numbers and lengths. The calls of `copied`
+    /// add up to [`Replica::block_bytes`].
+    ///
+    /// # Errors
+    /// A read or write failed.
+    pub fn copy_blocks(
+        &self,
+        replica: &Replica,
+        copied: &(dyn Fn(u64) + Sync),
+    ) -> Result<Vec<(u64, u64)>, Error> {
+        let list = replica.file_list();
+        self.snapshots.blocks().copy_from(replica.store.blocks(), &list, copied)?;
+        Ok(list)
+    }
+
+    /// Creates the group from the chunks of a snapshot at `at`, which may refer to the `files` of
+    /// [`SoleVoter::copy_blocks`].
     ///
     /// # Errors
     /// A write failed.
-    pub async fn create(self, at: LogPosition, state: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
-        let mut writer = self.begin_snapshot(at).await?;
+    pub async fn create(
+        self,
+        at: LogPosition,
+        state: impl IntoIterator<Item = Bytes>,
+        files: Vec<(u64, u64)>,
+    ) -> Result<(), Error> {
+        let mut writer = self.begin_snapshot(at, files).await?;
         for chunk in state {
             writer.push(&chunk).await?;
         }
@@ -187,13 +219,13 @@ impl SoleVoter {
     }
 
     /// Also starts the log after `at`, so that a learner gets the snapshot.
-    async fn begin_snapshot(&self, at: LogPosition) -> Result<Writing, Error> {
+    async fn begin_snapshot(&self, at: LogPosition, list: FileList) -> Result<Writing, Error> {
         self.log.purge(at).await?;
         let last_log_id = Some(log_id(at));
         let last_membership = StoredMembership::new(last_log_id, self.membership());
         let origin = Origin { node: self.me, draw: self.snapshot_id };
         let label = Label { meta: SnapshotMeta { last_log_id, last_membership }, origin };
-        SnapshotFile::take(&self.snapshots, label).await
+        SnapshotFile::take(&self.snapshots, label, list, FileSet::default()).await
     }
 
     async fn commit(&self, last: LogPosition) -> Result<(), Error> {

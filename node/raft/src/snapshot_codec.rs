@@ -6,12 +6,18 @@ use std::io;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use weir_env::Env;
+use weir_store::{BlockAddress, BlockRecord, FileSet};
 
 /// A frozen state on its way out.
 pub trait SnapshotSource: Send {
     /// Appends the next piece to `out`; `false` when that was the last. A piece is small enough not to
     /// hold up other tasks.
     fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool;
+
+    /// The block files that the snapshot refers to. Called before the first piece, off the runtime's threads.
+    fn files(&mut self) -> FileSet {
+        FileSet::default()
+    }
 }
 
 /// A state on its way in.
@@ -21,6 +27,23 @@ pub trait SnapshotSink: Send + Any {
     /// # Errors
     /// The bytes are not a state of this program.
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
+
+    /// For a sink from [`Offload::begin_receive`](crate::Offload::begin_receive), after the last piece: the sender's
+    /// records that this replica has no copy of.
+    ///
+    /// # Errors
+    /// The pieces do not make a state.
+    fn missing(&mut self) -> Result<Vec<BlockAddress>, String> {
+        Ok(Vec::new())
+    }
+
+    /// Takes the local copy of one of the [`SnapshotSink::missing`] records.
+    fn supply(&mut self, _sender: BlockAddress, _local: BlockRecord) {}
+
+    /// The received state, once all missing records are supplied.
+    fn snapshot(&mut self) -> Option<Box<dyn SnapshotSource>> {
+        None
+    }
 }
 
 /// Runs CPU-heavy work without holding up the runtime's thread.
@@ -45,9 +68,18 @@ impl Decoder {
 
     /// Decodes the next chunk.
     pub(crate) async fn push(self, env: &Env, chunk: Bytes) -> io::Result<Self> {
+        Ok(self.run(env, move |sink| sink.chunk(&chunk)).await?.0)
+    }
+
+    /// Calls the sink off the runtime's threads.
+    pub(crate) async fn run<R: Send + 'static>(
+        self,
+        env: &Env,
+        call: impl FnOnce(&mut dyn SnapshotSink) -> Result<R, String> + Send + 'static,
+    ) -> io::Result<(Self, R)> {
         let mut sink = self.into_sink();
-        let decoded = off_thread(env, move || sink.chunk(&chunk).map(|()| Self::new(sink))).await;
-        decoded.map_err(io::Error::other)?.map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))
+        let called = off_thread(env, move || call(&mut *sink).map(|result| (Self::new(sink), result))).await;
+        called.map_err(io::Error::other)?.map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))
     }
 
     pub(crate) fn into_sink(mut self) -> Box<dyn SnapshotSink> {

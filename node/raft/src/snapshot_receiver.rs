@@ -13,40 +13,52 @@ use tokio::sync::{Mutex, watch};
 use tonic::Status;
 use weir_env::Env;
 use weir_env::time::{Instant, timeout};
-use weir_store::{Error, SnapshotStore};
+use weir_store::{Error, FileSet, SnapshotStore};
 
 use crate::compaction::Compaction;
+use crate::linked_receiver::Linked;
 use crate::machine::SharedMachine;
 use crate::snapshot_codec::Decoder;
-use crate::snapshot_file::{SnapshotData, SnapshotFile, Writing};
+use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile, Writing};
 use crate::snapshot_transfer::{Answer, Header, NO_TRANSFER, PROBE_OFFSET, STALL_TIMEOUT, Step, decode};
 use crate::types::Raft;
-use crate::wire;
+use crate::{NodeId, wire};
 
 /// A replica that has caught up removes a partial snapshot after this long without a message about it.
 const ABANDONED: Duration = Duration::from_secs(10);
 
 /// An unfinished snapshot.
-struct Incoming {
-    writing: Writing,
-    /// `None` if the transfer resumed from a file or a piece did not decode. The installation then decodes the file,
-    /// and reports any error.
-    decoder: Option<Decoder>,
+enum Incoming {
+    /// The decoder is `None` if the transfer resumed from a file or a piece did not decode. The installation then
+    /// decodes the file, and reports any error.
+    Whole(Writing, Option<Decoder>),
+    Linked(Linked),
 }
 
 impl Incoming {
-    async fn push(&mut self, env: &Env, data: &Bytes) -> Result<(), Error> {
-        let decoder = self.decoder.take();
-        let decode = async { decoder?.push(env, data.clone()).await.ok() };
-        let (written, decoder) = join(self.writing.push(data), decode).await;
-        self.decoder = decoder;
-        written
+    fn origin(&self) -> Origin {
+        match self {
+            Incoming::Whole(writing, _) => writing.label.origin,
+            Incoming::Linked(linked) => linked.label.origin,
+        }
     }
+
+    fn bytes(&self) -> u64 {
+        match self {
+            Incoming::Whole(writing, _) => writing.bytes(),
+            Incoming::Linked(linked) => linked.bytes,
+        }
+    }
+}
+
+fn aborted(error: impl ToString) -> Status {
+    Status::aborted(error.to_string())
 }
 
 /// The receiving side of one group. Holds at most one unfinished snapshot.
 pub(crate) struct Receiver {
     env: Env,
+    me: NodeId,
     machine: SharedMachine,
     snapshots: SnapshotStore,
     compaction: Arc<Compaction>,
@@ -61,12 +73,14 @@ pub(crate) struct Receiver {
 impl Receiver {
     pub(crate) fn new(
         env: Env,
+        me: NodeId,
         machine: SharedMachine,
         snapshots: SnapshotStore,
         compaction: Arc<Compaction>,
     ) -> Self {
         Self {
             env,
+            me,
             machine,
             snapshots,
             compaction,
@@ -123,36 +137,41 @@ impl Receiver {
         // Taken out: a call that fails or is dropped leaves nothing half done in the slot. What is on disk
         // is found again by the next beginning.
         let mut slot = self.incoming.lock().await;
-        let incoming = slot.take_if(|incoming| incoming.writing.label.origin == header.origin);
+        let incoming = slot.take_if(|incoming| incoming.origin() == header.origin);
+        let mut page = None;
         let incoming = match (header.step, incoming) {
-            (Step::Begin(_), Some(incoming)) => incoming,
+            (Step::Begin(_) | Step::BeginLinked(_), Some(incoming)) => incoming,
             (Step::Begin(label), None) => {
-                *slot = None;
-                self.offered_index.store(label.meta.last_log_id.map_or(0, |id| id.index), Ordering::Relaxed);
-                let writing = SnapshotFile::receive(&self.snapshots, label)
-                    .await
-                    .map_err(|error| self.failed(&error))?;
+                self.begin(&mut slot, &label);
+                let writing = SnapshotFile::receive(&self.snapshots, label, FileSet::default()).await;
+                let writing = writing.map_err(|error| self.failed(&error))?;
                 let decoder =
                     (writing.bytes() == 0).then(|| Decoder::new(self.machine.lock().begin_restore()));
-                Incoming { writing, decoder }
+                Incoming::Whole(writing, decoder)
             }
-            (_, None) => return Err(Status::aborted(NO_TRANSFER)),
-            (Step::Piece { offset, crc32c }, Some(mut incoming)) => {
+            (Step::BeginLinked(label), None) => {
+                self.begin(&mut slot, &label);
+                let offload = self.compaction.offload.as_deref();
+                let offload = offload.ok_or_else(|| aborted("this group has no linked snapshots"))?;
+                self.snapshots.discard_received().await.map_err(aborted)?;
+                Incoming::Linked(Linked::new(label, offload))
+            }
+            (Step::Piece { offset, crc32c }, Some(incoming)) => {
                 if crc32c::crc32c(&data) != crc32c {
                     return Err(Status::aborted("received a corrupt snapshot chunk"));
                 }
-                if offset == incoming.writing.bytes() {
-                    self.compaction.space.make_room(data.len() as u64).await;
-                    incoming.push(&self.env, &data).await.map_err(|error| self.failed(&error))?;
-                }
-                incoming
+                if offset == incoming.bytes() { self.push(incoming, data).await? } else { incoming }
             }
-            (Step::Install { bytes }, Some(Incoming { mut writing, decoder })) => {
-                if writing.bytes() != bytes {
+            (Step::Wanted { from }, Some(Incoming::Linked(linked))) => {
+                let (linked, wanted) = linked.wanted(&self.env, from).await.map_err(aborted)?;
+                page = Some(wanted);
+                Incoming::Linked(linked)
+            }
+            (Step::Install { bytes }, Some(incoming)) => {
+                if incoming.bytes() != bytes {
                     return Err(Status::aborted("snapshot transfer is incomplete"));
                 }
-                // An installation that finds no space would stop the replica.
-                writing.seal().await.map_err(|error| self.failed(&error))?;
+                let (writing, decoder) = self.seal(incoming).await?;
                 drop(slot);
                 let snapshot = Snapshot {
                     meta: writing.label.meta.clone(),
@@ -163,11 +182,56 @@ impl Receiver {
                     .map(Answer::Installed)
                     .map_err(|error| Status::unavailable(error.to_string()));
             }
+            (Step::Wanted { .. }, _) | (_, None) => return Err(Status::aborted(NO_TRANSFER)),
         };
-        let next = slot.insert(incoming).writing.bytes();
-        self.compaction.space.snapshot_receiving(next);
+        let next = incoming.bytes();
+        // Received records count as block files.
+        self.compaction.space.snapshot_receiving(if matches!(incoming, Incoming::Whole(..)) {
+            next
+        } else {
+            0
+        });
+        *slot = Some(incoming);
         self.next.send_replace(next);
-        Ok(Answer::Next(next))
+        Ok(page.map_or(Answer::Next(next), Answer::Wanted))
+    }
+
+    fn begin(&self, slot: &mut Option<Incoming>, label: &Label) {
+        *slot = None;
+        self.offered_index.store(label.meta.last_log_id.map_or(0, |id| id.index), Ordering::Relaxed);
+    }
+
+    async fn push(&self, incoming: Incoming, data: Bytes) -> Result<Incoming, Status> {
+        self.compaction.space.make_room(data.len() as u64).await;
+        match incoming {
+            Incoming::Whole(mut writing, decoder) => {
+                let decode = async { decoder?.push(&self.env, data.clone()).await.ok() };
+                let (written, decoder) = join(writing.push(&data), decode).await;
+                written.map_err(|error| self.failed(&error))?;
+                Ok(Incoming::Whole(writing, decoder))
+            }
+            Incoming::Linked(linked) => {
+                linked.push(&self.env, &self.snapshots, data).await.map(Incoming::Linked).map_err(|error| {
+                    tracing::warn!(%error, "cannot receive a snapshot");
+                    aborted(error)
+                })
+            }
+        }
+    }
+
+    /// Puts everything on disk: an installation that finds no space would stop the replica.
+    async fn seal(&self, incoming: Incoming) -> Result<(Writing, Option<Decoder>), Status> {
+        match incoming {
+            Incoming::Whole(mut writing, decoder) => {
+                writing.seal().await.map_err(|error| self.failed(&error))?;
+                Ok((writing, decoder))
+            }
+            Incoming::Linked(linked) => {
+                let origin = Origin { node: self.me, draw: self.env.rng.u64() };
+                let finish = Box::pin(linked.finish(&self.env, &self.snapshots, origin, &self.compaction));
+                finish.await.map(|(writing, decoder)| (writing, Some(decoder))).map_err(aborted)
+            }
+        }
     }
 
     fn failed(&self, error: &Error) -> Status {

@@ -6,6 +6,8 @@
 //!
 //! Several pieces are in flight at once. A receiver that cannot reorder them ignores an early piece and names the
 //! offset it wants; the sender then repeats that piece and continues one at a time.
+//!
+//! A linked snapshot is followed by the records that the receiver asks for; see `linked_receiver.rs`.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep};
-use weir_store::{Error, GroupId, SnapshotReader};
+use weir_store::{BlockAddress, Error, GroupId, RecordReader, SnapshotReader};
 
 use crate::peers::method;
 use crate::peers::rpc_error;
@@ -30,6 +32,8 @@ use crate::{NodeId, Peers, wire};
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The call that installs has no timeout of its own; probes watch its progress.
 const UNLIMITED: Duration = Duration::from_secs(365 * 86_400);
+/// How long the receiver may take to find the records that it lacks. That takes about a minute per terabyte.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(1800);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// An empty piece at this offset asks how many bytes the receiver has installed.
 pub(crate) const PROBE_OFFSET: u64 = u64::MAX;
@@ -48,6 +52,10 @@ pub(crate) enum Step {
     Piece { offset: u64, crc32c: u32 },
     /// These are all the bytes: install.
     Install { bytes: u64 },
+    /// Names a linked snapshot. This and the next step need format level 5.
+    BeginLinked(Label),
+    /// The snapshot itself is complete. Asks for the records that the receiver needs, from this position in their list on.
+    Wanted { from: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,6 +71,8 @@ pub(crate) enum Answer {
     Next(u64),
     /// The snapshot is installed, or the vote was too old for it.
     Installed(SnapshotResponse<TypeConfig>),
+    /// The next part of the list of records; empty after its end.
+    Wanted(Vec<BlockAddress>),
 }
 
 fn encode(header: &Header, data: &[u8]) -> Bytes {
@@ -114,6 +124,24 @@ struct Transfer<'p> {
     file: SnapshotFile,
 }
 
+/// The source of the pieces.
+enum Pieces {
+    Snapshot(SnapshotReader),
+    Records(RecordReader),
+}
+
+impl Pieces {
+    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        match self {
+            Pieces::Snapshot(reader) => reader.next_chunk().await.map_err(unreadable),
+            // A damaged record is repaired, and a new snapshot taken.
+            Pieces::Records(reader) => {
+                reader.next_chunk().await.map_err(|error| NetworkError::new(&error).into())
+            }
+        }
+    }
+}
+
 /// A piece and the receiver's reply to it.
 struct Sent {
     offset: u64,
@@ -144,14 +172,53 @@ impl Transfer<'_> {
         }
     }
 
-    /// Sends the rest of the file, which starts at `offset`, and returns its length.
-    async fn send_pieces(&self, mut reader: SnapshotReader, mut offset: u64) -> Result<u64, Failure> {
+    /// Sends the snapshot and its records from `offset` on, and returns their total length.
+    async fn send_from(&self, mut offset: u64) -> Result<u64, Failure> {
+        if offset < self.file.bytes() {
+            let mut reader = self.file.open().await.map_err(unreadable)?;
+            reader.skip_to(offset).await.map_err(unreadable)?;
+            offset = self.send_pieces(Pieces::Snapshot(reader), offset).await?;
+        }
+        if self.file.files.is_empty() {
+            return Ok(offset);
+        }
+        let wanted = self.wanted().await?;
+        let bytes: u64 = wanted.iter().map(|address| u64::from(address.len)).sum();
+        tracing::info!(group = %self.group, to = self.to, bytes, "sending the blocks that the follower lacks");
+        let reader = self.file.read_records(wanted, offset - self.file.bytes());
+        self.send_pieces(Pieces::Records(reader), offset).await
+    }
+
+    async fn wanted(&self) -> Result<Vec<BlockAddress>, Failure> {
+        let mut all = Vec::new();
+        loop {
+            let keep_pin = async {
+                loop {
+                    sleep(PROBE_EVERY).await;
+                    self.file.renew_pin();
+                }
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = self.step(Step::Wanted { from: all.len() as u64 }, &[], COMPARE_TIMEOUT) => answer?,
+                never = keep_pin => never,
+            };
+            match answer {
+                Answer::Wanted(page) if page.is_empty() => return Ok(all),
+                Answer::Wanted(page) => all.extend(page),
+                other => return Err(unexpected(&other)),
+            }
+        }
+    }
+
+    /// Sends all pieces, of which the first is at `offset`, and returns the offset after the last.
+    async fn send_pieces(&self, mut pieces: Pieces, mut offset: u64) -> Result<u64, Failure> {
         let mut in_flight = FuturesOrdered::new();
         let mut window_max = if planted(Bug::NoLogPin) { 1 } else { WINDOW_MAX };
         let (mut window, mut fastest) = (1, Duration::MAX);
         loop {
             while in_flight.len() < window
-                && let Some(data) = reader.next_chunk().await.map_err(unreadable)?
+                && let Some(data) = pieces.next().await?
             {
                 let start = offset;
                 offset += data.len() as u64;
@@ -197,14 +264,14 @@ pub(crate) async fn send(
     file: SnapshotFile,
 ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
     let transfer = Transfer { peers, group, to, vote, file };
-    let offset = match transfer.step(Step::Begin(transfer.file.label.clone()), &[], STALL_TIMEOUT).await? {
+    let begin = if transfer.file.files.is_empty() { Step::Begin } else { Step::BeginLinked };
+    let offset = match transfer.step(begin(transfer.file.label.clone()), &[], STALL_TIMEOUT).await? {
         Answer::Next(offset) => offset,
         Answer::Installed(response) => return Ok(response),
+        other => return Err(unexpected(&other)),
     };
     tracing::info!(%group, to, from = offset, bytes = transfer.file.bytes(), "sending a snapshot");
-    let mut reader = transfer.file.open().await.map_err(unreadable)?;
-    reader.skip_to(offset).await.map_err(unreadable)?;
-    let bytes = Box::pin(transfer.send_pieces(reader, offset)).await?;
+    let bytes = Box::pin(transfer.send_from(offset)).await?;
     tokio::select! {
         biased;
         answer = transfer.step(Step::Install { bytes }, &[], UNLIMITED) => match answer? {

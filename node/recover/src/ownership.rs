@@ -7,10 +7,12 @@ use crate::plan::Plan;
 use crate::report::{Condition, Report};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::{Error, ShardId};
 use weir_raft::offline::Replica;
+use weir_stream::cold::{Access, Payload};
 use weir_stream::transfer::{Attempt, SlotSet};
 use weir_stream::{Batch, Machine};
 
@@ -97,7 +99,8 @@ async fn replay(shard: ShardId, replica: &Replica) -> Result<Machine, Error> {
     let (snapshot, tail) = replica.contents().await?;
     let mut state = Machine::new();
     if let Some(snapshot) = snapshot {
-        let mut restore = Machine::restore();
+        let mut restore =
+            Machine::restore().linked(Box::new(|address| Some(Arc::new(Unread(address.to_vec())))));
         state =
             restore.push(&snapshot).and_then(|()| restore.finish()).map_err(|error| unreadable(&error))?;
     }
@@ -108,10 +111,23 @@ async fn replay(shard: ShardId, replica: &Replica) -> Result<Machine, Error> {
     Ok(state)
 }
 
-/// The snapshot of a state, in chunks.
+/// A payload that stays in its block file, which is copied as a whole.
+struct Unread(Vec<u8>);
+
+impl Payload for Unread {
+    fn read(&self, _: Access) -> Option<Bytes> {
+        None
+    }
+
+    fn put_address(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.0);
+    }
+}
+
+/// The snapshot of a state, in chunks. It refers to the block files of the replica that the state was read from.
 pub(crate) fn encode(state: &Machine) -> impl Iterator<Item = Bytes> + Send + use<> {
     const CHUNK_BYTES: usize = 256 << 10;
-    let (mut snapshot, mut more) = (state.snapshot(), true);
+    let (mut snapshot, mut more) = (state.snapshot().linked(), true);
     std::iter::from_fn(move || {
         let mut chunk = more.then(Vec::new)?;
         more = snapshot.next_chunk(CHUNK_BYTES, &mut chunk);

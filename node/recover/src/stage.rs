@@ -85,13 +85,14 @@ async fn write_groups(
             let voter = voter(shard.group()).await?;
             match plan.states.get(shard).zip(replica.last) {
                 Some((state, last)) => {
-                    voter.create(last, ownership::encode(state)).await?;
-                    copied(replica.bytes);
+                    let files = voter.copy_blocks(replica, copied)?;
+                    voter.create(last, ownership::encode(state), files).await?;
+                    copied(replica.bytes - replica.block_bytes());
                 }
                 None => voter.copy(replica, copied).await?,
             }
         }
-        voter(META).await?.create(META_START, [encode_map(map).into()]).await
+        voter(META).await?.create(META_START, [encode_map(map).into()], Vec::new()).await
     };
     // A clean close also keeps the first start from suspecting a power loss.
     written.await.and(wal.close().await)

@@ -4,6 +4,7 @@ use crate::capture::MARKER;
 use crate::request::Waiting;
 use crate::snapshots;
 use crate::state::{Core, State};
+use crate::tiering::Tiering;
 use crate::types::Answer;
 use crate::waiters::{Waiter, WaiterKind, awaited};
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use std::sync::atomic::Ordering;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
-use weir_raft::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
+use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, StateMachine};
 use weir_stream::receipt::Receipt;
 use weir_stream::{Batch, Command, Database, Effect, Machine, Ready, Refusal, Reply};
 
@@ -66,11 +67,19 @@ impl StateMachine for Applier {
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         self.core.metrics.snapshots.inc();
-        snapshots::source(self.core.lock().machine.snapshot())
+        snapshots::source(self.core.lock().machine.clone())
     }
 
     fn state_bytes(&self) -> Option<u64> {
-        Some(self.core.lock().machine.stats().memory_bytes)
+        let state = self.core.lock();
+        let stats = state.machine.stats();
+        // The group asks after every change, so this keeps the node's totals current.
+        self.core.payloads.observe(stats);
+        Some(stats.memory_bytes)
+    }
+
+    fn offload(&self) -> Option<Arc<dyn Offload>> {
+        Some(Arc::new(Tiering(self.core.clone())))
     }
 
     /// Another shard acts on each step of a migration. Losing one with the tail of the log could lose whole slots.
@@ -79,7 +88,7 @@ impl StateMachine for Applier {
     }
 
     fn begin_restore(&mut self) -> Box<dyn SnapshotSink> {
-        snapshots::sink()
+        snapshots::sink(&self.core)
     }
 
     fn finish_restore(

@@ -4,6 +4,7 @@
 use crate::chunked_read::Reading;
 use crate::request::AnswerSender;
 use crate::request::{Long, Submission, Work, submit, submit_marked};
+use crate::stream_cache::StreamCache;
 use crate::tag::Mark;
 use crate::types::Answer;
 use futures_util::StreamExt;
@@ -28,13 +29,14 @@ pub(crate) async fn run(
     mut queue: mpsc::UnboundedReceiver<Long>,
     writes: mpsc::WeakUnboundedSender<Submission>,
     part_max: usize,
+    cache: StreamCache,
 ) {
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             next = queue.recv() => match next {
-                Some(long) => running.push(carry_out(long, &writes, part_max)),
+                Some(long) => running.push(carry_out(long, &writes, part_max, cache.delivery_bytes_max())),
                 None => break,
             },
             Some(()) = running.next() => {}
@@ -42,13 +44,18 @@ pub(crate) async fn run(
     }
 }
 
-async fn carry_out(long: Long, writes: &mpsc::WeakUnboundedSender<Submission>, part_max: usize) {
+async fn carry_out(
+    long: Long,
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    part_max: usize,
+    bytes_max: usize,
+) {
     let answer = match long.work {
         Work::Ids(command) => {
             let marks = long.sender.marks.clone();
             whole(command, writes, part_max, long.sender.reply_limit(), marks).await
         }
-        Work::Reading(reading) => read_on(reading, &long.sender, writes).await,
+        Work::Reading(reading) => read_on(reading, &long.sender, writes, bytes_max).await,
     };
     long.sender.send(answer);
 }
@@ -110,11 +117,12 @@ fn joined(before: Reply, reply: Reply) -> Reply {
     }
 }
 
-/// Reads what the first part left.
+/// Reads what the first part left. New entries stay undelivered once the reply exceeds `bytes_max`.
 async fn read_on(
     mut reading: Reading,
     sender: &AnswerSender,
     writes: &mpsc::WeakUnboundedSender<Submission>,
+    bytes_max: usize,
 ) -> Answer {
     let history_only = !reading.delivers_new;
     let meter = ReplyMeter::new(sender.reply_limit());
@@ -125,6 +133,12 @@ async fn read_on(
             return Answer::Reply { reply: Reply::too_large_after_write(), index: reading.index };
         }
         counted = bytes;
+        if bytes > bytes_max && !history_only {
+            reading = match reading.without_new() {
+                ControlFlow::Continue(history) => history,
+                ControlFlow::Break(answer) => return answer,
+            };
+        }
         // What nobody would see stays undelivered.
         if sender.is_closed() {
             return Answer::Unknown;

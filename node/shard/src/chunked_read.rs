@@ -91,6 +91,16 @@ impl Reading {
                 self.rest.keys.clear();
             }
         }
+        self.next()
+    }
+
+    /// Stops reading new entries. Breaks with the answer unless some history is left to read.
+    pub(crate) fn without_new(mut self) -> ControlFlow<Answer, Reading> {
+        self.rest.keys.retain(|(_, from)| !takes_new(*from));
+        self.next()
+    }
+
+    fn next(self) -> ControlFlow<Answer, Reading> {
         match self.rest.keys.is_empty() {
             true => {
                 let reply = Reply::Streams(self.found);

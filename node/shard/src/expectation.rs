@@ -2,6 +2,7 @@
 
 use crate::backlog::Backlog;
 use crate::handle::ShardHandle;
+use crate::payloads;
 use crate::request::AnswerSender;
 use crate::state::Core;
 use crate::tag::Tag;
@@ -30,7 +31,12 @@ impl Expectation {
     /// Waits until the log shows the reply, or that the write was not applied ([`Answer::Moved`]). Without a receipt,
     /// that takes until another leader is elected.
     pub async fn outcome(&mut self) -> Answer {
-        (&mut self.receiver).await.unwrap_or(Answer::Unknown)
+        loop {
+            match payloads::complete((&mut self.receiver).await.unwrap_or(Answer::Unknown)) {
+                Ok(answer) => return answer,
+                Err(from_disk) => self.receiver = from_disk,
+            }
+        }
     }
 }
 

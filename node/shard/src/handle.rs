@@ -1,7 +1,6 @@
 //! What the rest of the server holds of a shard.
 
 use crate::backlog::Backlog;
-use crate::chunked;
 use crate::chunked_read::Reading;
 use crate::limits::{Limits, Load, Unanswered};
 use crate::reader::ReadRequest;
@@ -10,13 +9,15 @@ use crate::script_request::ScriptRequest;
 use crate::services::Services;
 use crate::state::Core;
 use crate::tag::Tag;
+use crate::tiering::BlockStats;
 use crate::types::{Answer, Park, ReadMode, Task, Unblock};
+use crate::{chunked, payloads};
 use parking_lot::RwLock;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_command::cost::command_grows;
@@ -41,15 +42,16 @@ pub struct Pending {
 impl Future for Pending {
     type Output = Answer;
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
-        match Pin::new(&mut self.receiver).poll(cx) {
-            Poll::Pending => Poll::Pending,
-            Poll::Ready(answer) => {
-                self.parked = None;
-                if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (&self.backlog, &answer) {
-                    backlog.take(reply);
-                }
-                // A dropped sender means that the shard stopped with the command in hand.
-                Poll::Ready(answer.unwrap_or(Answer::Unknown))
+        loop {
+            let answer = ready!(Pin::new(&mut self.receiver).poll(cx));
+            self.parked = None;
+            if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (self.backlog.take(), &answer) {
+                backlog.take(reply);
+            }
+            // A dropped sender means that the shard stopped with the command in hand.
+            match payloads::complete(answer.unwrap_or(Answer::Unknown)) {
+                Ok(answer) => return Poll::Ready(answer),
+                Err(from_disk) => self.receiver = from_disk,
             }
         }
     }
@@ -297,6 +299,11 @@ impl ShardHandle {
     /// A short look at the applied state. Holds up apply, so no long walks.
     pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
         look(&self.0.core.lock().machine)
+    }
+
+    /// The state of its block files.
+    pub fn block_stats(&self) -> BlockStats {
+        BlockStats::of(&self.0.core)
     }
 
     /// Frees a clone of the state, or a part of one, off the runtime's threads.

@@ -4,6 +4,7 @@
 //! write:  handle -> batcher -> weir_raft -> applier -> weir_stream::Machine -> in_flight (reply) | waiters (block)
 //! read:   handle -> reader (read index, applied index) -> weir_stream::Machine
 //! script: handle -> scripts (order) -> batcher -> script_round (weir_script on a copy) -> settlement
+//! disk:   tiering (eviction, compaction, scrub) -> payloads (block files, stream_cache) -> handle (fills replies)
 //! ```
 //!
 //! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. The tasks share `state`, and reach the rest of
@@ -33,6 +34,7 @@ mod long_scripts;
 pub mod memory;
 pub mod metrics;
 mod pause;
+mod payloads;
 #[cfg(debug_assertions)]
 mod planted;
 mod progress;
@@ -51,7 +53,9 @@ mod snapshots;
 mod speculation;
 mod start;
 mod state;
+mod stream_cache;
 mod tag;
+mod tiering;
 mod types;
 mod waiters;
 
@@ -65,5 +69,7 @@ pub use pause::WritePause;
 pub use registry::Shards;
 pub use services::{EventSink, Services};
 pub use start::{ShardOptions, start, start_above};
+pub use stream_cache::StreamCache;
 pub use tag::{ReplyCodec, Tag};
+pub use tiering::BlockStats;
 pub use types::{Answer, Park, ReadMode, Task, Unblock};

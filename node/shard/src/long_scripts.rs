@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::{Semaphore, mpsc};
 use weir_script::Reach;
 use weir_script::progress::{Progress, STEPS_PER_SECOND};
+use weir_stream::cold::Access;
 use weir_stream::{Command, Reply};
 
 /// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
@@ -83,7 +84,13 @@ impl LongScripts {
         };
         let trials = self.trials.clone();
         let run = move || {
-            trials.run_group(reach, [request].into(), &mut trials.trial(machine, now_ms), &progress, None)
+            trials.run_group(
+                reach,
+                [request].into(),
+                &mut trials.trial(machine, now_ms, Access::Load),
+                &progress,
+                None,
+            )
         };
         let mut group = self.trials.elsewhere(run).await.ok()?;
         match term {

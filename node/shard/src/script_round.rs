@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::Reach;
+use weir_stream::cold::Access;
 
 /// The batcher goes on without a round that takes longer than this, because of one long command in it.
 const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -155,8 +156,10 @@ impl ScriptRounds {
         round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
         let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
         if !may_block && replay.advance(&trials.core, true) {
-            let groups =
-                trials.run_round(round, trials.trial(replay.machine, now_ms).declining_long_commands());
+            let groups = trials.run_round(
+                round,
+                trials.trial(replay.machine, now_ms, Access::Cached).declining_long_commands(),
+            );
             if groups.iter().any(|group| group.declined) {
                 self.met_long_command = Some(Instant::now());
             }
@@ -165,7 +168,7 @@ impl ScriptRounds {
         let reaches = round.iter().map(|(reach, _)| *reach).collect();
         let mut running = self.trials.elsewhere(move || {
             replay.advance(&trials.core, false);
-            trials.run_round(round, trials.trial(replay.machine, now_ms))
+            trials.run_round(round, trials.trial(replay.machine, now_ms, Access::Cached))
         });
         match timeout(ROUND_WAIT_MAX, &mut running).await {
             Ok(groups) => groups.unwrap_or_default(),

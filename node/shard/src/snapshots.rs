@@ -1,41 +1,121 @@
-//! The machine's snapshot in the shape that consensus moves around: chunks of bytes.
+//! The machine's snapshot in the shape that consensus moves around: chunks of bytes, and the block files that they refer to.
 
+use crate::payloads::{Payloads, Stored, parse_address};
+use crate::state::Core;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use weir_raft::{SnapshotSink, SnapshotSource};
+use weir_store::{BlockAddress, BlockRecord, FileSet};
+use weir_stream::cold::{Extent, Payload};
 use weir_stream::{Machine, Restore, Snapshot};
 
 /// Bytes encoded between two yields of the task that writes a snapshot.
 const CHUNK_BYTES: usize = 256 << 10;
 
-struct Source(Snapshot);
+struct Source {
+    machine: Machine,
+    snapshot: Snapshot,
+}
 
 impl SnapshotSource for Source {
     fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
-        self.0.next_chunk(CHUNK_BYTES, out)
+        self.snapshot.next_chunk(CHUNK_BYTES, out)
+    }
+
+    fn files(&mut self) -> FileSet {
+        FileSet::of(self.machine.extents().filter_map(|extent| Stored::of(extent)?.record.get()))
     }
 }
 
-struct Sink(Restore);
+/// The payloads of a snapshot by their addresses in it. Several extents may share one.
+type Handles = Arc<Mutex<BTreeMap<BlockAddress, Arc<Stored>>>>;
+
+struct Sink {
+    restore: Restore,
+    /// The result of `restore`, once a received snapshot is complete.
+    machine: Option<Machine>,
+    handles: Handles,
+    core: Arc<Core>,
+}
 
 impl SnapshotSink for Sink {
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.0.push(bytes).map_err(|e| e.to_string())
+        self.restore.push(bytes).map_err(|e| e.to_string())
+    }
+
+    fn missing(&mut self) -> Result<Vec<BlockAddress>, String> {
+        let mut machine = self.take_machine()?;
+        let own = self.core.lock().machine.clone();
+        let is_intact = |extent: &Extent| {
+            Stored::of(extent).and_then(|one| one.record.get()).is_some_and(|record| !record.is_suspect())
+        };
+        machine.reuse_payloads(&own, is_intact);
+        self.machine = Some(machine);
+        let mut handles = self.handles.lock();
+        handles.retain(|_, handle| Arc::strong_count(handle) > 1);
+        Ok(handles.keys().copied().collect())
+    }
+
+    fn supply(&mut self, sender: BlockAddress, local: BlockRecord) {
+        if let Some(handle) = self.handles.lock().remove(&sender) {
+            handle.record.get_or_init(|| local);
+        }
+    }
+
+    fn snapshot(&mut self) -> Option<Box<dyn SnapshotSource>> {
+        self.machine.clone().map(source)
     }
 }
 
-pub(crate) fn source(snapshot: Snapshot) -> Box<dyn SnapshotSource> {
-    Box::new(Source(snapshot))
+impl Sink {
+    /// `locate` returns the record at an address, if it is in this replica's files; or `None` if the address is invalid.
+    fn boxed(
+        core: &Arc<Core>,
+        locate: fn(&Payloads, BlockAddress) -> Option<Option<BlockRecord>>,
+    ) -> Box<dyn SnapshotSink> {
+        let (handles, payloads) = (Handles::default(), core.payloads.clone());
+        let known = handles.clone();
+        let resolve = move |address: &[u8]| {
+            let (address, len) = parse_address(address)?;
+            let record = locate(&payloads, address)?;
+            Some(known.lock().entry(address).or_insert_with(|| payloads.handle(len, record)).clone()
+                as Arc<dyn Payload>)
+        };
+        Box::new(Sink {
+            restore: Machine::restore().linked(Box::new(resolve)),
+            machine: None,
+            handles,
+            core: core.clone(),
+        })
+    }
+
+    fn take_machine(&mut self) -> Result<Machine, String> {
+        let restore = std::mem::replace(&mut self.restore, Machine::restore());
+        self.machine.take().map_or_else(|| restore.finish().map_err(|e| e.to_string()), Ok)
+    }
 }
 
-pub(crate) fn sink() -> Box<dyn SnapshotSink> {
-    Box::new(Sink(Machine::restore()))
+pub(crate) fn source(machine: Machine) -> Box<dyn SnapshotSource> {
+    Box::new(Source { snapshot: machine.snapshot().linked(), machine })
+}
+
+/// For a snapshot of this replica, or one that is self-contained.
+pub(crate) fn sink(core: &Arc<Core>) -> Box<dyn SnapshotSink> {
+    Sink::boxed(core, |payloads, address| payloads.files.record(address).map(Some))
+}
+
+/// For a linked snapshot of another replica.
+pub(crate) fn receiving_sink(core: &Arc<Core>) -> Box<dyn SnapshotSink> {
+    Sink::boxed(core, |_, _| Some(None))
 }
 
 pub(crate) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, String> {
     let sink: Box<dyn std::any::Any> = sink;
     match sink.downcast::<Sink>() {
-        Ok(sink) => {
+        Ok(mut sink) => {
             #[cfg_attr(not(debug_assertions), expect(unused_mut))]
-            let mut machine = sink.0.finish().map_err(|e| e.to_string())?;
+            let mut machine = sink.take_machine()?;
             #[cfg(debug_assertions)]
             crate::planted::forget(&mut machine);
             Ok(machine)

@@ -16,6 +16,7 @@ use weir_env::Spawn;
 use weir_env::time::{Duration, Instant};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Host, Reach, Usage};
+use weir_stream::cold::{Access, Unreadable};
 use weir_stream::{Command, Lookups, Machine, Refusal, Reply, Trial, Tried};
 
 /// A script that takes more instructions than this is run again, alone, so that others do not wait for it.
@@ -61,6 +62,7 @@ struct Output {
 
 /// Why a request did not run to its end. It has left no trace.
 enum Unfinished {
+    /// A script that has to run alone: it needs more time, or entries from disk.
     TooLong,
     /// An ordinary command that needs the limits and the back-pressure of its usual path.
     Unsuitable,
@@ -73,11 +75,13 @@ impl Trials {
         self.core.services.get().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
     }
 
-    pub(crate) fn trial(&self, machine: Machine, now_ms: u64) -> Trial {
+    /// A shared round uses [`Access::Cached`], so that nobody waits for another script's disk reads.
+    pub(crate) fn trial(&self, machine: Machine, now_ms: u64, access: Access) -> Trial {
         let level = self.core.level();
         let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
         let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
-        Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings)
+        let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
+        trial.with_cold_reads(access, self.core.payloads.cache.delivery_bytes_max())
     }
 
     /// Starts work that may take long where it holds up no task. The receiver fails if it panics.
@@ -126,7 +130,17 @@ impl Trials {
                 break;
             }
             let mark = trial.mark();
-            let result = self.run_one(&request, trial, progress, &mut output);
+            let mut result = self.run_one(&request, trial, progress, &mut output);
+            if trial.take_missed() {
+                if trial.mark() > mark {
+                    trial.undo(mark);
+                }
+                result = match (until, request.is_script()) {
+                    (Some(_), true) => Err(Unfinished::TooLong),
+                    (Some(_), false) => Err(Unfinished::Unsuitable),
+                    (None, _) => Ok((weir_command::error(format!("TRYAGAIN {Unreadable}")), Vec::new())),
+                };
+            }
             let looked_up = trial.take_lookups();
             group.declined = trial.take_declined();
             group.met_long = !group.declined && matches!(result, Err(Unfinished::TooLong));

@@ -7,6 +7,7 @@ use crate::handle::{Inner, Queues, ShardHandle};
 use crate::limits::{Limits, Load};
 use crate::long_scripts::LongScripts;
 use crate::metrics::ShardMetrics;
+use crate::payloads::Payloads;
 use crate::progress::Progress;
 use crate::reader::Reader;
 use crate::script_round::ScriptRounds;
@@ -14,10 +15,11 @@ use crate::scripts::ScriptQueue;
 use crate::settlement::Settlement;
 use crate::speculation::Trials;
 use crate::state::Core;
-use crate::{admission, background, chunked};
+use crate::stream_cache::StreamCache;
+use crate::{admission, background, chunked, tiering};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use weir_cluster::ShardId;
@@ -71,21 +73,35 @@ pub struct ShardOptions {
 /// # Errors
 /// What the Raft group says: a damaged snapshot or log, a failed disk.
 pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Error> {
-    start_above(options, None).await
+    start_above(options, None, StreamCache::default()).await
 }
 
-/// [`start()`] with the floor of [`Group::start_above`].
+/// [`start()`] with the floor of [`Group::start_above`], and with stream entries on disk as `cache` requires.
 ///
 /// # Errors
 /// As [`start()`].
 pub async fn start_above(
     options: ShardOptions,
     floor: Option<weir_store::LogPosition>,
+    cache: StreamCache,
 ) -> Result<ShardHandle, weir_raft::Error> {
     let (garbage, garbage_queue) = mpsc::unbounded_channel();
     let (full, space_low) = watch::channel(*options.space_low.borrow());
-    let core =
-        Arc::new(Core::new(options.clock, space_low, garbage, options.limits.waiters_max, options.metrics));
+    let payloads = Arc::new(Payloads {
+        shard: options.id,
+        cache,
+        files: options.snapshots.blocks().clone(),
+        log: options.log.clone(),
+        spawn: options.env.spawn.clone(),
+        peers: options.peers.clone(),
+        status: OnceLock::new(),
+        stats: Default::default(),
+        cannot_write: false.into(),
+        counters: Default::default(),
+    });
+    let (waiters_max, delivery) = (options.limits.waiters_max, payloads.cache.clone());
+    let core = Arc::new(Core::new(options.clock, space_low, garbage, waiters_max, options.metrics, payloads));
+    tiering::start(&core);
     // Before the group: replaying the log produces garbage too.
     let freeing = background::free_garbage(garbage_queue, options.env.spawn.clone(), core.metrics.clone());
     options.env.spawn.spawn("shard-garbage", Box::pin(freeing));
@@ -155,7 +171,7 @@ pub async fn start_above(
     let (long, long_commands) = mpsc::unbounded_channel();
     spawn.spawn(
         "shard-parts",
-        Box::pin(chunked::run(long_commands, writes.downgrade(), options.limits.command_part_max)),
+        Box::pin(chunked::run(long_commands, writes.downgrade(), options.limits.command_part_max, delivery)),
     );
     let following = background::follow_leadership(
         core.clone(),

@@ -6,6 +6,7 @@ use crate::holds::Holds;
 use crate::in_flight::InFlight;
 use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
+use crate::payloads::Payloads;
 use crate::receipts::Receipts;
 use crate::services::{EventSink, Services};
 use crate::types::Answer;
@@ -37,6 +38,9 @@ pub(crate) struct Core {
     /// The batcher locks it to propose, and a [`WritePause`](crate::WritePause) to stop that.
     pub(crate) proposing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) capture: Capture,
+    pub(crate) payloads: Arc<Payloads>,
+    /// Held during a round of eviction, so that no block is written twice.
+    pub(crate) evicting: tokio::sync::Mutex<()>,
     /// Rung when a proposal ended, so that the next batch may leave.
     proposal_ended: Notify,
     /// Commands of proposals that ended since the batcher last asked.
@@ -109,6 +113,7 @@ impl Core {
         garbage: mpsc::UnboundedSender<Garbage>,
         waiters_max: usize,
         metrics: Arc<ShardMetrics>,
+        payloads: Arc<Payloads>,
     ) -> Self {
         Core {
             state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
@@ -118,6 +123,8 @@ impl Core {
             gate: Gate::default(),
             proposing: Arc::default(),
             capture: Capture::default(),
+            payloads,
+            evicting: tokio::sync::Mutex::default(),
             proposal_ended: Notify::new(),
             answered: AtomicUsize::new(0),
             applied: watch::channel(0).0,
@@ -141,6 +148,7 @@ impl Core {
     }
 
     pub(crate) fn attach(&self, status: watch::Receiver<GroupStatus>) {
+        let _ = self.payloads.status.set(status.clone());
         let attached = self.status.set(status);
         assert!(attached.is_ok(), "a shard has one group");
     }
@@ -154,6 +162,11 @@ impl Core {
         self.stopped.load(Ordering::Acquire)
     }
 
+    /// Whether neither the replica nor its group has stopped.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.is_stopped() && self.status.get().is_none_or(|status| status.borrow().stopped.is_none())
+    }
+
     /// Replies to all waiting clients and frees the data. The group has shut down and the queues are closed.
     pub(crate) fn release(&self) {
         self.metrics.unknown.add(self.in_flight.lock().abandon() as u64);
@@ -161,6 +174,7 @@ impl Core {
         let mut state = self.lock();
         state.waiters.end_all();
         let machine = std::mem::take(&mut state.machine);
+        self.payloads.observe(state.machine.stats());
         drop(state);
         self.garbage.send(machine.discard());
         *self.garbage.0.lock() = None;

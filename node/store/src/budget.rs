@@ -75,6 +75,10 @@ pub(crate) struct Account {
     pub(crate) building: Option<u64>,
     /// Written so far to the snapshot being received.
     pub(crate) receiving: u64,
+    /// The size of the block files.
+    pub(crate) blocks: u64,
+    /// The part of `blocks` that the next snapshot would free.
+    pub(crate) obsolete_blocks: u64,
     /// A new snapshot is replacing the old one, whose space may not be free yet.
     pub(crate) publishing: bool,
     pub(crate) reservations: VecDeque<Reservation>,
@@ -138,13 +142,22 @@ impl Budget {
         self.sum(|a| a.snapshot + a.building.unwrap_or(0) + a.receiving)
     }
 
+    pub(crate) fn block_bytes(&self) -> u64 {
+        self.sum(|a| a.blocks)
+    }
+
     pub(crate) fn reserved(&self) -> u64 {
         self.sum(|a| a.reservations.iter().map(|r| r.bytes).sum())
     }
 
     /// The size of the volume minus other programs' files.
     pub(crate) fn capacity(&self) -> u64 {
-        self.free + self.files.sealed + self.files.tail + self.files.spares + self.snapshot_bytes()
+        self.free
+            + self.files.sealed
+            + self.files.tail
+            + self.files.spares
+            + self.snapshot_bytes()
+            + self.block_bytes()
     }
 
     /// Free space minus two spares and a margin of two segments, since the log allocates whole segments.
@@ -165,7 +178,8 @@ impl Budget {
     /// The slack there would be after compacting everything.
     pub(crate) fn potential(&self) -> i64 {
         let needed = self.sum(|a| a.state) + self.max(|a| a.state);
-        self.usable() + (self.files.sealed + self.snapshot_bytes()) as i64 - needed as i64
+        let freed = self.files.sealed + self.snapshot_bytes() + self.sum(|a| a.obsolete_blocks);
+        self.usable() + freed as i64 - needed as i64
     }
 
     /// The space for the log, used or not.
@@ -260,7 +274,8 @@ impl Budget {
         // Groups below this hold a quarter of the log at most; copying that is cheaper than their snapshots.
         let significant = total / (4 * self.accounts.len() as u64);
         for (id, account) in &mut self.accounts {
-            if log_bytes(*id) > significant || account.snapshot > account.state + self.files.segment {
+            let stored = account.snapshot + account.obsolete_blocks;
+            if log_bytes(*id) > significant || stored > account.state + self.files.segment {
                 account.pressure = Some(pressure);
                 account.wake.notify_one();
             }

@@ -3,6 +3,7 @@
 //! - [`Wal`]: one log a node, shared by all its Raft groups. One writer takes whatever the groups queued while the
 //!   last batch was being synced, writes it as one batch and syncs once. A group sees its part as a [`GroupLog`].
 //! - [`SnapshotStore`]: a directory of checksummed snapshots of one group, written aside and renamed into place.
+//! - [`BlockFiles`]: the files with the cold data that a group's snapshots refer to.
 //! - [`GroupSpace`]: a group's account in the disk budget, which keeps room for snapshots and triggers compaction.
 //!
 //! What an answer stands for: `done` of [`GroupLog::append`] and the other calls' returns mean that the bytes survive
@@ -12,6 +13,7 @@
 //! [`Error::Corrupt`], and a write or sync that failed ends the whole log ([`Wal::failed`]): the process has to stop.
 //!
 
+mod block_files;
 mod budget;
 mod error;
 mod group;
@@ -24,6 +26,7 @@ mod queue;
 mod read;
 mod reclaim;
 mod record;
+mod record_reader;
 mod recover;
 mod replay;
 mod segment;
@@ -39,6 +42,7 @@ mod tests;
 mod volume;
 mod writer;
 
+pub use block_files::{BlockAddress, BlockFiles, BlockRecord, FileSet, FileUsage};
 pub use budget::Pressure;
 pub use error::Error;
 pub use group::LogState;
@@ -47,6 +51,7 @@ pub use log::{GroupLog, Wal};
 pub use options::{Durability, Owner, WalOptions};
 pub use position::{GroupId, LogEntry, LogPosition};
 pub use queue::Done;
+pub use record_reader::RecordReader;
 pub use recover::Recovery;
 pub use snapshot_store::{SnapshotInfo, SnapshotReader, SnapshotStore, SnapshotWriter};
 pub use space::{DiskUsage, GroupSpace, SnapshotPermit};

@@ -167,6 +167,7 @@ impl Wal {
             free_bytes: budget.free,
             capacity_bytes: budget.capacity(),
             snapshot_bytes: budget.snapshot_bytes(),
+            block_bytes: budget.block_bytes(),
             compacting: budget.is_compacting(),
         }
     }
@@ -222,6 +223,16 @@ impl GroupLog {
     /// Opens the group's account in the disk budget.
     pub fn register_space(&self) -> GroupSpace {
         GroupSpace::register(self.handle.shared.clone(), self.group.id)
+    }
+
+    /// The size of a new WAL segment, which follows the size of the volume.
+    pub fn segment_bytes(&self) -> u64 {
+        self.handle.shared.spares.segment_bytes()
+    }
+
+    /// Free space that can be used without blocking a snapshot.
+    pub fn spare_bytes(&self) -> u64 {
+        self.handle.shared.budget.lock().slack().max(0) as u64
     }
 
     /// Bytes that the group's entries take on disk.

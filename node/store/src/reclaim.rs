@@ -219,6 +219,8 @@ impl Writer {
         // It keeps ahead of the tail by a quarter: ready in time, and spread out, since the log's syncs wait for what the
         // disk does beside them. In other modes syncs are rare.
         let fill = options.prefill && options.durability == Durability::Always;
+        // Filling writes every byte twice, to save one metadata update per sync. That does not pay for large batches.
+        let fill = fill && self.batch_bytes < crate::spares::FILL_BYTES / 4;
         let ahead = self.tail.offset + self.tail.offset / 4;
         let fill_upto = if fill { ahead } else { 0 };
         let Some(turn) = self.shared.spares.claim_job(options.spare_segments, fill_upto) else { return };

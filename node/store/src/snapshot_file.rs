@@ -28,7 +28,7 @@ pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a chunk or a meta beyond which a length is taken for damage.
 const LENGTH_MAX: u32 = 16 << 20;
 /// Written bytes are synced in pieces, so that the log's syncs never wait for a whole snapshot.
-const SYNC_BYTES: u64 = 4 << 20;
+pub(crate) const SYNC_BYTES: u64 = 4 << 20;
 
 fn chunk_crc(number: u64, data: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), data)

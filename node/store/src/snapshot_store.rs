@@ -10,11 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
+use weir_env::planted::{Bug, planted};
 use weir_env::{Disk, Env};
 
+use crate::block_files::{BlockAddress, BlockFiles};
 use crate::error::Error;
 use crate::position::LogPosition;
 use crate::read::off_thread;
+use crate::record_reader::RecordReader;
 use crate::recover::create_dir;
 use crate::snapshot_file::{CHUNK_BYTES, FileReader, FileWriter};
 
@@ -44,6 +47,7 @@ pub struct SnapshotStore {
 struct Inner {
     env: Env,
     dir: PathBuf,
+    blocks: BlockFiles,
     taking: AtomicBool,
     receiving: AtomicBool,
     /// One at a time: two at once would remove the same older files.
@@ -63,6 +67,7 @@ impl SnapshotStore {
         let inner = Arc::new(Inner {
             env: env.clone(),
             dir: dir.to_owned(),
+            blocks: BlockFiles::new(env.disk.clone(), dir),
             taking: AtomicBool::new(false),
             receiving: AtomicBool::new(false),
             publishing: Mutex::new(()),
@@ -73,6 +78,11 @@ impl SnapshotStore {
     /// The directory.
     pub fn dir(&self) -> &Path {
         &self.inner.dir
+    }
+
+    /// The block files that the snapshots may refer to.
+    pub fn blocks(&self) -> &BlockFiles {
+        &self.inner.blocks
     }
 
     /// All whole snapshots, oldest first. Beginning and end of each are checked, not what lies between.
@@ -126,6 +136,11 @@ impl SnapshotStore {
         let file =
             self.run(move |inner| FileReader::open(&*inner.env.disk, &inner.dir.join(name(at)))).await?;
         Ok(SnapshotReader { env: self.inner.env.clone(), file: Some(file), rest: Bytes::new() })
+    }
+
+    /// Reads records of the block files as one sequence of bytes, from `offset` on.
+    pub fn read_records(&self, addresses: Vec<BlockAddress>, offset: u64) -> RecordReader {
+        RecordReader::new(self.inner.env.clone(), self.inner.blocks.clone(), addresses, offset)
     }
 
     /// Reads a whole snapshot and checks all of it.
@@ -186,6 +201,7 @@ impl Inner {
         let disk = &*self.env.disk;
         create_dir(disk, &self.dir)?;
         self.remove(TAKING)?;
+        self.blocks.scan()?;
         // A process that died in the middle of publishing may have left a snapshot whose name is not on disk yet. The log
         // goes on its account, so a power loss must not take it.
         disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))
@@ -242,7 +258,9 @@ impl Inner {
         let _publishing = self.publishing.lock();
         let from = self.dir.join(temp);
         disk.rename(&from, &self.dir.join(name(at))).map_err(|e| Error::io("rename", &from, e))?;
-        disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
+        if !planted(Bug::UnsyncedManifest) {
+            disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
+        }
         let mut older = self.positions()?;
         older.pop();
         for at in older {
@@ -405,6 +423,11 @@ impl SnapshotReader {
             at += skipped;
         }
         Ok(())
+    }
+
+    /// What the snapshot's maker stored beside it.
+    pub fn meta(&self) -> Result<&Bytes, Error> {
+        Ok(&self.file.as_ref().ok_or(Error::Closed)?.meta)
     }
 
     /// The byte of the contents that comes next.

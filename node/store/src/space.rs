@@ -32,6 +32,8 @@ pub struct DiskUsage {
     pub capacity_bytes: u64,
     /// Bytes of snapshots, including unfinished ones.
     pub snapshot_bytes: u64,
+    /// Bytes of block files.
+    pub block_bytes: u64,
     /// Whether the log is being compacted for lack of space.
     pub compacting: bool,
 }
@@ -114,6 +116,18 @@ impl GroupSpace {
     /// Records the size of a partly received snapshot.
     pub fn snapshot_receiving(&self, bytes: u64) {
         self.files_changed(|account| account.receiving = bytes);
+    }
+
+    /// Records the size of the block files, the part that the next snapshot would free, and the estimated size of that
+    /// snapshot. These change without any entry being applied.
+    pub fn block_files(&self, bytes: u64, obsolete_bytes: u64, state_bytes: u64) {
+        let stored = self.account(|account| {
+            account.state = state_bytes;
+            (account.blocks, account.obsolete_blocks)
+        });
+        if stored.is_some_and(|stored| stored != (bytes, obsolete_bytes)) {
+            self.files_changed(|account| (account.blocks, account.obsolete_blocks) = (bytes, obsolete_bytes));
+        }
     }
 
     /// The pending request to compact this group's log.

@@ -55,6 +55,8 @@ pub(crate) struct Writer {
     /// Groups with written entries that are not synced.
     touched: BTreeMap<GroupId, Arc<Group>>,
     last_sync: Duration,
+    /// A moving average of the size of batches.
+    pub(crate) batch_bytes: u64,
     /// When the next marker is due, if there is something to say.
     marker_due: Option<Duration>,
     buffer: BatchBuffer,
@@ -83,6 +85,7 @@ impl Writer {
             tail,
             segments,
             unsynced: Vec::new(),
+            batch_bytes: 0,
             touched: BTreeMap::new(),
             last_sync: now,
             marker_due: None,
@@ -345,6 +348,7 @@ impl Writer {
             .write_at(bytes, self.tail.offset)
             .map_err(|e| Error::io("write", &self.tail.path, e))?;
         self.tail.offset += bytes.len() as u64;
+        self.batch_bytes = (self.batch_bytes * 63 + bytes.len() as u64) / 64;
         self.tail.fresh = false;
         self.dirty = true;
         assert!(self.tail.offset + SEAL_BYTES <= self.tail.capacity, "a batch fits in its segment");

@@ -28,6 +28,8 @@ const ENTRIES_MAX: u32 = 4096;
 const BYTES_MAX: usize = 64 * 1024;
 /// What is given back or copied when a block is sealed is less than this: the allocator's sizes are multiples of it.
 const ROOM_STEP: usize = 128;
+/// The memory of a block apart from its buffer.
+pub(crate) const OVERHEAD_BYTES: u64 = 112;
 
 /// Entries with rising ids. At least one of them is not deleted while the block is part of a stream.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,19 +110,19 @@ impl Block {
 
     /// Walks all entries, deleted ones included.
     pub(crate) fn iter(&self) -> BlockIter<'_> {
-        let mut rest = &self.bytes[..];
-        let names = varint::take_u64(&mut rest);
-        let shared_names = rest;
-        (0..names).for_each(|_| {
-            varint::take_str(&mut rest);
-        });
-        BlockIter {
-            whole_len: self.bytes.len(),
-            rest,
-            shared_names: &shared_names[..shared_names.len() - rest.len()],
-            names: names as usize,
-            before: EntryId { ms: self.first.ms, seq: self.first.seq },
-        }
+        BlockIter::new(&self.bytes, self.first)
+    }
+
+    /// The names and values of the entry at offset `at` of the block that `bytes` starts with. `None` if there are
+    /// only zeros, which stand for a block that could not be recovered.
+    pub(crate) fn strings_at(bytes: &[u8], at: usize) -> Option<impl Iterator<Item = &[u8]>> {
+        let rest = bytes.get(at..).filter(|rest| !rest.starts_with(&[0; 4]))?;
+        Some(BlockIter { rest, ..BlockIter::new(bytes, EntryId::MIN) }.next()?.strings())
+    }
+
+    /// Changes an entry's flags byte.
+    pub(crate) fn set_deleted(flags: &mut u8, deleted: bool) {
+        *flags = *flags & !DELETED | if deleted { DELETED } else { 0 };
     }
 
     /// Field names of the first entry.
@@ -136,11 +138,6 @@ impl Block {
             return None;
         }
         self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
-    }
-
-    /// Whether the entry is there and not deleted.
-    pub(crate) fn has(&self, id: EntryId) -> bool {
-        self.find(id).is_some_and(|entry| !entry.deleted)
     }
 
     /// Marks an entry as deleted; false if it is not there.
@@ -230,7 +227,7 @@ impl Block {
 
     /// Bytes in memory, roughly: the buffer and what surrounds it.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        (self.bytes.len() + 112) as u64
+        self.bytes.len() as u64 + OVERHEAD_BYTES
     }
 
     /// Gives back what the buffer has to spare; called when the block is sealed.
@@ -251,6 +248,24 @@ pub(crate) struct BlockIter<'a> {
     shared_names: &'a [u8],
     names: usize,
     before: EntryId,
+}
+
+impl<'a> BlockIter<'a> {
+    fn new(bytes: &'a [u8], first: EntryId) -> Self {
+        let mut rest = bytes;
+        let names = varint::take_u64(&mut rest);
+        let shared_names = rest;
+        (0..names).for_each(|_| {
+            varint::take_str(&mut rest);
+        });
+        BlockIter {
+            whole_len: bytes.len(),
+            rest,
+            shared_names: &shared_names[..shared_names.len() - rest.len()],
+            names: names as usize,
+            before: first,
+        }
+    }
 }
 
 impl<'a> Iterator for BlockIter<'a> {
@@ -283,6 +298,16 @@ impl<'a> EntryView<'a> {
     pub(crate) fn reply_bytes(&self) -> usize {
         let strings = self.shared_names.map_or(0, <[u8]>::len) + self.body.len();
         size_of::<EntryId>() + strings + 2 * self.fields * size_of::<u32>()
+    }
+
+    /// Its offset in the block.
+    pub(crate) fn offset(&self) -> usize {
+        self.flags_at
+    }
+
+    /// The total length of its names and values.
+    pub(crate) fn strings_len(&self) -> usize {
+        self.strings().map(<[u8]>::len).sum()
     }
 
     /// Whether its field names are those of the block.

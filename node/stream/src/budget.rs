@@ -1,7 +1,7 @@
 //! How much one read may still answer: MAXCOUNT and MAXSIZE, over all its streams.
 
 use crate::ReadLimits;
-use crate::block::EntryView;
+use crate::cold::Found;
 
 /// Bytes of an entry in an answer beside its strings, and of each string beside its bytes, roughly.
 const ENTRY: u64 = 32;
@@ -25,10 +25,11 @@ impl Budget {
     }
 
     /// One more entry is answered; `None`: one of which only the id is left.
-    pub(crate) fn spend(&mut self, entry: Option<&EntryView<'_>>) {
+    pub(crate) fn spend(&mut self, entry: Option<&Found<'_>>) {
         self.entries = self.entries.saturating_sub(1);
         if let Some(bytes) = &mut self.bytes {
-            let strings = entry.map_or(0, |entry| entry.strings().map(|s| s.len() as u64 + STRING).sum());
+            let (fields, len) = entry.map_or((0, 0), Found::size);
+            let strings = len as u64 + 2 * fields as u64 * STRING;
             *bytes = bytes.saturating_sub(ENTRY + strings);
         }
     }

@@ -19,8 +19,11 @@ const VERSION_TRANSFER: u8 = 8;
 const VERSION_LEVEL_4: u8 = 9;
 /// As [`VERSION_LEVEL_4`], for a batch that also moves data.
 const VERSION_LEVEL_4_TRANSFER: u8 = 10;
+/// Format level 5, likewise.
+const VERSION_LEVEL_5: u8 = 11;
+const VERSION_LEVEL_5_TRANSFER: u8 = 12;
 /// The newest version read.
-const VERSION_MAX: u8 = VERSION_LEVEL_4_TRANSFER;
+const VERSION_MAX: u8 = VERSION_LEVEL_5_TRANSFER;
 /// The oldest version read: what came later are variants behind the others.
 const VERSION_MIN: u8 = 1;
 
@@ -37,12 +40,13 @@ impl Batch {
     /// The form in which a batch goes into the log.
     pub fn encode(&self) -> Vec<u8> {
         let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
-        let version = match (newest(self.commands.iter().map(Command::format)) > Format::Transfers, transfers)
-        {
-            (false, false) => VERSION,
-            (false, true) => VERSION_TRANSFER,
-            (true, false) => VERSION_LEVEL_4,
-            (true, true) => VERSION_LEVEL_4_TRANSFER,
+        let version = match (newest(self.commands.iter().map(Command::format)), transfers) {
+            (Format::First | Format::Transfers, false) => VERSION,
+            (Format::First | Format::Transfers, true) => VERSION_TRANSFER,
+            (Format::ColdStreams, false) => VERSION_LEVEL_5,
+            (Format::ColdStreams, true) => VERSION_LEVEL_5_TRANSFER,
+            (_, false) => VERSION_LEVEL_4,
+            (_, true) => VERSION_LEVEL_4_TRANSFER,
         };
         // Writing to memory has no way to fail; were there one, the empty batch is refused when read.
         postcard::to_extend(self, vec![version]).unwrap_or_default()
@@ -50,7 +54,10 @@ impl Batch {
 
     /// Whether an encoded batch has a [`Command::Transfer`].
     pub fn moves_data(encoded: &[u8]) -> bool {
-        matches!(encoded.first(), Some(&(VERSION_TRANSFER | VERSION_LEVEL_4_TRANSFER)))
+        matches!(
+            encoded.first(),
+            Some(&(VERSION_TRANSFER | VERSION_LEVEL_4_TRANSFER | VERSION_LEVEL_5_TRANSFER))
+        )
     }
 
     /// Reads what [`Batch::encode`] wrote.

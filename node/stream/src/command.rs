@@ -157,6 +157,14 @@ pub enum Command {
     WithSettings { settings: crate::StreamSettings, command: Box<Command> },
     /// Changes nothing. The last command of a batch that has forwarded writes.
     Receipts(Vec<crate::receipt::Receipt>),
+    /// As [`Command::Retain`], with a bound on the size of the entries, 0 = none. Needs format level 5.
+    RetainBytes {
+        key: Key,
+        idmp: (Option<u32>, Option<u32>),
+        maxlen: Option<u64>,
+        retain_s: Option<u32>,
+        bytes: u64,
+    },
 }
 
 /// A change of a string.
@@ -658,6 +666,8 @@ pub enum Query {
     ScanPage(ScanPage),
     /// RANDOMKEY.
     RandomKey,
+    /// MEMORY USAGE with DISK: the uncompressed size of a stream's cold entries. Needs format level 5.
+    DiskUsage { key: Key },
 }
 
 /// What LCS tells of the longest common subsequence.

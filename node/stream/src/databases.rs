@@ -121,13 +121,10 @@ impl Databases {
 
 /// Whole slots, each with the database whose home it is. Database 0 must be selected.
 impl Databases {
-    /// The slots that hold keys, and their estimated memory. A home slot may appear twice.
-    pub(crate) fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
-        let hashed = self.current.slot_stats().map(|(slot, stats)| (slot, stats.memory_bytes));
-        let whole = |(database, keys): (Database, &Keyspace)| {
-            Some((database.home_slot()?, keys.stats().memory_bytes))
-        };
-        hashed.chain(self.in_use().filter_map(whole))
+    /// The slots that hold keys, and their totals. A home slot may appear twice.
+    pub(crate) fn slot_totals(&self) -> impl Iterator<Item = (Slot, Stats)> {
+        let whole = |(database, keys): (Database, &Keyspace)| Some((database.home_slot()?, keys.stats()));
+        self.current.slot_stats().chain(self.in_use().filter_map(whole))
     }
 
     /// A copy with only these slots.

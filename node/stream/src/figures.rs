@@ -31,7 +31,9 @@ pub struct StreamStats {
     pub pending: u64,
     /// Memory in bytes, estimated.
     pub memory_bytes: u64,
-    /// Memory of the pending lists among it.
+    /// The uncompressed size of its entries on disk.
+    pub disk_bytes: u64,
+    /// Memory of the pending lists, a part of `memory_bytes`.
     pub pending_bytes: u64,
     /// Groups by name, as far as they were asked for.
     pub groups: Vec<GroupStats>,
@@ -172,6 +174,7 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
         last_id: entries.last_id,
         pending: stream.pending,
         memory_bytes: stream.memory_bytes(),
+        disk_bytes: stream.entries.cold.bytes,
         pending_bytes: stream.pending_bytes(),
         groups,
     }

@@ -24,6 +24,8 @@ pub enum Format {
     StreamSettings,
     /// Receipts of forwarded writes. Level 4.
     Receipts,
+    /// Retention by size, and the disk usage of a key. Level 5.
+    ColdStreams,
 }
 
 /// The newest of `formats`.
@@ -39,6 +41,10 @@ impl Command {
                 newest(ops.iter().map(Op::format))
             }
             Command::WithRefs { command, .. } => command.format(),
+            Command::RetainBytes { .. } => Format::ColdStreams,
+            Command::Transfer(
+                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
+            ) if fragments.iter().any(Fragment::retains_bytes) => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
                 newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
@@ -105,6 +111,7 @@ impl Query {
             Query::Draw { query, .. } => query.format(),
             Query::WithSlots(query) => query.format().max(Format::Transfers),
             Query::OwnedSlots => Format::Transfers,
+            Query::DiskUsage { .. } => Format::ColdStreams,
             Query::Bits { .. } => Format::Bits,
             Query::InDatabase { query, .. } => query.format().max(Format::Databases),
             Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => Format::Databases,

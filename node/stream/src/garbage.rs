@@ -25,7 +25,7 @@ enum Heap {
     Slots(Debris<u16, SlotData>),
     Keys(Debris<Item, ()>),
     Deadlines(Debris<(u64, Bytes), ()>),
-    Blocks(Debris<crate::EntryId, Arc<crate::block::Block>>),
+    Blocks(Debris<crate::EntryId, crate::cold::Piece>),
     Groups(Debris<Bytes, Arc<Group>>),
     Consumers(Debris<Bytes, Consumer>),
     Names(Debris<u32, Bytes>),

@@ -397,6 +397,8 @@ impl Item {
                         stats.consumers = stream.consumers;
                         stats.pending = stream.pending;
                         stats.memory_bytes += stream.memory_bytes();
+                        stats.sealed_bytes = stream.entries.sealed_bytes();
+                        stats.cold_bytes = stream.entries.cold.bytes;
                         trims = stream.next_trim_ms().is_some();
                     }
                     other => {

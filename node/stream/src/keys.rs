@@ -88,6 +88,7 @@ impl Command {
             | Command::Move { key, .. }
             | Command::Xcfgset { key, .. }
             | Command::Retain { key, .. }
+            | Command::RetainBytes { key, .. }
             | Command::Xdelex { key, .. }
             | Command::Xackdel { key, .. }
             | Command::Xidmprecord { key, .. }
@@ -152,6 +153,7 @@ impl Query {
             | Query::Encoding { key }
             | Query::RefCount { key }
             | Query::MemoryUsage { key }
+            | Query::DiskUsage { key }
             | Query::Type { key }
             | Query::Ttl { key, .. }
             | Query::Dump { key } => Inner::One(key),

@@ -7,7 +7,7 @@ use crate::cow_map::{CowMap, Pair, Start};
 use crate::draw::Draw;
 use crate::item::{Head, Item, Value};
 use crate::slot_set::SlotSet;
-use crate::stream::Stream;
+use crate::stream::{EntryStore, Stream};
 use crate::{Key, Refusal, Slot, Stats, key_slot};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -206,6 +206,15 @@ impl Keyspace {
         answer
     }
 
+    /// Changes where the blocks of the stream at `key` are stored. No version changes.
+    pub(crate) fn rearrange_stream<R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut EntryStore) -> R,
+    ) -> Option<R> {
+        self.change_item(key, |item, next| item.change_stream(next, |stream| change(&mut stream.entries)))
+    }
+
     /// Changes the collection at `key`, which may be left empty; `None` if there is none of this type.
     pub(crate) fn change_collection<T: Typed, R>(
         &mut self,
@@ -333,7 +342,12 @@ impl Keyspace {
 
     /// The items of the slots that hold a stream, in order of slot and key.
     pub(crate) fn items_near_streams(&self) -> impl Iterator<Item = &Item> {
-        let slots = self.slots.iter().filter(|(_, data)| data.stats.streams > 0);
+        self.items_of_slots(|stats| stats.streams > 0)
+    }
+
+    /// The items of the slots whose totals `within` accepts, in order of slot and key.
+    pub(crate) fn items_of_slots(&self, within: fn(&Stats) -> bool) -> impl Iterator<Item = &Item> {
+        let slots = self.slots.iter().filter(move |(_, data)| within(&data.stats));
         slots.flat_map(|(_, data)| data.keys.iter()).map(|(item, ())| item)
     }
 
@@ -452,6 +466,8 @@ impl Stats {
         memory_bytes: 0,
         ending: 0,
         ending_in_part: 0,
+        sealed_bytes: 0,
+        cold_bytes: 0,
     };
 
     pub(crate) fn replace(&mut self, before: &Stats, after: &Stats) {
@@ -466,6 +482,8 @@ impl Stats {
         swap(&mut self.memory_bytes, before.memory_bytes, after.memory_bytes);
         swap(&mut self.ending, before.ending, after.ending);
         swap(&mut self.ending_in_part, before.ending_in_part, after.ending_in_part);
+        swap(&mut self.sealed_bytes, before.sealed_bytes, after.sealed_bytes);
+        swap(&mut self.cold_bytes, before.cold_bytes, after.cold_bytes);
     }
 }
 

@@ -36,7 +36,7 @@ impl Machine {
         let (database, query) = (self.database_of(query), query.inner());
         let has_one_key = || query.keys().take(2).count() == 1;
         match (query, reply) {
-            (Query::Versions { .. } | Query::MemoryUsage { .. }, _)
+            (Query::Versions { .. } | Query::MemoryUsage { .. } | Query::DiskUsage { .. }, _)
             | (_, Reply::Error(Refusal::NotOwned(_))) => Lookups::default(),
             (Query::Get { .. }, Reply::NilBulk) => MISS,
             (Query::Get { .. }, _) => HIT,

@@ -67,6 +67,17 @@ pub struct Stats {
     pub ending: u64,
     /// Hashes of which a field ends by itself.
     pub ending_in_part: u64,
+    /// The part of `memory_bytes` in sealed stream blocks, which can be evicted.
+    pub sealed_bytes: u64,
+    /// The uncompressed length of the stream blocks that are on disk. They are not part of `memory_bytes`.
+    pub cold_bytes: u64,
+}
+
+impl Stats {
+    /// The size of the data, in memory and on disk.
+    pub fn data_bytes(&self) -> u64 {
+        self.memory_bytes + self.cold_bytes
+    }
 }
 
 impl Machine {
@@ -216,7 +227,11 @@ impl Machine {
             Command::Xcfgset { key, duration_s, maxsize } => self.xcfgset(unit, key, *duration_s, *maxsize),
             Command::Retain { key, idmp: (duration_s, maxsize), maxlen, retain_s } => {
                 self.xcfgset(unit, key, *duration_s, *maxsize)?;
-                Ok(self.retain(unit, key, *maxlen, *retain_s))
+                Ok(self.retain(unit, key, *maxlen, *retain_s, None))
+            }
+            Command::RetainBytes { key, idmp: (duration_s, maxsize), maxlen, retain_s, bytes } => {
+                self.xcfgset(unit, key, *duration_s, *maxsize)?;
+                Ok(self.retain(unit, key, *maxlen, *retain_s, Some(*bytes)))
             }
             Command::ExpireRecords { limit } => Ok(self.expire_records(unit, *limit)),
             Command::Xidmprecord { key, add, id } => self.xidmprecord(unit, key, add, *id),
@@ -322,6 +337,9 @@ impl Machine {
             Query::Encoding { key } => Ok(self.encoding(key)),
             Query::RefCount { key } => Ok(self.keyspace.get(key).map_or(Reply::NilBulk, |_| Reply::Int(1))),
             Query::MemoryUsage { key } => Ok(self.keyspace.memory_of(key).map_or(Reply::NilBulk, int)),
+            Query::DiskUsage { key } => {
+                Ok(self.keyspace.get(key).map_or(Reply::NilBulk, |item| int(item.stats().cold_bytes)))
+            }
             Query::Scan { cursor, count } => Ok(self.scan(now_ms, *cursor, *count)),
             Query::Exists { keys } => Ok(self.exists(keys)),
             Query::Versions { keys } => {
@@ -417,11 +435,15 @@ impl Machine {
         self.keyspace.in_use().map(|(database, keys)| (database, keys.stats()))
     }
 
-    /// What the shard serves, in all databases. The memory includes keys that are staged or frozen. O(1).
+    /// What the shard serves, in all databases. The sizes include keys that are staged or frozen. O(1).
     pub fn stats(&self) -> Stats {
-        let stats = self.keyspace.total();
-        let moving: u64 = self.transfers.slices().map(|slice| slice.stats().memory_bytes).sum();
-        Stats { memory_bytes: stats.memory_bytes + moving, ..stats }
+        let mut stats = self.keyspace.total();
+        for moving in self.transfers.slices().map(|slice| slice.stats()) {
+            stats.memory_bytes += moving.memory_bytes;
+            stats.sealed_bytes += moving.sealed_bytes;
+            stats.cold_bytes += moving.cold_bytes;
+        }
+        stats
     }
 
     /// Keys of all slots behind `after`, in order of slot and key: up to `limit` of them, with whether each
@@ -439,7 +461,7 @@ impl Machine {
         self.keyspace.slots_from(0).map(|(slot, keys)| (Slot(slot), keys.len() as u64))
     }
 
-    /// A frozen view for a snapshot. O(1).
+    /// A frozen view for a self-contained snapshot, which reads the cold blocks. O(1).
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::of(self.clone())
     }

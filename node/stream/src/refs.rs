@@ -1,6 +1,6 @@
 //! What groups still hold of an entry, and what becomes of that when the entry goes: KEEPREF, DELREF, ACKED.
 
-use crate::cow_map::Start;
+use crate::cold::PieceRef;
 use crate::garbage::Garbage;
 use crate::stream::{Blocks, EntryStore, Stream};
 use crate::unit::Unit;
@@ -96,27 +96,26 @@ impl Stream {
             return free;
         };
         let (mut looks, mut left) = (LOOKS_MAX, self.entries.len);
-        let sealed = self.entries.sealed.iter_from(Start::<EntryId>::Edge).map(|(_, block)| block);
-        for block in sealed.chain(&self.entries.open) {
+        for block in self.entries.pieces().flat_map(PieceRef::blocks) {
             let whole = match trim.to {
-                TrimTo::MaxLen(max) => left.saturating_sub(u64::from(block.live)) >= max,
-                TrimTo::MinId(min) => block.last < min,
+                TrimTo::MaxLen(max) => left.saturating_sub(block.live()) >= max,
+                TrimTo::MinId(min) => block.last() < min,
             };
             if trim.approximate && !whole {
                 break;
             }
-            left = left.saturating_sub(u64::from(block.live));
-            for entry in block.iter().filter(|entry| !entry.deleted) {
+            left = left.saturating_sub(block.live());
+            for id in block.entries().map(|entry| entry.id()) {
                 let wanted = match trim.to {
                     TrimTo::MaxLen(_) => true,
-                    TrimTo::MinId(min) => entry.id < min,
+                    TrimTo::MinId(min) => id < min,
                 };
-                if !wanted || entry.id > reached || looks == 0 || free.len() as u64 >= most {
+                if !wanted || id > reached || looks == 0 || free.len() as u64 >= most {
                     return free;
                 }
                 looks -= 1;
-                if !self.is_held(entry.id) {
-                    free.push(entry.id);
+                if !self.is_held(id) {
+                    free.push(id);
                 }
             }
         }

@@ -1,7 +1,9 @@
 //! Replies as values: what a command answers, before any protocol version is chosen.
 
+use crate::cold::{Deferred, Found};
 use crate::reply_buffer::ReplyBuffer;
 use crate::{Dump, EntryId, Lcs, Slot};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -103,9 +105,30 @@ impl core::fmt::Display for Refusal {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Entries {
     count: usize,
-    bytes: ReplyBuffer,
+    pub(crate) bytes: ReplyBuffer,
     /// Of each entry, if they are shown: milliseconds since its last delivery and deliveries before this one.
     deliveries: Vec<(Option<u64>, u64)>,
+    /// The entries that [`Reply::fill`] has yet to complete.
+    #[serde(skip)]
+    pub(crate) deferred: Option<Box<Deferred>>,
+}
+
+/// Takes the place of an entry's number of strings if it has left the stream.
+const GONE: u32 = u32::MAX;
+/// Likewise, while its strings have not been read from disk.
+pub(crate) const DEFERRED: u32 = u32::MAX - 1;
+
+/// Appends the number of strings, and each string after its length.
+pub(crate) fn put_strings<'s>(bytes: &mut Vec<u8>, strings: impl Iterator<Item = &'s [u8]>) {
+    let at = bytes.len();
+    bytes.extend_from_slice(&[0; 4]);
+    let mut n = 0u32;
+    for s in strings {
+        bytes.extend_from_slice(&(s.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(s);
+        n += 1;
+    }
+    bytes[at..at + 4].copy_from_slice(&n.to_le_bytes());
 }
 
 /// One entry of [`Entries`].
@@ -139,9 +162,9 @@ impl Entries {
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
-    /// Bytes of the packed form.
+    /// Bytes of the packed form, once it is filled.
     pub fn packed_len(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.deferred.as_ref().map_or(0, |deferred| deferred.bytes)
     }
     /// The buffer that contains all strings of [`Entries::iter`], after [`Reply::share`].
     pub fn shared(&self) -> Option<&Bytes> {
@@ -153,16 +176,19 @@ impl Entries {
     /// Adds an entry; `strings` is field, value, field, value ...
     pub fn push<'s>(&mut self, id: EntryId, strings: impl Iterator<Item = &'s [u8]>) {
         self.head(id);
-        let bytes = self.bytes.make_mut();
-        let at = bytes.len();
-        bytes.extend_from_slice(&[0; 4]);
-        let mut n = 0u32;
-        for s in strings {
-            bytes.extend_from_slice(&(s.len() as u32).to_le_bytes());
-            bytes.extend_from_slice(s);
-            n += 1;
+        put_strings(self.bytes.make_mut(), strings);
+    }
+    /// Adds an entry of a stream, or a reference to it if it is cold.
+    pub(crate) fn push_found(&mut self, entry: &Found<'_>) {
+        match entry {
+            Found::Resident(entry) => self.push(entry.id, entry.strings()),
+            Found::Cold(extent, block, mark) => self.push_cold(extent, *block, mark),
         }
-        bytes[at..at + 4].copy_from_slice(&n.to_le_bytes());
+    }
+    /// As [`Entries::push_delivered`], for an entry of a stream.
+    pub(crate) fn push_found_delivered(&mut self, entry: &Found<'_>, idle_ms: u64, deliveries: u64) {
+        self.push_found(entry);
+        self.deliveries.push((Some(idle_ms), deliveries));
     }
     /// Adds an entry with what was known of its delivery. A list has that of all its entries or of none.
     pub fn push_delivered<'s>(
@@ -187,25 +213,35 @@ impl Entries {
     /// Adds an entry that left the stream: answered as `[id, nil array]`.
     pub fn push_gone(&mut self, id: EntryId) {
         self.head(id);
-        self.bytes.make_mut().extend_from_slice(&u32::MAX.to_le_bytes());
+        self.bytes.make_mut().extend_from_slice(&GONE.to_le_bytes());
     }
     /// Adds all of `more` behind what is there.
     pub fn append(&mut self, more: Entries) {
         self.count += more.count;
+        if let Some(deferred) = more.deferred {
+            self.deferred.get_or_insert_default().append(*deferred, self.bytes.len());
+        }
         self.bytes.make_mut().extend_from_slice(&more.bytes);
         self.deliveries.extend(more.deliveries);
     }
     /// The id of the last entry. Walks the list.
     pub fn last_id(&self) -> Option<EntryId> {
-        self.iter().last().map(|entry| entry.id)
+        self.walk(true).last().map(|entry| entry.id)
     }
-    fn head(&mut self, id: EntryId) {
+    pub(crate) fn head(&mut self, id: EntryId) {
         self.count += 1;
         self.bytes.make_mut().extend_from_slice(&id.ms.to_le_bytes());
         self.bytes.make_mut().extend_from_slice(&id.seq.to_le_bytes());
     }
     /// Walks the list.
+    ///
+    /// # Panics
+    /// At a cold entry that [`Reply::fill`] has not completed. It must not pass for a deleted one.
     pub fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
+        self.walk(false)
+    }
+    /// With `unfilled`, a cold entry appears without fields.
+    pub(crate) fn walk(&self, unfilled: bool) -> impl Iterator<Item = EntryRef<'_>> {
         let mut rest = &self.bytes[..];
         let mut deliveries = self.deliveries.iter().copied();
         core::iter::from_fn(move || {
@@ -214,7 +250,8 @@ impl Entries {
             }
             let id = EntryId::new(take_u64(&mut rest), take_u64(&mut rest));
             let n = take_u32(&mut rest);
-            if n == u32::MAX {
+            if n >= DEFERRED {
+                assert!(n == GONE || unfilled, "entry {id} was not read from disk");
                 return Some(EntryRef { id, fields: None, delivery: None });
             }
             let fields = FieldIter { left: n as usize, bytes: rest };

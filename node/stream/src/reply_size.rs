@@ -3,7 +3,7 @@
 //! A short command can name one large value thousands of times. The limit is local to the node that builds the reply:
 //! it never influences what a command does to the state.
 
-use crate::block::EntryView;
+use crate::cold::Found;
 use crate::{Entries, Refusal, Reply};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -81,10 +81,10 @@ impl ReplyMeter {
     }
 
     /// Appends `entry` if it fits, and returns whether it did.
-    pub(crate) fn push_entry(&self, list: &mut Entries, entry: &EntryView<'_>) -> bool {
+    pub(crate) fn push_entry(&self, list: &mut Entries, entry: &Found<'_>) -> bool {
         let fits = self.add_entry(entry);
         if fits && self.copies() {
-            list.push(entry.id, entry.strings());
+            list.push_found(entry);
         }
         fits
     }
@@ -109,7 +109,7 @@ impl ReplyMeter {
         self.limit
     }
 
-    pub(crate) fn add_entry(&self, entry: &EntryView<'_>) -> bool {
+    pub(crate) fn add_entry(&self, entry: &Found<'_>) -> bool {
         self.add(entry.reply_bytes())
     }
 
@@ -185,8 +185,11 @@ impl Reply {
     }
 
     fn largest_value_bytes(&self) -> usize {
-        let largest_entry =
-            |list: &Entries| list.iter().filter_map(|entry| entry.fields).map(entry_bytes).max();
+        let largest_entry = |list: &Entries| {
+            let cold =
+                list.deferred.as_ref().map(|deferred| size_of::<crate::EntryId>() + deferred.largest_bytes);
+            list.walk(true).filter_map(|entry| entry.fields).map(entry_bytes).max().max(cold)
+        };
         let mut largest = None;
         self.visit(&mut |element| {
             largest = largest.max(match element {

@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | 1 | shard | last stamp, both settings, number of slot ranges, first and last of each, last version of a key |
 //! | 2 | string | key, deadline?, value, version |
-//! | 3 | stream | key, deadline?, last id, max deleted id, entries added, version, version of all of it, then most entries and seconds if it has such bounds; its blocks and groups follow |
+//! | 3 | stream | key, deadline?, last id, max deleted id, entries added, version, version of all of it, then most entries and seconds if it has bounds, and most bytes if it has that one; its blocks and groups follow |
 //! | 4 | block | 1 if open, first id, last id, count, live, the block's buffer (layout in `block.rs`) |
 //! | 5 | group | name, last delivered id, entries read?, next consumer number; its consumers and rows follow |
 //! | 6 | consumer | name, number, seen, active? |
@@ -24,18 +24,21 @@
 //! | 13 | transfers | the state of migrations and loads, in postcard (`transfer/state.rs`); after the shard record |
 //! | 14 | section | as the end record, for the keys so far; the keys of the next staged or frozen slice follow |
 //! | 15 | database | its number, if not 0; its keys follow, up to the next such record or the end of the section |
+//! | 16 | extent | first id, address of the payload, index (layout in `cold/outline.rs`); in place of cold blocks |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
 //! versions of whole streams, version 6 places instead of members in large sorted sets. All versions are read.
 //! Version 7 adds the records 13 and 14, and is written only for a shard that has moved data (format level 3).
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
+//! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 
 mod restore;
 
-pub use restore::{Restore, RestoreError};
+pub use restore::{Resolve, Restore, RestoreError};
 
 use crate::block::Block;
+use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
 use crate::collection::Collection;
 use crate::cow_map::Start;
 use crate::databases::Databases;
@@ -55,6 +58,7 @@ const MAGIC: &[u8] = b"WEIRSHRD";
 const VERSION: u8 = 6;
 const VERSION_TRANSFER: u8 = 7;
 const VERSION_DATABASES: u8 = 8;
+const VERSION_COLD: u8 = 9;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
@@ -77,6 +81,15 @@ const RUN: u8 = 12;
 const TRANSFERS: u8 = 13;
 const SECTION: u8 = 14;
 const DATABASE: u8 = 15;
+const EXTENT: u8 = 16;
+
+/// How a snapshot represents stream blocks.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Whole,
+    Linked,
+    Fingerprint,
+}
 
 /// A frozen view of a machine that turns into bytes bit by bit, while the machine goes on.
 pub struct Snapshot {
@@ -86,6 +99,9 @@ pub struct Snapshot {
     written: Vec<Databases>,
     at: At,
     scratch: Vec<u8>,
+    form: Form,
+    scanner: Scanner,
+    unreadable: bool,
 }
 
 /// The record to come. Positions are names, looked up anew, so that nothing borrows between two chunks.
@@ -134,7 +150,34 @@ enum At {
 
 impl Snapshot {
     pub(crate) fn of(machine: Machine) -> Snapshot {
-        Snapshot { machine, written: Vec::new(), at: At::Head, scratch: Vec::new() }
+        Snapshot {
+            machine,
+            written: Vec::new(),
+            at: At::Head,
+            scratch: Vec::new(),
+            form: Form::Whole,
+            scanner: Scanner::default(),
+            unreadable: false,
+        }
+    }
+
+    /// Refers to cold blocks by the addresses of their payloads instead of reading them. See [`Restore::linked`].
+    pub fn linked(self) -> Snapshot {
+        Snapshot { form: Form::Linked, ..self }
+    }
+
+    /// Represents each block by its index and hash, to compare replicas without reading their cold blocks. The result
+    /// cannot be restored.
+    pub fn fingerprint(self) -> Snapshot {
+        Snapshot { form: Form::Fingerprint, ..self }
+    }
+
+    /// Checks the bytes so far. Call it after the last chunk of a state that may have cold blocks.
+    ///
+    /// # Errors
+    /// A cold block was unreadable, so the snapshot ended early and cannot be restored.
+    pub fn check(&self) -> Result<(), Unreadable> {
+        if self.unreadable { Err(Unreadable) } else { Ok(()) }
     }
 
     /// Appends about `budget` bytes to `out`: more by at most one record, which is a block or a string, and less where records
@@ -157,7 +200,7 @@ impl Snapshot {
         let (tag, next) = match core::mem::replace(&mut self.at, At::Done) {
             At::Head => {
                 out.extend_from_slice(MAGIC);
-                out.push(version_of(machine));
+                out.push(version_of(machine, self.form));
                 put_shard(payload, machine);
                 (Some(SHARD), At::Transfers)
             }
@@ -184,6 +227,9 @@ impl Snapshot {
                         if stream.retention != Retention::default() {
                             put_u64(payload, stream.retention.maxlen);
                             put_u64(payload, stream.retention.duration_s.into());
+                        }
+                        if stream.retention.bytes > 0 {
+                            put_u64(payload, stream.retention.bytes);
                         }
                         (Some(STREAM), At::Idempotence { key })
                     } else {
@@ -231,9 +277,22 @@ impl Snapshot {
                 let entries = machine.keyspace.get(&key).and_then(|item| Some(&item.stream()?.entries));
                 match entries.and_then(|entries| block_after(entries, after)) {
                     None => (None, At::Group { key, after: None }),
+                    Some((BlockRef::Cold(extent, _), _)) if self.form == Form::Linked => {
+                        put_extent(payload, extent);
+                        (Some(EXTENT), At::Block { key, after: Some(extent.last) })
+                    }
                     Some((block, open)) => {
-                        put_block(payload, block, open);
-                        (Some(BLOCK), At::Block { key, after: Some(block.first) })
+                        payload.push(u8::from(open));
+                        let put = match self.form {
+                            Form::Fingerprint => block.put_fingerprint(&mut self.scanner, payload),
+                            _ => block
+                                .load(&mut |extent| self.scanner.read(extent))
+                                .map(|one| put_block(payload, &one)),
+                        };
+                        self.unreadable = put.is_none();
+                        put.map_or((None, At::Done), |()| {
+                            (Some(BLOCK), At::Block { key, after: Some(block.first()) })
+                        })
                     }
                 }
             }
@@ -322,8 +381,14 @@ impl Snapshot {
 }
 
 /// The oldest version that can hold the state.
-fn version_of(machine: &Machine) -> u8 {
-    if machine.keyspace.has_numbered() || machine.transfers.slices().any(|slice| slice.0.has_numbered()) {
+fn version_of(machine: &Machine, form: Form) -> u8 {
+    let keyspaces = machine.sections().flat_map(Databases::in_use);
+    let mut streams = keyspaces.flat_map(|(_, keys)| keys.items_near_streams()).filter_map(Item::stream);
+    if form == Form::Linked && machine.stats().cold_bytes > 0 || streams.any(|one| one.retention.bytes > 0) {
+        VERSION_COLD
+    } else if machine.keyspace.has_numbered()
+        || machine.transfers.slices().any(|slice| slice.0.has_numbered())
+    {
         VERSION_DATABASES
     } else if machine.transfers.is_unused() {
         VERSION
@@ -340,11 +405,11 @@ fn find_idempotence<'a>(machine: &'a Machine, key: &[u8]) -> Option<&'a Idempote
     machine.keyspace.get(key)?.stream()?.idempotence.as_deref()
 }
 
-fn block_after(entries: &EntryStore, after: Option<EntryId>) -> Option<(&Block, bool)> {
-    let start = after.as_ref().map_or(Start::Edge, Start::Beyond);
-    let sealed = entries.sealed.iter_from(start).next().map(|(_, block)| (&**block, false));
-    let open = entries.open.as_ref().filter(|open| after.is_none_or(|after| after < open.first));
-    sealed.or_else(|| open.map(|open| (&**open, true)))
+/// The first block that starts above `after`, and whether it is the open one.
+fn block_after(entries: &EntryStore, after: Option<EntryId>) -> Option<(BlockRef<'_>, bool)> {
+    let block =
+        entries.blocks_from(after.unwrap_or(EntryId::MIN)).find(|block| Some(block.first()) > after)?;
+    Some((block, entries.open.as_ref().is_some_and(|open| open.first == block.first())))
 }
 
 fn put_option(out: &mut Vec<u8>, value: Option<u64>) {
@@ -400,8 +465,15 @@ fn put_iids(out: &mut Vec<u8>, name: &[u8], producer: &Producer, from: u64) -> O
     records.peek().map(|(number, _)| **number)
 }
 
-fn put_block(out: &mut Vec<u8>, block: &Block, open: bool) {
-    out.push(u8::from(open));
+fn put_extent(out: &mut Vec<u8>, extent: &Extent) {
+    let mut address = Vec::new();
+    extent.payload().put_address(&mut address);
+    put_id(out, extent.first);
+    put_str(out, &address);
+    put_str(out, extent.index());
+}
+
+fn put_block(out: &mut Vec<u8>, block: &Block) {
     put_id(out, block.first);
     put_id(out, block.last);
     put_u64(out, block.count.into());

@@ -75,6 +75,11 @@ impl<'a> StreamSummary<'a> {
         self.stream.memory_bytes()
     }
 
+    /// The uncompressed size of its entries on disk.
+    pub fn disk_bytes(&self) -> u64 {
+        self.stream.entries.cold.bytes
+    }
+
     /// Its groups, by name.
     pub fn groups(&self) -> impl Iterator<Item = GroupSummary<'a>> + use<'a> {
         let entries = &self.stream.entries;

@@ -3,6 +3,7 @@
 //! A trial remembers how the keys that it touched were. [`Command::Script`] repeats its writes at the same time if they
 //! still are like that, so every reply that the script got is the true one.
 
+use crate::cold::Access;
 use crate::machine::{Machine, ready};
 use crate::scope::{Touch, Visitor};
 use crate::stream_settings::StreamSettings;
@@ -27,6 +28,9 @@ pub struct Trial {
     stream_settings: StreamSettings,
     declines_long: bool,
     declined: bool,
+    access: Access,
+    cold_bytes_max: usize,
+    missed: bool,
 }
 
 /// What was tried for some keys.
@@ -60,6 +64,9 @@ impl Trial {
             stream_settings: StreamSettings::default(),
             declines_long: false,
             declined: false,
+            access: Access::Load,
+            cold_bytes_max: usize::MAX,
+            missed: false,
         }
     }
 
@@ -81,6 +88,32 @@ impl Trial {
     /// Whether a command was skipped since the last call. What was tried since then is meaningless.
     pub fn take_declined(&mut self) -> bool {
         core::mem::take(&mut self.declined)
+    }
+
+    /// Sets how cold entries are read, and the size of the largest reply with any. By default they are read from disk.
+    pub fn with_cold_reads(self, access: Access, cold_bytes_max: usize) -> Trial {
+        Trial { access, cold_bytes_max, ..self }
+    }
+
+    /// Whether a cold entry was unavailable since the last call. What was tried since then is meaningless.
+    pub fn take_missed(&mut self) -> bool {
+        core::mem::take(&mut self.missed)
+    }
+
+    fn filled(&mut self, mut reply: Reply) -> Reply {
+        if !reply.is_cold() {
+            return reply;
+        }
+        if reply.size().payload_bytes > self.cold_bytes_max {
+            return Reply::too_large();
+        }
+        match reply.fill(&mut |extent| extent.read(self.access)) {
+            Ok(()) => reply,
+            Err(unreadable) => {
+                self.missed = true;
+                Reply::Error(Refusal::Text(alloc::format!("TRYAGAIN {unreadable}")))
+            }
+        }
     }
 
     fn decline(&mut self) -> Reply {
@@ -117,7 +150,7 @@ impl Trial {
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
-        reply
+        self.filled(reply)
     }
 
     /// What the query answers after all that was tried before.
@@ -128,7 +161,7 @@ impl Trial {
         self.see(|visit| query.visit(Database::ZERO, visit));
         let reply = self.machine.query_as_logged(self.now_ms, query);
         self.tried.lookups += self.machine.lookups(query, &reply);
-        reply
+        self.filled(reply)
     }
 
     /// The state after all that was tried.

@@ -1,7 +1,9 @@
 //! MAXLEN and MINID, exact and approximate.
 
+use crate::cold::PieceRef;
 use crate::stream::{Blocks, EntryStore};
 use crate::{EntryId, Settings, Trim, TrimTo};
+use core::cell::Cell;
 
 impl Trim {
     /// Most entries that this trim may remove.
@@ -26,36 +28,34 @@ impl EntryStore {
     pub(crate) fn trim(&mut self, trim: &Trim, settings: &Settings) -> (u64, Blocks) {
         let removals_max = trim.removals_max(settings);
         let mut removed = 0u64;
-        let mut bytes = 0u64;
-        // First block that stays, and whether the trim goes on inside it.
-        let mut stays = None;
-        for block in self.sealed.iter().map(|(_, block)| block).chain(&self.open) {
-            let live = u64::from(block.live);
+        // `None` if these entries go whole. Otherwise whether the trim continues among them.
+        let mut stays = |live: u64, last: EntryId| {
             let left = self.len - removed;
             let whole = match trim.to {
-                TrimTo::MaxLen(max) if left <= max => {
-                    stays = Some((block.first, false));
-                    break;
-                }
+                TrimTo::MaxLen(max) if left <= max => return Some(false),
                 TrimTo::MaxLen(max) => left - live >= max,
-                TrimTo::MinId(min) => block.last < min,
+                TrimTo::MinId(min) => last < min,
             };
             if removed.saturating_add(live) > removals_max {
-                stays = Some((block.first, false));
-                break;
+                return Some(false);
             }
-            if !whole {
-                stays = Some((block.first, !trim.approximate));
-                break;
-            }
-            removed += live;
-            bytes += block.memory_bytes();
-        }
-        let gone = self.cut_blocks(stays.map(|(key, _)| key));
-        self.block_bytes -= bytes;
+            removed += if whole { live } else { 0 };
+            (!whole).then_some(!trim.approximate)
+        };
+        // The key of the first piece that stays, the first ID of its first block that stays, and the result of `stays`.
+        let boundary = self.pieces().find_map(|piece| match (stays(piece.live(), piece.last())?, piece) {
+            (inside, PieceRef::Block(block)) => Some((block.first, block.first, inside)),
+            (_, PieceRef::Extent(extent)) => piece
+                .blocks()
+                .find_map(|block| Some((extent.first, block.first(), stays(block.live(), block.last())?))),
+        });
+        let gone = match removed {
+            0 => Blocks::new(),
+            _ => self.cut_blocks(boundary.map(|(key, first, _)| (key, first))),
+        };
         self.len -= removed;
-        if let Some((key, true)) = stays {
-            removed += self.trim_inside(key, trim.to);
+        if let Some((key, first, true)) = boundary {
+            removed += self.trim_inside(key, first, trim.to);
         }
         if removed > 0 {
             self.edits = self.edits.wrapping_add(1);
@@ -64,36 +64,37 @@ impl EntryStore {
         (removed, gone)
     }
 
-    /// Takes out the blocks before `stays`, all of them if `None`.
-    fn cut_blocks(&mut self, stays: Option<EntryId>) -> Blocks {
-        match stays {
-            Some(key) => self.sealed.split_below(&key),
-            None => {
-                self.open = None;
-                core::mem::take(&mut self.sealed)
-            }
+    /// Takes out the blocks before `stays`, a piece's key and the first ID of a block in it; all of them if `None`.
+    fn cut_blocks(&mut self, stays: Option<(EntryId, EntryId)>) -> Blocks {
+        let Some((key, first)) = stays else {
+            (self.open, self.block_bytes, self.cold) = (None, 0, Default::default());
+            return core::mem::take(&mut self.sealed);
+        };
+        let gone = self.sealed.split_below(&key);
+        gone.iter().for_each(|(_, piece)| self.tally(piece.view(), u64::wrapping_sub));
+        if first > key {
+            self.change_piece(key, |_| {}, |extent| extent.drop_blocks_before(first));
         }
+        gone
     }
 
-    fn trim_inside(&mut self, key: EntryId, to: TrimTo) -> u64 {
-        let mut surplus = match to {
+    fn trim_inside(&mut self, key: EntryId, first: EntryId, to: TrimTo) -> u64 {
+        let surplus = match to {
             TrimTo::MaxLen(max) => self.len.saturating_sub(max),
             TrimTo::MinId(_) => u64::MAX,
         };
-        let wanted = |id: EntryId| match to {
-            TrimTo::MaxLen(_) => {
-                let more = surplus > 0;
-                surplus = surplus.saturating_sub(1);
-                more
-            }
-            TrimTo::MinId(min) => id < min,
+        let removed = Cell::new(0);
+        let wanted = |id: EntryId| {
+            let goes = removed.get() < surplus && !matches!(to, TrimTo::MinId(min) if id >= min);
+            removed.set(removed.get() + u64::from(goes));
+            goes
         };
-        let Some(block) = self.block_mut(key) else { return 0 };
-        let removed = block.delete_front(wanted);
-        if block.live == 0 {
-            self.drop_block(key);
-        }
-        self.len -= u64::from(removed);
-        u64::from(removed)
+        self.change_piece(
+            key,
+            |block| _ = block.delete_front(wanted),
+            |all| _ = all.delete_in_block(first, wanted),
+        );
+        self.len -= removed.get();
+        removed.get()
     }
 }

@@ -118,7 +118,8 @@ fn glob(text: &str) -> Name {
 
 fn page(list: &StreamList, with_groups: bool) -> String {
     let mut table = Table::new(&[
-        "STREAM", ">DB", ">SHARD", ">LENGTH", ">GROUPS", ">LAG", ">PENDING", ">BACKLOG", ">OLDEST", ">MEMORY",
+        "STREAM", ">DB", ">SHARD", ">LENGTH", ">GROUPS", ">LAG", ">PENDING", ">BACKLOG", ">OLDEST",
+        ">MEMORY", ">DISK",
     ]);
     for row in &list.streams {
         table.row([
@@ -132,6 +133,7 @@ fn page(list: &StreamList, with_groups: bool) -> String {
             count(row.backlog),
             age(row.oldest_pending_ms),
             HumanBytes(row.memory_bytes).to_string(),
+            HumanBytes(row.disk_bytes).to_string(),
         ]);
     }
     let totals = &list.totals;
@@ -146,6 +148,7 @@ fn page(list: &StreamList, with_groups: bool) -> String {
         count(totals.lag.saturating_add(totals.pending)),
         String::new(),
         HumanBytes(totals.memory_bytes).to_string(),
+        HumanBytes(totals.disk_bytes).to_string(),
     ]);
     let mut sections = vec![table.to_string()];
     if with_groups && list.streams.iter().any(|row| row.group_count > 0) {

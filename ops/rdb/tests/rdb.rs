@@ -40,7 +40,7 @@ fn fragments(events: &[Event]) -> Vec<Fragment> {
 fn staged(events: &[Event]) -> Vec<Fragment> {
     let mut slice = Slice::default();
     slice.apply(&fragments(events)).unwrap();
-    slice.chunks(1 << 20).flatten().collect()
+    slice.chunks(1 << 20).flat_map(Result::unwrap).collect()
 }
 
 fn write(fragments: &[Fragment], version: u16) -> (Vec<u8>, Written) {

@@ -68,8 +68,10 @@ async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<b
     SlotSet::from_reply(&Reply::Array(bounds.collect()))
         .filter(|slots| slots.contains(key_slot(backup.tag.as_bytes())))?;
     let keys = backup.machine.slice(&SlotSet::all());
-    let mut steps: Vec<_> =
-        keys.chunks(CHUNK_WEIGHT).map(|chunk| (step("STAGE", &[]), Some(encode(&chunk)))).collect();
+    let mut steps: Vec<_> = keys
+        .chunks(CHUNK_WEIGHT)
+        .map(|chunk| (step("STAGE", &[]), Some(encode(&chunk.expect("the backup is in memory")))))
+        .collect();
     let staging = steps.len();
     steps.push((step("MERGE", &[]), None));
     steps.push((step("RUN", &["*", "2", "INCR", &backup.counter()]), None));

@@ -9,6 +9,7 @@
 mod inventory;
 mod names;
 mod replay;
+mod spill;
 mod verify;
 mod writer;
 

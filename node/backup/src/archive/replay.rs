@@ -1,7 +1,8 @@
-//! Rebuilds the keys at a time, by replaying one shard after another in memory.
+//! Rebuilds the keys at a time, by replaying one shard after another. Stream entries go to a temporary file.
 
 use super::inventory::{Inventory, Reach};
 use super::names::{BaseId, Name, SegmentId, Timeline};
+use super::spill::Spill;
 use super::{Base, Segment};
 use crate::backup::Catalog;
 use crate::object::Kind;
@@ -148,7 +149,9 @@ impl RestorePoint {
         progress: &impl Fn(u64),
     ) -> Result<Machine, Error> {
         let Reach { timeline, base, .. } = *reach;
-        let (mut machine, mut index) = (load_base(store, timeline, base, progress).await?, base.index);
+        let mut spill = Spill::default();
+        let (mut machine, mut index) =
+            (load_base(store, timeline, base, &mut spill, progress).await?, base.index);
         let fetch = |id: SegmentId| {
             let reader = store.clone();
             store.start(async move { read_segment(&reader, timeline, id).await })
@@ -160,6 +163,7 @@ impl RestorePoint {
                 if !apply_until(&mut machine, &segment.decode(payload)?, self.at_ms) {
                     return Ok(machine);
                 }
+                spill.after(payload.len(), |bytes_max, file| machine.offload(bytes_max, file))?;
             }
             index = segment.id.1.last;
             progress(segment.batches.iter().map(|(_, payload)| payload.len() as u64).sum());
@@ -182,12 +186,14 @@ fn apply_until(machine: &mut Machine, batch: &Batch, at_ms: u64) -> bool {
     true
 }
 
-async fn yield_keys<E>(
+async fn yield_keys<E: From<Error>>(
     slice: &Slice,
     slots: &SlotSet,
     visit: &mut impl AsyncFnMut(Vec<Fragment>) -> Result<(), E>,
 ) -> Result<(), E> {
-    for mut chunk in slice.chunks(CHUNK_WEIGHT) {
+    for chunk in slice.chunks(CHUNK_WEIGHT) {
+        let mut chunk =
+            chunk.map_err(|_| Error::Refused("cannot read the temporary file: check TMPDIR".into()))?;
         chunk.retain(|fragment| slots.contains(fragment.slot()));
         visit(chunk).await?;
     }
@@ -232,6 +238,7 @@ async fn load_base(
     store: &Store,
     timeline: Timeline,
     id: BaseId,
+    spill: &mut Spill,
     progress: &impl Fn(u64),
 ) -> Result<Machine, Error> {
     let base = read_base(store, timeline, id).await?;
@@ -244,6 +251,7 @@ async fn load_base(
     while let Some(part) = parts.next().await {
         let (name, contents) = part?;
         restore.push(&contents).map_err(|error| unreadable(error, &name))?;
+        spill.after(contents.len(), |bytes_max, file| restore.offload(bytes_max, file))?;
         progress(contents.len() as u64);
     }
     restore.finish().map_err(|error| unreadable(error, &Name::Base(timeline, id).to_string()))

@@ -135,6 +135,7 @@ impl Writer {
                 while more && contents.len() < PART_BYTES {
                     more = snapshot.next_chunk(PART_BYTES - contents.len(), &mut contents);
                 }
+                snapshot.check().map_err(|error| Error::Refused(error.to_string()))?;
                 Ok((contents, more.then_some(snapshot)))
             };
             let contents;

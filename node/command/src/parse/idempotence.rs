@@ -65,11 +65,12 @@ fn content_id(fields: &[Bytes]) -> Bytes {
 }
 
 /// Options of XCFGSET, what they may be, and in what. Redis has the first two; of the others 0 stands for no bound.
-static XCFGSET_OPTIONS: [(&str, RangeInclusive<u64>, &str); 4] = [
+static XCFGSET_OPTIONS: [(&str, RangeInclusive<u64>, &str); 5] = [
     ("IDMP-DURATION", 1..=86_400, "seconds"),
     ("IDMP-MAXSIZE", 1..=10_000, "entries"),
     ("RETAIN-MAXLEN", 0..=i64::MAX as u64, "entries"),
     ("RETAIN-DURATION", 0..=u32::MAX as u64, "seconds"),
+    ("RETAIN-BYTES", 0..=i64::MAX as u64, "bytes"),
 ];
 
 pub(crate) fn xcfgset(args: &[Bytes]) -> Parsed {
@@ -89,11 +90,14 @@ pub(crate) fn xcfgset(args: &[Bytes]) -> Parsed {
         given[at] = Some(value.ok_or_else(|| format!("ERR {name} must be between {min} and {max} {unit}"))?);
     }
     let key = args[1].clone();
-    let [duration_s, maxsize, maxlen, retain_s] = given;
+    let [duration_s, maxsize, maxlen, retain_s, bytes] = given;
     let [duration_s, maxsize, retain_s] =
         [duration_s, maxsize, retain_s].map(|value| value.map(|value| value as u32));
-    Ok(Request::write(match (maxlen, retain_s) {
-        (None, None) => Command::Xcfgset { key, duration_s, maxsize },
+    Ok(Request::write(match (maxlen, retain_s, bytes) {
+        (None, None, None) => Command::Xcfgset { key, duration_s, maxsize },
+        (_, _, Some(bytes)) => {
+            Command::RetainBytes { key, idmp: (duration_s, maxsize), maxlen, retain_s, bytes }
+        }
         _ => Command::Retain { key, idmp: (duration_s, maxsize), maxlen, retain_s },
     }))
 }

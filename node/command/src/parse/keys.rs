@@ -194,14 +194,16 @@ pub(crate) fn object_help(_: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn memory_usage(args: &[Bytes]) -> Parsed {
-    for option in args[3..].chunks(2) {
+    let disk = args[3..].split_last().filter(|(last, _)| is(last, "DISK")).map(|(_, options)| options);
+    for option in disk.unwrap_or(&args[3..]).chunks(2) {
         match option {
             // The estimate looks at everything, so it takes no samples.
             [word, samples] if is(word, "SAMPLES") && int(samples)? >= 0 => {}
             _ => return Err(Refused::from(SYNTAX)),
         }
     }
-    Ok(Request::read(Query::MemoryUsage { key: args[2].clone() }))
+    let key = args[2].clone();
+    Ok(Request::read(if disk.is_some() { Query::DiskUsage { key } } else { Query::MemoryUsage { key } }))
 }
 
 pub(crate) fn memory_help(_: &[Bytes]) -> Parsed {

@@ -156,8 +156,8 @@ const MEMORY: &[Row] = &[
         SERVER,
         "4.0.0",
         "O(N), N being the runs of entries",
-        "Estimates the memory of a key and its value in bytes.",
-        "key [SAMPLES count]",
+        "Estimates the memory of a key and its value in bytes; with DISK, the size of a stream's entries on disk.",
+        "key [SAMPLES count] [DISK]",
     ),
     plain("memory|stats", 2, 0, observe::memory_stats).doc(
         SERVER,

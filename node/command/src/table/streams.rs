@@ -48,7 +48,8 @@ pub(super) const ROWS: &[Row] = &[
         "8.6.0",
         "O(1); O(N) if it makes the stream forget N idempotent ids",
         "Sets what a stream remembers of its producers, and bounds that it keeps by itself.",
-        "key [IDMP-DURATION seconds] [IDMP-MAXSIZE maxsize] [RETAIN-MAXLEN entries] [RETAIN-DURATION seconds]",
+        "key [IDMP-DURATION seconds] [IDMP-MAXSIZE maxsize] [RETAIN-MAXLEN entries] [RETAIN-DURATION seconds] \
+         [RETAIN-BYTES bytes]",
     ),
     row("xidmprecord", 5, WRITE | DENYOOM | FAST, ONE, Update, idempotence::xidmprecord).doc(
         STREAM,

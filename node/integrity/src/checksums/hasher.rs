@@ -39,11 +39,14 @@ impl Hasher {
         Some(self.keep(shard, self.take(shard, index + 1).await?))
     }
 
-    /// The checksum of the state at exactly `index`, if the checkpoint gets there.
-    pub(super) async fn checksum(&self, shard: ShardId, index: u64) -> Option<u64> {
+    /// The checksum of the state at exactly `index`, if the checkpoint gets there. A `fingerprint` covers stream
+    /// blocks by their hashes, and so does not read them from disk.
+    pub(super) async fn checksum(&self, shard: ShardId, index: u64, fingerprint: bool) -> Option<u64> {
         let checkpoint = self.take(shard, index).await.filter(|checkpoint| checkpoint.index() == index)?;
         let _turn = self.turn.lock().await;
-        let (mut snapshot, mut hasher) = (checkpoint.snapshot(), SipHasher13::new());
+        let mut snapshot =
+            if fingerprint { checkpoint.snapshot().fingerprint() } else { checkpoint.snapshot() };
+        let mut hasher = SipHasher13::new();
         loop {
             let began = Instant::now();
             let slice = move || {
@@ -52,9 +55,9 @@ impl Hasher {
                     more = snapshot.next_chunk(SLICE_BYTES - bytes.len(), &mut bytes);
                 }
                 hasher.write(&bytes);
-                (more.then_some(snapshot), hasher)
+                snapshot.check().ok().map(|()| (more.then_some(snapshot), hasher))
             };
-            (snapshot, hasher) = match blocking::run(&self.env, "checksum", slice).await? {
+            (snapshot, hasher) = match blocking::run(&self.env, "checksum", slice).await?? {
                 (Some(snapshot), hasher) => (snapshot, hasher),
                 (None, hasher) => return Some(hasher.finish()),
             };

@@ -49,6 +49,8 @@ enum Request {
     Hash(u64),
     /// Returns nothing.
     Publish(Report),
+    /// As [`Request::Hash`], without reading cold blocks. Needs format level 5.
+    Fingerprint(u64),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -150,8 +152,9 @@ impl Checksums {
                     let index = self.hasher.prepare(&replica).ok_or("the replica has stopped")?;
                     codec::encode(&Prepared { index, previous: self.latest(shard) })
                 }
-                Request::Hash(index) => {
-                    let checksum = self.hasher.checksum(shard, index).await;
+                Request::Hash(index) | Request::Fingerprint(index) => {
+                    let fingerprint = matches!(request, Request::Fingerprint(_));
+                    let checksum = self.hasher.checksum(shard, index, fingerprint).await;
                     codec::encode(&checksum.ok_or("the replica has no checkpoint at that index")?)
                 }
                 Request::Publish(report) => {
@@ -212,7 +215,9 @@ impl Checksums {
             index = self.hasher.find_marker(shard, index).await.ok_or(DEPOSED)?;
         }
         let ready = prepared.keys().copied().collect();
-        let checksums = self.call_all(ready, shard, Request::Hash(index)).await;
+        let has_cold_blocks = self.topology.map().level().has(Feature::ColdStreams);
+        let request = if has_cold_blocks { Request::Fingerprint(index) } else { Request::Hash(index) };
+        let checksums = self.call_all(ready, shard, request).await;
         let previous = prepared.into_values().filter_map(|voter| voter.previous).chain(self.latest(shard));
         let report = Report::new(index, voters, &checksums, previous.max_by_key(Report::order));
         let everyone = self.topology.map().nodes.iter().map(|node| node.number).collect();
@@ -287,7 +292,7 @@ impl Checksums {
         request: Request,
     ) -> Result<T, String> {
         let timeout = match request {
-            Request::Compare | Request::Hash(_) => HASH_TIMEOUT,
+            Request::Compare | Request::Hash(_) | Request::Fingerprint(_) => HASH_TIMEOUT,
             Request::Prepare | Request::Publish(_) => CALL_TIMEOUT,
         };
         let payload = codec::encode(&(shard, request));

@@ -4,6 +4,7 @@ use crate::draft::Draft;
 use crate::usage::{Capacity, Usage};
 use weir_cluster::admission::Refusal;
 use weir_cluster::map::{ClusterMap, NodeEntry};
+use weir_stream::SlotRange;
 
 /// Bounds the size of the cluster map.
 const QUEUE_MAX: usize = 4096;
@@ -18,7 +19,8 @@ pub(super) fn check(before: &ClusterMap, draft: &Draft, usage: &Usage) -> Result
     for node in &draft.map.nodes {
         if let Some(capacity) = usage.nodes.get(&node.number) {
             check_replicas(before, &draft.map, node, capacity)?;
-            check_space(node, capacity, peak_growth(&draft.map, node, usage))?;
+            let memory = peak_growth(&draft.map, node, |ranges| usage.memory_bytes(ranges));
+            check_space(node, capacity, memory, peak_growth(&draft.map, node, |ranges| usage.bytes(ranges)))?;
         }
     }
     Ok(())
@@ -44,14 +46,14 @@ fn check_replicas(
 }
 
 /// The most data that `node` gains at any moment. Moving slots exist twice until their migration ends.
-fn peak_growth(map: &ClusterMap, node: &NodeEntry, usage: &Usage) -> u64 {
+fn peak_growth(map: &ClusterMap, node: &NodeEntry, size: impl Fn(&[SlotRange]) -> u64) -> u64 {
     let holds = |shard: weir_cluster::ShardId| map.goal(shard.group()).contains(&node.number);
     let arriving =
         map.shards.iter().filter(|shard| holds(shard.id) && !shard.replicas.contains(&node.number));
-    let mut growth: i128 = arriving.map(|shard| i128::from(usage.bytes(&shard.slots))).sum();
+    let mut growth: i128 = arriving.map(|shard| i128::from(size(&shard.slots))).sum();
     let mut peak = growth;
     for migration in &map.resharding.queue {
-        let bytes = i128::from(usage.bytes(&migration.ranges));
+        let bytes = i128::from(size(&migration.ranges));
         growth += bytes * i128::from(holds(migration.to));
         peak = peak.max(growth);
         growth -= bytes * i128::from(holds(migration.from));
@@ -59,15 +61,21 @@ fn peak_growth(map: &ClusterMap, node: &NodeEntry, usage: &Usage) -> u64 {
     peak as u64
 }
 
-fn check_space(node: &NodeEntry, capacity: &Capacity, needed: u64) -> Result<(), Refusal> {
+fn check_space(
+    node: &NodeEntry,
+    capacity: &Capacity,
+    memory_needed: u64,
+    disk_needed: u64,
+) -> Result<(), Refusal> {
     let Some(resources) = capacity.resources else { return Ok(()) };
     let memory =
-        resources.memory_limit_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(resources.data_bytes));
+        resources.memory_limit_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(resources.pinned_bytes()));
     let disk = if resources.disk_full { 0 } else { resources.disk_free_bytes };
-    let (free, what, remedy) = match memory < disk {
-        true => (memory, "memory", "give it more memory or a higher `maxmemory`"),
-        false => (disk, "disk space", "enlarge its volume"),
-    };
+    let (needed, free, what, remedy) =
+        match memory_needed.saturating_sub(memory) > disk_needed.saturating_sub(disk) {
+            true => (memory_needed, memory, "memory", "give it more memory or a higher `maxmemory`"),
+            false => (disk_needed, disk, "disk space", "enlarge its volume"),
+        };
     if needed <= free {
         return Ok(());
     }

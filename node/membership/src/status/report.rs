@@ -74,6 +74,7 @@ pub(super) struct Replica {
     pub(super) keeps_up: bool,
     pub(super) keys: Option<u64>,
     pub(super) data_bytes: Option<u64>,
+    pub(super) disk_bytes: Option<u64>,
     /// Reported by the leader of a moving shard.
     pub(super) snapshot_bytes: Option<u64>,
     pub(super) incoming_snapshot_bytes: Option<u64>,
@@ -111,6 +112,7 @@ impl<'a> Reporter<'a> {
             let mut replica = Replica {
                 keys: Some(stats.keys),
                 data_bytes: Some(stats.memory_bytes),
+                disk_bytes: Some(stats.cold_bytes),
                 ..self.replica(group)
             };
             if replica.leads && map.moving(group.id()).is_some() {

@@ -71,6 +71,7 @@ fn group(survey: &Survey, group: GroupId) -> GroupStatus {
         term: reported().map(|replica| replica.term).max().unwrap_or(0),
         keys: newest.and_then(|replica| replica.keys),
         data_bytes: newest.and_then(|replica| replica.data_bytes),
+        disk_bytes: newest.and_then(|replica| replica.disk_bytes),
         replicas,
     }
 }
@@ -80,7 +81,10 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
     let report = survey.report(number);
     let resources = report.and_then(|report| report.vitals.resources);
     let groups: Vec<_> = map.groups().filter(|group| map.holds(number, *group)).collect();
-    let takeover_bytes = takeover_bytes(survey, entry, shards);
+    let memory = |shard: &GroupStatus| shard.data_bytes.unwrap_or(0);
+    let takeover_memory = takeover_bytes(survey, entry, shards, memory);
+    let takeover_bytes =
+        takeover_bytes(survey, entry, shards, |shard| memory(shard) + shard.disk_bytes.unwrap_or(0));
     let address = |port: u16| authority(entry.host.trim_matches(['[', ']']), port);
     NodeStatus {
         name: entry.name.clone(),
@@ -105,7 +109,7 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
         resources,
         takeover_bytes,
         headroom_bytes: resources
-            .map(|resources| free_bytes(&resources).saturating_sub_unsigned(takeover_bytes)),
+            .map(|resources| headroom_bytes(&resources, takeover_memory, takeover_bytes)),
         safe_to_stop: report.is_some()
             && !survey.is_map_stale()
             && groups.iter().all(|group| can_spare(survey, *group, number)),
@@ -122,19 +126,26 @@ fn can_spare(survey: &Survey, group: GroupId, node: NodeId) -> bool {
 }
 
 /// In the worst case, `node` receives every shard that it lacks from the node that leaves.
-fn takeover_bytes(survey: &Survey, node: &NodeEntry, shards: &[GroupStatus]) -> u64 {
+fn takeover_bytes(
+    survey: &Survey,
+    node: &NodeEntry,
+    shards: &[GroupStatus],
+    size: impl Fn(&GroupStatus) -> u64,
+) -> u64 {
     let lacking =
         survey.map.shards.iter().zip(shards).filter(|(shard, _)| !shard.replicas.contains(&node.number));
     let from = |other: &NodeEntry| {
         let inherited = lacking.clone().filter(|(shard, _)| shard.replicas.contains(&other.number));
-        inherited.filter_map(|(_, status)| status.data_bytes).sum::<u64>()
+        inherited.map(|(_, status)| size(status)).sum::<u64>()
     };
     survey.map.nodes.iter().map(from).max().filter(|_| node.details.state.takes_replicas()).unwrap_or(0)
 }
 
-fn free_bytes(resources: &Resources) -> i64 {
+/// The memory or disk space, whichever is less, that is left after the node has taken on more data.
+fn headroom_bytes(resources: &Resources, memory_bytes: u64, disk_bytes: u64) -> i64 {
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let memory =
-        resources.memory_limit_bytes.map_or(i64::MAX, |limit| signed(limit) - signed(resources.data_bytes));
-    memory.min(signed(resources.disk_free_bytes))
+    let memory = resources
+        .memory_limit_bytes
+        .map_or(i64::MAX, |limit| signed(limit) - signed(resources.pinned_bytes() + memory_bytes));
+    memory.min(signed(resources.disk_free_bytes) - signed(disk_bytes))
 }

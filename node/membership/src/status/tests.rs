@@ -113,4 +113,12 @@ fn headroom_counts_the_shards_that_a_node_may_inherit() {
     let status = summarize(&survey);
     assert_eq!((status.nodes[0].takeover_bytes, status.nodes[3].headroom_bytes), (0, Some(-200)));
     assert_eq!(verdict(&status).2, ["low-headroom"]);
+
+    (shard(&mut survey, 1).data_bytes, shard(&mut survey, 1).disk_bytes) = (Some(100), Some(8600));
+    let fourth = &summarize(&survey).nodes[3];
+    assert_eq!(
+        (fourth.takeover_bytes, fourth.headroom_bytes),
+        (8700, Some(300)),
+        "cold entries need no memory"
+    );
 }

@@ -22,6 +22,7 @@ impl Usage {
         for usage in join_all(calls).await.into_iter().flatten() {
             all.shards.extend(usage.shards);
             all.slots.extend(usage.slots);
+            all.evictable.extend(usage.evictable);
             all.nodes.extend(usage.nodes);
         }
         all
@@ -34,7 +35,10 @@ impl Usage {
         for shard in local.shards.led() {
             usage.shards.insert(shard.id().0);
             shard.machine(|machine| {
-                usage.slots.extend(machine.bytes_by_slot().map(|(slot, bytes)| (slot.0, bytes)))
+                usage.slots.extend(machine.bytes_by_slot().map(|(slot, bytes)| (slot.0, bytes)));
+                let evictable =
+                    machine.evictable_bytes_by_slot().filter(|_| local.shards.cache().is_enabled());
+                usage.evictable.extend(evictable.map(|(slot, bytes)| (slot.0, bytes)));
             });
         }
         usage

@@ -138,6 +138,13 @@ impl List<'_> {
 
     fn usage(&mut self, node: &NodeStatus) {
         let (name, status) = (&node.name, self.status);
+        if node.resources.is_some_and(|resources| resources.damaged_block_files > 0) {
+            let message = format!(
+                "{name} has a damaged block file, which it repairs from another replica: check its disk. If this \
+                 lasts, no replica that is up has the entries: start the missing nodes, or see docs/disk.md"
+            );
+            self.add("damaged-blocks", message);
+        }
         if node.resources.is_some_and(|resources| resources.disk_full) {
             let message = format!(
                 "the disk of {name} is full: delete data, enlarge the volume, or run `weir node drain {name}`"

@@ -55,7 +55,7 @@ impl Holder {
             slots: slots.ranges().to_vec(),
             time_ms: shard.now_ms(),
             keys: stats.keys,
-            bytes: stats.memory_bytes,
+            bytes: stats.data_bytes(),
         };
         let task = async move {
             // Every other path drops the pause, which also resumes the writes.
@@ -150,14 +150,18 @@ async fn end_when_idle(holder: Weak<Holder>, id: u64) {
 /// Keeps the latest chunk, in case its reply is lost.
 async fn serve_chunks(slice: &Slice, calls: &mut mpsc::Receiver<Call>) {
     let mut chunks = slice.chunks(CHUNK_WEIGHT).fuse();
-    let (mut next, mut latest) = (0, None);
+    let (mut next, mut latest) = (0, Ok(None));
     while let Some(Call::Read(number, reply)) = calls.recv().await {
-        if number == next {
-            latest = in_place(|| chunks.next().map(|chunk| Bytes::from(transfer::encode(&chunk))));
+        if number == next && latest.is_ok() {
+            latest = in_place(|| {
+                let chunk =
+                    chunks.next().transpose().map_err(|error| format!("ERR {error}. Then start again"))?;
+                Ok(chunk.map(|chunk| Bytes::from(transfer::encode(&chunk))))
+            });
             next += 1;
         }
         let _ = reply.send(match next.checked_sub(1) == Some(number) {
-            true => Ok(latest.clone()),
+            true => latest.clone(),
             false => Err(format!("ERR chunks must be read in order, and the next is {next}")),
         });
     }

@@ -62,7 +62,7 @@ pub struct ShardCut {
     pub time_ms: u64,
     /// The number of keys.
     pub keys: u64,
-    /// The memory of its keys and values.
+    /// The size of its keys and values, in memory and on disk.
     pub bytes: u64,
 }
 
@@ -338,8 +338,10 @@ fn digests(
         }
         let Some(slice) = machine.slice_of_key(key) else { return Ok(None) };
         let mut hasher = Hasher::new(horizon_ms);
-        for change in slice.chunks(CHUNK_WEIGHT).flatten().flat_map(|fragment| fragment.changes) {
-            hasher.add(&change).map_err(|why| format!("ERR {why}"))?;
+        for chunk in slice.chunks(CHUNK_WEIGHT) {
+            let chunk = chunk.map_err(|error| format!("TRYAGAIN {error}"))?;
+            let mut changes = chunk.iter().flat_map(|fragment| &fragment.changes);
+            changes.try_for_each(|change| hasher.add(change)).map_err(|why| format!("ERR {why}"))?;
         }
         Ok(Some(hasher.finish()))
     };

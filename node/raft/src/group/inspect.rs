@@ -7,6 +7,7 @@ use weir_store::GroupId;
 use super::Group;
 use crate::lost_tail::{Question, Standing};
 use crate::peers::method;
+use crate::snapshot_file::SnapshotFile;
 use crate::{NodeId, Peers, wire};
 
 /// The log of another node's replica. Peers of every release report this.
@@ -46,8 +47,9 @@ impl Group {
         (receiver.offered_index() > self.0.applied.get()).then(|| receiver.received_bytes())
     }
 
-    /// The size of the newest snapshot on disk.
+    /// The size of the newest snapshot on disk, with its block files.
     pub async fn snapshot_bytes(&self) -> Option<u64> {
-        Some(self.0.snapshots.latest().await.ok()??.bytes)
+        let file = SnapshotFile::latest(&self.0.snapshots).await.ok()??;
+        Some(file.bytes() + file.list.iter().map(|(_, len)| len).sum::<u64>())
     }
 }

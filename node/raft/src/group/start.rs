@@ -115,11 +115,11 @@ impl Group {
             pacing.clone(),
             machine.always_synced(),
         );
+        let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes, machine.offload()));
         let machine: SharedMachine = Arc::new(Mutex::new(machine));
-        let compaction = Arc::new(Compaction::new(&log, snapshot_log_bytes));
         let applied = Watermark::new(0);
         let receiver =
-            Arc::new(Receiver::new(env.clone(), machine.clone(), snapshots.clone(), compaction.clone()));
+            Arc::new(Receiver::new(env.clone(), me, machine.clone(), snapshots.clone(), compaction.clone()));
         SnapshotFile::check(&snapshots, log.state().purged)
             .await
             .map_err(|error| Error::Storage(error.to_string()))?;
@@ -178,6 +178,8 @@ impl Group {
             rivals: Mutex::default(),
         });
         let compactor = Compactor {
+            env: env.clone(),
+            blocks: snapshots.blocks().clone(),
             raft: raft.clone(),
             log: log.clone(),
             shared: compaction.clone(),

@@ -140,7 +140,8 @@ async fn a_refused_snapshot_leaves_nothing_that_counts() {
     let last = crate::types::log_id(LogPosition::new(1, 50));
     let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
     let label = Label { meta, origin: Origin { node: from.id, draw: 7 } };
-    let mut writing = SnapshotFile::take(&aside, label).await.unwrap();
+    let mut writing =
+        SnapshotFile::take(&aside, label, Vec::new(), weir_store::FileSet::default()).await.unwrap();
     writing.push(&Bytes::from_static(b"whatever")).await.unwrap();
     let file = writing.finish().await.unwrap();
     let old = Vote::new_committed(0, from.id);

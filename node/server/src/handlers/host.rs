@@ -3,6 +3,7 @@
 use crate::node::Node;
 use std::path::Path;
 use weir_config::descriptors::Budget;
+use weir_env::Env;
 use x509_parser::parse_x509_certificate;
 
 /// A container's memory limit, in cgroup v2 and v1.
@@ -10,17 +11,30 @@ const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/m
 /// The same in all containers of a machine.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-fn read(node: &Node, path: &str) -> Option<String> {
-    Some(String::from_utf8(node.env.disk.read(Path::new(path)).ok()?).ok()?.trim().to_owned())
+fn read(env: &Env, path: &str) -> Option<String> {
+    Some(String::from_utf8(env.disk.read(Path::new(path)).ok()?).ok()?.trim().to_owned())
 }
 
-/// The least of the container's limit and the `machine`'s memory.
-pub(super) fn memory_limit(node: &Node, machine: Option<u64>) -> Option<u64> {
-    CGROUP_LIMITS.into_iter().filter_map(|path| read(node, path)?.parse().ok()).chain(machine).min()
+/// The memory of the machine.
+pub(super) fn memory_total(env: &Env) -> Option<u64> {
+    let text = read(env, "/proc/meminfo")?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kib * 1024)
+}
+
+/// The least of the machine's memory and the limits of the process's cgroup and its ancestors.
+pub(crate) fn memory_limit(env: &Env) -> Option<u64> {
+    // Outside a container, such as under systemd, the process's cgroup is not the root.
+    let own = read(env, "/proc/self/cgroup").unwrap_or_default();
+    let own = Path::new(own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default());
+    let nested = own.ancestors().map(|group| format!("/sys/fs/cgroup/{}/memory.max", group.display()));
+    let paths = nested.chain(CGROUP_LIMITS.map(str::to_owned));
+    paths.filter_map(|path| read(env, &path)?.parse().ok()).chain(memory_total(env)).min()
 }
 
 /// Fields of INFO's Weir section. Those that the system does not report are left out.
-pub(super) fn fields(node: &Node, machine_memory: Option<u64>) -> Vec<(&'static str, String)> {
+pub(super) fn fields(node: &Node) -> Vec<(&'static str, String)> {
     let (disk, view) = (node.wal.disk_usage(), node.topology.view());
     let peers = view
         .map
@@ -37,10 +51,8 @@ pub(super) fn fields(node: &Node, machine_memory: Option<u64>) -> Vec<(&'static 
         ("disk_capacity_bytes", disk.capacity_bytes.to_string()),
         ("peer_round_trip_us_max", round_trip.as_micros().to_string()),
     ];
-    fields.extend(
-        memory_limit(node, machine_memory).map(|bytes| ("system_memory_limit_bytes", bytes.to_string())),
-    );
-    fields.extend(read(node, BOOT_ID).map(|id| ("boot_id", id)));
+    fields.extend(memory_limit(&node.env).map(|bytes| ("system_memory_limit_bytes", bytes.to_string())));
+    fields.extend(read(&node.env, BOOT_ID).map(|id| ("boot_id", id)));
     fields.extend(certificate_expiry(node).map(|seconds| ("tls_certificate_expires_s", seconds.to_string())));
     fields
 }

@@ -165,6 +165,15 @@ fn memory(node: &Node, out: &mut Fields) {
     out.put("used_memory_overhead", resident.saturating_sub(data));
     out.put("used_memory_dataset", data);
     out.put("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * data as f64 / resident.max(1) as f64));
+    sized(out, "used_memory_pinned", node.shards.pinned_bytes());
+    sized(out, "used_memory_stream_cache", node.shards.cache().cached_bytes());
+    sized(out, "stream_cache_limit", node.shards.cache().budget_bytes());
+    sized(out, "used_disk_streams", node.shards.cold_bytes());
+    sized(
+        out,
+        "used_disk_block_files",
+        node.shards.all().iter().map(|shard| shard.block_stats().file_bytes).sum(),
+    );
     sized(out, "total_system_memory", total);
     sized(out, "maxmemory", max);
     out.put("maxmemory_policy", "noeviction");
@@ -179,10 +188,7 @@ fn memory(node: &Node, out: &mut Fields) {
 
 /// Memory of this machine, where the system tells it.
 pub fn memory_total(node: &Node) -> Option<u64> {
-    let text = String::from_utf8(node.env.disk.read(Path::new("/proc/meminfo")).ok()?).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kib * 1024)
+    super::host::memory_total(&node.env)
 }
 
 /// MEMORY STATS: what is known here, under the names of Redis.
@@ -404,7 +410,7 @@ fn weir(node: &Node, out: &mut Fields) {
     out.put("wait_counts", wait);
     out.put("clock_offset_ms", node.stamp_clock.median_offset_ms());
     out.put("clock_refused_step_ms", node.stamp_clock.refused_step_ms());
-    for (name, value) in host::fields(node, memory_total(node)) {
+    for (name, value) in host::fields(node) {
         out.put(name, value);
     }
     out.put("pubsub_published", node.metrics.pubsub_published.get());

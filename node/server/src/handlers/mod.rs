@@ -11,7 +11,7 @@ pub(crate) mod dispatch;
 pub mod doctor;
 mod flush;
 mod functions;
-mod host;
+pub(crate) mod host;
 pub mod info;
 mod plain_port;
 mod scan;

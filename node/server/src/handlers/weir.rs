@@ -52,8 +52,14 @@ pub(super) async fn operate(node: &Node, operation: Operation, dry_run: bool) ->
 /// This node's part of the status.
 pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
     let disk = node.wal.disk_usage();
+    let (data_bytes, blocks) =
+        (node.shards.data_bytes(), node.shards.all().into_iter().map(|one| one.block_stats()));
     let resources = Resources {
-        data_bytes: node.shards.data_bytes(),
+        data_bytes,
+        evictable_bytes: data_bytes.saturating_sub(node.shards.pinned_bytes()),
+        cold_bytes: node.shards.cold_bytes(),
+        block_file_bytes: blocks.clone().map(|stats| stats.file_bytes).sum(),
+        damaged_block_files: blocks.map(|stats| stats.damaged_files).sum(),
         resident_bytes: info::resident_bytes(node),
         memory_limit_bytes: memory_limit(node),
         disk_free_bytes: disk.free_bytes,
@@ -93,7 +99,7 @@ fn migration_progress(node: &Node) -> Option<MigrationProgress> {
 
 pub(crate) fn memory_limit(node: &Node) -> Option<u64> {
     let maxmemory = Some(node.settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0);
-    host::memory_limit(node, info::memory_total(node)).into_iter().chain(maxmemory).min()
+    host::memory_limit(&node.env).into_iter().chain(maxmemory).min()
 }
 
 fn json(value: &impl serde::Serialize) -> Reply {

@@ -112,7 +112,9 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
     let mut signals = Signals::new()?;
     let (host, hints) = (local_host(&configs[0].bind), hints(&configs[0]));
     let ports: Vec<u16> = configs.iter().map(|c| c.port).collect();
-    let starting = configs.into_iter().map(|config| start_node(world(hooks), config));
+    let starting = configs.into_iter().map(|config| {
+        start_node(world(hooks), Config { stream_cache_bytes: hooks.stream_cache_bytes(), ..config })
+    });
     let running = tokio::select! {
         started = futures_util::future::try_join_all(starting) => started?,
         () = signals.wait(&[]) => return Ok(()),

@@ -41,6 +41,7 @@ fn load_config(matches: &ArgMatches) -> anyhow::Result<Config> {
 }
 
 async fn serve(config: &Config, hooks: &Hooks) -> anyhow::Result<()> {
+    let config = &Config { stream_cache_bytes: hooks.stream_cache_bytes(), ..config.clone() };
     let (mut signals, env) = (Signals::new()?, world(hooks));
     loop {
         let running = tokio::select! {

@@ -53,6 +53,7 @@ pub(super) fn measure(stream: StreamSummary<'_>, db: u8, shard: u32, now_ms: u64
         length: stream.length(),
         entries_added: stream.entries_added(),
         memory_bytes: stream.memory_bytes(),
+        disk_bytes: stream.disk_bytes(),
         ..StreamRow::default()
     };
     for group in stream.groups() {

@@ -5,6 +5,7 @@ use super::starter::Starter;
 use super::tasks::Stop;
 use super::{peer_rpc::RpcHandler, watch, wiring};
 use crate::control::{address, balance, map, settings};
+use crate::handlers::host::memory_limit;
 use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::telemetry::metrics::Metrics;
@@ -27,7 +28,7 @@ use weir_env::Env;
 use weir_integrity::Witness;
 use weir_membership::{Context, Service, contacts};
 use weir_raft::{PeerIdentity, Peers, Registry};
-use weir_shard::Shards;
+use weir_shard::{Shards, StreamCache};
 use weir_store::Wal;
 
 /// What exists once the node's identity is final and its peer port is served.
@@ -166,7 +167,9 @@ pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>,
     let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
     stamp_clock.set_step_ms_max(settings.clock_step_ms_max.get().unsigned_abs());
     let _ = rpc.clock.set(stamp_clock.clone());
-    let shards = Shards::default();
+    let cache =
+        StreamCache::new(settings.clone(), topology.clone(), memory_limit(&env), config.stream_cache_bytes);
+    let shards = Shards::with_cache(cache);
     let metrics = Arc::new(Metrics::default());
 
     let parts = wiring::Parts {

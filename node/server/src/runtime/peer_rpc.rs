@@ -110,6 +110,10 @@ impl RpcHandler {
                 let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
                 node.lister.serve(&payload).await
             }
+            (Rpc::Blocks, _) if from.verified => {
+                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
+                node.shards.serve_blocks(&payload).await
+            }
             (Rpc::Archive, _) if from.verified => {
                 let node = self.node.get().and_then(Weak::upgrade).ok_or("this node is still starting")?;
                 node.archiver.serve(&payload).await

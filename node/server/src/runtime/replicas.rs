@@ -102,7 +102,11 @@ impl Replicas {
             missing.filter_map(|shard| Some((shard.clone(), *listed.get(&shard.id.0)?))).collect();
         let Node { stamp_clock, metrics, .. } = &*self.node;
         let mut result = Ok(());
-        for started in self.starter.shards(&self.stop, &missing, &map.settings, stamp_clock, metrics).await {
+        for started in self
+            .starter
+            .shards(&self.stop, &missing, &map.settings, stamp_clock, metrics, self.node.shards.cache())
+            .await
+        {
             match started {
                 Ok(shard) if self.is_stopping() => shard.group().shutdown().await,
                 Ok(shard) => self.serve(map, shard),

@@ -19,7 +19,7 @@ use weir_env::Env;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::timeout;
 use weir_raft::{Group, GroupOptions, GroupStatus, NodeId, Peers, RaftTimings};
-use weir_shard::{ShardHandle, ShardMetrics, ShardOptions};
+use weir_shard::{ShardHandle, ShardMetrics, ShardOptions, StreamCache};
 use weir_store::{GroupId, SnapshotStore, Wal};
 
 /// The meta log is tiny; this bounds it all the same.
@@ -98,18 +98,18 @@ impl Starter {
         settings: &ClusterSettings,
         clock: &Arc<StampClock>,
         metrics: &Metrics,
+        cache: &StreamCache,
     ) -> Vec<Result<ShardHandle, Error>> {
         let mut starting = Vec::new();
         for (entry, replica) in entries.iter().cloned() {
             let (started, result) = oneshot::channel();
             let (starter, settings) = (self.clone(), *settings);
             let (clock, metrics) = (clock.clone(), metrics.shard(entry.id));
-            let closing = stop.closing();
+            let (closing, cache) = (stop.closing(), cache.clone());
             let start = async move {
                 tokio::select! {
                     () = closing => {}
-                    shard = starter.shard(&entry, replica, &settings, clock, metrics) => {
-
+                    shard = starter.shard(&entry, replica, &settings, clock, metrics, cache) => {
                         let _ = started.send(shard);
                     }
                 }
@@ -132,6 +132,7 @@ impl Starter {
         settings: &ClusterSettings,
         clock: Arc<StampClock>,
         metrics: Arc<ShardMetrics>,
+        cache: StreamCache,
     ) -> Result<ShardHandle, Error> {
         let config = &self.config;
         let options = ShardOptions {
@@ -166,7 +167,7 @@ impl Starter {
             follower_read_staleness_max: Duration::from_millis(config.follower_read_staleness_ms_max),
         };
         let floor = replica.floor.filter(|_| !planted(Bug::RivalGroup));
-        Ok(weir_shard::start_above(options, floor.map(Into::into)).await?)
+        Ok(weir_shard::start_above(options, floor.map(Into::into), cache).await?)
     }
 
     /// Gives a new group its members. The first replica does so at once and so leads first; the others only if

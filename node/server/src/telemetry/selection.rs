@@ -116,7 +116,7 @@ impl<'a> Scan<'a> {
 
     fn add_stream(&mut self, database: Database, stream: StreamSummary<'a>) {
         let candidate = Candidate { database, stream, group: None, consumer: None };
-        self.rank(Measure::Bytes, stream.memory_bytes(), candidate);
+        self.rank(Measure::Bytes, stream.memory_bytes() + stream.disk_bytes(), candidate);
         self.rank(Measure::Length, stream.length(), candidate);
         self.rank(Measure::PendingBytes, stream.pending_bytes(), candidate);
         for group in stream.group_views() {

@@ -1,3 +1,4 @@
+mod block_files;
 mod crash;
 mod damage;
 mod fault_disk;

@@ -42,6 +42,7 @@ pub use rdb::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
 pub use save::put_node;
 pub use streams::default_deduplication;
 
+use crate::cold::{Access, Load, Unreadable};
 use crate::collection::Collection;
 use crate::item::Value;
 use alloc::vec::Vec;
@@ -64,16 +65,20 @@ const FOOTER: usize = 10;
 pub struct Dump(pub(crate) Value);
 
 impl Dump {
-    /// The payload.
+    /// The payload. It is empty if a cold block is unreadable, which [`Reply::fill`](crate::Reply::fill) reports.
     pub fn payload(&self) -> Vec<u8> {
-        save::payload(&self.0)
+        self.payload_with(&mut |extent| extent.read(Access::Scan)).unwrap_or_default()
+    }
+
+    pub(crate) fn payload_with(&self, load: Load<'_>) -> Result<Vec<u8>, Unreadable> {
+        save::payload(&self.0, load)
     }
 
     /// About how many bytes the payload will have.
     pub fn size_hint(&self) -> usize {
         let bytes = match &self.0 {
             Value::String(value) => value.len() as u64,
-            Value::Stream(stream) => stream.memory_bytes(),
+            Value::Stream(stream) => stream.data_bytes(),
             other => other.collection().map_or(0, Collection::memory_bytes),
         };
         usize::try_from(bytes).unwrap_or(usize::MAX)

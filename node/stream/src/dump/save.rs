@@ -9,6 +9,7 @@ use super::types::{
 };
 use crate::EntryId;
 use crate::block::{Block, EntryView};
+use crate::cold::{Load, PieceRef, Scanner, Unreadable};
 use crate::collection::Collection;
 use crate::group::Group;
 use crate::idempotence::Idempotence;
@@ -20,7 +21,7 @@ use alloc::vec::Vec;
 /// Number of entries read that is not known.
 const NOT_KNOWN: u64 = u64::MAX;
 
-pub(super) fn payload(value: &Value) -> Vec<u8> {
+pub(super) fn payload(value: &Value, load: Load<'_>) -> Result<Vec<u8>, Unreadable> {
     let mut out = Vec::new();
     let version = match value {
         Value::String(value) => {
@@ -31,7 +32,7 @@ pub(super) fn payload(value: &Value) -> Vec<u8> {
         Value::Stream(stream) => {
             let (form, kind, version) = form_of(stream);
             out.push(kind);
-            put_stream(&mut out, stream, form);
+            put_stream(&mut out, stream, form, load)?;
             version
         }
         Value::Hash(hash) => {
@@ -73,7 +74,7 @@ pub(super) fn payload(value: &Value) -> Vec<u8> {
         }
     };
     put_footer(&mut out, version);
-    out
+    Ok(out)
 }
 
 fn put_head(out: &mut Vec<u8>, kind: u8, members: u64) {
@@ -92,11 +93,17 @@ fn form_of(stream: &Stream) -> (StreamForm, u8, u16) {
     }
 }
 
-fn put_stream(out: &mut Vec<u8>, stream: &Stream, form: StreamForm) {
-    let entries = &stream.entries;
+fn put_stream(
+    out: &mut Vec<u8>,
+    stream: &Stream,
+    form: StreamForm,
+    load: Load<'_>,
+) -> Result<(), Unreadable> {
+    let (entries, mut scanner) = (&stream.entries, Scanner::default());
     put_number(out, entries.blocks());
-    for block in entries.sealed.iter().map(|(_, block)| block).chain(&entries.open) {
-        put_block(out, block, BackLengths::Padded);
+    for block in entries.pieces().flat_map(PieceRef::blocks) {
+        let block = block.load(&mut |extent| scanner.read_with(extent, load)).ok_or(Unreadable)?;
+        put_block(out, &block, BackLengths::Padded);
     }
     put_number(out, entries.len);
     put_id(out, entries.last_id);
@@ -115,6 +122,7 @@ fn put_stream(out: &mut Vec<u8>, stream: &Stream, form: StreamForm) {
         let default = Idempotence::default();
         put_idempotence(out, stream.idempotence.as_deref().unwrap_or(&default));
     }
+    Ok(())
 }
 
 /// Appends a block as one node of a stream. Returns whether its bytes depend on `style`, or `None` if it is malformed.

@@ -1,7 +1,6 @@
 //! Which queries are long. The server answers those apart from others, on a clone, so that nobody waits behind them.
 
 use super::cursor_position;
-use crate::cow_map::Start;
 use crate::item::Item;
 use crate::list::List;
 use crate::machine::Machine;
@@ -121,6 +120,7 @@ fn looks_at_places(query: &Query) -> bool {
         | Query::Encoding { .. }
         | Query::RefCount { .. }
         | Query::MemoryUsage { .. }
+        | Query::DiskUsage { .. }
         | Query::CountKeysInSlot { .. }
         // The server looks for what they have in common while it answers.
         | Query::Lcs { .. }
@@ -161,11 +161,9 @@ impl EntryStore {
         if most <= MANY {
             return most;
         }
-        let from = self.sealed.floor(&start).map_or(start, |(key, _)| *key);
-        let blocks = self.sealed.iter_from(Start::At(&from)).map(|(_, block)| block).chain(&self.open);
         let mut entries = 0;
-        for block in blocks.take_while(|block| block.first <= end) {
-            entries += u64::from(block.live);
+        for piece in self.pieces_from(start).take_while(|piece| piece.first() <= end) {
+            entries += piece.live();
             if weighed(entries) > MANY {
                 break;
             }

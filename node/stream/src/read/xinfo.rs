@@ -1,6 +1,6 @@
 //! XINFO STREAM, STREAM FULL, GROUPS and CONSUMERS.
 
-use crate::block::EntryView;
+use crate::cold::Found;
 use crate::group::{Consumer, Group};
 use crate::idempotence::Idempotence;
 use crate::machine::{Machine, int};
@@ -118,13 +118,16 @@ fn counters(stream: &Stream) -> Vec<(Reply, Reply)> {
         counters.push(field("retain-maxlen", int(retention.maxlen)));
         counters.push(field("retain-duration", int(retention.duration_s.into())));
     }
+    if retention.bytes > 0 {
+        counters.push(field("retain-bytes", int(retention.bytes)));
+    }
     counters
 }
 
-fn entry(entry: Option<EntryView<'_>>, meter: &ReplyMeter) -> Reply {
-    let Some(entry) = entry.filter(|entry| meter.add_entry(entry)) else { return Reply::NilBulk };
-    let strings = entry.strings().map(|s| Reply::Bulk(Bytes::copy_from_slice(s)));
-    Reply::Array(vec![Reply::Id(entry.id), Reply::Array(strings.collect())])
+fn entry(entry: Option<Found<'_>>, meter: &ReplyMeter) -> Reply {
+    let mut list = Entries::new();
+    entry.iter().filter(|entry| meter.add_entry(entry)).for_each(|entry| list.push_found(entry));
+    list.into_single()
 }
 
 fn full_group(name: &Bytes, group: &Group, entries: &EntryStore, count: usize) -> Reply {

@@ -24,7 +24,7 @@ impl Machine {
         if left == 0 {
             return Ok(Reply::NilArray);
         }
-        let visit = |entry: crate::block::EntryView<'_>| {
+        let visit = |entry: crate::cold::Found<'_>| {
             if !meter.push_entry(&mut list, &entry) {
                 return ControlFlow::Break(());
             }
@@ -36,6 +36,7 @@ impl Machine {
             stream.entries.walk_back(start, end, visit);
         } else {
             stream.entries.walk(start, end, visit);
+            list.read_ahead(&stream.entries);
         }
         Ok(Reply::Entries(list))
     }

@@ -40,7 +40,7 @@ fn read(entries: &EntryStore, from: ReadId, count: u64, budget: &mut Budget, met
         ReadId::LastEntry => (Some(EntryId::MIN), true),
     };
     let Some(start) = start else { return list };
-    let visit = |entry: crate::block::EntryView<'_>| {
+    let visit = |entry: crate::cold::Found<'_>| {
         if !meter.push_entry(&mut list, &entry) {
             return ControlFlow::Break(());
         }
@@ -57,6 +57,7 @@ fn read(entries: &EntryStore, from: ReadId, count: u64, budget: &mut Budget, met
         entries.walk_back(start, EntryId::MAX, visit);
     } else if start <= entries.last_id {
         entries.walk(start, EntryId::MAX, visit);
+        list.read_ahead(entries);
     }
     list
 }

@@ -1,10 +1,11 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, GROUP, IDEMPOTENCE, IIDS, MAGIC, ROWS, RUN, SECTION, SHARD,
-    STREAM, STRING, TRANSFERS, VERSION_DATABASES, VERSION_MIN,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, GROUP, IDEMPOTENCE, IIDS, MAGIC, ROWS, RUN, SECTION,
+    SHARD, STREAM, STRING, TRANSFERS, VERSION_COLD, VERSION_MIN,
 };
 use crate::block::Block;
+use crate::cold::{self, Extent, Piece, Store};
 use crate::databases::Databases;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Record};
@@ -16,6 +17,7 @@ use crate::retention::Retention;
 use crate::slot_set::SlotSet;
 use crate::stream::Stream;
 use crate::{Database, EntryId, Key, Settings, Slot, SlotRange, varint};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -39,7 +41,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION_DATABASES}")
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_COLD}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -62,7 +64,11 @@ pub struct Restore {
     /// The group that consumers and rows belong to.
     group: Option<(Bytes, Group)>,
     progress: Progress,
+    resolve: Option<Resolve>,
 }
+
+/// Returns the payload at an address that [`cold::Payload::put_address`] wrote, or `None` if the address is malformed.
+pub type Resolve = Box<dyn FnMut(&[u8]) -> Option<Arc<dyn cold::Payload>> + Send>;
 
 /// A key whose value is not complete yet.
 struct Begun {
@@ -136,7 +142,22 @@ impl Restore {
             item: None,
             group: None,
             progress: Progress::Head,
+            resolve: None,
         }
+    }
+
+    /// Also accepts a [linked](super::Snapshot::linked) snapshot.
+    pub fn linked(self, resolve: Resolve) -> Restore {
+        Restore { resolve: Some(resolve), ..self }
+    }
+
+    /// [`Machine::offload`] for the blocks so far.
+    ///
+    /// # Errors
+    /// Those of `store`.
+    pub fn offload<E>(&mut self, bytes_max: u64, store: Store<'_, E>) -> Result<(), E> {
+        self.stream.iter_mut().try_for_each(|stream| stream.entries.offload(bytes_max, store))?;
+        self.machine.offload(bytes_max, store)
     }
 
     /// Takes the next bytes, cut anywhere.
@@ -157,7 +178,7 @@ impl Restore {
                     self.rest = bytes;
                     return Ok(());
                 }
-                Some(VERSION_MIN..=VERSION_DATABASES) => left = &left[MAGIC.len() + 1..],
+                Some(VERSION_MIN..=VERSION_COLD) => left = &left[MAGIC.len() + 1..],
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             self.progress = Progress::Records;
@@ -195,6 +216,7 @@ impl Restore {
             STRING => self.string(Payload(payload, "string")),
             STREAM => self.stream(Payload(payload, "stream")),
             BLOCK => self.block(Payload(payload, "block")),
+            EXTENT => self.extent(Payload(payload, "extent")),
             GROUP => self.group(Payload(payload, "group")),
             CONSUMER => self.consumer(Payload(payload, "consumer")),
             ROWS => self.rows(Payload(payload, "pending rows")),
@@ -264,7 +286,10 @@ impl Restore {
         self.item = Some(Begun { key, deadline_ms, version: from.version()?, value });
         stream.version = from.version()?;
         if !from.0.is_empty() {
-            stream.retention = Retention { maxlen: from.u64()?, duration_s: from.number()? };
+            stream.retention = Retention { maxlen: from.u64()?, duration_s: from.number()?, bytes: 0 };
+        }
+        if !from.0.is_empty() {
+            stream.retention.bytes = from.u64()?;
         }
         self.stream = Some(stream);
         from.end()
@@ -297,20 +322,35 @@ impl Restore {
         let (count, live) = (from.number()?, from.number()?);
         let block = Block { first, last, count, live, bytes: from.str()?.to_vec() };
         from.end()?;
-        let Some(stream) = self.stream.as_mut() else { return Err(from.damaged()) };
-        let entries = &mut stream.entries;
-        let behind = entries.sealed.last().is_none_or(|(_, before)| before.last < first);
-        if !block.is_sound() || !behind || entries.open.is_some() || last > entries.last_id {
-            return Err(from.damaged());
+        let added = block.is_sound() && self.add_piece(Piece::Block(Arc::new(block)), open);
+        if added { Ok(()) } else { Err(from.damaged()) }
+    }
+
+    fn extent(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
+        let (first, address, index) = (from.id()?, from.str()?, from.str()?);
+        from.end()?;
+        let payload = self.resolve.as_mut().and_then(|resolve| resolve(address));
+        let extent = payload.and_then(|payload| Extent::parse(first, index, payload));
+        let added = extent.is_some_and(|extent| self.add_piece(Piece::Extent(Arc::new(extent)), false));
+        if added { Ok(()) } else { Err(from.damaged()) }
+    }
+
+    /// Returns `false` if the piece does not continue the stream.
+    fn add_piece(&mut self, piece: Piece, open: bool) -> bool {
+        let Some(Stream { entries, .. }) = self.stream.as_mut() else { return false };
+        let follows = entries.last_piece().is_none_or(|before| before.last() < piece.view().first());
+        if !follows || entries.open.is_some() || piece.view().last() > entries.last_id {
+            return false;
         }
-        entries.len += u64::from(live);
-        entries.block_bytes += block.memory_bytes();
-        if open {
-            entries.open = Some(Arc::new(block));
-        } else {
-            entries.sealed.insert(first, Arc::new(block));
+        entries.len += piece.view().live();
+        match piece {
+            Piece::Block(block) if open => {
+                entries.block_bytes += block.memory_bytes();
+                entries.open = Some(block);
+            }
+            sealed => entries.insert_piece(sealed),
         }
-        Ok(())
+        true
     }
 
     fn group(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {

@@ -5,8 +5,9 @@ use super::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, HashField, Header, Initial, ListRun,
     PendingEntry, StreamInfo,
 };
-use crate::block::Block;
-use crate::cow_map::Pair;
+use crate::EntryId;
+use crate::cold::{BlockRef, Piece, Scanner};
+use crate::cow_map::{Pair, differences};
 use crate::group::Group;
 use crate::idempotence::{Idempotence, Producer, Record};
 use crate::item::{Item, Value};
@@ -141,7 +142,8 @@ fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let deduplication =
         deduplication(old.and_then(|old| old.idempotence.as_deref()), new.idempotence.as_deref());
     let blocks = blocks(old.map(|old| &old.entries), &new.entries);
-    Box::new(blocks.chain([Change::Stream(info)]).chain(deduplication).chain(groups))
+    let retain_bytes = (new.retention.bytes > 0).then_some(Change::RetainBytes(new.retention.bytes));
+    Box::new(blocks.chain([Change::Stream(info)]).chain(retain_bytes).chain(deduplication).chain(groups))
 }
 
 fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator<Item = Change> + Send + 'a {
@@ -149,12 +151,29 @@ fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator
         (Some(old), Some(new)) if Arc::ptr_eq(old, new) => (None, None),
         changed => changed,
     };
-    let sealed = move || new.sealed.diff(old.map(|old| &old.sealed));
-    let removed = removed_keys(sealed()).copied().chain(old_open.map(|block| block.first));
-    let put = |block: &Block, open| Change::Block(EntryBlock::of(block, open));
-    grouped(removed, |_| 0, Change::RemoveBlocks)
-        .chain(sealed().filter(is_changed).filter_map(move |(_, new)| Some(put(&new?.1, false))))
-        .chain(new_open.into_iter().map(move |block| put(block, true)))
+    // A block that has only moved between memory and disk is not a change.
+    let sealed = move || {
+        let changed = move || {
+            let pairs = new.sealed.diff(old.map(|old| &old.sealed));
+            pairs.filter(|pair| !matches!(pair, (Some((_, old)), Some((_, new))) if old.is_shared_with(new)))
+        };
+        let blocks =
+            |(_, piece): &'a (EntryId, Piece)| piece.view().blocks().map(|block| (block.first(), block));
+        differences(
+            changed().filter_map(|(old, _)| old).flat_map(blocks),
+            changed().filter_map(|(_, new)| new).flat_map(blocks),
+        )
+    };
+    let gone =
+        old.into_iter().flat_map(move |_| sealed()).filter_map(|(first, new)| new.is_none().then_some(first));
+    let mut scanner = Scanner::default();
+    let put = move |(_, block): (EntryId, Option<BlockRef<'a>>)| {
+        let block = block?.load(&mut |extent| scanner.read(extent));
+        Some(Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, false))))
+    };
+    grouped(gone.chain(old_open.map(|block| block.first)), |_| 0, Change::RemoveBlocks)
+        .chain(sealed().filter_map(put))
+        .chain(new_open.into_iter().map(|block| Change::Block(EntryBlock::of(block, true))))
 }
 
 fn deduplication<'a>(old: Option<&'a Idempotence>, new: Option<&'a Idempotence>) -> Changes<'a> {

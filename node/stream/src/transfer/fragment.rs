@@ -74,6 +74,8 @@ pub enum Change {
     RemovePending { group: Bytes, ids: Vec<EntryId> },
     /// Changes nothing. As the last change, it names the fragment's database. Needs format level 4.
     Database(Database),
+    /// Sets the retention by size of a stream, which [`Change::Stream`] clears. Needs format level 5.
+    RetainBytes(u64),
 }
 
 /// What every key has besides its value.
@@ -143,6 +145,16 @@ pub struct EntryBlock {
 }
 
 impl EntryBlock {
+    /// Stands for a cold block that could not be read. It never leaves this crate.
+    pub(super) const UNREADABLE: EntryBlock = EntryBlock {
+        first: EntryId::MIN,
+        last: EntryId::MIN,
+        live: 0,
+        count: 0,
+        open: false,
+        bytes: Bytes::new(),
+    };
+
     /// Packs entries, each an ID and its alternating names and values.
     ///
     /// Returns `None` if there are no entries, their IDs do not increase, or one has no complete fields.
@@ -266,6 +278,11 @@ impl Fragment {
         self.changes.iter().any(|change| matches!(change, Change::Database(_)))
     }
 
+    /// Whether it needs format level 5.
+    pub fn retains_bytes(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::RetainBytes(_)))
+    }
+
     /// Its approximate size in bytes, plus an allowance for the work of applying each element.
     pub fn weight(&self) -> usize {
         self.key.len() + self.changes.iter().map(Change::weight).sum::<usize>()
@@ -303,6 +320,7 @@ impl Change {
             | Change::Delete
             | Change::Database(_)
             | Change::Stream(_)
+            | Change::RetainBytes(_)
             | Change::Deduplication(_) => (0, 0),
             Change::Fields(fields) => sum(fields, |field| field.name.len() + field.value.len()),
             Change::Members(items) | Change::Remove(items) | Change::Elements(items) => {
@@ -325,7 +343,13 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::names_database) { VERSION_DATABASES } else { VERSION };
+    let version = if fragments.iter().any(Fragment::retains_bytes) {
+        VERSION_RETAIN_BYTES
+    } else if fragments.iter().any(Fragment::names_database) {
+        VERSION_DATABASES
+    } else {
+        VERSION
+    };
     postcard::to_extend(fragments, alloc::vec![version]).unwrap_or_default()
 }
 
@@ -335,7 +359,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION | VERSION_DATABASES), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_RETAIN_BYTES), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -346,3 +370,4 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
 
 const VERSION: u8 = 1;
 const VERSION_DATABASES: u8 = 2;
+const VERSION_RETAIN_BYTES: u8 = 3;

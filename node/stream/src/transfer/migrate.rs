@@ -200,7 +200,7 @@ impl Machine {
         if incoming.stage == (Stage::Staging { next: sequence })
             && free
             && incoming.keys.totals() == handover.totals
-            && incoming.keys.0.slot_bytes().all(|(slot, _)| slots.contains(slot))
+            && incoming.keys.0.slot_totals().all(|(slot, _)| slots.contains(slot))
         {
             incoming.stage = Stage::Activated { stamp_ms };
             let keys = take(&mut incoming.keys);

@@ -2,6 +2,7 @@
 
 use super::{Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
 use crate::EntryId;
+use crate::cold::{BlockRef, Extent, Piece, PieceRef};
 use crate::group::{Consumer, Group};
 use crate::hash::END_MS_MAX;
 use crate::idempotence::Record;
@@ -12,6 +13,7 @@ use crate::pending::{NOBODY, Nack};
 use crate::retention::Retention;
 use crate::stream::{EntryStore, Stream};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 type Applied = Result<(), &'static str>;
 
@@ -111,6 +113,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         Change::Block(block) => return put_block(&mut stream.entries, block),
         Change::RemoveBlocks(ids) => ids.iter().for_each(|first| remove_block(&mut stream.entries, *first)),
         Change::Stream(info) => return set_info(stream, info),
+        Change::RetainBytes(bytes) => stream.retention.bytes = *bytes,
         Change::Deduplication(None) => stream.idempotence = None,
         Change::Deduplication(Some(info)) => {
             check(info.duration_s > 0 && info.maxsize > 0, "a deduplication setting is 0")?;
@@ -167,30 +170,48 @@ fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Applied {
     if entries.open.as_ref().is_some_and(|open| open.first <= block.last) {
         entries.seal();
     }
-    while let Some((&first, _)) = entries.sealed.floor(&block.last).filter(|(_, old)| old.last >= block.first)
+    let overlapped = entries.blocks_from(block.first).take_while(|old| old.first() <= block.last);
+    let overlapped: Vec<_> =
+        overlapped.filter(|old| old.last() >= block.first).map(|old| old.first()).collect();
+    overlapped.into_iter().for_each(|first| remove_block(entries, first));
+    // An extent may still span the place, without a block there.
+    if let Some(PieceRef::Extent(extent)) =
+        entries.piece_of(block.last).filter(|old| old.last() >= block.first)
     {
-        remove_block(entries, first);
+        split_extent(entries, &extent.clone(), block.first);
     }
     let is_last = last_block_id(entries) < Some(block.first);
     entries.len += u64::from(block.live);
-    entries.block_bytes += block.memory_bytes();
     entries.last_id = entries.last_id.max(block.last);
     if packed.open && is_last {
+        entries.block_bytes += block.memory_bytes();
         entries.open = Some(Arc::new(block));
     } else {
-        entries.sealed.insert(block.first, Arc::new(block));
+        entries.insert_piece(Piece::Block(Arc::new(block)));
     }
     Ok(())
 }
 
 fn remove_block(entries: &mut EntryStore, first: EntryId) {
-    let open = entries.open.as_ref().filter(|open| open.first == first);
-    entries.len -= open.or_else(|| entries.sealed.get(&first)).map_or(0, |block| u64::from(block.live));
-    entries.drop_block(first);
+    let Some(block) = entries.blocks_from(first).next().filter(|block| block.first() == first) else {
+        return;
+    };
+    let live = block.live();
+    match block {
+        BlockRef::Resident(_) => entries.remove_piece(first),
+        BlockRef::Cold(extent, _) => split_extent(entries, &extent.clone(), first),
+    }
+    entries.len -= live;
+}
+
+/// Replaces an extent with its blocks before `first` and those after it.
+fn split_extent(entries: &mut EntryStore, extent: &Extent, first: EntryId) {
+    entries.remove_piece(extent.first);
+    extent.split_around(first).for_each(|half| entries.insert_piece(Piece::Extent(half)));
 }
 
 fn last_block_id(entries: &EntryStore) -> Option<EntryId> {
-    entries.open.as_ref().or_else(|| entries.sealed.last().map(|(_, block)| block)).map(|block| block.last)
+    entries.last_piece().map(PieceRef::last)
 }
 
 fn set_info(stream: &mut Stream, info: &StreamInfo) -> Applied {
@@ -202,7 +223,7 @@ fn set_info(stream: &mut Stream, info: &StreamInfo) -> Applied {
     stream.entries.last_id = info.last_id;
     stream.entries.max_deleted_id = info.max_deleted_id;
     stream.entries.entries_added = info.entries_added;
-    stream.retention = Retention { maxlen: info.retain_entries, duration_s: info.retain_s };
+    stream.retention = Retention { maxlen: info.retain_entries, duration_s: info.retain_s, bytes: 0 };
     stream.version = info.version;
     Ok(())
 }

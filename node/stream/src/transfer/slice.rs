@@ -1,6 +1,7 @@
 //! Keys outside the served keyspace: a view of some slots, or keys that are being staged.
 
-use super::{Fragment, SlotSet, diff, patch};
+use super::{Change, EntryBlock, Fragment, SlotSet, diff, patch};
+use crate::cold::Unreadable;
 use crate::databases::Databases;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
@@ -24,7 +25,11 @@ impl Slice {
     }
 
     /// All keys in order of database, slot and key, in chunks of about `weight_max` ([`Fragment::weight`]).
-    pub fn chunks(&self, weight_max: usize) -> impl Iterator<Item = Vec<Fragment>> + Send + '_ {
+    /// Cold blocks are read on the way. After an error the remaining chunks are useless.
+    pub fn chunks(
+        &self,
+        weight_max: usize,
+    ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + '_ {
         chunks(differences(None, &self.0), weight_max)
     }
 
@@ -34,7 +39,7 @@ impl Slice {
         &'a self,
         older: &'a Slice,
         weight_max: usize,
-    ) -> impl Iterator<Item = Vec<Fragment>> + Send + 'a {
+    ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {
         chunks(differences(Some(&older.0), &self.0), weight_max)
     }
 
@@ -79,7 +84,7 @@ fn differences<'a>(
 fn chunks<'a>(
     mut keys: impl Iterator<Item = (Name<'a>, diff::Changes<'a>)> + Send + 'a,
     weight_max: usize,
-) -> impl Iterator<Item = Vec<Fragment>> + Send + 'a {
+) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {
     let mut unfinished = None;
     core::iter::from_fn(move || {
         let (mut chunk, mut weight) = (Vec::new(), 0);
@@ -88,6 +93,9 @@ fn chunks<'a>(
         {
             let mut taken = Vec::new();
             while let Some(change) = changes.next() {
+                if matches!(&change, Change::Block(block) if *block == EntryBlock::UNREADABLE) {
+                    return Some(Err(Unreadable));
+                }
                 weight += change.weight() + if taken.is_empty() { key.len() } else { 0 };
                 taken.push(change);
                 if weight >= weight_max {
@@ -99,7 +107,7 @@ fn chunks<'a>(
                 chunk.push(Fragment { key: Key::copy_from_slice(key), changes: taken }.in_database(database));
             }
         }
-        (!chunk.is_empty()).then_some(chunk)
+        (!chunk.is_empty()).then_some(Ok(chunk))
     })
 }
 
@@ -122,10 +130,19 @@ impl Machine {
         self.owned.clone()
     }
 
-    /// The slots that hold keys, and their estimated memory. A database counts for its home slot.
+    /// The slots that hold keys, and the size of their data. A database counts for its home slot.
     pub fn bytes_by_slot(&self) -> impl Iterator<Item = (Slot, u64)> + '_ {
+        self.sums_by_slot(Stats::data_bytes)
+    }
+
+    /// As [`Machine::bytes_by_slot`], but only the stream blocks that are on disk or could be.
+    pub fn evictable_bytes_by_slot(&self) -> impl Iterator<Item = (Slot, u64)> + '_ {
+        self.sums_by_slot(|stats| stats.sealed_bytes + stats.cold_bytes).filter(|(_, bytes)| *bytes > 0)
+    }
+
+    fn sums_by_slot(&self, bytes: fn(&Stats) -> u64) -> impl Iterator<Item = (Slot, u64)> {
         let mut sums = BTreeMap::new();
-        self.keyspace.slot_bytes().for_each(|(slot, bytes)| *sums.entry(slot).or_default() += bytes);
+        self.keyspace.slot_totals().for_each(|(slot, stats)| *sums.entry(slot).or_default() += bytes(&stats));
         sums.into_iter()
     }
 }

@@ -17,7 +17,7 @@ impl Machine {
         let limit = unit.meter.limit();
         let total = ReplyMeter::new(limit);
         // Consumed values are delivered past the limit, up to the size of the shard: COPY could refill a key endlessly.
-        let shard_bytes = usize::try_from(self.stats().memory_bytes).unwrap_or(usize::MAX);
+        let shard_bytes = usize::try_from(self.stats().data_bytes()).unwrap_or(usize::MAX);
         let consumed = ReplyMeter::new(ReplyLimit::new(shard_bytes.saturating_add(UNMEASURED_BYTES_MAX)));
         let mut replies = Vec::with_capacity(if unit.want_reply { ops.len() } else { 0 });
         let read_only = !ops.iter().any(|op| matches!(op, Op::Command(_)));

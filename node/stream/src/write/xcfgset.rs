@@ -31,6 +31,7 @@ impl Machine {
         key: &Key,
         maxlen: Option<u64>,
         duration_s: Option<u32>,
+        bytes: Option<u64>,
     ) -> Reply {
         let settings = self.settings;
         let trimmed = self.keyspace.change_stream(key, |stream| {
@@ -38,6 +39,7 @@ impl Machine {
             stream.retention = Retention {
                 maxlen: maxlen.unwrap_or(before.maxlen),
                 duration_s: duration_s.unwrap_or(before.duration_s),
+                bytes: bytes.unwrap_or(before.bytes),
             };
             stream.keep_bounds(unit, &settings)
         });

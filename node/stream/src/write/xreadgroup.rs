@@ -172,7 +172,7 @@ impl Delivery<'_> {
             {
                 // What was given back counts as delivered at the beginning of time, as in Redis.
                 let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
-                self.list.push_delivered(id, entry.strings(), Some(idle_ms), nack.deliveries);
+                self.list.push_found_delivered(&entry, idle_ms, nack.deliveries);
             }
             claimed.push((id, nack));
         }
@@ -199,14 +199,14 @@ impl Delivery<'_> {
         let Some(start) = group.last_delivered_id.next() else { return };
         let nack = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
         entries.walk(start, EntryId::MAX, |entry| {
-            group.advance(entries, entry.id);
+            group.advance(entries, entry.id());
             if !noack {
-                self.gained += u64::from(group.hand_over(entry.id, nack));
+                self.gained += u64::from(group.hand_over(entry.id(), nack));
             }
             if self.unit.want_reply && with_delivery {
-                self.list.push_delivered(entry.id, entry.strings(), Some(0), 0);
+                self.list.push_found_delivered(&entry, 0, 0);
             } else if self.unit.want_reply {
-                self.list.push(entry.id, entry.strings());
+                self.list.push_found(&entry);
             }
             self.any = true;
             self.left -= 1;
@@ -218,6 +218,7 @@ impl Delivery<'_> {
                 ControlFlow::Break(())
             }
         });
+        self.list.read_ahead(entries);
     }
 }
 

@@ -54,7 +54,7 @@ proptest! {
                 prop_assert_eq!((restored.state_hash(), restored.stats()), (shared.machine.state_hash(), shared.machine.stats()));
                 shared.machine = restored;
                 let now = shared.machine.slice(&SlotSet::all());
-                now.changes_since(&sent, 300).for_each(|chunk| copy.apply(&chunk).unwrap());
+                now.changes_since(&sent, 300).for_each(|chunk| copy.apply(&chunk.unwrap()).unwrap());
                 let counts = |slice: &Slice| Vec::from_iter(slice.stats_by_database().map(|(db, s)| (db, s.keys, s.entries, s.pending)));
                 prop_assert_eq!(counts(&copy), counts(&now));
                 sent = now;

@@ -1,5 +1,5 @@
-//! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, and
-//! level 4 the variants after it.
+//! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
+//! the variants after it, and level 5 `RetainBytes` and `DiskUsage`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -23,7 +23,7 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
@@ -50,7 +50,7 @@ frozen! {
     Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
         CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
         RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots
-        Bits InDatabase Keys ScanPage RandomKey;
+        Bits InDatabase Keys ScanPage RandomKey DiskUsage;
     CommonPart: Text Length Places;
     ReadId: After Last LastEntry;
     HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist
@@ -74,7 +74,7 @@ frozen! {
     LoadStep: Open Stage Merge Run;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
-        RemovePending Database;
+        RemovePending Database RetainBytes;
     Initial: String Stream Hash Set SortedSet List;
 }
 

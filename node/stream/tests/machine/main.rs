@@ -2,6 +2,7 @@
 
 mod bits;
 mod claims;
+mod cold;
 mod collections;
 mod databases;
 mod dump;

@@ -1,4 +1,4 @@
-//! Bounds that a stream keeps by itself: XCFGSET with RETAIN-MAXLEN and RETAIN-DURATION.
+//! Bounds that a stream keeps by itself: XCFGSET with RETAIN-MAXLEN, RETAIN-DURATION and RETAIN-BYTES.
 
 use crate::support::*;
 use weir_stream::*;
@@ -106,4 +106,33 @@ fn nothing_stays_due_behind_a_command() {
     shard.run(retain("s", None, Some(1)));
     assert_eq!(shard.run(xadd("s", "2-1", "f v")), "2-1");
     assert_eq!((delete_due(&mut shard), length(&shard, "s")), (0, 0), "an old id is old from the start");
+}
+
+#[test]
+fn a_byte_limit_removes_whole_blocks_and_survives_a_snapshot() {
+    let retain_bytes = |bytes| Command::RetainBytes {
+        key: key("s"),
+        idmp: (None, None),
+        maxlen: None,
+        retain_s: None,
+        bytes,
+    };
+    let (mut shard, fields) = (Shard::new(), format!("f {}", "v".repeat(1000)));
+    assert_eq!(shard.run(retain_bytes(1)), "!ERR no such key");
+    for _ in 0..300 {
+        shard.run(xadd("s", "*", &fields));
+    }
+    assert_eq!(shard.run(retain_bytes(100_000)), "OK");
+    shard.machine = through_a_snapshot(&shard.machine, 4096);
+    for _ in 0..300 {
+        assert!((99..=107).contains(&length(&shard, "s")), "{} entries", length(&shard, "s"));
+        shard.run(xadd("s", "*", &fields));
+    }
+    shard.run(retain_bytes(1));
+    assert!((1..=7).contains(&length(&shard, "s")), "the newest block stays");
+    shard.run(retain_bytes(0));
+    for _ in 0..300 {
+        shard.run(xadd("s", "*", &fields));
+    }
+    assert!(length(&shard, "s") > 300);
 }

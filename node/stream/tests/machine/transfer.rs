@@ -43,7 +43,7 @@ fn offer(migration: u64) -> Transfer {
 }
 
 fn fragments(keys: &Slice) -> Vec<Fragment> {
-    keys.chunks(usize::MAX).flatten().collect()
+    keys.chunks(usize::MAX).flat_map(Result::unwrap).collect()
 }
 
 /// Everything about the keys except how lists are cut into runs and the order in which a sorted set is sent.
@@ -74,7 +74,7 @@ fn migrate(source: &mut Shard, rounds: Vec<Vec<Command>>, weight_max: usize) -> 
             source.run(command);
         }
         let now = source.keys();
-        for fragments in now.changes_since(&sent, weight_max) {
+        for fragments in now.changes_since(&sent, weight_max).map(Result::unwrap) {
             assert_eq!(destination.step(Transfer::Stage { attempt: FIRST, sequence, fragments }), "OK");
             sequence += 1;
         }
@@ -161,8 +161,8 @@ fn a_diff_of_a_large_stream_holds_only_what_changed() {
     shard.run(xack("s", "g", "9000-1"));
     shard.run(xadd("s", "*", "f v"));
     let bytes = |chunks: Vec<Vec<Fragment>>| chunks.iter().flatten().map(Fragment::bytes).sum::<usize>();
-    assert!(bytes(before.chunks(1 << 20).collect()) > 500_000);
-    assert!(bytes(shard.keys().changes_since(&before, 1 << 20).collect()) < 2000);
+    assert!(bytes(before.chunks(1 << 20).map(Result::unwrap).collect()) > 500_000);
+    assert!(bytes(shard.keys().changes_since(&before, 1 << 20).map(Result::unwrap).collect()) < 2000);
 }
 
 /// A source with one key that is frozen, and a destination that has staged it.

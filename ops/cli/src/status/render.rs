@@ -86,14 +86,23 @@ fn node_state(node: &NodeStatus) -> String {
 }
 
 fn resources(status: &Status) -> String {
-    let mut table =
-        Table::new(&["NODE", ">DATA", ">MEMORY", ">MEMORY LIMIT", ">DISK USED", ">DISK FREE", ">HEADROOM"]);
+    let mut table = Table::new(&[
+        "NODE",
+        ">DATA IN MEMORY",
+        ">STREAMS ON DISK",
+        ">MEMORY",
+        ">MEMORY LIMIT",
+        ">DISK USED",
+        ">DISK FREE",
+        ">HEADROOM",
+    ]);
     let signed = |n: i64| format!("{}{}", if n < 0 { "-" } else { "" }, HumanBytes(n.unsigned_abs()));
     for node in &status.nodes {
         let Some(resources) = node.resources else { continue };
         table.row([
             node.name.clone(),
             HumanBytes(resources.data_bytes).to_string(),
+            HumanBytes(resources.cold_bytes).to_string(),
             cell(resources.resident_bytes.map(HumanBytes)),
             cell(resources.memory_limit_bytes.map(HumanBytes)),
             HumanBytes(resources.disk_capacity_bytes.saturating_sub(resources.disk_free_bytes)).to_string(),

@@ -29,6 +29,7 @@ pub(super) struct Stream {
     producers: BTreeMap<Bytes, usize>,
     groups: BTreeMap<Bytes, Group>,
     is_ambiguous: bool,
+    retains_bytes: bool,
 }
 
 struct Group {
@@ -61,6 +62,7 @@ impl Stream {
             producers: BTreeMap::new(),
             groups: BTreeMap::new(),
             is_ambiguous: false,
+            retains_bytes: false,
         }
     }
 
@@ -68,6 +70,7 @@ impl Stream {
         match change {
             Change::Block(block) => self.add_block(block, spool)?,
             Change::Stream(info) => self.info = *info,
+            Change::RetainBytes(_) => self.retains_bytes = true,
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();
@@ -123,7 +126,7 @@ impl Stream {
         let has_active_times = consumers.any(|consumer| consumer.active_ms != Some(consumer.seen_ms));
         let deduplicates = self.deduplication.is_some_and(|settings| settings != default_deduplication());
         [
-            (Loss::Retention, retain_entries > 0 || retain_s > 0),
+            (Loss::Retention, retain_entries > 0 || retain_s > 0 || self.retains_bytes),
             (Loss::StreamCounters, has_counters && lacks(StreamForm::Counters)),
             (Loss::ActiveTimes, has_active_times && lacks(StreamForm::Activity)),
             (Loss::Idempotence, deduplicates && lacks(StreamForm::Producers)),

@@ -37,6 +37,8 @@ fn totals(page: &mut Page, labels: &Labels<'_>, stats: Stats) {
     page.gauge("weir_consumers", "Consumers in the shard.", labels, stats.consumers);
     page.gauge("weir_pending", "Pending entries in all consumer groups of the shard.", labels, stats.pending);
     page.gauge("weir_data_bytes", "Memory used by the shard's data.", labels, stats.memory_bytes);
+    let help = "Uncompressed size of the shard's stream entries on disk.";
+    page.gauge("weir_data_disk_bytes", help, labels, stats.cold_bytes);
 }
 
 fn unlisted(page: &mut Page, labels: &Labels<'_>, stats: Stats, listed: Listed) {

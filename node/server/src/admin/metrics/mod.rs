@@ -3,6 +3,7 @@
 //! `docs/reference/metrics.md` is generated from the calls of `Page`'s methods, so each needs a literal name.
 
 mod archive;
+mod blocks;
 mod data;
 mod disk;
 mod label;
@@ -33,6 +34,7 @@ pub(super) fn render(node: Option<&Node>) -> String {
         archive::metrics(node, &mut page);
         wal::metrics(node, &mut page);
         disk::metrics(node, &mut page);
+        blocks::metrics(node, &mut page);
         raft::metrics(node, &mut page);
         for shard in node.shards.all() {
             shard::metrics(node, &mut page, &shard);

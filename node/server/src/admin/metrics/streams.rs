@@ -66,6 +66,8 @@ fn stream_metrics(page: &mut Page, labels: &Labels<'_>, stream: StreamSummary<'_
     page.counter("weir_stream_entries_added_total", help, labels, stream.entries_added());
     let help = "Memory used by the stream, including its pending lists.";
     page.gauge("weir_stream_bytes", help, labels, stream.memory_bytes());
+    let help = "Uncompressed size of the stream's entries on disk.";
+    page.gauge("weir_stream_disk_bytes", help, labels, stream.disk_bytes());
     let help = "Memory used by the stream's pending lists.";
     page.gauge("weir_stream_pending_bytes", help, labels, stream.pending_bytes());
 }

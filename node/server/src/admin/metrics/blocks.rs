@@ -1,0 +1,41 @@
+//! Metrics of the stream entries on disk and of their cache.
+
+use super::page::{Labels, Page};
+use crate::node::Node;
+
+pub(super) fn metrics(node: &Node, page: &mut Page) {
+    let cache = node.shards.cache();
+    page.gauge(
+        "weir_stream_cache_bytes",
+        "Memory of cached stream entries that are also on disk.",
+        &[],
+        cache.cached_bytes(),
+    );
+    let help = "Memory budget for stream entries, cached or not yet in block files.";
+    page.gauge("weir_stream_cache_limit_bytes", help, &[], cache.budget_bytes());
+    let help = "Memory of the data that cannot be evicted. Writes are refused when it exceeds maxmemory.";
+    page.gauge("weir_data_pinned_bytes", help, &[], node.shards.pinned_bytes());
+    for shard in node.shards.all() {
+        let labels: &Labels<'_> = &[("shard", &shard.id().0)];
+        let stats = shard.block_stats();
+        page.gauge("weir_block_files", "Block files of the replica.", labels, stats.files);
+        page.gauge("weir_block_file_bytes", "Size of the replica's block files.", labels, stats.file_bytes);
+        let help = "Block files that are damaged and not yet repaired.";
+        page.gauge("weir_block_files_damaged", help, labels, stats.damaged_files);
+        page.counter("weir_block_damage_total", "Block files found damaged.", labels, stats.damaged_total);
+        let help = "Blocks fetched from other replicas because the local copy was unreadable.";
+        page.counter("weir_blocks_recovered_total", help, labels, stats.recovered_blocks);
+        page.counter(
+            "weir_block_written_bytes_total",
+            "Bytes written to block files.",
+            labels,
+            stats.written_bytes,
+        );
+        let help = "Uncompressed bytes that compaction and repair have rewritten.";
+        page.counter("weir_block_compacted_bytes_total", help, labels, stats.compacted_bytes);
+        let help = "Bytes of block files that the scrub has verified.";
+        page.counter("weir_block_scrubbed_bytes_total", help, labels, stats.scrubbed_bytes);
+        page.counter("weir_stream_cache_hits_total", "Extents found in the cache.", labels, stats.cache_hits);
+        page.counter("weir_block_reads_total", "Extents read from block files.", labels, stats.disk_reads);
+    }
+}

@@ -1,0 +1,60 @@
+//! Completes a reply that refers to cold entries, on its way to the connection and outside the shard's lock.
+
+use super::{Payloads, Stored};
+use crate::stream_cache::{READ_MIB, READ_MIB_MIN};
+use crate::types::Answer;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_command::error;
+use weir_stream::Reply;
+use weir_stream::cold::{Access, Unreadable};
+
+/// A larger reply is copied on another thread, even if all of it is cached.
+const INLINE_BYTES_MAX: usize = 2 << 20;
+
+const TOO_LARGE: &str = "OOM the reply would not fit in memory: read the stream in parts with COUNT, or copy it with \
+                         `weir backup` or `weir export`";
+
+/// Returns the complete answer, or else a receiver for it if that takes a read from disk.
+pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answer>> {
+    let (mut reply, index) = match answer {
+        Answer::Reply { reply, index } if reply.is_cold() => (reply, index),
+        other => return Ok(other),
+    };
+    let bytes = reply.size().payload_bytes;
+    if bytes <= INLINE_BYTES_MAX && reply.fill(&mut |extent| extent.read(Access::Cached)).is_ok() {
+        return Ok(Answer::Reply { reply, index });
+    }
+    // A write has been applied by now, so its failure must not claim that nothing happened.
+    let failed = move |text: &str| {
+        if index > 0 { Answer::Unknown } else { Answer::Reply { reply: error(text), index } }
+    };
+    let owner = reply.cold_extents().first().and_then(|extent| Some(Stored::of(extent)?.owner.clone()));
+    let Some(owner) = owner.filter(|owner| bytes <= owner.cache.reply_bytes_max()) else {
+        return Ok(failed(TOO_LARGE));
+    };
+    let (sender, receiver) = oneshot::channel();
+    let spawn = owner.spawn.clone();
+    let task = async move {
+        let mib = (bytes >> 20).clamp(READ_MIB_MIN as usize, READ_MIB as usize);
+        let _permit = owner.cache.0.reads.acquire_many(mib as u32).await;
+        if !sender.is_closed() {
+            let filled = read(&owner, reply).await.map(|reply| Answer::Reply { reply, index });
+            let _ = sender.send(filled.unwrap_or_else(|| failed(&format!("TRYAGAIN {Unreadable}"))));
+        }
+    };
+    spawn.spawn("cold read", Box::pin(task));
+    Err(receiver)
+}
+
+/// Reads from disk, and from the other replicas what is unreadable here.
+async fn read(owner: &Arc<Payloads>, mut reply: Reply) -> Option<Reply> {
+    let local = move || (reply.fill(&mut |extent| extent.read(Access::Load)), reply);
+    let mut reply = match owner.blocking(local).await? {
+        (Ok(()), reply) => return Some(reply),
+        (Err(Unreadable), reply) => reply,
+    };
+    let recovered = owner.recover_unreadable(reply.cold_extents()).await?;
+    let fill = move || reply.fill(&mut |extent| recovered.read(extent)).ok().map(|()| reply);
+    owner.blocking(fill).await?
+}

@@ -1,0 +1,187 @@
+//! The payloads of a replica's cold stream blocks: one zstd frame each in a block file, behind the node's cache.
+
+mod fill;
+mod recover;
+
+pub(crate) use fill::complete;
+pub(crate) use recover::serve;
+
+use crate::stream_cache::{Pool, StreamCache};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::any::Any;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{oneshot, watch};
+use weir_cluster::ShardId;
+use weir_env::Spawn;
+use weir_metrics::Counter;
+use weir_raft::{GroupStatus, Peers};
+use weir_store::{BlockAddress, BlockFiles, BlockRecord, GroupLog};
+use weir_stream::Stats;
+use weir_stream::cold::{Access, Extent, Payload};
+
+/// The fastest level that still uses entropy coding.
+const ZSTD_LEVEL: i32 = 1;
+
+/// What the payloads of one replica share.
+pub(crate) struct Payloads {
+    pub(crate) shard: ShardId,
+    pub(crate) cache: StreamCache,
+    pub(crate) files: BlockFiles,
+    pub(crate) log: GroupLog,
+    pub(crate) spawn: Arc<dyn Spawn>,
+    pub(crate) peers: Peers,
+    /// Set once the group runs.
+    pub(crate) status: OnceLock<watch::Receiver<GroupStatus>>,
+    /// This replica's share of the cache's totals.
+    pub(crate) stats: Mutex<Stats>,
+    /// The last attempt to write a block file failed.
+    pub(crate) cannot_write: AtomicBool,
+    pub(crate) counters: Counters,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) hits: Counter,
+    pub(crate) reads: Counter,
+    pub(crate) compacted_bytes: Counter,
+    pub(crate) scrubbed_bytes: Counter,
+    pub(crate) recovered_blocks: Counter,
+}
+
+/// One payload.
+pub(crate) struct Stored {
+    /// Its key in the cache.
+    id: u64,
+    /// Uncompressed.
+    pub(crate) len: u32,
+    /// Empty while it is being received from another replica.
+    pub(crate) record: OnceLock<BlockRecord>,
+    pub(crate) owner: Arc<Payloads>,
+    /// Concurrent readers wait for the first one instead of reading too.
+    loading: Mutex<()>,
+    prefetching: AtomicBool,
+}
+
+impl Payloads {
+    /// Records the replica's current totals.
+    pub(crate) fn observe(&self, stats: Stats) {
+        let mut known = self.stats.lock();
+        self.cache.update(&known, &stats);
+        *known = stats;
+    }
+
+    /// Whether sealed blocks can leave memory.
+    pub(crate) fn can_evict(&self) -> bool {
+        !self.cannot_write.load(Ordering::Relaxed) && self.cache.is_enabled()
+    }
+
+    /// The size at which a block file is complete.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.log.segment_bytes()
+    }
+
+    pub(crate) fn handle(self: &Arc<Self>, len: u32, record: Option<BlockRecord>) -> Arc<Stored> {
+        Arc::new(Stored {
+            id: self.cache.next_id(),
+            len,
+            record: record.map_or_else(OnceLock::new, OnceLock::from),
+            owner: self.clone(),
+            loading: Mutex::default(),
+            prefetching: false.into(),
+        })
+    }
+
+    /// Compresses `bytes` and appends them to a block file. Blocks.
+    pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Result<Arc<Stored>, String> {
+        let len = u32::try_from(bytes.len()).map_err(|_| "a block exceeds 4 GiB")?;
+        let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).map_err(|error| error.to_string())?;
+        let record = self.files.append(&frame, self.file_bytes()).map_err(|error| error.to_string())?;
+        Ok(self.handle(len, Some(record)))
+    }
+
+    /// Runs blocking work off the runtime's threads. `None` while the process ends.
+    pub(crate) async fn blocking<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Option<R> {
+        let (done, result) = oneshot::channel();
+        self.spawn.blocking("blocks", Box::new(move || drop(done.send(work()))));
+        // Without threads the work is already done, and other tasks need their turn.
+        tokio::task::yield_now().await;
+        result.await.ok()
+    }
+}
+
+impl Drop for Payloads {
+    fn drop(&mut self) {
+        self.observe(Stats::default());
+    }
+}
+
+/// Reads what [`Payload::put_address`] wrote: the record, and the payload's uncompressed length.
+pub(crate) fn parse_address(bytes: &[u8]) -> Option<(BlockAddress, u32)> {
+    postcard::from_bytes(bytes).ok()
+}
+
+impl Stored {
+    /// The payload of an extent of a running replica.
+    pub(crate) fn of(extent: &Extent) -> Option<&Stored> {
+        (&**extent.payload() as &dyn Any).downcast_ref()
+    }
+
+    /// Keeps bytes that were just written in memory, since consumers read them next.
+    pub(crate) fn cache_written(&self, bytes: Bytes) {
+        self.owner.cache.insert(self.id, Pool::Written, bytes);
+    }
+
+    fn read_from_disk(&self) -> Option<Bytes> {
+        self.owner.counters.reads.inc();
+        let frame = self.owner.files.read(self.record.get()?).ok()?;
+        zstd::bulk::decompress(&frame, self.len as usize).ok().map(Bytes::from)
+    }
+}
+
+impl Payload for Stored {
+    fn read(&self, access: Access) -> Option<Bytes> {
+        let cached = || self.owner.cache.get(self.id).inspect(|_| self.owner.counters.hits.inc());
+        match access {
+            Access::Cached => cached(),
+            Access::Scan => cached().or_else(|| self.read_from_disk()),
+            Access::Load => {
+                let _loading = self.loading.lock();
+                let keep = |bytes: &Bytes| self.owner.cache.insert(self.id, Pool::Read, bytes.clone());
+                cached().or_else(|| self.read_from_disk().inspect(keep))
+            }
+        }
+    }
+
+    fn put_address(&self, out: &mut Vec<u8>) {
+        let address = self.record.get().map(|record| (record.address(), self.len));
+        out.extend(address.and_then(|address| postcard::to_allocvec(&address).ok()).unwrap_or_default());
+    }
+
+    fn prefetch(self: Arc<Self>) {
+        let Payloads { cache, spawn, .. } = &*self.owner;
+        if cache.affords_prefetch(self.len.into())
+            && cache.get(self.id).is_none()
+            && let Ok(permit) = cache.0.prefetches.clone().try_acquire_owned()
+            && !self.prefetching.swap(true, Ordering::Relaxed)
+        {
+            let payload = self.clone();
+            let read = move || {
+                payload.read(Access::Load);
+                payload.prefetching.store(false, Ordering::Relaxed);
+                drop(permit);
+            };
+            spawn.blocking("read ahead", Box::new(read));
+        }
+    }
+}
+
+impl Drop for Stored {
+    fn drop(&mut self) {
+        self.owner.cache.remove(self.id);
+    }
+}

@@ -1,0 +1,108 @@
+//! Writes runs of blocks to the current block file, and makes the state refer to them there.
+//!
+//! The records need no sync yet: until a snapshot refers to them, the log and the previous snapshot hold their entries.
+
+use crate::payloads::{Payloads, Stored};
+use crate::state::Core;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use weir_stream::cold::{Access, Extent, Load, Run, Stretch};
+
+/// One job writes about this much. The fewer blocks it takes, the less likely a command changes one meanwhile.
+const BATCH_BYTES: u64 = 2 << 20;
+const BATCH_RUNS_MAX: usize = 256;
+
+/// A block file could not be written, or the replica has stopped.
+pub(super) struct Failed;
+
+struct Written {
+    extent: Extent,
+    stored: Arc<Stored>,
+    bytes: Bytes,
+}
+
+/// `Ok(None)` if the run has an unreadable payload.
+fn write(payloads: &Arc<Payloads>, run: &Run, load: Load<'_>) -> Result<Option<Written>, String> {
+    let Ok(packed) = run.pack(load) else { return Ok(None) };
+    let stored = payloads.store(&packed.payload)?;
+    Ok(Some(Written { extent: packed.stored(stored.clone()), stored, bytes: packed.payload }))
+}
+
+/// Rewrites the next blocks of `stretches`, and removes the stretches that are done. Returns the runs that have an
+/// unreadable payload.
+pub(super) async fn next_batch(core: &Core, stretches: &mut VecDeque<Stretch>) -> Result<Vec<Run>, Failed> {
+    let (payloads, runs) = (core.payloads.clone(), take_runs(core, stretches));
+    let job = move || {
+        let (mut written, mut unreadable) = (Vec::new(), Vec::new());
+        for run in runs {
+            match write(&payloads, &run, &mut |extent| extent.read(Access::Scan)) {
+                Ok(Some(one)) => written.push((run, one)),
+                Ok(None) => unreadable.push(run),
+                Err(error) => return (written, Err(error)),
+            }
+        }
+        (written, Ok(unreadable))
+    };
+    let (written, result) = core.payloads.blocking(job).await.ok_or(Failed)?;
+    adopt(core, written);
+    settle(core, result)
+}
+
+/// Rewrites a run with the blocks of other replicas. Returns `false` if none of them has some block.
+pub(super) async fn repair(core: &Core, run: Run) -> Result<bool, Failed> {
+    let payloads = core.payloads.clone();
+    let Some(recovered) = payloads.recover_unreadable(run.extents().cloned().collect()).await else {
+        return Ok(false);
+    };
+    let job = move || (write(&payloads, &run, &mut |extent| recovered.read(extent)), run);
+    let (result, run) = core.payloads.blocking(job).await.ok_or(Failed)?;
+    Ok(settle(core, result)?.map(|written| adopt(core, vec![(run, written)])).is_some())
+}
+
+fn take_runs(core: &Core, stretches: &mut VecDeque<Stretch>) -> Vec<Run> {
+    let (extent_bytes, state) = (core.payloads.cache.extent_bytes(), core.lock());
+    let (mut runs, mut bytes) = (Vec::new(), 0);
+    for _ in 0..BATCH_RUNS_MAX {
+        let Some(stretch) = stretches.front_mut().filter(|_| bytes < BATCH_BYTES) else { break };
+        match state.machine.next_run(stretch, extent_bytes) {
+            Some(run) => {
+                bytes += run.bytes();
+                runs.push(run);
+            }
+            None => drop(stretches.pop_front()),
+        }
+    }
+    runs
+}
+
+/// A run that has changed meanwhile stays as it is, and its record becomes dead space.
+fn adopt(core: &Core, written: Vec<(Run, Written)>) {
+    let (mut state, mut adopted) = (core.lock(), Vec::new());
+    for (run, Written { extent, stored, bytes }) in written {
+        if state.machine.adopt(&run, extent) {
+            adopted.push((run, stored, bytes));
+        }
+    }
+    core.payloads.observe(state.machine.stats());
+    drop(state);
+    for (run, stored, bytes) in adopted {
+        match run.extents().next() {
+            None => stored.cache_written(bytes),
+            Some(_) => core.payloads.counters.compacted_bytes.add(bytes.len() as u64),
+        }
+    }
+}
+
+fn settle<T>(core: &Core, result: Result<T, String>) -> Result<T, Failed> {
+    let failed_before = core.payloads.cannot_write.swap(result.is_err(), Ordering::Relaxed);
+    core.payloads.cache.0.evicted.notify_waiters();
+    result.map_err(|error| {
+        if !failed_before && core.is_running() {
+            let shard = core.payloads.shard.0;
+            tracing::warn!(shard, error, "cannot write a block file; stream entries stay in memory");
+        }
+        Failed
+    })
+}

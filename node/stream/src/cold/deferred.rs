@@ -1,0 +1,182 @@
+//! Replies that refer to cold entries, and their completion outside apply.
+
+use super::outline::Mark;
+use super::{Extent, Load, Scanner, Unreadable};
+use crate::block::Block;
+use crate::item::Value;
+use crate::reply::{DEFERRED, put_strings};
+use crate::stream::EntryStore;
+use crate::{Entries, Reply};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+
+/// Extents that are read ahead of a sequential reader: as many as its reply has, within these bounds.
+const AHEAD_MIN: usize = 8;
+const AHEAD_MAX: usize = 32;
+
+/// The entries of a list whose fields are still missing.
+#[derive(Clone, Default)]
+pub(crate) struct Deferred {
+    extents: Vec<Arc<Extent>>,
+    gaps: Vec<Gap>,
+    /// What filling adds to the list.
+    pub(crate) bytes: usize,
+    /// The most that it adds to one entry.
+    pub(crate) largest_bytes: usize,
+    /// The list has the last entry of an extent.
+    reaches_an_end: bool,
+    ahead: Vec<Arc<Extent>>,
+    /// The list stands for its only entry, as in XINFO STREAM.
+    single: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Gap {
+    /// The offset of the placeholder in the list.
+    at: usize,
+    extent: u32,
+    /// The offset of the block in the payload, and of the entry in the block.
+    block: u32,
+    entry: u32,
+}
+
+impl Deferred {
+    pub(crate) fn append(&mut self, more: Deferred, offset: usize) {
+        let extents = self.extents.len() as u32;
+        let moved = |gap: &Gap| Gap { at: gap.at + offset, extent: gap.extent + extents, ..*gap };
+        self.gaps.extend(more.gaps.iter().map(moved));
+        self.extents.extend(more.extents);
+        (self.bytes, self.ahead) = (self.bytes + more.bytes, more.ahead);
+        self.largest_bytes = self.largest_bytes.max(more.largest_bytes);
+    }
+}
+
+impl Entries {
+    pub(crate) fn push_cold(&mut self, extent: &Arc<Extent>, block: usize, mark: &Mark) {
+        self.head(mark.id);
+        let (bytes, deferred) = (self.bytes.make_mut(), self.deferred.get_or_insert_default());
+        if !deferred.extents.last().is_some_and(|last| Arc::ptr_eq(last, extent)) {
+            deferred.reaches_an_end |= !deferred.extents.is_empty();
+            deferred.extents.push(extent.clone());
+        }
+        deferred.reaches_an_end |= mark.id == extent.last;
+        let extent = deferred.extents.len() as u32 - 1;
+        deferred.gaps.push(Gap { at: bytes.len(), extent, block: block as u32, entry: mark.at as u32 });
+        bytes.extend_from_slice(&DEFERRED.to_le_bytes());
+        let missing = mark.strings_len + 2 * mark.fields * size_of::<u32>();
+        (deferred.bytes, deferred.largest_bytes) =
+            (deferred.bytes + missing, deferred.largest_bytes.max(missing));
+    }
+
+    /// Notes the extents that follow a forward read of `entries`, if the reader has crossed into another one.
+    pub(crate) fn read_ahead(&mut self, entries: &EntryStore) {
+        let Some(deferred) = self.deferred.as_deref_mut().filter(|deferred| deferred.reaches_an_end) else {
+            return;
+        };
+        let Some(last) = deferred.extents.last() else { return };
+        let following = entries.sealed.iter_from(crate::cow_map::Start::Beyond(&last.first));
+        let count = deferred.extents.len().clamp(AHEAD_MIN, AHEAD_MAX);
+        deferred.ahead = following.take(count).filter_map(|(_, piece)| piece.extent().cloned()).collect();
+    }
+
+    /// The only entry as `[id, [field, value, ...]]`, now or once the reply is filled.
+    pub(crate) fn into_single(mut self) -> Reply {
+        if let Some(deferred) = &mut self.deferred {
+            deferred.single = true;
+            return Reply::Entries(self);
+        }
+        let Some(entry) = self.iter().next() else { return Reply::NilBulk };
+        let strings = entry.fields.into_iter().flatten().map(|s| Reply::Bulk(Bytes::copy_from_slice(s)));
+        Reply::Array(vec![Reply::Id(entry.id), Reply::Array(strings.collect())])
+    }
+
+    fn fill(&mut self, load: Load<'_>) -> Result<(), Unreadable> {
+        let Some(deferred) = &mut self.deferred else { return Ok(()) };
+        deferred.ahead.drain(..).for_each(|extent| extent.payload().clone().prefetch());
+        let (mut out, mut copied) = (Vec::new(), 0);
+        let mut scanner = Scanner::default();
+        for gaps in deferred.gaps.chunk_by(|a, b| a.extent == b.extent) {
+            let payload =
+                scanner.read_with(&deferred.extents[gaps[0].extent as usize], load).ok_or(Unreadable)?;
+            out.reserve_exact(self.bytes.len() + deferred.bytes - out.len());
+            for gap in gaps {
+                let block = payload.get(gap.block as usize..).ok_or(Unreadable)?;
+                out.extend_from_slice(&self.bytes[copied..gap.at]);
+                put_strings(&mut out, Block::strings_at(block, gap.entry as usize).ok_or(Unreadable)?);
+                copied = gap.at + size_of_val(&DEFERRED);
+            }
+        }
+        out.extend_from_slice(&self.bytes[copied..]);
+        (*self.bytes.make_mut(), self.deferred) = (out, None);
+        Ok(())
+    }
+}
+
+impl Reply {
+    /// Whether it refers to cold entries. Such a reply must be completed with [`Reply::fill`] before it is read or sent.
+    pub fn is_cold(&self) -> bool {
+        match self {
+            Reply::Entries(list) => list.deferred.is_some(),
+            Reply::Streams(streams) => streams.iter().any(|(_, list)| list.deferred.is_some()),
+            Reply::Dump(dump) => matches!(&dump.0, Value::Stream(stream) if stream.entries.cold.blocks > 0),
+            Reply::Array(items) => items.iter().any(Reply::is_cold),
+            Reply::Map(pairs) => pairs.iter().any(|(_, value)| value.is_cold()),
+            _ => false,
+        }
+    }
+
+    /// The extents that [`Reply::fill`] reads. One may occur several times.
+    pub fn cold_extents(&self) -> Vec<Arc<Extent>> {
+        let of_list =
+            |list: &Entries| list.deferred.iter().flat_map(|all| all.extents.clone()).collect::<Vec<_>>();
+        match self {
+            Reply::Entries(list) => of_list(list),
+            Reply::Streams(streams) => streams.iter().flat_map(|(_, list)| of_list(list)).collect(),
+            Reply::Dump(crate::Dump(Value::Stream(stream))) => stream.entries.extents().cloned().collect(),
+            Reply::Array(items) => items.iter().flat_map(Reply::cold_extents).collect(),
+            Reply::Map(pairs) => pairs.iter().flat_map(|(_, value)| value.cold_extents()).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Copies the cold entries into the reply, and starts the read-ahead for a sequential reader.
+    ///
+    /// # Errors
+    /// `load` did not provide a payload. The call can be repeated.
+    pub fn fill(&mut self, load: Load<'_>) -> Result<(), Unreadable> {
+        match self {
+            Reply::Entries(list) => {
+                let single = list.deferred.as_ref().is_some_and(|deferred| deferred.single);
+                list.fill(load)?;
+                if single {
+                    *self = core::mem::take(list).into_single();
+                }
+            }
+            Reply::Streams(streams) => streams.iter_mut().try_for_each(|(_, list)| list.fill(load))?,
+            Reply::Array(items) => items.iter_mut().try_for_each(|item| item.fill(load))?,
+            Reply::Map(pairs) => pairs.iter_mut().try_for_each(|(_, value)| value.fill(load))?,
+            other => {
+                if let (true, Reply::Dump(dump)) = (other.is_cold(), &*other) {
+                    *other = Reply::Bulk(dump.payload_with(load)?.into());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl PartialEq for Deferred {
+    fn eq(&self, other: &Self) -> bool {
+        self.gaps == other.gaps
+            && self.extents.iter().map(Arc::as_ptr).eq(other.extents.iter().map(Arc::as_ptr))
+    }
+}
+
+impl fmt::Debug for Deferred {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Deferred({} entries)", self.gaps.len())
+    }
+}

@@ -1,0 +1,187 @@
+//! Consecutive cold blocks of one stream.
+
+use super::outline::{DELETED, Outline};
+use super::{Access, Payload};
+use crate::EntryId;
+use crate::memory::{allocated, struct_bytes};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The most blocks in an extent. A lookup scans their outlines.
+pub(super) const BLOCKS_MAX: u32 = 128;
+/// An allowance for the memory behind the payload's handle.
+const HANDLE_BYTES: u64 = 96;
+
+/// The index of consecutive blocks of one stream, and a handle to their bytes.
+#[derive(Clone)]
+pub struct Extent {
+    /// Its key in the stream. It stays when the first blocks are removed.
+    pub(crate) first: EntryId,
+    /// The ID of the last entry, deleted or not.
+    pub(crate) last: EntryId,
+    pub(crate) live: u32,
+    pub(crate) blocks: u32,
+    bytes: u64,
+    /// The outlines of the blocks that have a live entry.
+    index: Vec<u8>,
+    payload: Arc<dyn Payload>,
+}
+
+impl Extent {
+    /// The total length of its blocks, uncompressed. Deletions make it less than the payload's.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The handle to its bytes.
+    pub fn payload(&self) -> &Arc<dyn Payload> {
+        &self.payload
+    }
+
+    /// Reads its payload.
+    pub fn read(&self, access: Access) -> Option<Bytes> {
+        self.payload.read(access)
+    }
+
+    /// An extent without blocks, which must get one that starts with `first`.
+    pub(super) fn new(first: EntryId, payload: Arc<dyn Payload>) -> Extent {
+        Extent { first, last: first, live: 0, blocks: 0, bytes: 0, index: Vec::new(), payload }
+    }
+
+    /// `None` if the index is malformed.
+    pub(crate) fn parse(first: EntryId, index: &[u8], payload: Arc<dyn Payload>) -> Option<Extent> {
+        let (mut extent, mut rest) = (Extent::new(first, payload), index);
+        let mut previous = None;
+        while !rest.is_empty() {
+            let outline = Outline::take(first.ms, &mut rest)?;
+            let (mut live, mut end) = (0, 0);
+            for mark in outline.iter() {
+                if mark.id < first || previous.replace(mark.id) >= Some(mark.id) {
+                    return None;
+                }
+                (live, end) = (live + u32::from(!mark.deleted), mark.at.checked_add(mark.len)?);
+            }
+            if live == 0 || end > outline.stored_len {
+                return None;
+            }
+            (extent.live, extent.blocks) = (extent.live.checked_add(live)?, extent.blocks + 1);
+            extent.bytes += end as u64;
+        }
+        Some(Extent { last: previous?, index: index.to_vec(), ..extent })
+    }
+
+    pub(crate) fn index(&self) -> &[u8] {
+        &self.index
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        struct_bytes::<Extent>() + allocated(self.index.len()) + HANDLE_BYTES
+    }
+
+    /// Adds a block after the last one.
+    pub(super) fn push(&mut self, outline: &Outline<'_>) {
+        outline.put(self.first.ms, &mut self.index);
+        (self.live, self.blocks) = (self.live + outline.live(), self.blocks + 1);
+        (self.bytes, self.last) = (self.bytes + outline.len() as u64, outline.last());
+    }
+
+    pub(super) fn finished(mut self) -> Arc<Extent> {
+        self.index.shrink_to_fit();
+        Arc::new(self)
+    }
+
+    pub(crate) fn outlines(&self) -> impl Iterator<Item = Outline<'_>> {
+        let mut rest = &self.index[..];
+        core::iter::from_fn(move || Outline::take(self.first.ms, &mut rest))
+    }
+
+    /// The outlines from the one that may hold `id` on.
+    pub(super) fn outlines_from(&self, id: EntryId) -> impl Iterator<Item = Outline<'_>> + use<'_> {
+        let mut rest = &self.index[self.position(id)..];
+        core::iter::from_fn(move || Outline::take(self.first.ms, &mut rest))
+    }
+
+    /// The offset in the index of the last outline that starts at or before `id`, or 0.
+    fn position(&self, id: EntryId) -> usize {
+        let (mut rest, mut found) = (&self.index[..], 0);
+        loop {
+            let at = self.index.len() - rest.len();
+            match Outline::take(self.first.ms, &mut rest) {
+                Some(outline) if outline.first <= id => found = at,
+                _ => return found,
+            }
+        }
+    }
+
+    /// Deletes the entries that `wanted` selects among the live ones of the block that may hold `id`. Returns their number.
+    pub(crate) fn delete_in_block(&mut self, id: EntryId, mut wanted: impl FnMut(EntryId) -> bool) -> u32 {
+        let before = self.live;
+        self.edit_block(id, |outline, marks| {
+            for mark in outline.iter().filter(|mark| !mark.deleted && wanted(mark.id)) {
+                marks[mark.head_at] |= DELETED;
+            }
+        });
+        before - self.live
+    }
+
+    /// Removes the deleted entries after the last live one.
+    pub(crate) fn cut_deleted_tail(&mut self) {
+        self.edit_block(EntryId::MAX, |outline, marks| {
+            let live = outline.iter().filter(|mark| !mark.deleted).last().map(|mark| mark.id);
+            let cut = outline.iter().find(|mark| Some(mark.id) > live);
+            marks.truncate(cut.map_or(marks.len(), |mark| mark.head_at));
+        });
+    }
+
+    /// Removes the blocks before the one that starts with `first`.
+    pub(crate) fn drop_blocks_before(&mut self, first: EntryId) {
+        let dropped = self.outlines().take_while(|outline| outline.first < first);
+        let (live, blocks, bytes) = dropped.fold((0, 0, 0), |sum, outline| {
+            (sum.0 + outline.live(), sum.1 + 1, sum.2 + outline.len() as u64)
+        });
+        (self.live, self.blocks, self.bytes) = (self.live - live, self.blocks - blocks, self.bytes - bytes);
+        self.index.drain(..self.position(first));
+        self.release_spare_memory();
+    }
+
+    /// The blocks before and after the one that starts with `first`.
+    pub(crate) fn split_around(&self, first: EntryId) -> impl Iterator<Item = Arc<Extent>> + use<> {
+        let mut halves = [None, None];
+        for outline in self.outlines().filter(|outline| outline.first != first) {
+            let half = &mut halves[usize::from(outline.first > first)];
+            half.get_or_insert_with(|| Extent::new(outline.first, self.payload.clone())).push(&outline);
+        }
+        halves.into_iter().flatten().map(Extent::finished)
+    }
+
+    /// Changes the marks of the block that may hold `id`, and removes the block if no live entry remains.
+    fn edit_block(&mut self, id: EntryId, edit: impl FnOnce(&Outline<'_>, &mut Vec<u8>)) {
+        let start = self.position(id);
+        let mut rest = &self.index[start..];
+        let Some(old) = Outline::take(self.first.ms, &mut rest) else { return };
+        let (end, is_last) = (self.index.len() - rest.len(), rest.is_empty());
+        let (mut marks, mut encoded) = (old.marks.to_vec(), Vec::new());
+        edit(&old, &mut marks);
+        let new = Outline { marks: &marks, ..old };
+        let live = new.live();
+        (self.live, self.bytes) = (self.live - old.live() + live, self.bytes - old.len() as u64);
+        if live > 0 {
+            self.bytes += new.len() as u64;
+            new.put(self.first.ms, &mut encoded);
+        } else {
+            self.blocks -= 1;
+        }
+        self.index.splice(start..end, encoded);
+        if is_last {
+            self.last = self.outlines().last().map_or(self.first, |outline| outline.last());
+        }
+        self.release_spare_memory();
+    }
+
+    fn release_spare_memory(&mut self) {
+        if self.index.len() < self.index.capacity() / 2 {
+            self.index.shrink_to_fit();
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! The entries of a stream: blocks in memory, extents for those on disk, and the counters behind IDs and lag.
+
+use crate::block::{Block, OVERHEAD_BYTES};
+use crate::cold::{BlockRef, Extent, Found, Piece, PieceRef};
+use crate::cow_map::{CowMap, Start};
+use crate::{EntryId, Settings};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// The sealed pieces of a stream, by [`PieceRef::first`].
+pub(crate) type Blocks = CowMap<EntryId, Piece>;
+
+/// The sums over a stream's extents.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ColdTotals {
+    /// The length of their blocks.
+    pub(crate) bytes: u64,
+    pub(crate) blocks: u64,
+    pub(crate) extents: u64,
+    memory_bytes: u64,
+}
+
+/// Entries with rising ids, in sealed blocks and an open one that takes the next entry.
+///
+/// Invariants: every block holds a live entry; every id in `open` is above those in `sealed`; `len` counts
+/// the live entries; `first_id` is the first of them, `0-0` without any.
+#[derive(Clone, Default)]
+pub(crate) struct EntryStore {
+    pub(crate) sealed: Blocks,
+    pub(crate) open: Option<Arc<Block>>,
+    pub(crate) len: u64,
+    pub(crate) first_id: EntryId,
+    /// Highest id ever given out.
+    pub(crate) last_id: EntryId,
+    /// Highest id ever deleted by XDEL.
+    pub(crate) max_deleted_id: EntryId,
+    pub(crate) entries_added: u64,
+    /// The memory that the blocks would take if all were resident.
+    pub(crate) block_bytes: u64,
+    pub(crate) cold: ColdTotals,
+    /// Grows when entries come or go. Only told apart from what it was before a command, so not part of snapshots.
+    pub(crate) edits: u64,
+}
+
+/// What one piece adds to a stream's totals.
+struct Weight {
+    block_bytes: u64,
+    cold: ColdTotals,
+}
+
+impl Weight {
+    fn of(piece: PieceRef<'_>) -> Weight {
+        match piece {
+            PieceRef::Block(block) => {
+                Weight { block_bytes: block.memory_bytes(), cold: ColdTotals::default() }
+            }
+            PieceRef::Extent(extent) => {
+                let (bytes, blocks) = (extent.bytes(), u64::from(extent.blocks));
+                let cold = ColdTotals { bytes, blocks, extents: 1, memory_bytes: extent.memory_bytes() };
+                Weight { block_bytes: bytes + blocks * OVERHEAD_BYTES, cold }
+            }
+        }
+    }
+}
+
+/// Returns the weight before, the live entries after, and the weight after.
+fn change_block(block: &mut Arc<Block>, change: impl FnOnce(&mut Block)) -> (Weight, u32, Weight) {
+    let before = Weight::of(PieceRef::Block(block));
+    change(Arc::make_mut(block));
+    (before, block.live, Weight::of(PieceRef::Block(block)))
+}
+
+impl EntryStore {
+    /// Adds an entry. `id` has to be above [`EntryStore::last_id`], `fields` not empty.
+    pub(crate) fn append(&mut self, id: EntryId, fields: &[impl AsRef<[u8]>], settings: &Settings) {
+        debug_assert!(id > self.last_id, "{id} follows {}", self.last_id);
+        let (entries_max, bytes_max) = (settings.stream_node_max_entries, settings.stream_node_max_bytes);
+        let full = self.open.as_ref().filter(|open| open.is_full_for(fields, entries_max, bytes_max));
+        let before = full.map_or(0, |open| open.bytes.len());
+        if before > 0 {
+            self.seal();
+        }
+        match &mut self.open {
+            Some(open) => {
+                let block = Arc::make_mut(open);
+                let before = block.memory_bytes();
+                block.append(id, fields);
+                self.block_bytes += block.memory_bytes() - before;
+            }
+            None => {
+                let block = Block::new(id, fields, before);
+                self.block_bytes += block.memory_bytes();
+                self.open = Some(Arc::new(block));
+            }
+        }
+        if self.len == 0 {
+            self.first_id = id;
+        }
+        self.len += 1;
+        self.last_id = id;
+        self.edits = self.edits.wrapping_add(1);
+        self.entries_added = self.entries_added.saturating_add(1);
+    }
+
+    /// The open block takes no more entries.
+    pub(crate) fn seal(&mut self) {
+        if let Some(mut block) = self.open.take() {
+            Arc::make_mut(&mut block).seal();
+            self.sealed.insert(block.first, Piece::Block(block));
+        }
+    }
+
+    /// Deletes one entry as XDEL does; false if it is not there.
+    pub(crate) fn delete(&mut self, id: EntryId) -> bool {
+        let deleted = self.take_out(id);
+        if deleted {
+            self.max_deleted_id = self.max_deleted_id.max(id);
+        }
+        deleted
+    }
+
+    /// Deletes one entry as a trim does, which leaves `max_deleted_id` alone; false if it is not there.
+    pub(crate) fn take_out(&mut self, id: EntryId) -> bool {
+        let Some(piece) = self.piece_of(id).filter(|piece| piece.entry(id).is_some()) else { return false };
+        let key = piece.first();
+        if piece.live() == 1 {
+            self.remove_piece(key);
+        } else {
+            self.change_piece(
+                key,
+                |block| _ = block.delete(id),
+                |all| _ = all.delete_in_block(id, |one| one == id),
+            );
+        }
+        self.len -= 1;
+        self.edits = self.edits.wrapping_add(1);
+        if id == self.first_id {
+            self.find_first();
+        }
+        true
+    }
+
+    /// Adds a sealed piece that overlaps no other. Does not change `len`.
+    pub(crate) fn insert_piece(&mut self, piece: Piece) {
+        self.tally(piece.view(), u64::wrapping_add);
+        self.sealed.insert(piece.view().first(), piece);
+    }
+
+    /// Removes a sealed piece or the open block. Does not change `len`.
+    pub(crate) fn remove_piece(&mut self, key: EntryId) {
+        let open = self.open.take_if(|open| open.first == key).map(Piece::Block);
+        if let Some(piece) = open.or_else(|| self.sealed.remove(&key)) {
+            self.tally(piece.view(), u64::wrapping_sub);
+        }
+    }
+
+    /// Changes the piece or open block at `key`, and removes it if no live entry remains. Does not change `len`.
+    pub(crate) fn change_piece(
+        &mut self,
+        key: EntryId,
+        resident: impl FnOnce(&mut Block),
+        cold: impl FnOnce(&mut Extent),
+    ) {
+        let (before, live, after) = match &mut self.open {
+            Some(open) if open.first == key => change_block(open, resident),
+            _ => match self.sealed.get_mut(&key) {
+                Some(Piece::Block(block)) => change_block(block, resident),
+                Some(Piece::Extent(extent)) => {
+                    let before = Weight::of(PieceRef::Extent(extent));
+                    cold(Arc::make_mut(extent));
+                    (before, extent.live, Weight::of(PieceRef::Extent(extent)))
+                }
+                None => return,
+            },
+        };
+        self.apply_weight(before, u64::wrapping_sub);
+        self.apply_weight(after, u64::wrapping_add);
+        if live == 0 {
+            self.remove_piece(key);
+        }
+    }
+
+    /// Adds a piece to the totals, or subtracts it.
+    pub(crate) fn tally(&mut self, piece: PieceRef<'_>, op: fn(u64, u64) -> u64) {
+        self.apply_weight(Weight::of(piece), op);
+    }
+
+    fn apply_weight(&mut self, Weight { block_bytes, cold }: Weight, op: fn(u64, u64) -> u64) {
+        self.block_bytes = op(self.block_bytes, block_bytes);
+        if cold.extents > 0 {
+            self.cold = ColdTotals {
+                bytes: op(self.cold.bytes, cold.bytes),
+                blocks: op(self.cold.blocks, cold.blocks),
+                extents: op(self.cold.extents, cold.extents),
+                memory_bytes: op(self.cold.memory_bytes, cold.memory_bytes),
+            };
+        }
+    }
+
+    /// Sets the last id, which must not be below the last live entry.
+    ///
+    /// Below a deleted tail the tail is cut off, since ids have to rise inside a block.
+    pub(crate) fn set_last_id(&mut self, id: EntryId) {
+        self.last_id = id;
+        if let Some(key) = self.last_piece().filter(|piece| piece.last() > id).map(PieceRef::first) {
+            self.change_piece(key, Block::cut_deleted_tail, Extent::cut_deleted_tail);
+        }
+    }
+
+    /// Finds the first live entry again after something went away at the front.
+    pub(crate) fn find_first(&mut self) {
+        let piece = self.sealed.first().map(|(_, piece)| piece.view()).or_else(|| self.open_piece());
+        self.first_id = piece.and_then(PieceRef::first_live).unwrap_or(EntryId::MIN);
+    }
+
+    fn open_piece(&self) -> Option<PieceRef<'_>> {
+        self.open.as_deref().map(PieceRef::Block)
+    }
+
+    pub(crate) fn last_piece(&self) -> Option<PieceRef<'_>> {
+        self.open_piece().or_else(|| self.sealed.last().map(|(_, piece)| piece.view()))
+    }
+
+    /// The last piece that starts at or before `id`.
+    pub(crate) fn piece_of(&self, id: EntryId) -> Option<PieceRef<'_>> {
+        match &self.open {
+            Some(open) if open.first <= id => Some(PieceRef::Block(open)),
+            _ => self.sealed.floor(&id).map(|(_, piece)| piece.view()),
+        }
+    }
+
+    /// All pieces, oldest first.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = PieceRef<'_>> + Send {
+        self.sealed.iter().map(|(_, piece)| piece.view()).chain(self.open_piece())
+    }
+
+    /// The pieces from the one that may hold `id` on.
+    pub(crate) fn pieces_from(&self, id: EntryId) -> impl Iterator<Item = PieceRef<'_>> + use<'_> {
+        let in_open = self.open.as_ref().is_some_and(|open| open.first <= id);
+        let from = (!in_open).then(|| self.sealed.floor(&id).map_or(id, |(key, _)| *key));
+        let sealed = from.map(|from| self.sealed.iter_from(Start::At(&from))).into_iter().flatten();
+        sealed.map(|(_, piece)| piece.view()).chain(self.open_piece())
+    }
+
+    /// The open block, and then the pieces that start at or before `id`, newest first.
+    fn pieces_back_from(&self, id: EntryId) -> impl Iterator<Item = PieceRef<'_>> + use<'_> {
+        let sealed = self.sealed.iter_back_from(Start::At(&id)).map(|(_, piece)| piece.view());
+        self.open_piece().into_iter().chain(sealed)
+    }
+
+    /// The blocks from the one that may hold `id` on.
+    pub(crate) fn blocks_from(&self, id: EntryId) -> impl Iterator<Item = BlockRef<'_>> + use<'_> {
+        self.pieces_from(id).flat_map(move |piece| piece.blocks_from(id))
+    }
+
+    /// A live entry.
+    pub(crate) fn entry(&self, id: EntryId) -> Option<Found<'_>> {
+        self.piece_of(id)?.entry(id)
+    }
+
+    pub(crate) fn has(&self, id: EntryId) -> bool {
+        self.entry(id).is_some()
+    }
+
+    /// Id of the last live entry.
+    pub(crate) fn last_live(&self) -> Option<EntryId> {
+        self.last_piece()?.last_live()
+    }
+
+    /// The number of blocks, resident or not.
+    pub(crate) fn blocks(&self) -> u64 {
+        self.piece_count() - self.cold.extents + self.cold.blocks
+    }
+
+    fn piece_count(&self) -> u64 {
+        (self.sealed.len() + usize::from(self.open.is_some())) as u64
+    }
+
+    /// The length of all blocks. It is the same on every replica.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.block_bytes - self.blocks() * OVERHEAD_BYTES
+    }
+
+    fn resident_bytes(&self) -> u64 {
+        self.block_bytes - self.cold.bytes - self.cold.blocks * OVERHEAD_BYTES
+    }
+
+    /// The memory of the sealed blocks that could be evicted.
+    pub(crate) fn sealed_bytes(&self) -> u64 {
+        self.resident_bytes() - self.open.as_ref().map_or(0, |open| open.memory_bytes())
+    }
+
+    /// The memory of the resident blocks and of the extents.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.resident_bytes()
+            + self.cold.memory_bytes
+            + self.piece_count() * size_of::<(EntryId, Piece)>() as u64
+    }
+
+    /// Shows `visit` the live entries of `start..=end`, upwards, until it breaks off.
+    pub(crate) fn walk<'a>(
+        &'a self,
+        start: EntryId,
+        end: EntryId,
+        mut visit: impl FnMut(Found<'a>) -> ControlFlow<()>,
+    ) {
+        if start > end || self.len == 0 {
+            return;
+        }
+        let mut visit =
+            |entry: Found<'a>| if entry.id() > end { ControlFlow::Break(()) } else { visit(entry) };
+        for piece in self.pieces_from(start).take_while(|piece| piece.first() <= end) {
+            let flow = match piece {
+                _ if piece.last() < start => continue,
+                // The common case has a loop of its own, for speed.
+                PieceRef::Block(block) => block
+                    .iter()
+                    .filter(|entry| !entry.deleted && entry.id >= start)
+                    .try_for_each(|entry| visit(Found::Resident(entry))),
+                PieceRef::Extent(_) => piece.entries_from(start).try_for_each(&mut visit),
+            };
+            if flow.is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Shows `visit` the live entries of `start..=end`, downwards, until it breaks off.
+    pub(crate) fn walk_back<'a>(
+        &'a self,
+        start: EntryId,
+        end: EntryId,
+        mut visit: impl FnMut(Found<'a>) -> ControlFlow<()>,
+    ) {
+        if start > end || self.len == 0 {
+            return;
+        }
+        for piece in self.pieces_back_from(end).take_while(|piece| piece.last() >= start) {
+            let blocks: Vec<_> = piece.blocks_from(start).take_while(|block| block.first() <= end).collect();
+            for block in blocks.into_iter().rev() {
+                let entries: Vec<_> =
+                    block.entries().filter(|entry| (start..=end).contains(&entry.id())).collect();
+                if entries.into_iter().rev().try_for_each(&mut visit).is_break() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// The number of live entries above `id`, counted no further than the piece that reaches `enough`.
+    pub(crate) fn count_after(&self, id: EntryId, enough: u64) -> u64 {
+        if id >= self.last_id {
+            return 0;
+        }
+        let mut count = 0;
+        for piece in self.pieces_from(id) {
+            count += piece.count_after(id);
+            if count >= enough {
+                break;
+            }
+        }
+        count
+    }
+
+    /// Live entries above `id`, counted from the newest on; `None` if that takes more pieces than are left.
+    pub(crate) fn count_back_to(&self, id: EntryId, pieces_left: &mut usize) -> Option<u64> {
+        let mut count = 0;
+        for piece in self.pieces_back_from(EntryId::MAX).take_while(|piece| piece.last() > id) {
+            *pieces_left = pieces_left.checked_sub(1)?;
+            count += piece.count_after(id);
+        }
+        Some(count)
+    }
+
+    /// The ID of the entry at this position from the end, counting from 1.
+    pub(crate) fn nth_newest(&self, position: u64) -> Option<EntryId> {
+        let mut seen = 0;
+        let piece = self.pieces_back_from(EntryId::MAX).find(|piece| {
+            seen += piece.live();
+            seen >= position
+        })?;
+        piece.entries_from(EntryId::MIN).nth((seen - position) as usize).map(|entry| entry.id())
+    }
+
+    /// Whether something was deleted by XDEL at or above `start`, as far as the stream remembers: it keeps
+    /// the highest deleted id alone.
+    pub(crate) fn has_tombstones_from(&self, start: EntryId) -> bool {
+        self.len > 0 && self.max_deleted_id != EntryId::MIN && start <= self.max_deleted_id
+    }
+
+    /// How many entries were ever added up to `id`, where that can be known.
+    pub(crate) fn entries_added_up_to(&self, id: EntryId) -> Option<u64> {
+        if self.entries_added == 0 {
+            return Some(0);
+        }
+        if self.len == 0 && id <= self.last_id {
+            return Some(self.entries_added);
+        }
+        if id != EntryId::MIN && id < self.max_deleted_id {
+            return None;
+        }
+        if id >= self.last_id {
+            return (id == self.last_id).then_some(self.entries_added);
+        }
+        if self.max_deleted_id != EntryId::MIN && self.max_deleted_id >= self.first_id {
+            return None;
+        }
+        let before_first = self.entries_added.saturating_sub(self.len);
+        match id.cmp(&self.first_id) {
+            core::cmp::Ordering::Less => Some(before_first),
+            core::cmp::Ordering::Equal => Some(before_first + 1),
+            core::cmp::Ordering::Greater => None,
+        }
+    }
+}
