@@ -201,19 +201,9 @@ impl Context {
         }
     }
 
-    /// The least memory limit among the nodes of the shard's replicas.
-    pub(super) fn memory_limit(&self, shard: u32) -> Fact<u64> {
-        let limit = self.resources_of(shard).filter_map(|node| node.memory_limit_bytes).min();
-        limit.ok_or_else(|| Gap("WEIR STATUS did not report the nodes' memory limits".to_owned()))
-    }
-
-    /// The largest share of a node's memory or volume that the stream takes.
-    pub(super) fn usage(&self, row: &StreamRow) -> Fact<Usage> {
-        Usage::highest(Size::of(row), self.resources_of(row.shard))
-    }
-
-    fn resources_of(&self, shard: u32) -> impl Iterator<Item = Resources> {
-        self.resources.get(&shard).into_iter().flatten().copied()
+    /// The largest share that `size` takes of the memory or volume of a node with a replica of `shard`.
+    pub(super) fn usage(&self, shard: u32, size: Size) -> Fact<Usage> {
+        Usage::highest(size, self.resources.get(&shard).into_iter().flatten().copied())
     }
 
     /// The age of an entry. `None` if its ID is not a time, because the producer chose it.

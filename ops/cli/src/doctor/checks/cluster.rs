@@ -138,12 +138,14 @@ fn uneven_leaders(cluster: &Cluster, _: &Context) -> Verdict {
 
 fn uneven_shards(cluster: &Cluster, context: &Context) -> Verdict {
     let shards = &cluster.status.as_ref()?.shards;
-    let sizes = shards
-        .iter()
-        .filter_map(|shard| Some((shard.data_bytes? + shard.disk_bytes.unwrap_or(0), shard.shard?)));
-    let Some((largest, shard)) = sizes.clone().max().filter(|_| shards.len() > 1) else { return Ok(None) };
-    let others = (sizes.map(|(bytes, _)| bytes).sum::<u64>() - largest) / (shards.len() as u64 - 1);
-    Ok((largest > 3 * others && largest >= context.memory_limit(shard)? / 4).then(|| {
+    let sizes = shards.iter().filter_map(|shard| {
+        let size = Size { memory_bytes: shard.data_bytes?, disk_bytes: shard.disk_bytes.unwrap_or(0) };
+        Some((size.memory_bytes + size.disk_bytes, shard.shard?, size))
+    });
+    let fullest = sizes.clone().max_by_key(|(bytes, ..)| *bytes).filter(|_| shards.len() > 1);
+    let Some((largest, shard, size)) = fullest else { return Ok(None) };
+    let others = (sizes.map(|(bytes, ..)| bytes).sum::<u64>() - largest) / (shards.len() as u64 - 1);
+    Ok((largest > 3 * others && context.usage(shard, size)?.share() >= 0.25).then(|| {
         let (largest, others) = (HumanBytes(largest), HumanBytes(others));
         let remedy = format!(
             "run `weir rebalance --shards {}`; it cannot split one stream, hash tag or numbered database",

@@ -5,6 +5,7 @@ use super::{Check, Verdict, check};
 use crate::doctor::facts::{Context, Stream};
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{Note, Warning};
+use crate::doctor::usage::Size;
 use indicatif::{HumanBytes, HumanCount};
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
     if !is_untrimmed(row.length, row.entries_added) {
         return Ok(None);
     }
-    let usage = context.usage(row)?;
+    let usage = context.usage(row.shard, Size::of(row))?;
     let severity = match row {
         _ if usage.share() >= UNBOUNDED_SHARE => Warning,
         _ if row.length >= UNBOUNDED_LENGTH => Note,
@@ -57,7 +58,8 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
 }
 
 fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
-    let (row, usage) = (&stream.row, context.usage(&stream.row)?);
+    let row = &stream.row;
+    let usage = context.usage(row.shard, Size::of(row))?;
     Ok((usage.share() > 0.5).then(|| {
         let (key, resource) = (argument(&row.key, "KEY"), usage.resource);
         let evidence = format!("it takes {usage}, and more nodes cannot share one stream");
