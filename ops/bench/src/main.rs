@@ -1,6 +1,7 @@
 //! Measures three `weir` processes beside their peers and beside the machine's own limit, in one run on one machine,
 //! in rounds that take turns, and prints tables.
 
+mod backlog;
 mod bullmq;
 mod chart;
 mod commands;
@@ -47,7 +48,8 @@ const EXAMPLES: &str = "Examples:
   weir-bench --only headline --seconds 1 --chart latency.svg --json headline.json
   weir-bench --only cost --rounds 3
   weir-bench --only appends --against redis-always --loads 50x16 -- --shards 1
-  weir-bench --before old/weir";
+  weir-bench --before old/weir
+  weir-bench backlog --entry json-100";
 
 #[derive(Parser)]
 #[command(
@@ -116,6 +118,8 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Part {
+    /// Measure a backlog larger than memory: RSS, disk writes, restarts, node replacement and cold replay.
+    Backlog(Box<backlog::Backlog>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
     Ideal(ideal::Ideal),
@@ -126,6 +130,7 @@ enum Part {
 async fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     let done = match arguments.part.take() {
+        Some(Part::Backlog(backlog)) => backlog.run().await,
         Some(Part::Ideal(ideal)) => ideal.run().await,
         None => run(&arguments).await,
     };

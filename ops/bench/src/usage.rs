@@ -91,6 +91,12 @@ pub(crate) fn read_and_write_calls(pids: &[u32]) -> Result<f64> {
     Ok(calls)
 }
 
+/// Bytes that a process has caused to be written to storage, less those that were truncated before they got there.
+pub(crate) fn bytes_written(pid: u32) -> Result<f64> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+    Ok(field(&io, "write_bytes:") - field(&io, "cancelled_write_bytes:"))
+}
+
 fn field(text: &str, name: &str) -> f64 {
     text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0.0)
 }

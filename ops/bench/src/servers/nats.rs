@@ -15,6 +15,16 @@ use super::ANSWERS_WITHIN;
 
 /// Starts it and makes the streams s0, s1 and s2; the addresses of their leaders.
 pub(crate) async fn start(program: PathBuf, dir: &Path, always: bool) -> Result<(Vec<Process>, Vec<String>)> {
+    let (processes, _, leaders) = start_with_port(program, dir, always).await?;
+    Ok((processes, leaders))
+}
+
+/// As [`start`], and also returns the client port of the first server. The other ports follow it.
+pub(crate) async fn start_with_port(
+    program: PathBuf,
+    dir: &Path,
+    always: bool,
+) -> Result<(Vec<Process>, u16, Vec<String>)> {
     let (client, route) = (free_ports(3), free_ports(3));
     let routes: Vec<String> = (0..3).map(|n| format!("nats://127.0.0.1:{}", route + n)).collect();
     let sync = if always { "sync_interval: always" } else { "" };
@@ -54,11 +64,11 @@ pub(crate) async fn start(program: PathBuf, dir: &Path, always: bool) -> Result<
             }
         });
     }
-    Ok((processes, leaders))
+    Ok((processes, client, leaders))
 }
 
 /// Makes a stream, unless it is there; the number of the server that leads it.
-async fn made(port: u16, name: &str, settings: &Value) -> Result<u16> {
+pub(crate) async fn made(port: u16, name: &str, settings: &Value) -> Result<u16> {
     let answer = request(port, &format!("$JS.API.STREAM.CREATE.{name}"), &settings.to_string()).await?;
     if answer.get("error").is_some_and(|error| error["err_code"] != 10058) {
         bail!("{answer}");
@@ -83,10 +93,12 @@ pub(crate) async fn purge(leaders: &[String]) -> Result<()> {
 }
 
 /// One request and its answer.
-async fn request(port: u16, subject: &str, body: &str) -> Result<Value> {
+pub(crate) async fn request(port: u16, subject: &str, body: &str) -> Result<Value> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    // Concurrent requests must not receive each other's answers.
+    let inbox = format!("_R.bench{}", rand::random::<u64>());
     let words = format!(
-        "CONNECT {{\"verbose\":false,\"headers\":false}}\r\nSUB _R.bench 1\r\nPUB {subject} _R.bench {}\r\n{body}\r\n",
+        "CONNECT {{\"verbose\":false,\"headers\":false}}\r\nSUB {inbox} 1\r\nPUB {subject} {inbox} {}\r\n{body}\r\n",
         body.len()
     );
     stream.write_all(words.as_bytes()).await?;

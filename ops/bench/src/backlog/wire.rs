@@ -1,0 +1,38 @@
+//! A connection with a large input buffer, for bulk transfers in either protocol.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// A server that makes no progress for this long fails the run.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+const INPUT_BYTES: usize = 256 << 10;
+
+pub(super) struct Wire {
+    stream: TcpStream,
+    pub(super) input: BytesMut,
+}
+
+impl Wire {
+    pub(super) async fn open(address: &str) -> Result<Wire> {
+        let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
+        stream.set_nodelay(true)?;
+        Ok(Wire { stream, input: BytesMut::new() })
+    }
+
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<()> {
+        Ok(timeout(PATIENCE, self.stream.write_all(bytes)).await.context("the server does not read")??)
+    }
+
+    /// Waits for more input.
+    pub(super) async fn fill(&mut self) -> Result<()> {
+        self.input.reserve(INPUT_BYTES);
+        let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
+        ensure!(read.context("the server does not reply")?? > 0, "the server closed the connection");
+        Ok(())
+    }
+}
