@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use weir_stream::cold::{Access, Extent, Payload, Run};
-use weir_stream::transfer::Slice;
+use weir_stream::transfer::{Slice, SlotSet};
 use weir_stream::*;
 
 /// Stores payloads by their position, and counts the reads.
@@ -165,7 +165,7 @@ proptest! {
                 Step::Apply(command) => {
                     let expected = resident.apply(Stamp { now_ms }, &command, true);
                     let outcome = disk.without_reads(|| cold.apply(Stamp { now_ms }, &command, true));
-                    prop_assert_eq!(outcome.effects, expected.effects);
+                    prop_assert_eq!(format!("{:?}", outcome.effects), format!("{:?}", expected.effects));
                     prop_assert_eq!(filled(outcome.reply), show(&expected.reply));
                 }
                 Step::Ask(query) => {
