@@ -13,6 +13,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use weir_env::Env;
+use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_store::{LogPosition, SnapshotStore};
 
@@ -111,8 +112,11 @@ impl Applier {
     ) -> Result<Self, weir_store::Error> {
         let current = SnapshotFile::latest(&snapshots).await?.map(SnapshotFile::retaining_files);
         *compaction.files.lock() = current.iter().map(|file| file.files.clone()).next().unwrap_or_default();
-        // Files that were written after that snapshot, before the log rebuilds them.
-        sweep(&env, snapshots.blocks()).await;
+        // Files that were written after that snapshot, before the log rebuilds them. No record exists yet, so the planted
+        // bug would delete every file and be trivial to find.
+        if !planted(Bug::DeleteReferencedFile) {
+            sweep(&env, snapshots.blocks()).await;
+        }
         Ok(Self {
             peers,
             env,

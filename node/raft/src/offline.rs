@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::{BasicNode, EntryPayload};
 use tokio::sync::oneshot;
-use weir_store::{Error, FileSet, GroupId, GroupLog, LogPosition, SnapshotStore, WalReader};
+use weir_store::{BlockAddress, Error, FileSet, GroupId, GroupLog, LogPosition, SnapshotStore, WalReader};
 
 use crate::snapshot_file::{FileList, Label, Origin, SnapshotFile, Writing};
 use crate::types::{Entry, SnapshotMeta, StoredMembership, Vote, log_id, position};
@@ -93,6 +93,11 @@ impl Replica {
     /// The part of [`Replica::bytes`] in block files.
     pub fn block_bytes(&self) -> u64 {
         self.file_list().iter().map(|(_, len)| len).sum()
+    }
+
+    /// Whether its block files have the right bytes at `address`. [`Replica::open`] does not check those.
+    pub fn has_record(&self, address: BlockAddress) -> bool {
+        self.store.blocks().is_intact(address)
     }
 
     fn file_list(&self) -> FileList {

@@ -7,6 +7,7 @@
 
 mod ownership;
 mod plan;
+mod replay;
 mod report;
 mod source;
 mod stage;

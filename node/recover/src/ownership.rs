@@ -4,17 +4,15 @@
 //! copies or in none, so the copies are replayed, and the map follows what they contain.
 
 use crate::plan::Plan;
+use crate::replay::replay;
 use crate::report::{Condition, Report};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::{Error, ShardId};
-use weir_raft::offline::Replica;
-use weir_stream::cold::{Access, Payload};
+use weir_stream::Machine;
 use weir_stream::transfer::{Attempt, SlotSet};
-use weir_stream::{Batch, Machine};
 
 /// Corrects the slots in `plan` and `report`, and ends all migrations. Does nothing if there has never been one.
 pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), Error> {
@@ -90,38 +88,6 @@ fn holders(map: &ClusterMap, states: &BTreeMap<ShardId, Machine>) -> (BTreeMap<S
         (*own, missing) = (own.with(&missing.without(&rest)), rest);
     }
     (held, missing)
-}
-
-async fn replay(shard: ShardId, replica: &Replica) -> Result<Machine, Error> {
-    let unreadable = |error: &dyn std::fmt::Display| {
-        Error::Refused(format!("the copy of shard {} is unreadable ({error}): leave out its --dir", shard.0))
-    };
-    let (snapshot, tail) = replica.contents().await?;
-    let mut state = Machine::new();
-    if let Some(snapshot) = snapshot {
-        let mut restore =
-            Machine::restore().linked(Box::new(|address| Some(Arc::new(Unread(address.to_vec())))));
-        state =
-            restore.push(&snapshot).and_then(|()| restore.finish()).map_err(|error| unreadable(&error))?;
-    }
-    for payload in tail.into_iter().filter_map(|entry| entry.payload) {
-        let batch = Batch::decode(&payload).map_err(|error| unreadable(&error))?;
-        batch.commands.iter().for_each(|command| drop(state.apply(batch.stamp, command, false)));
-    }
-    Ok(state)
-}
-
-/// A payload that stays in its block file, which is copied as a whole.
-struct Unread(Vec<u8>);
-
-impl Payload for Unread {
-    fn read(&self, _: Access) -> Option<Bytes> {
-        None
-    }
-
-    fn put_address(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0);
-    }
 }
 
 /// The snapshot of a state, in chunks. It refers to the block files of the replica that the state was read from.

@@ -124,7 +124,7 @@ fn survivor(target: &Source, newest: &ClusterMap) -> Result<NodeEntry, Error> {
     })
 }
 
-/// Takes the most advanced copy of `shard`, the first among equals, and adds it to `report`.
+/// Takes the most advanced intact copy of `shard`, the first among equals, and adds it to `report`.
 fn choose(
     shard: &ShardEntry,
     map: &ClusterMap,
@@ -137,7 +137,8 @@ fn choose(
         .collect();
     // A learner that is ahead of a voter has all of that voter's committed entries.
     let complete = copies.iter().any(|(copy, _)| copy.complete);
-    let best = copies.into_iter().min_by_key(|(copy, _)| Reverse(copy.replica.last));
+    let best =
+        copies.into_iter().min_by_key(|(copy, _)| Reverse((copy.has_intact_blocks, copy.replica.last)));
     report.shards.push(ShardReport {
         shard: shard.id.0,
         slots: shard.slots.iter().map(|range| (range.first.0, range.last.0)).collect(),

@@ -72,7 +72,7 @@ impl ShardReport {
 pub enum Condition {
     /// At least all that one voter had stored.
     Complete,
-    /// Only an earlier state: that of a learner, or a snapshot whose log is damaged.
+    /// Only an earlier state, that of a learner or a snapshot whose log is damaged; or a copy with damaged block files.
     Partial,
     /// Nothing. The shard starts empty.
     Lost,

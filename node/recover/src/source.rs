@@ -1,5 +1,6 @@
 //! Reads the data directory of a stopped node.
 
+use crate::replay::has_intact_blocks;
 use crate::swap::wal_dir;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -33,6 +34,8 @@ pub(crate) struct ShardCopy {
     pub(crate) replica: Replica,
     /// Whether it is the intact replica of a voter.
     pub(crate) complete: bool,
+    /// Whether its block files hold all of its stream entries.
+    pub(crate) has_intact_blocks: bool,
 }
 
 /// Locks the directory of a member and reads its identity.
@@ -109,8 +112,15 @@ impl Source {
             if replica.last.is_some_and(|last| last.index > 0) {
                 // Below its floor, a learner may have replayed a membership from an earlier time as a voter.
                 let voter = replica.voters.contains(&identity.number()) && replica.last >= floor;
-                let complete = voter && wal.is_some() && local.fenced.is_none();
-                source.shards.insert(shard, ShardCopy { replica, complete });
+                let has_intact_blocks = has_intact_blocks(shard, &replica).await?;
+                if !has_intact_blocks {
+                    source.warnings.push(format!(
+                        "{} has damaged block files of shard {}: that copy is used only if there is no other",
+                        source.dir, shard.0
+                    ));
+                }
+                let complete = voter && wal.is_some() && local.fenced.is_none() && has_intact_blocks;
+                source.shards.insert(shard, ShardCopy { replica, complete, has_intact_blocks });
             }
         }
         Ok(source)

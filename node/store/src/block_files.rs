@@ -326,6 +326,19 @@ impl BlockFiles {
         Ok(())
     }
 
+    /// The error of a failed sync, unless a change is in progress. Does not block.
+    pub fn sync_failure(&self) -> Option<Error> {
+        self.0.writer.try_lock()?.failed.clone().filter(|error| !matches!(error, Error::Closed))
+    }
+
+    /// Whether the file has the right bytes at `address`. For a directory that is only inspected.
+    pub fn is_intact(&self, address: BlockAddress) -> bool {
+        let (file, mut bytes) =
+            (self.0.disk.open(&self.path(address.file), OpenMode::Read), vec![0; address.len as usize]);
+        file.and_then(|file| file.read_exact_at(&mut bytes, address.offset)).is_ok()
+            && address.matches(&bytes)
+    }
+
     /// Keeps files until the process ends, for a snapshot that may or may not have been published.
     pub fn keep_until_restart(&self, files: &FileSet) {
         std::mem::forget(files.clone());

@@ -230,6 +230,11 @@ impl GroupLog {
         self.handle.shared.spares.segment_bytes()
     }
 
+    /// Stops the whole WAL, because another file of the group has lost writes that only a restart can rebuild.
+    pub fn fail(&self, error: Error) {
+        self.handle.shared.fail(error);
+    }
+
     /// Free space that can be used without blocking a snapshot.
     pub fn spare_bytes(&self) -> u64 {
         self.handle.shared.budget.lock().slack().max(0) as u64
