@@ -3,7 +3,36 @@
 use crate::types::Answer;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Reply, Xreadgroup};
+use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Op, ReadLimits, Reply, Xreadgroup};
+
+/// Adds a MAXSIZE to the reads of new entries that may find many but cannot be split: those with options, and those in
+/// a transaction. Otherwise they could deliver a backlog that no reply can hold.
+pub(crate) fn bound_deliveries(command: &mut Command, part_max: usize, bytes_max: &dyn Fn() -> Option<u64>) {
+    let bound = |read: &Xreadgroup| {
+        let many = read.count.is_none_or(|count| count == 0 || count > part_max as u64);
+        (many && read.keys.iter().all(|(_, from)| takes_new(*from))).then(bytes_max).flatten()
+    };
+    match command {
+        Command::InDatabase { command, .. } => bound_deliveries(command, part_max, bytes_max),
+        Command::XreadgroupWithin { read, limits, .. } if limits.max_size.is_none() => {
+            limits.max_size = bound(read);
+        }
+        Command::Exec(ops) | Command::ExecWatched { ops, .. } => {
+            for op in ops {
+                let Op::Command(command) = op else { continue };
+                if let Command::Xreadgroup(read) = command
+                    && let max_size @ Some(_) = bound(read)
+                {
+                    let limits = ReadLimits { max_count: None, max_size };
+                    *command =
+                        Command::XreadgroupWithin { read: read.clone(), claim_min_idle_ms: None, limits };
+                }
+                bound_deliveries(command, part_max, bytes_max);
+            }
+        }
+        _ => {}
+    }
+}
 
 /// An XREADGROUP that may find more than one part delivers.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! What the rest of the server holds of a shard.
 
 use crate::backlog::Backlog;
-use crate::chunked_read::Reading;
+use crate::chunked_read::{Reading, bound_deliveries};
 use crate::limits::{Limits, Load, Unanswered};
 use crate::reader::ReadRequest;
 use crate::request::{AnswerSender, Long, Submission, Work};
@@ -114,7 +114,7 @@ impl ShardHandle {
     /// As [`ShardHandle::write`], for a forwarded write that may need a receipt.
     pub fn write_tagged(
         &self,
-        command: Command,
+        mut command: Command,
         park: Option<Park>,
         backlog: Option<Arc<Backlog>>,
         tag: Option<Tag>,
@@ -144,6 +144,7 @@ impl ShardHandle {
                 let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
                 return Pending { receiver, parked, backlog };
             }
+            bound_deliveries(&mut command, part_max, &|| self.0.core.payloads.delivery_bound());
             let (command, sender) = match Reading::of(&command, part_max) {
                 Some(reading) => {
                     let sender = sender.with_marks(mark(ReplySource::FirstPart(part_max as u64)));
@@ -370,6 +371,7 @@ impl ShardHandle {
 
     /// Connects the replica to its node. Only the first call has an effect.
     pub fn attach(&self, services: Services) {
+        let _ = self.0.core.payloads.client_memory.set((services.memory.clone(), services.settings.clone()));
         let _ = self.0.core.services.set(services);
     }
 

@@ -95,6 +95,7 @@ pub async fn start_above(
         spawn: options.env.spawn.clone(),
         peers: options.peers.clone(),
         status: OnceLock::new(),
+        client_memory: OnceLock::new(),
         stats: Default::default(),
         cannot_write: false.into(),
         counters: Default::default(),

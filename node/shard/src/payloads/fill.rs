@@ -1,6 +1,7 @@
 //! Completes a reply that refers to cold entries, on its way to the connection and outside the shard's lock.
 
 use super::{Payloads, Stored};
+use crate::memory::{BUFFERS_FULL, REPLY_BYTES_MIN};
 use crate::stream_cache::{READ_MIB, READ_MIB_MIN};
 use crate::types::Answer;
 use std::sync::Arc;
@@ -30,7 +31,9 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
         if index > 0 { Answer::Unknown } else { Answer::Reply { reply: error(text), index } }
     };
     let owner = reply.cold_extents().first().and_then(|extent| Some(Stored::of(extent)?.owner.clone()));
-    let Some(owner) = owner.filter(|owner| bytes <= owner.cache.reply_bytes_max()) else {
+    // A group read was bounded before it was proposed, and what it has delivered must arrive.
+    let is_delivery = index > 0 && matches!(reply, Reply::Streams(_));
+    let Some(owner) = owner.filter(|owner| is_delivery || bytes <= owner.cache.reply_bytes_max()) else {
         return Ok(failed(TOO_LARGE));
     };
     let (sender, receiver) = oneshot::channel();
@@ -38,7 +41,12 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
     let task = async move {
         let mib = (bytes >> 20).clamp(READ_MIB_MIN as usize, READ_MIB as usize);
         let _permit = owner.cache.0.reads.acquire_many(mib as u32).await;
-        if !sender.is_closed() {
+        let buffers_full = || {
+            owner.client_memory.get().is_some_and(|(memory, settings)| memory.refuses_large_reads(settings))
+        };
+        if index == 0 && bytes > REPLY_BYTES_MIN && buffers_full() {
+            let _ = sender.send(failed(BUFFERS_FULL));
+        } else if !sender.is_closed() {
             let filled = read(&owner, reply).await.map(|reply| Answer::Reply { reply, index });
             let _ = sender.send(filled.unwrap_or_else(|| failed(&format!("TRYAGAIN {Unreadable}"))));
         }

@@ -6,6 +6,7 @@ mod recover;
 pub(crate) use fill::complete;
 pub(crate) use recover::serve;
 
+use crate::memory::ClientMemory;
 use crate::stream_cache::{Pool, StreamCache};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{oneshot, watch};
 use weir_cluster::ShardId;
+use weir_config::settings::Settings;
 use weir_env::Spawn;
 use weir_metrics::Counter;
 use weir_raft::{GroupStatus, Peers};
@@ -34,6 +36,8 @@ pub(crate) struct Payloads {
     pub(crate) peers: Peers,
     /// Set once the group runs.
     pub(crate) status: OnceLock<watch::Receiver<GroupStatus>>,
+    /// Set once the replica serves clients.
+    pub(crate) client_memory: OnceLock<(Arc<ClientMemory>, Settings)>,
     /// This replica's share of the cache's totals.
     pub(crate) stats: Mutex<Stats>,
     /// The last attempt to write a block file failed.
@@ -75,6 +79,12 @@ impl Payloads {
     /// Whether sealed blocks can leave memory.
     pub(crate) fn can_evict(&self) -> bool {
         !self.cannot_write.load(Ordering::Relaxed) && self.cache.is_enabled()
+    }
+
+    /// The most that a group read should deliver, if this replica has enough data to exceed it.
+    pub(crate) fn delivery_bound(&self) -> Option<u64> {
+        let (stats, bytes_max) = (*self.stats.lock(), self.cache.delivery_bytes_max() as u64);
+        (stats.cold_bytes > 0 && stats.data_bytes() > bytes_max).then_some(bytes_max)
     }
 
     /// The size at which a block file is complete.

@@ -39,7 +39,8 @@ pub(super) async fn run(core: Weak<Core>) {
         sleep(std::mem::replace(&mut pause, TICK)).await;
         let Some(core) = core.upgrade().filter(|core| !core.is_stopped()) else { return };
         let usage = core.payloads.files.usage();
-        let state = (core.payloads.stats.lock().cold_bytes, usage.clone());
+        let spare_files = (core.payloads.log.spare_bytes() / core.payloads.file_bytes()).min(ROUND_FILES);
+        let state = (core.payloads.stats.lock().cold_bytes, usage.clone(), spare_files);
         if state.0 == 0 || surveyed.as_ref() == Some(&state) {
             continue;
         }

@@ -21,6 +21,9 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
     loop {
         let over_budget = cache.0.over_budget.notified();
         let Some(core) = core.upgrade().filter(|core| !core.is_stopped()) else { return };
+        if let Some(error) = core.payloads.files.sync_failure() {
+            return core.payloads.log.fail(error);
+        }
         cache.shrink();
         if cache.needs_eviction() && sealed_bytes(&core) > 0 {
             // Going well below the limit lets blocks gather into full extents.
