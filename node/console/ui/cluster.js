@@ -59,7 +59,9 @@ export function Health({ status }) {
 function memory({ resources }) {
   if (!resources) return "–";
   const [used, limit] = [resources.data_bytes, resources.memory_limit_bytes];
-  return html`<${Meter} fraction=${limit ? Math.min(1, used / limit) : 0}>${bytes(used)} of ${bytes(limit)}<//>`;
+  // A full cache is no reason for alarm.
+  const pinned = used - (resources.evictable_bytes ?? 0);
+  return html`<${Meter} fraction=${limit ? Math.min(1, pinned / limit) : 0}>${bytes(used)} of ${bytes(limit)}<//>`;
 }
 
 function disk({ resources }) {
@@ -111,7 +113,7 @@ const shardColumns = (status) => [
   { title: "Slots", kind: "wide", cell: slots },
   { title: "Databases", kind: "wide", cell: (group) => group.databases.join(", ") || "–" },
   { title: "Keys", kind: "num wide", cell: (group) => number(group.keys) },
-  { title: "Data", kind: "num wide", cell: (group) => bytes(group.data_bytes) },
+  { title: "Data", kind: "num wide", cell: (group) => bytes(group.disk_bytes ? group.data_bytes + group.disk_bytes : group.data_bytes) },
 ];
 
 const OPERATION_COLUMNS = [
@@ -133,7 +135,7 @@ export function ClusterPage({ poll }) {
       ["Shards with a leader", of(status.shards, (shard) => shard.leader != null)],
       ["Fully replicated", of(status.shards, (shard) => shard.replicas.every((replica) => replica.caught_up || !replica.voter))],
       ["Keys", number(total("keys"))],
-      ["Data", bytes(total("data_bytes"))],
+      ["Data", bytes(total("data_bytes") + total("disk_bytes"))],
       ["Operations", number(status.operations.length)],
     ]} />
     ${status.warnings.map((warning) => html`<${Notice} tone="warn">${warning.message}<//>`)}

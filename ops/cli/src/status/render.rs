@@ -132,7 +132,7 @@ fn groups(status: &Status) -> String {
             state.to_owned(),
             cell(group.leader.as_ref()),
             cell(group.keys),
-            cell(group.data_bytes.map(HumanBytes)),
+            cell(group.data_bytes.map(|memory| HumanBytes(memory + group.disk_bytes.unwrap_or(0)))),
             cell(group.replicas.iter().filter_map(|replica| replica.lag).max()),
             replicas.join(", "),
         ]);
