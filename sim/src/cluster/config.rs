@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use weir_config::{Config, Sources};
 
@@ -37,6 +38,8 @@ pub(crate) struct ClusterConfig {
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) conditions: Option<Conditions>,
     pub(crate) layout: Layout,
+    /// Gives each node its own size of the stream cache. Without it, all have the default.
+    pub(crate) cache_seed: Option<u64>,
 }
 
 impl ClusterConfig {
@@ -49,6 +52,7 @@ impl ClusterConfig {
             settings: Vec::new(),
             conditions: None,
             layout: Layout::default(),
+            cache_seed: None,
         }
     }
 
@@ -60,6 +64,15 @@ impl ClusterConfig {
         }
         let five = self.nodes >= 5 && self.conditions.is_some_and(|conditions| conditions.five_replicas);
         if five { 5 } else { self.nodes.min(3) }
+    }
+
+    /// A machine's memory for stream entries: one block, a few blocks, many, or the default. Four consecutive machines
+    /// all differ.
+    pub(crate) fn stream_cache_bytes(&self, machine: usize) -> Option<u64> {
+        let mut rng = StdRng::seed_from_u64(self.cache_seed? ^ 0x63_6163_6865);
+        let (few, many) = (rng.random_range(1024..8192), rng.random_range(8192..65536));
+        let sizes = [Some(0), Some(few + machine as u64), None, Some(many + machine as u64)];
+        sizes[(rng.random_range(0..sizes.len()) + machine) % sizes.len()]
     }
 
     /// Settings of a simulated node: the defaults, with small files unless there are conditions.
@@ -88,8 +101,11 @@ impl ClusterConfig {
         }
         flags.extend(self.settings.iter().cloned());
         match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
-            Ok(config) if self.layout.first_level => Config { bootstrap_level: Some(1), ..config },
-            Ok(config) => config,
+            Ok(config) => Config {
+                bootstrap_level: self.layout.first_level.then_some(1),
+                stream_cache_bytes: self.stream_cache_bytes(machine),
+                ..config
+            },
             Err(error) => panic!("settings of the simulated nodes: {error}"),
         }
     }

@@ -24,6 +24,8 @@ pub(crate) struct Machine {
     pub(crate) parked: Cell<bool>,
     /// The Raft ID whose directory was damaged or restored from a copy.
     pub(crate) tampered: Cell<Option<NodeId>>,
+    /// The simulator has damaged one of its block files.
+    pub(crate) blocks_damaged: Cell<bool>,
     /// How often a node has started here.
     pub(super) starts: Cell<u32>,
     /// Weak, because a crash must drop everything that the process held.
@@ -37,6 +39,7 @@ impl Machine {
             config: RefCell::new(config),
             parked: Cell::default(),
             tampered: Cell::default(),
+            blocks_damaged: Cell::default(),
             starts: Cell::default(),
             node: RefCell::default(),
             transfers: RefCell::default(),

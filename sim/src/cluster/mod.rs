@@ -1,5 +1,6 @@
 //! Runs the real server on the machines of a [`World`] and checks the nodes' internal state as time advances.
 
+mod blocks;
 mod config;
 pub(crate) mod liveness;
 mod machine;
@@ -20,7 +21,7 @@ pub(crate) use self::config::{ClusterConfig, Layout};
 use self::machine::Machine;
 use crate::{
     invariants::{
-        bounds_are_kept,
+        block_files_are_intact, bounds_are_kept,
         equal_state_at_equal_index::{self, States},
         nothing_panics,
         one_leader_per_term::{self, Leaders},
@@ -189,6 +190,7 @@ impl Cluster {
             self.looked_at = self.world.now();
             self.watch_marks().map_err(|text| self.violation(watermarks_keep_order::NAME, text))?;
             self.watch_bounds().map_err(|text| self.violation(bounds_are_kept::NAME, text))?;
+            self.watch_block_files().map_err(|text| self.violation(block_files_are_intact::NAME, text))?;
             self.compare_those_at_one_index()
                 .map_err(|text| self.violation(equal_state_at_equal_index::NAME, text))?;
         }
@@ -407,7 +409,9 @@ impl Cluster {
             return Ok(());
         }
         // The index is published after the state has changed, on one thread: they belong together.
-        let hash = replica.machine(|machine| machine.state_hash());
+        let snapshot = replica.machine(|machine| machine.snapshot());
+        // A fingerprint reads no block file, so it works on a disk that is damaged or has stopped.
+        let hash = blocks::hash_of(snapshot.fingerprint()).unwrap_or_default();
         self.states.saw(shard, applied, hash, &self.world.nodes[index].name)
     }
 

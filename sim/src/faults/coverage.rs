@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::membership::Step;
+use crate::{cluster::membership::Step, world::disk::DiskStep};
+
+/// The row of power losses that are aimed at a step of a checkpoint or a compaction.
+pub(crate) const CUT_AT_STEP: &str = "power off at a step";
 
 /// How often each fault struck at each point.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +63,7 @@ impl Coverage {
 }
 
 /// Faults that strike between two steps.
-const BETWEEN: [&str; 35] = [
+const BETWEEN: [&str; 36] = [
     "bridge (held)",
     "bridge (lost)",
     "clients cut",
@@ -70,6 +73,7 @@ const BETWEEN: [&str; 35] = [
     "cut from clients (lost)",
     "cut from nodes (held)",
     "cut from nodes (lost)",
+    "damaged block file",
     "deaf (lost)",
     "delay",
     "disk full",
@@ -116,13 +120,16 @@ const INSIDE: [&str; 11] = [
 /// Faults that die at such a point.
 const DYING: [&str; 4] = ["kill follower", "kill leader", "power off follower", "power off leader"];
 
-fn reachable() -> impl Iterator<Item = (&'static str, &'static str)> {
+fn reachable() -> impl Iterator<Item = (&'static str, String)> {
     let between = BETWEEN.iter().map(|fault| (*fault, "between steps"));
     let inside = DYING.iter().flat_map(|fault| INSIDE.iter().map(|point| (*fault, *point)));
     let triggered = ["triggered crash", "triggered partition"]
         .into_iter()
         .flat_map(|fault| Step::ALL.map(|step| (fault, step.name())));
-    between.chain(inside).chain(triggered).chain([("failed sync", "log sync")])
+    let syncs = [("failed sync", "log sync"), ("failed sync", "block sync")];
+    let fixed = between.chain(inside).chain(triggered).chain(syncs);
+    let steps = DiskStep::ALL.map(|step| (CUT_AT_STEP, step.name()));
+    fixed.map(|(fault, point)| (fault, point.to_owned())).chain(steps)
 }
 
 #[cfg(test)]
@@ -133,16 +140,18 @@ mod tests {
     fn an_empty_cell_that_can_be_reached_is_named() {
         let mut coverage = Coverage::default();
         for (fault, point) in reachable() {
-            coverage.count(fault, point);
+            coverage.count(fault, &point);
         }
         assert_eq!(coverage.missing(), Vec::<String>::new());
         let mut rest = Coverage::default();
-        for (fault, point) in reachable().filter(|cell| *cell != ("kill leader", "log sync")) {
-            rest.count(fault, point);
+        for (fault, point) in
+            reachable().filter(|(fault, point)| (*fault, point.as_str()) != ("kill leader", "log sync"))
+        {
+            rest.count(fault, &point);
         }
         assert_eq!(rest.missing(), ["kill leader at log sync"]);
         rest.add(&coverage);
         assert_eq!(rest.missing(), Vec::<String>::new());
-        assert_eq!(rest.table().lines().count(), 39);
+        assert_eq!(rest.table().lines().count(), 41);
     }
 }

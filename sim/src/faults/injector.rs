@@ -11,10 +11,16 @@ use weir_checker::check::Violation;
 
 use crate::{
     cluster::Cluster,
-    faults::{Crash, Cut, Damage, Fault, Mesh, Planned, Who, coverage::Coverage},
+    faults::{
+        Crash, Cut, Damage, Fault, Mesh, Planned, Who,
+        coverage::{CUT_AT_STEP, Coverage},
+    },
     invariants::damaged_nodes_stop::{self, Excuse},
     workload::recorder::Recorder,
-    world::{Loss, disk::Changes},
+    world::{
+        Loss,
+        disk::{Changes, DiskStep, is_block_file},
+    },
 };
 
 /// Answers may be late for this long after a fault is over: elections, reconnects, what gathered meanwhile.
@@ -58,6 +64,10 @@ pub(crate) struct Injector {
     down_since: BTreeMap<usize, Duration>,
     /// The fault that each node's ordered stop belongs to, and how long the node is down then.
     ordered: BTreeMap<usize, (String, Duration)>,
+    /// The step at which each node was last ordered to lose power.
+    steps: BTreeMap<usize, DiskStep>,
+    /// The sync that was last ordered to fail on each node.
+    failing: BTreeMap<usize, &'static str>,
     cuts: Rc<Cell<u64>>,
     recorder: Recorder,
     /// Nodes and cuts that outlast [`Self::end`].
@@ -86,6 +96,8 @@ impl Injector {
             damaged: BTreeSet::new(),
             down_since: BTreeMap::new(),
             ordered: BTreeMap::new(),
+            steps: BTreeMap::new(),
+            failing: BTreeMap::new(),
             cuts,
             recorder,
             lost_nodes: BTreeSet::new(),
@@ -114,6 +126,9 @@ impl Injector {
                 }
             }
             self.coverage.count(&fault, &format!("{} {}", point.0, point.1));
+            if let Some(step) = self.steps.remove(&node) {
+                self.coverage.count(CUT_AT_STEP, &step.name());
+            }
             self.went_down(node, now);
         }
         while let Some(planned) = self.planned.get(self.next)
@@ -173,7 +188,7 @@ impl Injector {
             None => None,
         };
         if let Some((_, Some(again))) = self.excuses.remove(&node) {
-            self.coverage.count("failed sync", "log sync");
+            self.coverage.count("failed sync", self.failing.remove(&node).unwrap_or("log sync"));
             self.undo.push((now + again, Undo::Start(node)));
         }
         let judged = damaged_nodes_stop::check(&name, excuse, said);
@@ -215,7 +230,7 @@ impl Injector {
         if !done {
             cluster.world.trace.line("world", "nobody to strike");
         } else if !matches!(fault, Fault::Crash { how, .. } if !how.is_at_once())
-            && !matches!(fault, Fault::FailSync { .. })
+            && !matches!(fault, Fault::FailSync { .. } | Fault::FailBlockSync { .. })
         {
             self.coverage.count(&fault.name(), "between steps");
         }
@@ -263,6 +278,13 @@ impl Injector {
                 }
                 self.damaged.insert(node);
                 self.undo.push((end, Undo::Start(node)));
+            }
+            Fault::DamageBlocks { node, what } => return damage_blocks(*node, *what, cluster),
+            Fault::FailBlockSync { node, down_ms } => {
+                let Some(node) = find(Who::Node(*node), cluster) else { return false };
+                cluster.world.nodes[node].disk.fail_block_sync();
+                self.failing.insert(node, "block sync");
+                self.excuses.insert(node, (Excuse::SyncFails, Some(Duration::from_millis(*down_ms))));
             }
             Fault::Wipe { who, .. } => {
                 let Some(node) = find(*who, cluster).filter(|node| self.may_lose(*node)) else {
@@ -383,7 +405,12 @@ impl Injector {
 
     fn crash(&mut self, node: usize, how: Crash, down: Duration, cluster: &mut Cluster) {
         let now = cluster.world.now();
+        self.steps.remove(&node);
         match how {
+            Crash::AtStep { step, after, power } => {
+                self.steps.extend(power.then_some((node, step)));
+                cluster.world.halt(node, Changes::From(step), after, power);
+            }
             Crash::Kill => cluster.world.kill(node),
             Crash::Power => cluster.world.power_off(node),
             Crash::KillAtChange(changes) => cluster.world.halt(node, Changes::All, changes, false),
@@ -437,6 +464,23 @@ impl Injector {
         }
         cluster.world.start(node);
     }
+}
+
+/// False if there is no such file, or if another node has had such damage: both could lose the same block.
+fn damage_blocks(node: usize, what: Damage, cluster: &Cluster) -> bool {
+    let mut machines = cluster.machines.iter().enumerate();
+    if node >= cluster.nodes() || machines.any(|(index, other)| index != node && other.blocks_damaged.get()) {
+        return false;
+    }
+    let machine = &cluster.world.nodes[node];
+    let hit = match what {
+        Damage::FlippedBit => machine.disk.flip_a_bit(is_block_file),
+        Damage::CutShort => machine.disk.cut_short(is_block_file),
+    };
+    let Some((path, at)) = hit else { return false };
+    cluster.world.trace.line(&machine.name, format_args!("{what:?} in {} at {at}", path.display()));
+    cluster.machines[node].blocks_damaged.set(true);
+    true
 }
 
 fn find(who: Who, cluster: &Cluster) -> Option<usize> {

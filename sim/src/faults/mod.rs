@@ -12,7 +12,10 @@ use std::fmt;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
-use crate::world::{Loss, disk::Changes};
+use crate::world::{
+    Loss,
+    disk::{Changes, DiskStep},
+};
 
 /// One thing that goes wrong. Times are milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +28,10 @@ pub(crate) enum Fault {
     KillAll { down_ms: Vec<u64> },
     /// A node dies, and a file of its is damaged before it comes back. It may have to stay out.
     Damage { who: Who, what: Damage, down_ms: u64 },
+    /// A block file of a node is damaged while the node runs. The node has to repair it from the other replicas.
+    DamageBlocks { node: usize, what: Damage },
+    /// The next sync of a block file fails; the node has to stop, and is started again.
+    FailBlockSync { node: usize, down_ms: u64 },
     /// A node dies and comes back with an empty disk. It has to stay out.
     Wipe { who: Who, down_ms: u64 },
     /// The disk is full for a while.
@@ -104,6 +111,8 @@ pub(crate) enum Crash {
     PowerAtChange(u64),
     /// The same, but after some more of the [rare ones](crate::world::disk::Changes::Rare).
     PowerAtRareChange(u64),
+    /// At a step of a checkpoint or a compaction, or [some changes](crate::world::disk::Changes::From) after it.
+    AtStep { step: DiskStep, after: u64, power: bool },
 }
 
 /// What happens to a file.
@@ -136,7 +145,7 @@ impl Fault {
         match self {
             Self::Crash { how, down_ms, .. } => how.waits_ms() + down_ms,
             Self::Damage { down_ms, .. } | Self::Wipe { down_ms, .. } => *down_ms,
-            Self::FailSync { down_ms, .. } => *down_ms + 500,
+            Self::FailSync { down_ms, .. } | Self::FailBlockSync { down_ms, .. } => *down_ms + 500,
             Self::PowerLossOfAll { down_ms } | Self::KillAll { down_ms } => {
                 down_ms.iter().copied().max().unwrap_or(0)
             }
@@ -151,6 +160,7 @@ impl Fault {
             Self::ClockJump { .. }
             | Self::Transfer { .. }
             | Self::CutClients
+            | Self::DamageBlocks { .. }
             | Self::SlowSyncs { .. }
             | Self::LoseNode { .. }
             | Self::LoseLinks { .. } => 0,
@@ -165,9 +175,10 @@ impl Fault {
             Self::KillAll { .. } => "kill all".to_owned(),
             Self::Damage { what: Damage::FlippedBit, .. } => "flipped bit".to_owned(),
             Self::Damage { what: Damage::CutShort, .. } => "file cut short".to_owned(),
+            Self::DamageBlocks { .. } => "damaged block file".to_owned(),
             Self::Wipe { .. } => "wiped disk".to_owned(),
             Self::DiskFull { .. } => "disk full".to_owned(),
-            Self::FailSync { .. } => "failed sync".to_owned(),
+            Self::FailSync { .. } | Self::FailBlockSync { .. } => "failed sync".to_owned(),
             Self::SlowDisk { .. } => "slow disk".to_owned(),
             Self::Cut { cut, how, .. } => format!("{} ({})", cut.name(), how.name()),
             Self::Delay { .. } => "delay".to_owned(),
@@ -209,9 +220,9 @@ impl Crash {
             (0, _) => Self::Kill,
             (1, _) => Self::Power,
             (2 | 3, (Changes::All, changes)) => Self::KillAtChange(changes),
-            (2 | 3, (Changes::Rare, changes)) => Self::KillAtRareChange(changes),
+            (2 | 3, (_, changes)) => Self::KillAtRareChange(changes),
             (_, (Changes::All, changes)) => Self::PowerAtChange(changes),
-            (_, (Changes::Rare, changes)) => Self::PowerAtRareChange(changes),
+            (_, (_, changes)) => Self::PowerAtRareChange(changes),
         }
     }
 
@@ -224,6 +235,7 @@ impl Crash {
     pub(crate) fn waits_ms(self) -> u64 {
         match self {
             Self::KillAtRareChange(_) | Self::PowerAtRareChange(_) => 2000,
+            Self::AtStep { .. } => 1500,
             _ => 0,
         }
     }
@@ -231,7 +243,10 @@ impl Crash {
     fn name(self) -> &'static str {
         match self {
             Self::Kill | Self::KillAtChange(_) | Self::KillAtRareChange(_) => "kill",
-            Self::Power | Self::PowerAtChange(_) | Self::PowerAtRareChange(_) => "power off",
+            Self::AtStep { power: false, .. } => "kill",
+            Self::Power | Self::PowerAtChange(_) | Self::PowerAtRareChange(_) | Self::AtStep { .. } => {
+                "power off"
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! They take observations and never drive the cluster. The checks of stream histories are in `weir_checker::check`.
 
+pub(crate) mod block_files_are_intact;
 pub(crate) mod bounds_are_kept;
 pub(crate) mod collections;
 pub(crate) mod damaged_nodes_stop;
@@ -35,6 +36,7 @@ pub(crate) mod space_is_reclaimed;
 pub(crate) mod stale_copies_are_fenced;
 pub(crate) mod surface;
 pub(crate) mod time_follows_clocks;
+pub(crate) mod trims_are_exact;
 pub(crate) mod voters_are_caught_up;
 pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
@@ -45,7 +47,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 38] = [
+pub(crate) const WORDS: [(&str, &str); 40] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -121,6 +123,14 @@ pub(crate) const WORDS: [(&str, &str); 38] = [
         "a restored directory is fenced within 2 s of reaching a peer that saw a later state",
     ),
     (no_false_alarms::NAME, "checksums raise no alarm, and no intact directory is fenced as rolled back"),
+    (
+        block_files_are_intact::NAME,
+        "no block file is damaged or missing without a disk fault, and damage is repaired",
+    ),
+    (
+        trims_are_exact::NAME,
+        "a stream holds exactly the entries that deletions, trims and RETAIN-BYTES leave",
+    ),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

@@ -36,7 +36,10 @@ use crate::{
         zone_loss_stops_no_shard,
     },
     workload::keys_of_every_shard,
-    world::{Loss, disk::SimDisk},
+    world::{
+        Loss,
+        disk::{SimDisk, is_block_file},
+    },
 };
 
 const POLL_EVERY: Duration = Duration::from_millis(20);
@@ -172,8 +175,9 @@ impl Operator {
             Action::Wipe(machine) => cluster.world.nodes[machine].disk.wipe(),
             Action::Damage(machine, what) => {
                 let disk = tamper(machine, cluster);
+                // A node repairs a block file by itself, and would need no replacement.
                 let in_use = |path: &Path| {
-                    path.starts_with("/data/groups")
+                    path.starts_with("/data/groups") && !is_block_file(path)
                         || path.starts_with("/data/wal") && !path.to_string_lossy().contains("spare")
                 };
                 let hit = match what {

@@ -25,7 +25,7 @@ use crate::{
     },
     operator::Operator,
     runner::{Options, Verdict},
-    scenarios::plan::Plan,
+    scenarios::{Scenario, plan::Plan},
     workload::{self, GROUPS, Phase, Stage, client::Client, keys_of_every_shard, recorder::Recorder},
     world::{
         World,
@@ -41,6 +41,8 @@ const FORMING_MAX: Duration = Duration::from_secs(30);
 const READING_MAX: Duration = Duration::from_secs(25);
 /// After that, replicas must reach equal indexes within this.
 const CONVERGING_MAX: Duration = Duration::from_secs(15);
+/// How often block files are read while a repair is awaited.
+const REPAIR_POLL: Duration = Duration::from_millis(250);
 /// Simulated time that the look into the logs may take.
 const AUDIT_MAX: Duration = Duration::from_secs(20);
 /// Under conditions, forming and reading back may each take this many write times longer.
@@ -131,7 +133,11 @@ impl Run {
             crowd: plan.crowd,
             shards: plan.shards,
             replicas: if operator.is_some() { cluster.nodes() } else { cluster.config.replicas() },
-            patience_max: if operator.is_some() { Duration::from_secs(1) } else { Duration::MAX },
+            patience_max: if operator.is_some() || plan.scenario == Scenario::ColdStreams {
+                Duration::from_secs(1)
+            } else {
+                Duration::MAX
+            },
             conditions,
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),
@@ -209,6 +215,7 @@ impl Run {
         self.monitor = None;
         self.converge()?;
         self.converge_settings()?;
+        self.repair_block_files()?;
         self.audit()
     }
 
@@ -306,6 +313,21 @@ impl Run {
                     return Err(self.cluster.violation(settings_converge::NAME, text));
                 }
                 Err(_) => self.step()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until every replica can read all of its cold blocks.
+    fn repair_block_files(&mut self) -> Result<(), Violation> {
+        let end = self.cluster.world.now() + CONVERGING_MAX;
+        while let Err(unrepaired) = self.cluster.audit_block_files()? {
+            if self.cluster.world.now() > end {
+                return Err(unrepaired);
+            }
+            let next = self.cluster.world.now() + REPAIR_POLL;
+            while self.cluster.world.now() < next {
+                self.step()?;
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 54] = [
+const TOPICS: [(&str, &str); 56] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -29,6 +29,7 @@ const TOPICS: [(&str, &str); 54] = [
     ("surface", "consistency"),
     ("collections", "consistency"),
     ("databases_act_as_servers", "consistency"),
+    ("trims_are_exact", "consistency"),
     ("ends_in_time", "time"),
     ("records_expire_on_time", "time"),
     ("one_lease_holder", "time"),
@@ -44,6 +45,7 @@ const TOPICS: [(&str, &str); 54] = [
     ("settings_converge", "recovery"),
     ("equal_state_at_equal_index", "replication"),
     ("damaged_nodes_stop", "disk"),
+    ("block_files_are_intact", "disk"),
     ("bounds_are_kept", "limits"),
     ("requests_make_progress", "liveness"),
     ("leaders_are_stable", "liveness"),

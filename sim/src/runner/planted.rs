@@ -50,6 +50,7 @@ impl Bug {
             ServerBug::NoFence => Scenario::StaleCopy,
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Reshard,
             ServerBug::RepeatLoadStep => Scenario::Restore,
+            ServerBug::UnsyncedManifest | ServerBug::DeleteReferencedFile => Scenario::ColdStreams,
             ServerBug::IgnoreUnnamedKeys | ServerBug::ForgetDatabase => Scenario::Databases,
         }
     }
@@ -86,6 +87,7 @@ impl Bug {
                 "log_matching",
                 "one_leader_per_term",
                 "delivered_once",
+                "block_files_are_intact",
             ],
             ServerBug::ReplyBeforeCommit => &LOST,
             ServerBug::DoneThoughOverwritten | ServerBug::LeaderRestore => &[
@@ -139,6 +141,8 @@ impl Bug {
             ServerBug::EarlyPromotion => &["voters_are_caught_up"],
             ServerBug::AbandonedJoint => &["membership_converges"],
             ServerBug::NoFence => &["stale_copies_are_fenced"],
+            ServerBug::UnsyncedManifest => &["damaged_nodes_stop", "block_files_are_intact", "adds_are_kept"],
+            ServerBug::DeleteReferencedFile => &["block_files_are_intact"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

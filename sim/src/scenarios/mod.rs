@@ -6,6 +6,7 @@ mod blocking;
 mod builder;
 mod busy_catch_up;
 mod clock_jumps;
+mod cold_streams;
 mod collections;
 mod databases;
 mod disk_faults;
@@ -134,6 +135,8 @@ pub(crate) enum Scenario {
     Restore,
     /// Numbered databases while leaders change and slots move.
     Databases,
+    /// Streams move to block files, with power losses at each step of a checkpoint.
+    ColdStreams,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -159,7 +162,7 @@ impl Scenario {
     pub(crate) fn plan(self, seed: u64) -> Option<Plan> {
         let mut rng = Plan::rng(seed);
         let mut plan = self.act(seed, &mut rng)?;
-        while plan.operator.is_none() && plan.work_ms < WORK_MS_MIN {
+        while plan.operator.is_none() && plan.work_ms < self.work_ms_min() {
             let act = self.act(seed, &mut rng)?;
             let from_ms = plan.work_ms;
             let fits = |planned: &Planned| from_ms + planned.at_ms + planned.fault.lasts_ms() < WORK_MS_MIN;
@@ -174,6 +177,10 @@ impl Scenario {
             }
         }
         Some(plan)
+    }
+
+    fn work_ms_min(self) -> u64 {
+        if self == Self::ColdStreams { cold_streams::WORK_MS } else { WORK_MS_MIN }
     }
 
     fn act(self, seed: u64, rng: &mut StdRng) -> Option<Plan> {
@@ -214,6 +221,7 @@ impl Scenario {
             Self::Reshard => reshard::draw,
             Self::Restore => restore::draw,
             Self::Databases => databases::draw,
+            Self::ColdStreams => cold_streams::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);
@@ -269,7 +277,9 @@ mod tests {
         for scenario in Scenario::value_variants() {
             let Some(plan) = scenario.plan(7) else { continue };
             assert_eq!(Some(&plan), scenario.plan(7).as_ref());
-            assert!(plan.operator.is_some() || plan.work_ms >= WORK_MS_MIN && !plan.faults.is_empty());
+            assert!(
+                plan.operator.is_some() || plan.work_ms >= scenario.work_ms_min() && !plan.faults.is_empty()
+            );
             // Shorter by an act at least, or the first was long enough.
             let first = scenario.act(7, &mut Plan::rng(7)).unwrap();
             assert!(first.faults == plan.faults[..first.faults.len()]);

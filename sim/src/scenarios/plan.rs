@@ -83,6 +83,7 @@ impl Plan {
                 configurers: 0,
                 pipeliners: 0,
                 false_wakers: 0,
+                trimmers: 0,
                 plain: false,
                 pause_ms_max: 140,
             },
@@ -124,6 +125,7 @@ impl Plan {
             settings: self.settings.clone(),
             conditions: self.conditions,
             layout: self.operator.as_ref().map(|script| script.layout.clone()).unwrap_or_default(),
+            cache_seed: Some(self.seed),
         }
     }
 

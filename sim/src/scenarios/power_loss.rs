@@ -20,7 +20,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             // Torn in the middle of its work, and then the others lose power as well.
             let how = match Changes::draw(rng, 16) {
                 (Changes::All, changes) => Crash::PowerAtChange(changes),
-                (Changes::Rare, changes) => Crash::PowerAtRareChange(changes),
+                (_, changes) => Crash::PowerAtRareChange(changes),
             };
             let who = Who::draw(rng, plan.nodes, plan.shards);
             plan.inject(at_ms, Fault::Crash { who, how, down_ms: longest });

@@ -55,6 +55,9 @@ pub(crate) struct Crowd {
     /// XADDs that wake blocked readers and are then refused.
     #[serde(default)]
     pub(crate) false_wakers: usize,
+    /// XADD, XDEL, XTRIM and reads, each on a stream of its own. Every second one sets RETAIN-BYTES instead of deleting.
+    #[serde(default)]
+    pub(crate) trimmers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

@@ -26,6 +26,7 @@ mod surface;
 mod taker;
 mod tenant;
 mod timed;
+mod trimmer;
 mod waiter;
 
 use std::{
@@ -43,7 +44,10 @@ use weir_checker::{
 };
 use weir_resp::Value;
 
-pub(crate) use self::crowd::{Crowd, Mix};
+pub(crate) use self::{
+    crowd::{Crowd, Mix},
+    trimmer::BLOCK_ENTRIES_MAX,
+};
 use crate::{
     cluster::liveness::Reports,
     workload::{client::Client, recorder::Recorder},
@@ -210,6 +214,9 @@ impl Stage {
         }
         for _ in 0..crowd.false_wakers {
             workers.push(spawn_local(false_waker::run(worker())));
+        }
+        for number in 0..crowd.trimmers {
+            workers.push(spawn_local(trimmer::run(worker(), number % 2 == 1)));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

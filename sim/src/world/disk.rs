@@ -7,6 +7,7 @@
 //! What a power loss leaves is decided in `medium.rs`.
 
 pub(crate) mod medium;
+mod steps;
 
 use std::{
     any::Any,
@@ -20,6 +21,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use weir_env::{Disk, File, OpenMode};
 
 use self::medium::{Inode, Medium, lock};
+pub(crate) use self::steps::{DiskStep, is_block_file};
 
 /// Bytes that a disk holds when it is not made full.
 pub(crate) const CAPACITY: u64 = 8 << 30;
@@ -42,6 +44,10 @@ struct State {
     halted_at: Option<Point>,
     /// This many further syncs succeed, then one fails.
     fail_sync_in: Option<u64>,
+    /// Only syncs of block files count towards `fail_sync_in`.
+    fails_block_sync: bool,
+    /// What the block files held when a stop at a compaction was ordered.
+    payloads: Vec<u8>,
     /// Times that power failed.
     boots: u64,
     /// The planted bug: syncs do nothing.
@@ -64,8 +70,12 @@ pub(crate) struct Point(pub(crate) &'static str, pub(crate) &'static str);
 pub(crate) enum Changes {
     All,
     /// All but writes to the log and their syncs, which are nearly all there are: files that come, go, get another
-    /// name or length, and everything about snapshots.
+    /// name or length, and everything about snapshots and block files.
     Rare,
+    /// Changes to the log.
+    Log,
+    /// None before this step, and from then on the rare ones, or those to the log if the step is its purge.
+    From(DiskStep),
 }
 
 impl Changes {
@@ -78,7 +88,12 @@ impl Changes {
     }
 
     fn has(self, point: Point) -> bool {
-        self == Self::All || !matches!(point, Point("log", "write" | "sync"))
+        match self {
+            Self::All => true,
+            Self::Rare => !matches!(point, Point("log", "write" | "sync")),
+            Self::Log => point.0 == "log",
+            Self::From(_) => false,
+        }
     }
 }
 
@@ -86,7 +101,9 @@ impl Changes {
 fn kind_of(path: &Path) -> &'static str {
     let has = |name: &str| path.components().any(|part| part.as_os_str().to_string_lossy().contains(name));
     // The directory of a group has its snapshots, also those that are being written under another name.
-    if has("snap") || has("groups") {
+    if has("blocks") {
+        "block"
+    } else if has("snap") || has("groups") {
         "snapshot"
     } else if has("wal") {
         "log"
@@ -116,6 +133,8 @@ impl SimDisk {
             halted: false,
             halted_at: None,
             fail_sync_in: None,
+            fails_block_sync: false,
+            payloads: Vec::new(),
             boots: 0,
             sync_is_off: false,
             boots_are_hidden: false,
@@ -169,7 +188,14 @@ impl SimDisk {
     /// Stops the node in the middle of its work: the disk does `changes` more of `which`, then it and
     /// the node's network go silent until the world notices and restarts the node.
     pub(crate) fn halt_after(&self, which: Changes, changes: u64) {
-        lock(&self.0).halt_in = Some((which, changes));
+        let State { medium, halt_in, payloads, .. } = &mut *lock(&self.0);
+        *halt_in = Some((which, changes));
+        if which == Changes::From(DiskStep::Compaction) {
+            payloads.clear();
+            for (_, inode) in medium.files().iter().filter(|(path, _)| is_block_file(path)) {
+                steps::decode(&lock(inode).live, payloads);
+            }
+        }
     }
 
     /// Takes back an order to stop that has not been carried out yet.
@@ -189,7 +215,14 @@ impl SimDisk {
 
     /// Lets `syncs` more syncs succeed and fails the one after.
     pub(crate) fn fail_sync_after(&self, syncs: u64) {
-        lock(&self.0).fail_sync_in = Some(syncs);
+        let mut state = lock(&self.0);
+        (state.fail_sync_in, state.fails_block_sync) = (Some(syncs), false);
+    }
+
+    /// Fails the next sync of a block file.
+    pub(crate) fn fail_block_sync(&self) {
+        let mut state = lock(&self.0);
+        (state.fail_sync_in, state.fails_block_sync) = (Some(0), true);
     }
 
     /// Where the ordered stop happened; told once.
@@ -294,6 +327,12 @@ impl SimDisk {
         if state.halted {
             return Err(power_is_off());
         }
+        if let Some((which, _)) = &mut state.halt_in
+            && let Changes::From(step) = *which
+            && step.point() == point
+        {
+            *which = step.then();
+        }
         match &mut state.halt_in {
             Some((which, _)) if !which.has(point) => {}
             Some((_, 0)) => {
@@ -312,6 +351,12 @@ impl SimDisk {
 }
 
 impl State {
+    /// Whether a stop waits for a compaction, and writing `frame` to a block file is one.
+    fn awaits_as_compaction(&self, frame: &[u8]) -> bool {
+        matches!(self.halt_in, Some((Changes::From(DiskStep::Compaction), _)))
+            && steps::repeats(frame, &self.payloads)
+    }
+
     fn free_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.medium.used_bytes())
     }
@@ -430,15 +475,11 @@ impl SimFile {
         if state.life == self.life { Ok(()) } else { Err(power_is_off()) }
     }
 
-    fn change<R>(
-        &self,
-        what: &'static str,
-        act: impl FnOnce(&mut State, &Mutex<Inode>) -> Result<R>,
-    ) -> Result<R> {
+    fn change<R>(&self, point: Point, act: impl FnOnce(&mut State, &Mutex<Inode>) -> Result<R>) -> Result<R> {
         if !self.writable {
             return Err(ErrorKind::PermissionDenied.into());
         }
-        self.disk.change(Point(self.kind, what), |state| {
+        self.disk.change(point, |state| {
             self.check(state)?;
             act(state, &self.inode)
         })
@@ -458,19 +499,24 @@ impl File for SimFile {
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> Result<()> {
-        self.change("write", |state, inode| {
-            state.claim(inode, offset + bytes.len() as u64)?;
-            state.stats.writes += 1;
-            state.stats.bytes += bytes.len() as u64;
-            lock(inode).write(usize::try_from(offset).map_err(Error::other)?, bytes);
-            Ok(())
-        })
+        let compacts = self.kind == "block" && lock(&self.disk.0).awaits_as_compaction(bytes);
+        self.change(
+            if compacts { DiskStep::Compaction.point() } else { Point(self.kind, "write") },
+            |state, inode| {
+                state.claim(inode, offset + bytes.len() as u64)?;
+                state.stats.writes += 1;
+                state.stats.bytes += bytes.len() as u64;
+                lock(inode).write(usize::try_from(offset).map_err(Error::other)?, bytes);
+                Ok(())
+            },
+        )
     }
 
     fn sync_data(&mut self) -> Result<()> {
-        self.change("sync", |state, inode| {
+        self.change(Point(self.kind, "sync"), |state, inode| {
             state.stats.syncs += 1;
             match &mut state.fail_sync_in {
+                Some(_) if state.fails_block_sync && self.kind != "block" => {}
                 Some(0) => {
                     state.fail_sync_in = None;
                     lock(inode).sync_failed(&mut state.rng);
@@ -494,7 +540,7 @@ impl File for SimFile {
     }
 
     fn set_len(&mut self, len: u64) -> Result<()> {
-        self.change("resize", |state, inode| {
+        self.change(Point(self.kind, "resize"), |state, inode| {
             state.claim(inode, len)?;
             lock(inode).set_len(usize::try_from(len).map_err(Error::other)?);
             Ok(())
@@ -502,7 +548,7 @@ impl File for SimFile {
     }
 
     fn allocate(&mut self, len: u64) -> Result<()> {
-        self.change("resize", |state, inode| {
+        self.change(Point(self.kind, "resize"), |state, inode| {
             state.claim(inode, len)?;
             let mut inode = lock(inode);
             let len = usize::try_from(len).map_err(Error::other)?;
@@ -581,6 +627,20 @@ mod tests {
         let mut snapshot = disk.open(&group.join("new"), OpenMode::CreateNew).unwrap();
         assert!(snapshot.write_at(b"x", 0).is_err());
         assert_eq!(disk.take_halt_point(), Some(Point("snapshot", "write")));
+    }
+
+    #[test]
+    fn a_stop_at_a_compaction_passes_over_new_blocks() {
+        let (disk, dir) = (SimDisk::new(1), Path::new("/data/groups/1/blocks"));
+        let frame = |byte| zstd::bulk::compress(&[byte; 200], 1).unwrap();
+        disk.create_dir_durable(dir).unwrap();
+        disk.write_atomic(&dir.join("1.zst"), &[frame(b'a'), frame(b'b')].concat()).unwrap();
+        assert!(disk.holds_stably(&[b'b'; 200]));
+        disk.halt_after(Changes::From(DiskStep::Compaction), 0);
+        let mut file = disk.open(&dir.join("2.zst"), OpenMode::CreateNew).unwrap();
+        file.write_at(&frame(b'c'), 0).unwrap();
+        assert!(file.write_at(&frame(b'b'), 100).is_err());
+        assert_eq!(disk.take_halt_point(), Some(Point("compaction", "write")));
     }
 
     #[test]

@@ -300,8 +300,7 @@ impl World {
     pub(crate) fn halt(&mut self, index: usize, which: Changes, changes: u64, cut_power: bool) {
         let node = &mut self.nodes[index];
         let how = if cut_power { "power off" } else { "killed" };
-        let rare = if which == Changes::Rare { "rare " } else { "" };
-        self.trace.line(&node.name, format_args!("to be {how} after {changes} {rare}disk changes"));
+        self.trace.line(&node.name, format_args!("to be {how} after {changes} disk changes ({which:?})"));
         node.halt_cuts_power = cut_power;
         node.disk.halt_after(which, changes);
     }

@@ -29,6 +29,11 @@ fn a_cluster_survives_power_losses() {
 }
 
 #[test]
+fn cold_streams_survive_power_losses_during_checkpoints() {
+    passes("cold_streams", "1..3");
+}
+
+#[test]
 fn membership_changes_survive_faults_at_their_steps() {
     for scenario in ["join", "remove", "replace", "stale_copy", "zone_loss"] {
         passes(scenario, "1..2");
@@ -123,6 +128,15 @@ mod system {
         for bug in
             ["two-owners", "thaw-on-timeout", "repeat-load-step", "ignore-unnamed-keys", "forget-database"]
         {
+            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn checkpoint_bugs_are_detected() {
+        for bug in ["unsynced-manifest", "delete-referenced-file"] {
             expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
         }
     }

@@ -321,6 +321,13 @@ impl Medium {
         self.stable.iter().any(|(path, node)| match node {
             Node::File(inode) if !is_spare(path) => finder.find(&lock(inode).stable).is_some(),
             _ => false,
+        }) || self.stable.iter().any(|(path, node)| match node {
+            Node::File(inode) if super::is_block_file(path) => {
+                let mut payloads = Vec::new();
+                super::steps::decode(&lock(inode).stable, &mut payloads);
+                finder.find(&payloads).is_some()
+            }
+            _ => false,
         })
     }
 
