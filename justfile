@@ -6,6 +6,8 @@ export PATH := justfile_directory() / ".venv/bin:" + env("PATH")
 # Cargo profile of the binaries that recipes run: dev, ci (optimized, with assertions), release or profiling.
 profile := env("WEIR_PROFILE", "release")
 target := justfile_directory() / "target" / (if profile == "dev" { "debug" } else { profile })
+# Release builds have no test hooks.
+with_hooks := if profile == "release" { justfile_directory() / "target/ci" } else { target }
 # --examples turns on the features of dev-dependencies, so that this build and `cargo test` share their results.
 programs := if profile == "dev" { "--bins --examples" } else { "--bins" }
 # An election unblocks readers and redirects transactions, so a pause of the machine must not start one during the corpus.
@@ -123,6 +125,12 @@ compat: build
 compat-failovers: build
     ops/compat-failovers {{target}}/weir {{stable_leaders}}
 
+# Run the corpus and the differential test with a cache of one stream block: just compat-cold 20000 --seed 7
+compat-cold commands="100000" *args:
+    cargo build --profile {{ if profile == "release" { "ci" } else { profile } }} --workspace {{programs}}
+    tests/compat/cold-corpus {{with_hooks}}/weir
+    for entries in 1 3; do python3 tests/compat/differential --weir {{with_hooks}}/weir --cold $entries --only streams --commands {{commands}} --reference $(ops/references | head -1) {{args}}; done
+
 # Test redis-py, ioredis and redis-cli against three processes
 clients: build
     ops/cluster run --weir {{target}}/weir --quiet {{stable_leaders}} -- ops/clients
@@ -157,12 +165,13 @@ differential *args: build
 bad-input *args: build
     python3 tests/compat/differential --bad-input --weir {{target}}/weir {{args}}
 
-# Compare a million random commands with Redis 8.10, Valkey 9.1 and the system's Redis
+# Compare a million random commands with Redis 8.10, Valkey 9.1 and the system's Redis, then run `compat-cold`
 differential-night: build
     python3 tests/compat/differential --weir {{target}}/weir --commands 350000 --seed $RANDOM $(ops/references | sed 's/^/--reference /')
     # Valkey parses numbers differently from Redis.
     python3 tests/compat/differential --bad-input --weir {{target}}/weir $(ops/references | grep -v valkey | sed 's/^/--reference /')
     python3 tests/compat/differential --scripts --weir {{target}}/weir --reference $(ops/references | head -1)
+    just compat-cold 100000 --seed $RANDOM
 
 # Compare replies in database 1, with untagged keys and through a node that does not lead it, with a standalone Redis 8.10
 differential-database commands="1000000" *args: build
@@ -175,7 +184,7 @@ process-test seconds="60" *args: build
 # Inject rounds of faults, as root for network partitions (--rounds N, --seed S, --membership, --planted BUG)
 chaos *args:
     cargo build --profile {{ if profile == "release" { "ci" } else { profile } }} --workspace {{programs}}
-    {{justfile_directory()}}/target/{{ if profile == "dev" { "debug" } else if profile == "release" { "ci" } else { profile } }}/chaos {{args}}
+    {{with_hooks}}/chaos {{args}}
 
 # Test BullMQ's drain() on 8,500 and 85,000 jobs
 bullmq-drain: build

@@ -4,6 +4,7 @@
 Usage: tests/data/record.py WEIR_BINARY tests/data/level-N
 
 Every feature is written twice: before a snapshot, and after it, where only the log has it. The node is then killed.
+The binary needs debug assertions: WEIR_TEST_CACHE moves these few entries to block files.
 level-1 was recorded with release 0.1.0 (f36dcb2). Never record a released level again.
 """
 
@@ -53,6 +54,11 @@ COPY %hash %copy; MULTI; INCR %transaction; EXEC; WATCH %transaction; MULTI; INC
 EVAL "return redis.call('SET', KEYS[1], 'from a script')" 1 %scripted
 SETBIT %bits 1 1; BITFIELD %bits SET u7 9 97 INCRBY u8 16 98; BITOP OR %combined %bits %string
 XADD %brief 1-1 n 0; XCFGSET %brief IDMP-DURATION 1; XIDMPRECORD %brief p zero 1-1
+"""
+
+COLD_WRITES = """
+XGROUP CREATE %cold g 0; XREADGROUP GROUP g ann COUNT 70 STREAMS %cold >; COPY %cold %cold-copy
+XDEL %cold 65-1 130-1 131-1; XTRIM %cold-copy MINID 23; XCFGSET %cold RETAIN-BYTES 19000 RETAIN-MAXLEN 1000
 """
 
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
@@ -127,6 +133,18 @@ def write_databases(weir: str, name: str, database: int) -> list[str]:
     return reads
 
 
+def write_cold(node: redis.Connection, name: str) -> list[str]:
+    """As `write`, for streams whose entries are in block files before they are changed and copied."""
+    stream, copy = f"{{{name}}}cold", f"{{{name}}}cold-copy"
+    for n in range(1, 401):
+        call(node, "XADD", stream, f"{n}-1", f"f{n % 2}", f"{n:050}")
+    while not call(node, "MEMORY", "USAGE", stream, "DISK"):
+        time.sleep(0.1)
+    for command in re.split("[;\n]", COLD_WRITES.strip().replace("%", f"{{{name}}}")):
+        call(node, *command.split())
+    return [READS["stream"].format(key) for key in (stream, copy)]
+
+
 def operate(weir: str, command: str) -> None:
     """Runs an operator command. Its paths must not contain spaces."""
     environment = {**os.environ, "WEIR_URL": f"redis://127.0.0.1:{PORT}"}
@@ -161,7 +179,7 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
     flags = f"--name n1 --port {PORT} --cluster n1=127.0.0.1:{PORT} --shards 2 --wal-segment-bytes 1mb"
     flags += f" --plain-port {PLAIN_PORT}"
     command = [weir, "start", "--dir", str(data), "--snapshot-log-bytes", snapshot_log_bytes, *flags.split()]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "WEIR_TEST_CACHE": "16384"}) as process:
         try:
             if not any(line.startswith(b"ready ") for line in process.stdout or ()):
                 sys.exit("the node did not start")
@@ -173,7 +191,7 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
 def record(weir: str, data: Path) -> dict[str, str]:
     """Returns the replies on the client port and on the plain port, by file name."""
     with running(weir, data, "1") as node:
-        reads = load(weir, node, data.with_name("loaded.rdb")) + write(node, "snapshot")
+        reads = load(weir, node, data.with_name("loaded.rdb")) + write(node, "snapshot") + write_cold(node, "snapshot")
         plain_reads = write_databases(weir, "first", 1)
         reshard(weir, node, "snapshot")
         call(node, "SAVE")
@@ -184,10 +202,12 @@ def record(weir: str, data: Path) -> dict[str, str]:
         time.sleep(2)
     if not any(b"register_function" in file.read_bytes() for file in data.glob("groups/0/snapshot-*")):
         sys.exit("the meta group took no snapshot")
+    if not any(data.glob("groups/*/blocks/*.zst")):
+        sys.exit("no entries are in block files")
     with running(weir, data, "64mb") as node:
         operate(weir, "rebalance --cancel --yes")
         load(weir, node, data.with_name("loaded.rdb"))
-        reads += [*write(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
+        reads += [*write(node, "log"), *write_cold(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
         plain_reads += [*write_databases(weir, "second", 2), "CONFIG GET slowlog-max-len"]
         call(node, "WEIR", "BACKUP", "START", data.with_name("archive").as_uri())
         call(node, "WEIR", "BACKUP", "STOP")

@@ -10,6 +10,9 @@ differ is named in `compare.py` and told in docs/compatibility.md. Every fifth s
 
 With --database the commands run in database 1 of a three-shard cluster, with untagged keys, through the plain port of a node
 that does not lead it. The other server is then standalone (`database.py`).
+
+With --cold N, both servers put N entries into a stream block, and Weir caches one block. The run fails if Weir reads no entries
+from disk. It needs a build with debug assertions.
 """
 import argparse
 import os
@@ -24,6 +27,7 @@ import sys
 import tempfile
 import time
 
+import cold
 import database
 import lua_library
 import scripts
@@ -92,12 +96,12 @@ class Server:
             self.process.kill()
 
 
-def start_weir(path, directory):
+def start_weir(path, directory, hooks):
     directory.mkdir()
     port = free_port(7300)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("WEIR_")}
     # One shard, or commands over several keys would be refused that the other server takes. Nothing here asks a disk.
-    environment |= {"WEIR_SHARDS": "1", "WEIR_DURABILITY": "os"}
+    environment |= {"WEIR_SHARDS": "1", "WEIR_DURABILITY": "os"} | hooks
     server = Server([path, "dev", "--port", str(port), "--dir", str(directory / "data"), directory], port, environment)
 
     def ready(connection):
@@ -109,10 +113,10 @@ def start_weir(path, directory):
     return server, server.connect(ready)
 
 
-def start_weir_with_database(path, directory):
+def start_weir_with_database(path, directory, hooks):
     directory.mkdir()
     port = free_port(7300)
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("WEIR_")} | {"WEIR_DURABILITY": "os"}
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("WEIR_")} | {"WEIR_DURABILITY": "os"} | hooks
     server = Server([path, "dev", "--port", str(port), "--dir", str(directory / "data"), directory], port, environment)
 
     def ready(connection):
@@ -336,11 +340,14 @@ def main():
     parser.add_argument("--reference", action="append", help="a server's program (default: redis-server)")
     parser.add_argument("--bad-input", action="store_true", help="the variants of bad-input.txt instead of random commands")
     parser.add_argument("--scripts", action="store_true", help="the Lua scripts of scripts.py instead of random commands")
-    parser.add_argument("--only", choices=sorted(FAMILIES), help="mostly commands of one family")
+    parser.add_argument("--only", choices=sorted([*FAMILIES, "streams"]), help="mostly commands of one family")
     parser.add_argument("--events", action="store_true", help="compare keyspace notifications too; for Redis 8.10")
     parser.add_argument("--keep-going", type=int, default=1, help="end after so many differences")
     parser.add_argument("--database", action="store_true", help="in database 1 of the plain port, with untagged keys")
+    parser.add_argument("--cold", type=int, metavar="N", help="N entries per stream block, and a cache of one block")
     options = parser.parse_args()
+    if options.cold and (options.database or options.scripts):
+        parser.error("--cold does not combine with --database or --scripts")
     if options.database and (options.bad_input or options.scripts or options.events):
         parser.error("--database runs random commands only")
     page = (ROOT / "docs/compatibility.md").read_text()
@@ -355,7 +362,7 @@ def main():
 def compare_with(path, options):
     directory = pathlib.Path(tempfile.mkdtemp(prefix="weir-differential-"))
     began, failures, sessions = time.monotonic(), 0, 0
-    weir, ours = (start_weir_with_database if options.database else start_weir)(options.weir, directory / "weir")
+    weir, ours = (start_weir_with_database if options.database else start_weir)(options.weir, directory / "weir", cold.CACHE if options.cold else {})
     reference, theirs, name, version = start_reference(shutil.which(path) or path, directory / "reference", options.database)
     title = f"{name} {'.'.join(map(str, version))}"
     # What Valkey has of this is what Redis 7.2 had.
@@ -370,6 +377,9 @@ def compare_with(path, options):
     if options.events:
         run.ears = [Ear(weir.port), Ear(reference.port)]
     try:
+        for connection in (ours, theirs) if options.cold else ():
+            if connection.call("CONFIG", "SET", "stream-node-max-entries", options.cold) != ("+", "OK"):
+                sys.exit("differential: cannot set stream-node-max-entries")
         seed = options.seed
         examples = bad_input_examples(ours, theirs, since, name == "valkey") if options.bad_input else None
         while examples if options.bad_input else run.done < options.commands:
@@ -391,6 +401,10 @@ def compare_with(path, options):
             seed += 1
             if options.database and not weir.forwards():
                 sys.exit("differential: the node in front has become the leader of the database")
+        if options.cold:
+            counters = cold.block_counters([weir.port])
+            print(f"the leader: {cold.describe(counters)}")
+            failures += counters["reads"] == 0
     finally:
         for server in (weir, reference):
             server.stop()

@@ -44,7 +44,7 @@ class Commands:
         self.waiting = []
         self.keys = KEYS + [key for name, family in FAMILIES.items() for key in (family.KEYS if only in (None, name) else [])]
         families = [row for name, family in FAMILIES.items() if only in (None, name) for row in family.table(self)]
-        general = self.table() if only is None else self.general()
+        general = self.table() if only in (None, "streams") else self.general()
         self.kinds = [(weight, make) for weight, needed, make in general + families if needed <= since]
         self.weights = [weight for weight, _ in self.kinds]
 

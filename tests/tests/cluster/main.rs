@@ -13,6 +13,7 @@ mod client_producer;
 mod client_topic;
 mod client_worker;
 mod clock;
+mod cold;
 mod console;
 mod costs;
 mod data_directory;

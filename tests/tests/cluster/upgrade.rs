@@ -18,7 +18,7 @@ use weir_tests::workload::{self, Clients, Crowd, Stage};
 const RELEASE: &str = "f36dcb2";
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
-const NEWEST_LEVEL: u32 = 4;
+const NEWEST_LEVEL: u32 = 5;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn run(command: &mut Command) -> Result<()> {
@@ -60,23 +60,32 @@ async fn finalize_twice(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn data_of_level_1_opens_whole_and_grows_after_finalize() -> Result<()> {
+/// Starts the node that the release recorded. Returns a guard of its directory and port, and its replies too.
+pub(crate) async fn start_level_1(
+    variables: &[(&str, &str)],
+) -> Result<(impl Sized + use<>, Cluster, String)> {
     weir_harness::resources::admit();
     // The harness's kind of port lock, against a second test run on this machine.
-    let _port =
+    let port =
         wait_for("the port is free", async || UdpSocket::bind(("127.0.0.1", RECORDED_PORT)).ok()).await;
     let dir = tempfile::tempdir()?;
     let replies = unpack(1, dir.path())?;
     let (name, data) = ("127.0.0.1".into(), dir.path().join("n1"));
-    let mut cluster = Cluster::start(ClusterOptions {
+    let variables = variables.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let cluster = Cluster::start(ClusterOptions {
         weir: weir_binary()?,
         dir: dir.path().to_owned(),
         nodes: 1,
         arguments: STEADY_TIMEOUTS.iter().map(|(name, value)| format!("--{name}={value}")).collect(),
-        hosts: vec![Host { name, port: RECORDED_PORT, data, through: Vec::new(), variables: Vec::new() }],
+        hosts: vec![Host { name, port: RECORDED_PORT, data, through: Vec::new(), variables }],
     })
     .await?;
+    Ok(((dir, port), cluster, replies))
+}
+
+#[tokio::test]
+async fn data_of_level_1_opens_whole_and_grows_after_finalize() -> Result<()> {
+    let (_guard, mut cluster, replies) = start_level_1(&[]).await?;
     script(&mut connect(&cluster, 0).await, &replies).await;
     assert_eq!(cluster.wait_healthy(0).await?["level"], 1);
     for command in ["rebalance --replicas 3", "node drain n1", "node remove n1"] {
@@ -142,6 +151,23 @@ async fn data_of_level_4_opens_whole_with_its_databases_and_grows() -> Result<()
     cluster.start_node(0).await?;
     script(&mut connect(&cluster, 0).await, &replies).await;
     script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    cluster.operate(0, "rebalance --cancel").await?;
+    grow_and_check(&mut cluster, &(replies + &plain_replies)).await
+}
+
+#[tokio::test]
+async fn data_of_level_5_opens_whole_with_its_block_files_and_grows() -> Result<()> {
+    let mut cluster = prepare(1, "--plain-port {plain-port}");
+    let replies = unpack(5, cluster.dir.path())?;
+    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
+    cluster.start_node(0).await?;
+    script(&mut connect(&cluster, 0).await, &replies).await;
+    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    let resources = &cluster.weir(0, "status --json").await?.json()?["nodes"][0]["resources"];
+    assert!(
+        resources["cold_bytes"].as_u64() > Some(0) && resources["damaged_block_files"] == 0,
+        "{resources}"
+    );
     cluster.operate(0, "rebalance --cancel").await?;
     grow_and_check(&mut cluster, &(replies + &plain_replies)).await
 }
