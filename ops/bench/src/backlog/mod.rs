@@ -132,14 +132,15 @@ impl Backlog {
         dir: &Path,
         figures: &mut Figures,
     ) -> Result<()> {
-        let weir_dir = dir.join("weir");
-        let weir = phases::measure(self, lengths, &weir_dir, figures).await?;
-        std::fs::remove_dir_all(&weir_dir)?;
+        let mut peer = None;
         if self.wants(Phase::Jetstream) {
-            let peer = jetstream::measure(self, lengths.jetstream, nats, &dir.join("nats"), figures).await?;
-            if let Some(weir) = weir {
-                figures.at_least("cold replay, Weir / JetStream", weir / peer, "x", 1.0);
-            }
+            let nats_dir = dir.join("nats");
+            peer = Some(jetstream::measure(self, lengths.jetstream, nats, &nats_dir, figures).await?);
+            std::fs::remove_dir_all(&nats_dir)?;
+        }
+        let weir = phases::measure(self, lengths, peer, &dir.join("weir"), figures).await?;
+        if let Some((weir, peer)) = weir.zip(peer) {
+            figures.at_least("cold replay, Weir / JetStream", weir / peer, "x", 1.0);
         }
         Ok(())
     }

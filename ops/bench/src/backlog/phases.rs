@@ -1,7 +1,7 @@
 //! Weir's part of the run: one pass that writes the backlog, pausing at two sizes, then replays and copies it.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
@@ -44,16 +44,17 @@ struct Run<'a> {
     refused: u64,
 }
 
-/// Returns the entries per second of the cold replay, unless it is skipped.
+/// Returns the entries per second of the cold replay, unless it is skipped. `peer` is that of JetStream.
 pub(super) async fn measure(
     options: &Backlog,
     lengths: Lengths,
+    peer: Option<f64>,
     dir: &Path,
     figures: &mut Figures,
 ) -> Result<Option<f64>> {
     let nodes = Nodes::start(options, dir).await?;
     let mut run = Run { options, dir, figures, nodes, length: 0, writing_peak_mb: 0.0, refused: 0 };
-    let done = run.all(lengths).await;
+    let done = run.all(lengths, peer).await;
     if done.is_err() {
         // The logs are about to be deleted with the data.
         for node in 0..run.nodes.cluster.len() {
@@ -66,7 +67,7 @@ pub(super) async fn measure(
 }
 
 impl Run<'_> {
-    async fn all(&mut self, lengths: Lengths) -> Result<Option<f64>> {
+    async fn all(&mut self, lengths: Lengths, peer: Option<f64>) -> Result<Option<f64>> {
         let empty = self.sample().await?;
         let small = self.point(lengths.small, lengths.window, empty).await?;
         let large = self.point(lengths.large, lengths.window, empty).await?;
@@ -84,7 +85,14 @@ impl Run<'_> {
         ] {
             self.figures.add(format!("INFO {field} after writing"), info.number(field) / 1e6, "MB");
         }
-        let replayed = if self.options.wants(Phase::Replay) { Some(self.replay().await?) } else { None };
+        let mut replayed = None;
+        if self.options.wants(Phase::Replay) {
+            // At full speed, a replay takes all the CPU time of a small machine, and producers queue for it.
+            if peer.is_some() {
+                self.replay("Weir at JetStream's rate", lengths.jetstream, peer).await?;
+            }
+            replayed = Some(self.replay("Weir", self.length, None).await?);
+        }
         if self.options.wants(Phase::Replace) {
             self.nodes.monitor.begin("replacing a node with an empty one".into());
             let seconds = self.nodes.replace().await?;
@@ -206,21 +214,25 @@ impl Run<'_> {
         self.figures.at_most(format!("peak RSS of a node, {activity}"), peak, "MB", RSS_MAX_MB);
     }
 
-    async fn replay(&mut self) -> Result<f64> {
+    /// A new group reads the first `length` entries of each stream, at `pace` entries per second in all.
+    async fn replay(&mut self, name: &str, length: u64, pace: Option<f64>) -> Result<f64> {
         let (nodes, options) = (&self.nodes, self.options);
-        let (seeds, lengths) = (nodes.cluster.addresses(), nodes.lengths().await?);
+        let seeds = nodes.cluster.addresses();
         for key in &nodes.keys {
-            streams::call(&seeds, key, &["XGROUP", "CREATE", key, streams::GROUP, "0"]).await?;
+            streams::call(&seeds, key, &["XGROUP", "CREATE", key, name, "0"]).await?;
         }
         let target = nodes.balanced().await?;
-        nodes.monitor.begin("replaying with a cold page cache".into());
-        let consumers = nodes.keys.iter().zip(lengths).map(|(key, length)| {
-            streams::consume(&seeds, key, options.entry, length, options.batch, &nodes.monitor)
+        nodes.monitor.begin(format!("{name}: replaying with a cold page cache"));
+        let interval = pace.map_or(Duration::ZERO, |pace| Duration::from_secs_f64(STREAMS as f64 / pace));
+        let consumers = nodes.keys.iter().zip(0..).map(|(key, position)| {
+            // Paced consumers take turns.
+            let delay = interval.mul_f64(options.batch as f64) * position / STREAMS as u32;
+            let reading = streams::Reading { group: name, length, batch: options.batch, delay, interval };
+            streams::consume(&seeds, key, options.entry, reading, &nodes.monitor)
         });
         let all = async { try_join_all(consumers).await.map(drop) };
-        let per_second =
-            replay::measure(options, "Weir", &target, self.dir, self.length, all, self.figures).await?;
-        self.report_peak("consuming");
+        let per_second = replay::measure(options, name, &target, self.dir, length, all, self.figures).await?;
+        self.report_peak(&format!("consuming {}", options.label(length)));
         Ok(per_second)
     }
 }

@@ -13,7 +13,16 @@ use super::monitor::Monitor;
 use super::wire::{PATIENCE, Wire};
 use crate::servers::target::Target;
 
-pub(super) const GROUP: &str = "replay";
+/// What one consumer reads.
+#[derive(Clone, Copy)]
+pub(super) struct Reading<'a> {
+    pub(super) group: &'a str,
+    pub(super) length: u64,
+    pub(super) batch: u64,
+    /// The time before the first read, and the least time per entry after it.
+    pub(super) delay: Duration,
+    pub(super) interval: Duration,
+}
 
 /// A connection to the leader of one stream.
 struct Client<'a> {
@@ -99,27 +108,35 @@ pub(super) async fn append(
     Ok(refused)
 }
 
-/// Reads and acknowledges the whole stream, which must have `length` entries. Each XACK travels with the next read.
+/// Reads and acknowledges the first entries of a stream. Each XACK travels with the next read.
 pub(super) async fn consume(
     seeds: &[String],
     key: &str,
     entry: Entry,
-    length: u64,
-    batch: u64,
+    Reading { group, length, batch, delay, interval }: Reading<'_>,
     monitor: &Monitor,
 ) -> Result<()> {
     let mut client = Client::open(seeds, key).await?;
-    let batch = batch.to_string();
-    let read = ["XREADGROUP", "GROUP", GROUP, "c", "COUNT", &batch, "STREAMS", key, ">"];
+    let began = Instant::now() + delay;
     let (mut delivered, mut pending, mut bytes) = (0, Vec::<Bytes>::new(), Vec::new());
-    loop {
+    while delivered < length || !pending.is_empty() {
+        if !interval.is_zero() && delivered < length {
+            tokio::time::sleep_until((began + interval.mul_f64(delivered as f64)).into()).await;
+        }
         bytes.clear();
         if !pending.is_empty() {
-            let mut words = vec![b"XACK", key.as_bytes(), GROUP.as_bytes()];
+            let mut words = vec![b"XACK", key.as_bytes(), group.as_bytes()];
             words.extend(pending.iter().map(|id| &id[..]));
             encode_command(words, &mut bytes);
         }
-        encode_command(read, &mut bytes);
+        let count = batch.min(length - delivered);
+        if count > 0 {
+            let count = count.to_string();
+            encode_command(
+                ["XREADGROUP", "GROUP", group, "c", "COUNT", &count, "STREAMS", key, ">"],
+                &mut bytes,
+            );
+        }
         client.wire.send(&bytes).await?;
         let mut error = None;
         if !pending.is_empty() {
@@ -128,11 +145,11 @@ pub(super) async fn consume(
                 other => error = Some(other),
             }
         }
-        match client.receive().await? {
-            Value::NilArray if error.is_none() => break,
-            Value::NilArray => {}
-            reply @ Value::Error(_) => error = Some(reply),
-            reply => {
+        match if count > 0 { Some(client.receive().await?) } else { None } {
+            None => {}
+            Some(Value::NilArray) => break,
+            Some(reply @ Value::Error(_)) => error = Some(reply),
+            Some(reply) => {
                 let count = collect_ids(&reply, entry, &mut pending)?;
                 delivered += count;
                 monitor.count(count);
@@ -141,7 +158,7 @@ pub(super) async fn consume(
         client.settle(error).await?;
     }
     ensure!(delivered == length, "the group received {delivered} of the {length} entries of {key}");
-    let summary = call(seeds, key, &["XPENDING", key, GROUP]).await?;
+    let summary = call(seeds, key, &["XPENDING", key, group]).await?;
     ensure!(items(&summary).first() == Some(&Value::Int(0)), "{key} has pending entries: {}", show(&summary));
     Ok(())
 }
