@@ -270,7 +270,7 @@ mod system {
         let _volume = Mount::new(cluster.data(0), 24 << 20);
         cluster.start_all().await.expect("ready");
         let mut c = connect(&cluster, 0).await;
-        let value = "x".repeat(64 * 1024);
+        let value = crate::space::random_text(64 * 1024);
         let mut answered = 0;
         let refusal = loop {
             let reply = ask(&mut c, &format!("XADD s * f {value}")).await;
@@ -301,7 +301,7 @@ mod system {
         let other = cluster.data(0).join("somebody-elses");
         std::fs::write(&other, vec![1; 8 << 20]).expect("written");
         let mut c = connect(&cluster, 0).await;
-        let value = "x".repeat(64 * 1024);
+        let value = crate::space::random_text(64 * 1024);
         let mut answered = 0;
         while !ask(&mut c, &format!("XADD s * f {value}")).await.starts_with("-OOM") {
             answered += 1;

@@ -91,7 +91,7 @@ async fn every_node_ranks_and_sums_the_streams_that_the_user_may_read() {
         }
         let mut totals = list(&mut c, "COUNT 0").await["totals"].take();
         assert!(totals["memory_bytes"].take().as_u64() > Some(9999));
-        let sums = json!({"streams": 4, "length": 11, "entries_added": 11, "lag": 5, "pending": 3, "memory_bytes": null});
+        let sums = json!({"streams": 4, "length": 11, "entries_added": 11, "lag": 5, "pending": 3, "memory_bytes": null, "disk_bytes": 0});
         assert_eq!(totals, sums);
     }
     let row = list(&mut c, "KEY b").await["streams"][0].take();

@@ -141,9 +141,10 @@ async fn at_maxmemory_adds_are_refused_and_what_frees_memory_works() {
     assert_eq!(ask(&mut c, &format!("XGROUP CREATE {key} g 0")).await, "OK");
     let read = format!("XREADGROUP GROUP g c STREAMS {key} >");
     assert_eq!(ask(&mut c, &read).await, format!("[[{key}, [[0-1, [f, 1]]]]]"));
-    let mut added = 1;
+    // A list stays in memory, unlike the entries of a stream.
+    let (list, mut added) = (format!("{{{key}}}list"), 0);
     let refusal = loop {
-        let reply = ask(&mut c, &format!("XADD {key} * f {value}")).await;
+        let reply = ask(&mut c, &format!("RPUSH {list} {value}")).await;
         if reply.starts_with('-') {
             break reply;
         }
@@ -151,13 +152,15 @@ async fn at_maxmemory_adds_are_refused_and_what_frees_memory_works() {
         assert!(added < 5_000, "50 MB fit into 4 MB");
     };
     assert!(refusal.starts_with("-OOM command not allowed when used memory > 'maxmemory'"), "{refusal}");
-    assert_eq!(ask(&mut c, &format!("XLEN {key}")).await, added.to_string());
+    assert_eq!(ask(&mut c, &format!("LLEN {list}")).await, added.to_string());
+    assert!(ask(&mut c, &format!("XADD {key} * f 1")).await.starts_with("-OOM "));
     assert!(ask(&mut c, &format!("XGROUP CREATE {key} late 0")).await.starts_with("-OOM "));
     // Nothing is evicted: what is pending stays and can be finished.
     assert_eq!(ask(&mut c, "CONFIG GET maxmemory-policy").await, "[maxmemory-policy, noeviction]");
     assert_eq!(ask(&mut c, &format!("XPENDING {key} g")).await, "[1, 0-1, 0-1, [[c, 1]]]");
     assert_eq!(ask(&mut c, &format!("XACK {key} g 0-1")).await, "1");
-    assert_eq!(ask(&mut c, &format!("XTRIM {key} MAXLEN 1")).await, (added - 1).to_string());
+    assert_eq!(ask(&mut c, &format!("XTRIM {key} MAXLEN 0")).await, "1");
+    assert_eq!(ask(&mut c, &format!("LTRIM {list} 0 0")).await, "OK");
     ask_until(&mut c, &format!("XADD {key} * f 1"), |reply| !reply.starts_with('-')).await;
 }
 

@@ -1,6 +1,8 @@
 //! Small volumes, snapshot cost and follower catch-up. Tests that mount a volume need root.
 
 use futures_util::future::join_all;
+use rand::distr::{Alphanumeric, SampleString};
+use rand::{SeedableRng, rngs::StdRng};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -44,11 +46,16 @@ fn mount_volumes(cluster: &Cluster, bytes: usize) -> Vec<Mount> {
     (0..3).map(|node| Mount::new(cluster.data(node), bytes)).collect()
 }
 
+/// A value that still takes three quarters of its size in a block file.
+pub(crate) fn random_text(bytes: usize) -> String {
+    Alphanumeric.sample_string(&mut StdRng::seed_from_u64(1), bytes)
+}
+
 /// Runs `command` with `count` values of `bytes`. Follows redirects; any other error, such as OOM, is returned.
 async fn write(addresses: &[String], command: &str, bytes: usize, count: usize) -> Result<(), String> {
     let mut client = ClusterClient::new(addresses, PATIENCE);
     let mut command = words(command);
-    command.push("x".repeat(bytes));
+    command.push(random_text(bytes));
     for done in 0..count {
         let reply = client.insist(&command[1], &command, PATIENCE).await;
         reply.map_err(|error| format!("{error} after {done} of {count} writes"))?;

@@ -84,7 +84,7 @@ async fn a_full_disk_can_be_retried_but_a_failed_sync_cannot() {
     disk.limit(None);
     let second = files.append(&[3; 100], 1000).unwrap();
     assert_eq!([&first, &second].map(|record| files.read(record).unwrap()), [[1; 100], [3; 100]]);
-    disk.fail(0, Fault::Error);
+    disk.fail(1, Fault::Error);
     assert!(files.sync_failure().is_none() && files.seal().is_err() && files.sync_failure().is_some());
     assert!(files.seal().is_err() && files.append(b"more", 1000).is_err());
 }

@@ -72,12 +72,19 @@ async fn without_another_replica_damaged_entries_are_refused_and_the_rest_is_ser
     cluster.start_node(0).await?;
 
     let mut client = local(&cluster, 0).await;
-    // Entry 2000 is in the second file.
-    for command in ["XRANGE s - + COUNT 1", "XRANGE s 2000 2000", "XREAD STREAMS s 0", "DUMP s"] {
+    for command in ["XRANGE s - + COUNT 1", "XREAD STREAMS s 0", "DUMP s"] {
         let reply = ask(&mut client, command).await;
         assert!(reply.starts_with("-TRYAGAIN") && reply.contains("weir status"), "{command}: {reply:.200}");
     }
-    assert_eq!(ask(&mut client, "XRANGE s 500 500").await, format!("[[500-1, [v, {}]]]", value(500)));
+    // Snapshots decide where a file ends, so every block is tried.
+    let mut last_lost = 0;
+    for n in (1..=ENTRIES).step_by(5) {
+        match ask(&mut client, &format!("XRANGE s {n} {n}")).await {
+            reply if reply.starts_with("-TRYAGAIN") => last_lost = n,
+            reply => assert_eq!(reply, format!("[[{n}-1, [v, {}]]]", value(n))),
+        }
+    }
+    assert!((1..3490).contains(&last_lost), "two files end at entry {last_lost}");
     let warnings =
         async || cluster.weir(0, "status --json").await.ok()?.json().ok().map(|s| s["warnings"].to_string());
     wait_for("the status warns", async || warnings().await.filter(|all| all.contains("damaged-blocks")))
