@@ -14,7 +14,8 @@ const HELP: &str = "Examples:
   weir verify
   weir verify --json --timeout 10m
 
-Every replica reads all of its data while it keeps serving. Exits with 0 only if all replicas
+Every replica hashes its data while it keeps serving. Stream entries on disk count by their
+stored hashes; the background scrub reads the files. Exits with 0 only if all replicas
 of all shards were compared and are identical.";
 
 pub(crate) fn command() -> Command {
