@@ -195,7 +195,7 @@ pub(crate) fn object_help(_: &[Bytes]) -> Parsed {
 
 pub(crate) fn memory_usage(args: &[Bytes]) -> Parsed {
     let disk = args[3..].split_last().filter(|(last, _)| is(last, "DISK")).map(|(_, options)| options);
-    for option in disk.unwrap_or(&args[3..]).chunks(2) {
+    for option in disk.unwrap_or_else(|| &args[3..]).chunks(2) {
         match option {
             // The estimate looks at everything, so it takes no samples.
             [word, samples] if is(word, "SAMPLES") && int(samples)? >= 0 => {}
