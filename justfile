@@ -212,6 +212,10 @@ replace-bench *args: build
 reshard-load *args: build
     ops/reshard-load --weir {{target}}/weir --writers {{target}}/writers {{args}}
 
+# Check retries and dead letters under plain redis-py and ioredis loops, through kills and slot moves (--jobs N, --json)
+retry-drill *args: build
+    ops/retry-drill --weir {{target}}/weir {{args}}
+
 # Time a slot migration against that of Redis 8.8 (--mb N, --one-stream, --json)
 migrate-bench *args: build
     ops/migrate-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
