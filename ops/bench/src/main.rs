@@ -9,18 +9,23 @@ mod compare;
 mod complexity;
 mod cost;
 mod delivery;
+mod entries;
+mod figures;
 mod floor;
 mod guard;
 mod ideal;
+mod jetstream;
 mod lifecycle;
 mod load;
 mod memory;
 mod model;
+mod monitor;
 mod one_slot;
 mod page;
 mod plan;
 mod relay;
 mod report;
+mod retries;
 mod rss;
 mod servers;
 mod slow_link;
@@ -30,6 +35,7 @@ mod syscalls;
 mod targets;
 mod usage;
 mod verdict;
+mod wire;
 
 use anyhow::{Context, Result, ensure};
 use clap::builder::RangedU64ValueParser;
@@ -49,7 +55,8 @@ const EXAMPLES: &str = "Examples:
   weir-bench --only cost --rounds 3
   weir-bench --only appends --against redis-always --loads 50x16 -- --shards 1
   weir-bench --before old/weir
-  weir-bench backlog --entry json-100";
+  weir-bench backlog --entry json-100
+  weir-bench retries --only timers,retries";
 
 #[derive(Parser)]
 #[command(
@@ -120,6 +127,8 @@ struct Arguments {
 enum Part {
     /// Measure a backlog larger than memory: RSS, disk writes, restarts, node replacement and cold replay.
     Backlog(Box<backlog::Backlog>),
+    /// Measure timers and group policies: lateness, idle CPU, the cost of a policy, and JetStream with the same policy.
+    Retries(Box<retries::Retries>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
     Ideal(ideal::Ideal),
@@ -131,6 +140,7 @@ async fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     let done = match arguments.part.take() {
         Some(Part::Backlog(backlog)) => backlog.run().await,
+        Some(Part::Retries(retries)) => retries.run().await,
         Some(Part::Ideal(ideal)) => ideal.run().await,
         None => run(&arguments).await,
     };

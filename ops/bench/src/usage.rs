@@ -1,7 +1,8 @@
 //! What processes and the disk did, from `/proc` (proc(5)) and `/sys` (the kernel's Documentation/block/stat.rst).
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -35,6 +36,35 @@ impl Usage {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
             disk_bytes: self.disk_bytes - before.disk_bytes,
         }
+    }
+}
+
+/// The CPU time of each thread of some processes, in nanoseconds. [`Usage`] counts in steps of 10 ms, which is too
+/// coarse for short or idle periods.
+pub(crate) struct ThreadTimes(BTreeMap<PathBuf, u64>);
+
+impl ThreadTimes {
+    pub(crate) fn of(pids: &[u32]) -> Result<ThreadTimes> {
+        let mut times = BTreeMap::new();
+        for pid in pids {
+            for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+                let path = thread?.path().join("schedstat");
+                // A thread may exit between the listing and the read.
+                let Ok(stat) = std::fs::read_to_string(&path) else { continue };
+                times.insert(path, stat.split(' ').next().context("schedstat")?.parse()?);
+            }
+        }
+        anyhow::ensure!(
+            !times.is_empty(),
+            "this kernel has no /proc/PID/schedstat; enable CONFIG_SCHED_INFO"
+        );
+        Ok(ThreadTimes(times))
+    }
+
+    /// Leaves out the threads that have exited in between.
+    pub(crate) fn seconds_since(&self, before: &ThreadTimes) -> f64 {
+        let used = self.0.iter().map(|(thread, now)| now.saturating_sub(*before.0.get(thread).unwrap_or(&0)));
+        used.sum::<u64>() as f64 / 1e9
     }
 }
 

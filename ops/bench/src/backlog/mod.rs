@@ -1,22 +1,18 @@
 //! A backlog larger than memory: what it costs to write, restart with, replay and copy to a new node.
 
-mod entries;
-mod figures;
 mod jetstream;
-mod monitor;
 mod nodes;
 mod phases;
 mod replay;
 mod streams;
-mod wire;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
+use crate::entries::Entry;
+use crate::figures::Figures;
 use crate::servers::peers::repository;
-use entries::Entry;
-use figures::Figures;
 
 /// Number of streams in both systems, each with one consumer.
 const STREAMS: usize = 6;

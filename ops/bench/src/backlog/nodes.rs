@@ -10,13 +10,13 @@ use weir_harness::connection::{Connection, show};
 use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
 use weir_resp::Value;
 
-use super::monitor::Monitor;
-use super::wire::PATIENCE;
 use super::{Backlog, STREAMS, streams};
 use crate::complexity::expect;
 use crate::load::keys;
+use crate::monitor::Monitor;
 use crate::servers::target::Target;
 use crate::servers::weir::{NODES, leaders};
+use crate::wire::PATIENCE;
 
 /// The node that is restarted and replaced.
 pub(super) const SUBJECT: usize = 2;

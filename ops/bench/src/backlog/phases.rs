@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures_util::future::try_join_all;
 
-use super::figures::Figures;
 use super::nodes::{Nodes, STEADY, SUBJECT};
 use super::{Backlog, Lengths, Phase, STREAMS, replay, streams};
+use crate::figures::Figures;
 use crate::report::median;
 use crate::usage::{Usage, bytes_written, resident_bytes, wait_for_idle_disk};
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::figures::Figures;
 use super::{Backlog, STREAMS};
+use crate::figures::Figures;
 use crate::load::open::{self, Schedule};
 use crate::load::{Measured, keys};
 use crate::servers::target::Target;

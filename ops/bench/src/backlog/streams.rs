@@ -8,10 +8,10 @@ use weir_harness::client::ClusterClient;
 use weir_harness::connection::show;
 use weir_resp::{Value, decode_value, encode_command};
 
-use super::entries::{Entry, Generator};
-use super::monitor::Monitor;
-use super::wire::{PATIENCE, Wire};
+use crate::entries::{Entry, Generator};
+use crate::monitor::Monitor;
 use crate::servers::target::Target;
+use crate::wire::{PATIENCE, Wire};
 
 /// What one consumer reads.
 #[derive(Clone, Copy)]

@@ -17,10 +17,10 @@ struct State {
 }
 
 /// The thread ends when this is dropped.
-pub(super) struct Monitor(Arc<Mutex<State>>);
+pub(crate) struct Monitor(Arc<Mutex<State>>);
 
 impl Monitor {
-    pub(super) fn start(pids: Vec<u32>) -> Monitor {
+    pub(crate) fn start(pids: Vec<u32>) -> Monitor {
         let state = Arc::new(Mutex::new(State { pids, ..State::default() }));
         let weak = Arc::downgrade(&state);
         std::thread::spawn(move || {
@@ -40,23 +40,23 @@ impl Monitor {
         Monitor(state)
     }
 
-    pub(super) fn watch(&self, pids: Vec<u32>) {
+    pub(crate) fn watch(&self, pids: Vec<u32>) {
         self.state().pids = pids;
     }
 
     /// Names the activity in progress lines, and resets the peak.
-    pub(super) fn begin(&self, activity: String) {
+    pub(crate) fn begin(&self, activity: String) {
         eprintln!("{activity}");
         let mut state = self.state();
         (state.activity, state.peak_bytes) = (activity, 0.0);
     }
 
-    pub(super) fn count(&self, entries: u64) {
+    pub(crate) fn count(&self, entries: u64) {
         self.state().entries += entries;
     }
 
     /// The largest RSS of any one process since [`Monitor::begin`].
-    pub(super) fn peak_megabytes(&self) -> f64 {
+    pub(crate) fn peak_megabytes(&self) -> f64 {
         self.sample();
         self.state().peak_bytes / 1e6
     }

@@ -9,27 +9,27 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// A server that makes no progress for this long fails the run.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const INPUT_BYTES: usize = 256 << 10;
 
-pub(super) struct Wire {
+pub(crate) struct Wire {
     stream: TcpStream,
-    pub(super) input: BytesMut,
+    pub(crate) input: BytesMut,
 }
 
 impl Wire {
-    pub(super) async fn open(address: &str) -> Result<Wire> {
+    pub(crate) async fn open(address: &str) -> Result<Wire> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
         Ok(Wire { stream, input: BytesMut::new() })
     }
 
-    pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(crate) async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(timeout(PATIENCE, self.stream.write_all(bytes)).await.context("the server does not read")??)
     }
 
     /// Waits for more input.
-    pub(super) async fn fill(&mut self) -> Result<()> {
+    pub(crate) async fn fill(&mut self) -> Result<()> {
         self.input.reserve(INPUT_BYTES);
         let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
         ensure!(read.context("the server does not reply")?? > 0, "the server closed the connection");

@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Entry {
+pub(crate) enum Entry {
     /// 1,024 random bytes, which do not compress.
     #[value(name = "random-1k")]
     Random,
@@ -16,14 +16,14 @@ pub(super) enum Entry {
 }
 
 impl Entry {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Entry::Random => "random-1k",
             Entry::Json => "json-100",
         }
     }
 
-    pub(super) fn bytes(self) -> usize {
+    pub(crate) fn bytes(self) -> usize {
         match self {
             Entry::Random => 1024,
             Entry::Json => 100,
@@ -31,7 +31,7 @@ impl Entry {
     }
 
     /// Appends that a loading connection sends at once.
-    pub(super) fn pipeline(self) -> u64 {
+    pub(crate) fn pipeline(self) -> u64 {
         match self {
             Entry::Random => 128,
             Entry::Json => 512,
@@ -39,19 +39,19 @@ impl Entry {
     }
 }
 
-pub(super) struct Generator {
+pub(crate) struct Generator {
     entry: Entry,
     rng: SmallRng,
     time_ms: u64,
 }
 
 impl Generator {
-    pub(super) fn new(entry: Entry) -> Generator {
+    pub(crate) fn new(entry: Entry) -> Generator {
         Generator { entry, rng: SmallRng::seed_from_u64(rand::random()), time_ms: 1_760_000_000_000 }
     }
 
     /// Appends exactly [`Entry::bytes`] to `out`.
-    pub(super) fn write(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&mut self, out: &mut Vec<u8>) {
         const EVENTS: [&str; 6] = ["view", "click", "search", "add_item", "checkout", "refund"];
         let (start, end) = (out.len(), out.len() + self.entry.bytes());
         if self.entry == Entry::Random {
