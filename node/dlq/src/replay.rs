@@ -1,0 +1,86 @@
+//! Replays and deletes letters.
+
+use crate::connection::{Command, Connection, UnexpectedReply, array, string, text};
+use crate::letter::Letter;
+use crate::report::{Outcome, Report};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use weir_resp::Value;
+use weir_types::key_slot;
+
+const SCRIPT: &str = include_str!("replay.lua");
+
+/// Gives letters back to the groups that failed, and deletes them.
+///
+/// A script checks that a letter still exists, delivers it and deletes it, all in one log entry. A replay can therefore be
+/// interrupted, repeated, or run twice at once.
+#[derive(Debug, Clone)]
+pub struct Replay {
+    /// The dead-letter stream.
+    pub key: Bytes,
+    /// Its database.
+    pub database: u8,
+    /// Whether a letter may be appended to a source stream that has other groups.
+    pub all_groups: bool,
+    /// Reports the outcomes, and changes nothing.
+    pub dry_run: bool,
+}
+
+impl Replay {
+    /// Replays a page of a [`Scan`](crate::Scan), and adds the outcomes to `report`.
+    ///
+    /// # Errors
+    /// A command failed. Some letters may have been replayed without being reported.
+    pub async fn run<C: Connection>(
+        &self,
+        connection: &mut C,
+        letters: &[Letter],
+        report: &mut Report,
+    ) -> Result<(), C::Error> {
+        let mut by_origin = BTreeMap::<_, Vec<_>>::new();
+        for letter in letters {
+            by_origin.entry((&letter.stream, &letter.group)).or_default().push(letter);
+        }
+        for ((stream, group), letters) in by_origin {
+            if self.database == 0 && key_slot(stream) != key_slot(&self.key) {
+                letters.iter().for_each(|letter| report.add(letter, Outcome::OtherSlot));
+                continue;
+            }
+            let flags = [self.dry_run, self.all_groups].map(|flag| text(u8::from(flag)));
+            let ids = letters.iter().map(|letter| text(letter.id));
+            let script = Command {
+                name: "EVAL",
+                before: vec![SCRIPT.into(), text(2)],
+                keys: vec![self.key.clone(), stream.clone()],
+                after: [group.clone()].into_iter().chain(flags).chain(ids).collect(),
+                writes: !self.dry_run,
+            };
+            let reply = connection.call(script).await?;
+            let outcomes =
+                array(&reply).ok().filter(|all| all.len() == letters.len()).ok_or(UnexpectedReply)?;
+            for (letter, outcome) in letters.iter().zip(outcomes) {
+                report.add(letter, Outcome::named(string(outcome)?).ok_or(UnexpectedReply)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deletes a page of letters from the dead-letter stream `key`, and returns how many still existed.
+///
+/// # Errors
+/// XDEL failed.
+pub async fn purge<C: Connection>(
+    connection: &mut C,
+    key: &Bytes,
+    letters: &[Letter],
+) -> Result<u64, C::Error> {
+    if letters.is_empty() {
+        return Ok(0);
+    }
+    let ids = letters.iter().map(|letter| text(letter.id));
+    match connection.call(Command { writes: true, ..Command::read("XDEL", key, ids) }).await? {
+        Value::Int(deleted) => Ok(deleted.unsigned_abs()),
+        _ => Err(UnexpectedReply.into()),
+    }
+}
