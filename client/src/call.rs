@@ -4,6 +4,7 @@ use crate::client::Inner;
 use crate::command::{Args, Repeat, Unit};
 use crate::connection::{Broken, NotAfter, OpenError};
 use crate::error::{Error, ServerError};
+use crate::nodes::Lent;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const SLOW: Duration = Duration::from_secs(1);
 
 /// The classification of a reply.
 #[derive(Debug, PartialEq)]
-enum Verdict {
+pub(crate) enum Verdict {
     /// The command was applied or permanently rejected.
     Final,
     /// Redirected to another node. `for_good` is `true` for `MOVED` and `false` for `ASK`.
@@ -37,10 +38,14 @@ pub(crate) struct Limits {
 impl Inner {
     /// Runs a unit, following redirects and retrying, and returns one reply per command.
     pub(crate) async fn run(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Vec<Value>, Error> {
-        let started = Instant::now();
-        let result = Call { inner: self, unit, limits, started, attempts: 0, doubtful: None }.run().await;
-        self.options.observer.called(unit.name, started.elapsed(), result.as_ref().map(|_| ()));
-        result
+        Call::new(self, unit, limits).run().await
+    }
+
+    /// Like [`Inner::run`], but uses dedicated connections, and returns the one on which the unit succeeded.
+    pub(crate) async fn run_dedicated(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Lent, Error> {
+        let mut call = Call { keep_connection: true, ..Call::new(self, unit, limits) };
+        call.run().await?;
+        call.kept.ok_or(Error::Closed)
     }
 }
 
@@ -52,6 +57,11 @@ struct Call<'a> {
     attempts: u32,
     /// The failure of an earlier attempt that may have been applied.
     doubtful: Option<String>,
+    /// The `EVAL` that replaces the unit after `NOSCRIPT`.
+    by_source: Option<Bytes>,
+    keep_connection: bool,
+    /// With `keep_connection`, the connection of the last attempt.
+    kept: Option<Lent>,
 }
 
 /// The result of one attempt.
@@ -62,10 +72,33 @@ enum Attempt {
     Never(Error),
 }
 
-impl Call<'_> {
-    async fn run(mut self) -> Result<Vec<Value>, Error> {
-        // Other databases are not sharded, so all their calls share one route.
-        let slot = if self.inner.options.database == 0 { self.unit.slot()? } else { Some(0) };
+impl<'a> Call<'a> {
+    fn new(inner: &'a Arc<Inner>, unit: &'a Unit, limits: Limits) -> Call<'a> {
+        Call {
+            inner,
+            unit,
+            limits,
+            started: Instant::now(),
+            attempts: 0,
+            doubtful: None,
+            by_source: None,
+            keep_connection: false,
+            kept: None,
+        }
+    }
+
+    async fn run(&mut self) -> Result<Vec<Value>, Error> {
+        let result = self.retry().await;
+        self.inner.options.observer.called(
+            self.unit.name,
+            self.started.elapsed(),
+            result.as_ref().map(|_| ()),
+        );
+        result
+    }
+
+    async fn retry(&mut self) -> Result<Vec<Value>, Error> {
+        let slot = self.inner.slot_of(self.unit)?;
         let mut asking: Option<Arc<str>> = None;
         let mut avoid: Option<Arc<str>> = None;
         let mut patience = self.inner.options.attempt_timeout;
@@ -79,6 +112,14 @@ impl Call<'_> {
             };
             let why = match self.attempt(&at, ask, patience).await {
                 Attempt::Answered(values) => match verdict(&values) {
+                    Verdict::Final
+                        if self.by_source.is_none()
+                            && lacks_script(&values)
+                            && let Some(eval) = &self.unit.on_noscript =>
+                    {
+                        self.by_source = Some(eval.unit().frame);
+                        continue;
+                    }
                     Verdict::Final => {
                         let values = self.finish(values)?;
                         // An ASK is for one command; the slot stays where it was.
@@ -134,8 +175,9 @@ impl Call<'_> {
     }
 
     /// Sends the unit to one node, once.
-    async fn attempt(&self, at: &Arc<str>, ask: bool, patience: Duration) -> Attempt {
+    async fn attempt(&mut self, at: &Arc<str>, ask: bool, patience: Duration) -> Attempt {
         let inner = self.inner;
+        self.kept = None;
         let now = Instant::now();
         if now >= self.limits.deadline {
             return Attempt::NotSent("deadline exceeded".into());
@@ -151,7 +193,7 @@ impl Call<'_> {
             OpenError::Never(error) => Attempt::Never(error),
         };
         let no_connection = || Attempt::NotSent(format!("{at}: timed out waiting for a connection"));
-        let (connection, lent) = if self.unit.block.is_some() {
+        let (connection, lent) = if self.unit.block.is_some() || self.keep_connection {
             match timeout_at(until, inner.nodes.lend(at)).await {
                 Ok(Ok(lent)) => (lent.connection.clone(), Some(lent)),
                 Ok(Err(error)) => return failed(error),
@@ -164,8 +206,9 @@ impl Call<'_> {
                 Err(_) => return no_connection(),
             }
         };
-        let (frame, replies) =
-            if ask { asking(self.unit) } else { (self.unit.frame.clone(), self.unit.replies) };
+        let frame = self.by_source.as_ref().unwrap_or(&self.unit.frame);
+        let frame = if ask { asking(frame) } else { frame.clone() };
+        let replies = self.unit.replies + usize::from(ask);
         let answer = {
             let call = connection.call(frame, replies, self.limits.not_after, until);
             let mut call = std::pin::pin!(call);
@@ -180,8 +223,9 @@ impl Call<'_> {
         };
         match answer {
             Ok(mut values) => {
-                if let Some(lent) = lent {
-                    lent.put_back();
+                match lent {
+                    Some(lent) if !self.keep_connection => lent.put_back(),
+                    lent => self.kept = lent,
                 }
                 if ask {
                     values.remove(0);
@@ -242,27 +286,34 @@ impl Call<'_> {
 
     fn finish(&self, values: Vec<Value>) -> Result<Vec<Value>, Error> {
         match values.last() {
-            Some(Value::Error(text)) => {
-                let error = ServerError::new(text);
-                let about_users = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM");
-                Err(self.end(if about_users { Error::Auth(error) } else { Error::Server(error) }))
-            }
+            Some(Value::Error(text)) => Err(self.end(rejected(text))),
             _ => Ok(values),
         }
     }
 }
 
-/// Prefixes the unit with `ASKING`. One is enough for a transaction, because `MULTI` preserves the flag.
-fn asking(unit: &Unit) -> (Bytes, usize) {
-    let mut frame = Vec::with_capacity(unit.frame.len() + 16);
+/// Converts a final error reply.
+pub(crate) fn rejected(text: &[u8]) -> Error {
+    let error = ServerError::new(text);
+    let about_users = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM");
+    if about_users { Error::Auth(error) } else { Error::Server(error) }
+}
+
+fn lacks_script(values: &[Value]) -> bool {
+    values.last().and_then(Value::error).is_some_and(|text| text.starts_with(b"NOSCRIPT No matching script"))
+}
+
+/// Prefixes a unit with `ASKING`. One is enough for a transaction, because `MULTI` preserves the flag.
+fn asking(unit: &[u8]) -> Bytes {
+    let mut frame = Vec::with_capacity(unit.len() + 16);
     Args::default().push("ASKING").encode(&mut frame);
-    frame.extend_from_slice(&unit.frame);
-    (frame.into(), unit.replies + 1)
+    frame.extend_from_slice(unit);
+    frame.into()
 }
 
 /// Classifies a unit by its last reply. A transaction that was aborted because a queued command was
 /// redirected counts as that redirect.
-fn verdict(values: &[Value]) -> Verdict {
+pub(crate) fn verdict(values: &[Value]) -> Verdict {
     let Some(Value::Error(last)) = values.last() else { return Verdict::Final };
     if last.starts_with(b"EXECABORT") {
         let early = values.iter().filter_map(Value::error).map(|text| of_error(text));

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::reply::FromValue;
-use crate::topology::Topology;
+use crate::topology::{Topology, is_standalone};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
@@ -81,8 +81,8 @@ pub(crate) struct Inner {
 impl Client {
     /// Connects to a cluster with the default [`Options`].
     ///
-    /// Each address has the form `host:port`. One reachable node is enough; the client discovers the others,
-    /// and keeps working when all of these addresses have left the cluster.
+    /// Each address has the form `host:port`, or is a [URL](Client::connect_url). One reachable node is enough; the
+    /// client discovers the others, and keeps working when all of these addresses have left the cluster.
     ///
     /// # Errors
     ///
@@ -93,7 +93,33 @@ impl Client {
         Client::connect_with(addrs, Options::default()).await
     }
 
+    /// Connects to `redis://[user:password@]host[:port][,host[:port]...][/database]`.
+    ///
+    /// The default port is 6379. Percent-encode the user and password, and put an IPv6 address in brackets.
+    /// `rediss://` enables TLS, and trusts the file that `SSL_CERT_FILE` names or else the system's CA certificates.
+    /// For a database other than 0, see [`Options::database`]. To add options, pass the URL to
+    /// [`Client::connect_with`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), weir_client::Error> {
+    /// let client = weir_client::Client::connect_url("rediss://app:p%40ss@n1.example:7001,n2.example:7001").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`], without quoting the URL, if it is malformed. See also [`Client::connect`].
+    pub async fn connect_url(url: impl AsRef<str>) -> Result<Client, Error> {
+        Client::connect([url.as_ref()]).await
+    }
+
     /// Connects to a cluster with the given options.
+    ///
+    /// The user, password and database of a [URL](Client::connect_url) replace those in `options`, and several URLs
+    /// must agree on them. [`Options::tls`] applies whatever the scheme.
     ///
     /// # Errors
     ///
@@ -102,7 +128,7 @@ impl Client {
         addrs: impl IntoIterator<Item = A>,
         options: Options,
     ) -> Result<Client, Error> {
-        let seeds: Vec<Arc<str>> = addrs.into_iter().map(|addr| addr.into().into()).collect();
+        let (seeds, options) = crate::url::resolve(addrs.into_iter().map(Into::into), options)?;
         if seeds.is_empty() {
             return Err(Error::Unreachable { tried: Vec::new() });
         }
@@ -198,6 +224,11 @@ impl<T> std::fmt::Debug for Call<T> {
 }
 
 impl Inner {
+    /// Returns the slot that routes a unit. All calls to a database that is not sharded share one route.
+    pub(crate) fn slot_of(&self, unit: &Unit) -> Result<Option<u16>, Error> {
+        if self.options.is_sharded() { unit.slot() } else { Ok(Some(0)) }
+    }
+
     /// Picks the slot's leader if it is known, otherwise a random node. Skips `avoid` if possible.
     pub(crate) fn choose(&self, slot: Option<u16>, avoid: Option<&Arc<str>>) -> Arc<str> {
         let topology = self.topology.read();
@@ -363,14 +394,9 @@ impl Inner {
                 }
             };
             match replies.pop() {
+                Some(reply) if is_standalone(&reply) => Ok(Topology::single(&addr)),
                 Some(Value::Error(text)) => {
-                    let text = String::from_utf8_lossy(&text);
-                    if text.contains("cluster support disabled") || text.contains("unknown command") {
-                        // A server on its own leads everything.
-                        Ok(Topology::single(&addr))
-                    } else {
-                        Err(OpenError::Later(text.into_owned()))
-                    }
+                    Err(OpenError::Later(String::from_utf8_lossy(&text).into_owned()))
                 }
                 Some(value) => match Topology::parse(&value, &addr) {
                     Some(map) if map.serves_nothing() => {

@@ -4,6 +4,7 @@ use crate::EntryId;
 use crate::error::Error;
 use crate::slot::key_slot;
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 use weir_resp::{Encoder, Proto};
 
@@ -64,6 +65,17 @@ pub(crate) enum Target {
     Crossing,
 }
 
+impl Target {
+    /// Returns the target of two commands that must reach the same node.
+    pub(crate) fn and(self, other: Target) -> Target {
+        match (self, other) {
+            (Target::Any, only) | (only, Target::Any) => only,
+            (a, b) if a == b => a,
+            _ => Target::Crossing,
+        }
+    }
+}
+
 /// When a command may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
@@ -84,6 +96,8 @@ pub(crate) struct Cmd {
     pub(crate) repeat: Repeat,
     /// How long the command may block. Blocking commands use a dedicated connection.
     pub(crate) block: Option<Duration>,
+    /// The `EVAL` to send instead of this `EVALSHA` if the server lacks the script.
+    pub(crate) on_noscript: Option<Arc<Cmd>>,
 }
 
 impl Cmd {
@@ -93,7 +107,7 @@ impl Cmd {
         name.split(' ').for_each(|word| {
             args.push(word);
         });
-        Cmd { name, args, target: Target::Any, repeat: Repeat::NotDone, block: None }
+        Cmd { name, args, target: Target::Any, repeat: Repeat::NotDone, block: None, on_noscript: None }
     }
 
     /// Creates a read-only command.
@@ -114,12 +128,7 @@ impl Cmd {
 
     /// Routes by `key` without adding it as an argument.
     pub(crate) fn route(&mut self, key: &[u8]) {
-        let slot = key_slot(key);
-        self.target = match self.target {
-            Target::Any => Target::Slot(slot),
-            Target::Slot(other) if other == slot => Target::Slot(slot),
-            _ => Target::Crossing,
-        };
+        self.target = self.target.and(Target::Slot(key_slot(key)));
     }
 
     /// Adds an argument.
@@ -155,6 +164,7 @@ impl Cmd {
             target: self.target,
             repeat: self.repeat,
             block: self.block,
+            on_noscript: self.on_noscript.clone(),
         }
     }
 }
@@ -169,6 +179,7 @@ pub(crate) struct Unit {
     pub(crate) target: Target,
     pub(crate) repeat: Repeat,
     pub(crate) block: Option<Duration>,
+    pub(crate) on_noscript: Option<Arc<Cmd>>,
 }
 
 impl Unit {
@@ -180,13 +191,10 @@ impl Unit {
         let mut repeat = Repeat::Read;
         Args::default().push("MULTI").encode(&mut frame);
         for cmd in commands {
-            cmd.args.encode(&mut frame);
+            // NOSCRIPT would fail one command and leave the others applied.
+            cmd.on_noscript.as_deref().unwrap_or(cmd).args.encode(&mut frame);
             replies += 1;
-            target = match (target, cmd.target) {
-                (Target::Any, other) | (other, Target::Any) => other,
-                (a, b) if a == b => a,
-                _ => Target::Crossing,
-            };
+            target = target.and(cmd.target);
             repeat = match (repeat, cmd.repeat) {
                 (Repeat::NotDone, _) | (_, Repeat::NotDone) => Repeat::NotDone,
                 (Repeat::Read, Repeat::Read) => Repeat::Read,
@@ -194,7 +202,7 @@ impl Unit {
             };
         }
         Args::default().push("EXEC").encode(&mut frame);
-        Unit { name, frame: frame.into(), replies, target, repeat, block: None }
+        Unit { name, frame: frame.into(), replies, target, repeat, block: None, on_noscript: None }
     }
 
     /// Returns the slot to route to, or [`Error::CrossSlot`] if the keys are in different slots.

@@ -73,6 +73,11 @@ impl NotAfter {
         NotAfter { mono: clock.mono() + window, wall_ms: clock.wall_ms().saturating_add(window_ms) }
     }
 
+    pub(crate) fn later(self, by: Duration) -> NotAfter {
+        let by_ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
+        NotAfter { mono: self.mono.saturating_add(by), wall_ms: self.wall_ms.saturating_add(by_ms) }
+    }
+
     pub(crate) fn is_over(&self, clock: &dyn Clock) -> bool {
         clock.mono() >= self.mono || clock.wall_ms() >= self.wall_ms
     }
@@ -229,6 +234,10 @@ async fn greet(
         let mut select = Args::default();
         select.push("SELECT").push_int(options.database);
         reply = exchange(&mut stream, &mut input, &select, addr).await?;
+        if let Some(text) = reply.error().filter(|text| text.ends_with(b"in cluster mode")) {
+            let remedy = format!("; {addr} has only database 0, so connect to a plain port");
+            reply = Value::Error([text, remedy.as_bytes()].concat().into());
+        }
     }
     match reply {
         Value::Error(text) => Err(refused(&text, options.user.is_some())),

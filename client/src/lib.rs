@@ -54,6 +54,10 @@
 //! - [`Topic`] partitions entries by key across several streams, and divides the partitions among the
 //!   members of a group.
 //! - [`Client::read_many`] and [`Client::consume_many`] merge streams from different shards.
+//! - [`Policy`] makes the server retry and dead-letter a group's entries, and [`Client::xschedule`] appends an
+//!   entry later.
+//! - [`Client::eval`], [`Client::optimistic_transaction`] and [`Client::scan`] cover scripts, `WATCH` and `SCAN`.
+//! - With the `serde` feature, `Add::from_serde` and `Entry::to_serde` convert between entries and your own types.
 //! - [`Options`] configures timeouts, authentication, [`Tls`] and an [`Observer`] for metrics.
 //!
 //! # Errors and retries
@@ -77,6 +81,7 @@
 //! numbers through [`Options::env`], so it can run unchanged in a simulator.
 #![warn(missing_docs)]
 
+mod arg;
 mod call;
 mod client;
 mod command;
@@ -91,11 +96,22 @@ mod observe;
 mod options;
 mod producer;
 mod reply;
+#[cfg(feature = "serde")]
+mod serde_fields;
 mod slot;
 mod tls;
 mod topic;
 mod topology;
+mod url;
 mod worker;
+
+/// The parts of an [`Env`], for replacing the network, clock, disk, random numbers or task spawner.
+pub mod env {
+    pub use weir_env::{
+        BoxFuture, BoxStream, Certificate, Clock, Disk, Env, File, Job, Listener, Net, Next, OpenMode, Rng,
+        Spawn, Stream, TaskHandle, Wake, WriterLoop,
+    };
+}
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
@@ -105,11 +121,13 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use arg::{AsBytes, AsText, ToArg};
 pub use client::{Call, Client};
 pub use commands::{
-    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, ExpireIf, GroupInfo, GroupStart, Nack, PendingEntry,
-    PendingSummary, Raw, Refs, Removal, Set, StreamInfo, Transaction, Trim, XAdd, XAutoClaim, XClaim,
-    XClaimIds, XPending, XRange, XRead, XReadGroup, XReadGroupClaim,
+    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, Due, Eval, ExpireIf, GroupInfo, GroupStart, Nack,
+    PendingEntry, PendingSummary, Policy, PolicyInfo, Raw, Refs, Removal, Retention, Scan, Script, Set,
+    SetRetention, StreamInfo, Timer, Transaction, Trim, Watch, XAdd, XAutoClaim, XClaim, XClaimIds, XPending,
+    XRange, XRead, XReadGroup, XReadGroupClaim, XSchedule, XScheduleList,
 };
 pub use entry::{Entry, EntryId};
 pub use error::{Error, Fate, ServerError};
@@ -121,6 +139,7 @@ pub use reply::{FromValue, Streams};
 pub use slot::{SLOTS, key_slot};
 pub use tls::Tls;
 pub use topic::{Topic, TopicConsumer, TopicConsumerBuilder, TopicProducer};
+pub use weir_env::Env;
 pub use weir_resp::Value;
 pub use weir_tls::{Error as TlsError, Reason as TlsReason};
 pub use worker::{Delivery, WorkDone, Worker, WorkerBuilder};

@@ -35,7 +35,7 @@ struct Shared {
     failed: Option<(Instant, OpenError)>,
 }
 
-/// A connection borrowed for one blocking read.
+/// A connection borrowed for one blocking read or one watch.
 ///
 /// Return it with [`Lent::put_back`]. Dropping it closes the connection, which cancels the read on the
 /// server.

@@ -41,6 +41,8 @@ pub trait Observer: Send + Sync {
     fn map_refreshed(&self, nodes: usize) {}
     /// Called when a producer's batch completes. `entries` counts the successful appends.
     fn appended(&self, stream: &[u8], entries: usize, took: Duration) {}
+    /// Called when a producer's task exits with sent entries that are unconfirmed, or whose failure nobody received.
+    fn abandoned(&self, stream: &[u8], entries: u64) {}
     /// Called when a worker's handler finishes. `failure` is the error message if it failed.
     fn handled(&self, stream: &[u8], id: EntryId, took: Duration, failure: Option<&str>) {}
     /// Called when a worker has acknowledged entries.

@@ -32,6 +32,8 @@ pub struct Options {
     pub(crate) tls: Option<Tls>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) env: Env,
+    /// Whether `env` was replaced, in which case the client must not write to stderr.
+    pub(crate) custom_env: bool,
 }
 
 impl Default for Options {
@@ -52,6 +54,7 @@ impl Default for Options {
             tls: None,
             observer: Arc::new(crate::observe::Silent),
             env: Env::system(),
+            custom_env: false,
         }
     }
 }
@@ -111,9 +114,9 @@ impl Options {
         self
     }
 
-    /// Sets the maximum number of connections per node for blocking reads.
+    /// Sets the maximum number of connections per node for blocking reads and [watches](crate::Client::watch).
     ///
-    /// Further reads wait for a free connection. The default is 1,024.
+    /// Further calls wait for a free connection. The default is 1,024.
     pub fn blocking_max(mut self, connections: usize) -> Self {
         self.blocking_max = connections.max(1);
         self
@@ -156,7 +159,12 @@ impl Options {
     }
 
     pub(crate) fn discovers(&self) -> bool {
-        self.discovery && self.database == 0
+        self.discovery && self.is_sharded()
+    }
+
+    /// Returns `true` if the keys of a command must share a slot. Other databases are not sharded.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.database == 0
     }
 
     /// Enables TLS on all connections.
@@ -175,9 +183,11 @@ impl Options {
 
     /// Replaces the network, clock, random number generator and task spawner, for use in a simulator.
     ///
-    /// The default uses the operating system and the current Tokio runtime.
+    /// The default uses the operating system and the current Tokio runtime. The [`env`](mod@crate::env) module has
+    /// the traits.
     pub fn env(mut self, env: Env) -> Self {
         self.env = env;
+        self.custom_env = true;
         self
     }
 }

@@ -2,12 +2,17 @@
 
 use crate::{Entry, EntryId};
 use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher, Hash};
 use weir_resp::Value;
 
 /// A type that can be decoded from a reply.
 ///
-/// Implementations include integers, `bool`, `String`, `Bytes`, [`EntryId`], [`Entry`], `Option`,
-/// `Vec`, pairs and [`Value`]. The type `()` accepts any successful reply.
+/// Implementations include integers, floats, `bool`, `String`, `Bytes`, [`EntryId`], [`Entry`], `Option`, `Vec`,
+/// maps, sets, tuples and [`Value`]. The type `()` accepts any successful reply. For binary data use `Bytes`.
+///
+/// A map or a `Vec` of pairs accepts a RESP3 map, a flat array and an array of pairs, so the same type works with
+/// both protocol versions.
 pub trait FromValue: Sized {
     /// Decodes a reply.
     ///
@@ -15,6 +20,12 @@ pub trait FromValue: Sized {
     ///
     /// Returns the value, or the part of it, that has an unexpected type.
     fn from_value(value: Value) -> Result<Self, Value>;
+
+    /// Decodes the elements of an array. Tuples override this to take several elements each.
+    #[doc(hidden)]
+    fn vec_from_values(items: Vec<Value>) -> Result<Vec<Self>, Value> {
+        items.into_iter().map(Self::from_value).collect()
+    }
 }
 
 impl FromValue for Value {
@@ -51,11 +62,41 @@ impl FromValue for u64 {
     }
 }
 
+macro_rules! narrowed {
+    ($($type:ty: $wide:ty),*) => {$(
+        impl FromValue for $type {
+            fn from_value(value: Value) -> Result<Self, Value> {
+                <$type>::try_from(<$wide>::from_value(value.clone())?).map_err(|_| value)
+            }
+        }
+    )*};
+}
+
+// Without `u8`, so that asking for a string as `Vec<u8>` fails to compile.
+narrowed!(i16: i64, i32: i64, isize: i64, u16: u64, u32: u64, usize: u64);
+
+impl FromValue for f64 {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        match &value {
+            Value::Double(n) => Ok(*n),
+            Value::Int(n) => Ok(*n as f64),
+            text => text.bytes().and_then(|text| std::str::from_utf8(text).ok()?.parse().ok()).ok_or(value),
+        }
+    }
+}
+
+impl FromValue for f32 {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        f64::from_value(value).map(|n| n as f32)
+    }
+}
+
 impl FromValue for bool {
     fn from_value(value: Value) -> Result<Self, Value> {
         match value {
             Value::Int(n) => Ok(n != 0),
             Value::Bool(yes) => Ok(yes),
+            Value::Bulk(text) if text == "0" || text == "1" => Ok(text == "1"),
             other => Err(other),
         }
     }
@@ -107,27 +148,83 @@ impl<T: FromValue> FromValue for Option<T> {
 }
 
 impl<T: FromValue> FromValue for Vec<T> {
-    /// Decodes an array or set. Nil becomes an empty vector.
+    /// Decodes an array or set. A map becomes its keys and values in turn, and nil becomes an empty vector.
     fn from_value(value: Value) -> Result<Self, Value> {
         match value {
             nil if nil.is_nil() => Ok(Vec::new()),
-            Value::Array(items) | Value::Set(items) => items.into_iter().map(T::from_value).collect(),
+            Value::Array(items) | Value::Set(items) => T::vec_from_values(items),
+            Value::Map(pairs) => T::vec_from_values(pairs.into_iter().flat_map(<[Value; 2]>::from).collect()),
             other => Err(other),
         }
     }
 }
 
-impl<A: FromValue, B: FromValue> FromValue for (A, B) {
+impl<K: FromValue + Eq + Hash, V: FromValue, S: BuildHasher + Default> FromValue for HashMap<K, V, S> {
     fn from_value(value: Value) -> Result<Self, Value> {
-        match value {
-            Value::Array(items) if items.len() == 2 => {
-                let mut items = items.into_iter();
-                let (a, b) = (items.next().unwrap_or(Value::Null), items.next().unwrap_or(Value::Null));
-                Ok((A::from_value(a)?, B::from_value(b)?))
-            }
-            other => Err(other),
-        }
+        Vec::<(K, V)>::from_value(value).map(Self::from_iter)
     }
+}
+
+impl<K: FromValue + Ord, V: FromValue> FromValue for BTreeMap<K, V> {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        Vec::<(K, V)>::from_value(value).map(Self::from_iter)
+    }
+}
+
+impl<T: FromValue + Eq + Hash, S: BuildHasher + Default> FromValue for HashSet<T, S> {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        Vec::<T>::from_value(value).map(Self::from_iter)
+    }
+}
+
+impl<T: FromValue + Ord> FromValue for BTreeSet<T> {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        Vec::<T>::from_value(value).map(Self::from_iter)
+    }
+}
+
+macro_rules! tuples {
+    ($($len:literal: $($type:ident)+;)*) => {$(
+        impl<$($type: FromValue),+> FromValue for ($($type,)+) {
+            fn from_value(value: Value) -> Result<Self, Value> {
+                match value {
+                    Value::Array(items) if items.len() == $len => {
+                        let mut items = items.into_iter();
+                        Ok(($($type::from_value(items.next().unwrap_or(Value::Null))?,)+))
+                    }
+                    other => Err(other),
+                }
+            }
+
+            fn vec_from_values(items: Vec<Value>) -> Result<Vec<Self>, Value> {
+                rows(items, $len)?.into_iter().map(Self::from_value).collect()
+            }
+        }
+    )*};
+}
+
+tuples! {
+    1: A;
+    2: A B;
+    3: A B C;
+    4: A B C D;
+    5: A B C D E;
+    6: A B C D E F;
+    7: A B C D E F G;
+    8: A B C D E F G H;
+}
+
+/// Groups a flat list, as RESP2 has for `WITHSCORES`, into arrays of `len` values. A nested list stays as it is.
+fn rows(items: Vec<Value>, len: usize) -> Result<Vec<Value>, Value> {
+    if matches!(items.first(), Some(Value::Array(_))) {
+        return Ok(items);
+    }
+    if !items.len().is_multiple_of(len) {
+        return Err(Value::Array(items));
+    }
+    let count = items.len() / len;
+    let mut items = items.into_iter();
+    Ok((0..count).map(|_| Value::Array(items.by_ref().take(len).collect())).collect())
 }
 
 /// Named values: a map in RESP3, or a flat array in RESP2.
@@ -223,6 +320,20 @@ mod tests {
         for text in ["*-1\r\n", "_\r\n"] {
             assert!(Streams::<Entry>::from_value(value(text)).unwrap().is_empty());
         }
+    }
+
+    #[test]
+    fn pairs_are_read_from_every_shape() {
+        let pairs = [("a".to_owned(), 1.5), ("b".to_owned(), f64::INFINITY)];
+        for shape in ["%2|+a|,1.5|+b|,inf|", "*4|+a|$3|1.5|+b|$3|inf|", "*2|*2|+a|,1.5|*2|+b|,inf|"] {
+            let reply = || value(&shape.replace('|', "\r\n"));
+            assert_eq!(Vec::from_value(reply()), Ok(pairs.to_vec()), "{shape}");
+            assert_eq!(HashMap::from_value(reply()), Ok(HashMap::from(pairs.clone())), "{shape}");
+            assert_eq!(BTreeMap::from_value(reply()), Ok(BTreeMap::from(pairs.clone())), "{shape}");
+        }
+        assert!(Vec::<(i64, i64)>::from_value(value("*3\r\n:1\r\n:2\r\n:3\r\n")).is_err());
+        assert!(<(i64, i64, i64)>::from_value(value("*2\r\n:1\r\n:2\r\n")).is_err());
+        assert_eq!(u16::from_value(Value::Int(65_536)), Err(Value::Int(65_536)));
     }
 
     #[test]

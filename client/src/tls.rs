@@ -7,6 +7,14 @@ use std::sync::Arc;
 use weir_env::{BoxStream, Env};
 use weir_tls::{Dialer, Files, Material, Trust};
 
+/// Where Linux distributions and macOS keep their CA certificates.
+const SYSTEM_CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
 /// TLS configuration for [`Options::tls`](crate::Options::tls).
 ///
 /// Files must be in PEM format. Changed files are reloaded when the next connection is opened.
@@ -52,6 +60,15 @@ impl Tls {
     pub fn server_name(mut self, name: impl Into<String>) -> Tls {
         self.server_name = Some(name.into());
         self
+    }
+
+    /// Trusts the file that `SSL_CERT_FILE` names, or else the system's CA certificates.
+    pub(crate) fn system(env: &Env) -> Result<Tls, Error> {
+        let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
+        let installed = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| env.disk.read(path).is_ok());
+        let missing =
+            "rediss:// needs CA certificates, and this system has none; set SSL_CERT_FILE or `Options::tls`";
+        named.or_else(installed).map(Tls::trusting).ok_or_else(|| Error::Invalid(missing.to_owned()))
     }
 
     /// Loads the certificates and key.

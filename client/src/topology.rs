@@ -87,6 +87,12 @@ impl Topology {
         self.nodes.get(usize::from(*self.owners.get(usize::from(slot))?)).cloned()
     }
 
+    /// Returns `true` if `addr` is the leader of `slot`.
+    pub(crate) fn leads(&self, addr: &str, slot: u16) -> bool {
+        let owner = self.owners.get(usize::from(slot)).and_then(|index| self.nodes.get(usize::from(*index)));
+        owner.is_some_and(|owner| **owner == *addr)
+    }
+
     /// Returns all nodes, including followers.
     pub(crate) fn nodes(&self) -> &[Arc<str>] {
         &self.nodes
@@ -109,6 +115,12 @@ impl Topology {
     pub(crate) fn serves_nothing(&self) -> bool {
         self.owners.iter().all(|owner| *owner == NOBODY)
     }
+}
+
+/// Returns `true` if this reply to `CLUSTER SLOTS` comes from a standalone server or a plain port.
+pub(crate) fn is_standalone(reply: &Value) -> bool {
+    let text = reply.error().map(|text| String::from_utf8_lossy(text));
+    text.is_some_and(|text| text.contains("cluster support disabled") || text.contains("unknown command"))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::{awaits, counted_ids, ids};
 use crate::EntryId;
 #[cfg(doc)]
 use crate::Error;
+use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::{Args, Cmd};
 use crate::reply::FromValue;
@@ -124,8 +125,8 @@ impl Add {
     }
 
     /// Adds a field.
-    pub fn field(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Add {
-        self.fields.push(name).push(value);
+    pub fn field<K>(mut self, name: impl AsRef<[u8]>, value: impl ToArg<K>) -> Add {
+        self.fields.push(name).push(value.to_arg());
         self
     }
 
@@ -175,8 +176,14 @@ impl<N: AsRef<[u8]>, V: AsRef<[u8]>> From<Vec<(N, V)>> for Add {
 
 impl<T> XAdd<T> {
     /// Adds a field.
-    pub fn field(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.add.fields.push(name).push(value);
+    pub fn field<K>(mut self, name: impl AsRef<[u8]>, value: impl ToArg<K>) -> Self {
+        self.add.fields.push(name).push(value.to_arg());
+        self
+    }
+
+    /// Adds the fields of an entry.
+    pub fn entry(mut self, entry: impl Into<Add>) -> Self {
+        self.add.fields.append(&entry.into().fields);
         self
     }
 

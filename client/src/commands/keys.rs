@@ -2,6 +2,7 @@
 
 use super::{keys, millis};
 use crate::Error;
+use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
 use bytes::Bytes;
@@ -53,6 +54,12 @@ impl Set {
         self.cmd.args.push("KEEPTTL");
         self
     }
+
+    /// Converts the builder into a [`Call`], for example to add it to a transaction. It resolves to `None` if a
+    /// condition was not met.
+    pub fn call(self) -> Call<Option<()>> {
+        self.client.call(self.cmd)
+    }
 }
 
 /// Resolves to `Ok(false)` if a condition was not met.
@@ -61,7 +68,7 @@ impl IntoFuture for Set {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.client.call::<Option<()>>(self.cmd).await?.is_some()) })
+        Box::pin(async move { Ok(self.call().await?.is_some()) })
     }
 }
 
@@ -175,8 +182,8 @@ impl Client {
     /// # Errors
     ///
     /// Returns [`Error::Unknown`] if the reply was lost.
-    pub fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Set {
-        Set { client: self.clone(), cmd: Cmd::write("SET").key(key).arg(value) }
+    pub fn set<K>(&self, key: impl AsRef<[u8]>, value: impl ToArg<K>) -> Set {
+        Set { client: self.clone(), cmd: Cmd::write("SET").key(key).arg(value.to_arg()) }
     }
 
     /// Returns the string value of a key, or `None` if the key does not exist.

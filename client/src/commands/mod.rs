@@ -8,16 +8,28 @@ mod groups;
 mod info;
 mod keys;
 mod pending;
+mod policy;
 mod reads;
+mod retention;
+mod scan;
+mod script;
 mod server;
+mod timers;
+mod watch;
 
 pub use add::{Add, AddId, Refs, Removal, Trim, XAdd};
 pub use groups::GroupStart;
 pub use info::{ConsumerInfo, GroupInfo, StreamInfo};
 pub use keys::{ExpireIf, Set};
 pub use pending::{AutoClaimed, Nack, PendingEntry, PendingSummary, XAutoClaim, XClaim, XClaimIds, XPending};
+pub use policy::{Policy, PolicyInfo};
 pub use reads::{Claimed, XRange, XRead, XReadGroup, XReadGroupClaim};
+pub use retention::{Retention, SetRetention};
+pub use scan::Scan;
+pub use script::{Eval, Script};
 pub use server::{Raw, Transaction};
+pub use timers::{Due, Timer, XSchedule, XScheduleList};
+pub use watch::Watch;
 
 /// Implements `call`, `timeout` and `IntoFuture` for a builder.
 macro_rules! awaits {

@@ -1,5 +1,6 @@
 //! Raw commands, transactions and `PING`.
 
+use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::{Cmd, Repeat, Target, Unit};
 use crate::error::{Error, ServerError};
@@ -21,9 +22,9 @@ impl Raw {
         self
     }
 
-    /// Adds an argument that is not a key.
-    pub fn arg(mut self, arg: impl AsRef<[u8]>) -> Self {
-        self.cmd.args.push(arg);
+    /// Adds an argument that is not a key: text, bytes or a number.
+    pub fn arg<K>(mut self, arg: impl ToArg<K>) -> Self {
+        self.cmd.args.push(arg.to_arg());
         self
     }
 
@@ -87,24 +88,33 @@ impl Transaction {
     /// - [`Error::Invalid`] if a command blocks, or if its own keys are in different slots.
     /// - [`Error::Unknown`] if the reply was lost. Either the whole transaction ran or none of it did.
     pub async fn run(self) -> Result<Vec<Result<Value, ServerError>>, Error> {
-        if self.cmds.iter().any(|cmd| cmd.block.is_some() || cmd.target == Target::Crossing) {
+        let mut values = self.client.run(&self.unit()?, self.client.options().timeout).await?;
+        replies(values.pop().unwrap_or(Value::Null), self.cmds.len())
+    }
+
+    pub(super) fn unit(&self) -> Result<Unit, Error> {
+        let sharded = self.client.options().is_sharded();
+        if self.cmds.iter().any(|cmd| cmd.block.is_some() || (sharded && cmd.target == Target::Crossing)) {
             return Err(Error::Invalid(
                 "a transaction cannot contain blocking or cross-slot commands".into(),
             ));
         }
-        let unit = Unit::transaction("EXEC", &self.cmds);
-        let count = self.cmds.len();
-        let mut values = self.client.run(&unit, self.client.options().timeout).await?;
-        match values.pop() {
-            Some(Value::Array(replies)) if replies.len() == count => Ok(replies
-                .into_iter()
-                .map(|reply| match reply {
-                    Value::Error(text) => Err(ServerError::new(&text)),
-                    value => Ok(value),
-                })
-                .collect()),
-            other => Err(Error::unexpected("EXEC", &other.unwrap_or(Value::Null))),
-        }
+        Ok(Unit::transaction("EXEC", &self.cmds))
+    }
+}
+
+/// One result per command of a transaction.
+pub(super) type Replies = Vec<Result<Value, ServerError>>;
+
+/// Splits the reply to the `EXEC` of `count` commands.
+pub(super) fn replies(exec: Value, count: usize) -> Result<Replies, Error> {
+    let result = |reply| match reply {
+        Value::Error(text) => Err(ServerError::new(&text)),
+        value => Ok(value),
+    };
+    match exec {
+        Value::Array(replies) if replies.len() == count => Ok(replies.into_iter().map(result).collect()),
+        other => Err(Error::unexpected("EXEC", &other)),
     }
 }
 

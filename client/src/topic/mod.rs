@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::producer::{Appended, Producer, ProducerBuilder};
 use crate::slot::key_slot;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OnceCell;
 
 pub use member::{TopicConsumer, TopicConsumerBuilder};
@@ -146,6 +147,7 @@ impl Topic {
             topic: self.clone(),
             configure: Arc::new(configure),
             partitions: Arc::new(partitions),
+            closed: Arc::default(),
         }
     }
 
@@ -165,6 +167,7 @@ pub struct TopicProducer {
     topic: Topic,
     configure: Arc<dyn Fn(ProducerBuilder) -> ProducerBuilder + Send + Sync>,
     partitions: Arc<Vec<OnceCell<Producer>>>,
+    closed: Arc<AtomicBool>,
 }
 
 impl TopicProducer {
@@ -175,12 +178,17 @@ impl TopicProducer {
     /// See [`Producer::send`]. The first entry for a partition opens its producer, and can also fail
     /// like [`ProducerBuilder::open`].
     pub async fn send(&self, key: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<Appended, Error> {
-        let partition = self.topic.partition_of(key);
+        self.producer_of(self.topic.partition_of(key)).await?.send(entry).await
+    }
+
+    async fn producer_of(&self, partition: u32) -> Result<&Producer, Error> {
         let open = || {
             let stream = self.topic.stream_of(partition);
             (self.configure)(self.topic.client.producer(stream)).open()
         };
-        self.partitions[partition as usize].get_or_try_init(open).await?.send(entry).await
+        let producer = self.partitions[partition as usize].get_or_try_init(open).await?;
+        // Checked after opening, because `close` does not see a producer that is still being opened.
+        if self.closed.load(Ordering::SeqCst) { Err(Error::Closed) } else { Ok(producer) }
     }
 
     /// Appends an entry to the partition of `key` and waits for its ID.
@@ -189,7 +197,32 @@ impl TopicProducer {
     ///
     /// See [`TopicProducer::send`] and [`Appended`].
     pub async fn append(&self, key: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<EntryId, Error> {
-        self.send(key, entry).await?.await
+        self.producer_of(self.topic.partition_of(key)).await?.append(entry).await
+    }
+
+    /// Waits for the queued entries of all partitions, like [`Producer::flush`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Producer::flush`]. Here a failure is reported only once, to the clone that flushes first.
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.drain(false).await
+    }
+
+    /// Closes the producer and all its clones, and waits for the queued entries, like [`Producer::close`].
+    ///
+    /// # Errors
+    ///
+    /// See [`TopicProducer::flush`].
+    pub async fn close(self) -> Result<(), Error> {
+        self.closed.store(true, Ordering::SeqCst);
+        self.drain(true).await
+    }
+
+    async fn drain(&self, close: bool) -> Result<(), Error> {
+        let drains = self.partitions.iter().filter_map(OnceCell::get).map(|producer| producer.drain(close));
+        let errors = futures_util::future::join_all(drains).await.into_iter().filter_map(Result::err);
+        errors.max_by_key(|error| error.fate() == crate::Fate::Unknown).map_or(Ok(()), Err)
     }
 }
 

@@ -19,6 +19,8 @@ use weir_env::BoxFuture;
 use weir_env::time::Instant;
 use weir_types::hash_tag;
 
+const LEASE_MIN: Duration = Duration::from_millis(100);
+
 /// An entry passed to a worker's handler.
 #[derive(Debug, Clone)]
 pub struct Delivery {
@@ -79,6 +81,17 @@ impl Client {
     ///
     /// `consumer` is the worker's name in the group. A worker that restarts with the same name resumes
     /// its pending entries immediately. Workers with other names claim them after the lease expires.
+    ///
+    /// # Group policy
+    ///
+    /// If the group has a [`Policy`](crate::Policy), the server retries, reclaims and dead-letters entries. The
+    /// worker releases a failed entry with `XNACK` and continues with the next, and renews its entries within the
+    /// policy's `ack_wait`. It ignores [`retry`](WorkerBuilder::retry),
+    /// [`deliveries_max`](WorkerBuilder::deliveries_max) and the dead-letter options, and
+    /// [`WorkDone::dead_lettered`] and [`WorkDone::claimed`] do not grow.
+    ///
+    /// The worker reads the policy every second. If the server has no policies, or the user may not read them, it
+    /// uses its own options and asks again every minute.
     ///
     /// # Examples
     ///
@@ -175,7 +188,7 @@ impl WorkerBuilder {
     /// All workers in a group should use the same value. The default is 30 seconds, and the minimum is
     /// 100 ms.
     pub fn lease(mut self, lease: Duration) -> Self {
-        self.config.lease = lease.max(Duration::from_millis(100));
+        self.config.lease = lease.max(LEASE_MIN);
         self
     }
 
@@ -204,7 +217,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets the dead-letter stream, which must be in the same slot as the source stream.
+    /// Sets the dead-letter stream, which in database 0 must be in the same slot as the source stream.
     ///
     /// The default is the stream's key followed by `:dead`, with a hash tag added if it has none:
     /// `{orders}:dead` for `orders`. Dead letters keep their fields and gain `dead-stream`,
@@ -278,7 +291,9 @@ impl WorkerBuilder {
 
     pub(crate) async fn run_boxed(mut self, handler: Handler) -> Result<Worker, Error> {
         let config = &mut self.config;
-        if config.dead_letters.as_ref().is_some_and(|dead| key_slot(dead) != key_slot(&config.stream)) {
+        let crosses =
+            config.dead_letters.as_ref().is_some_and(|dead| key_slot(dead) != key_slot(&config.stream));
+        if crosses && self.client.options().is_sharded() {
             return Err(Error::Invalid(
                 "the dead-letter stream must be in the source stream's slot; use the same hash tag".into(),
             ));
@@ -460,6 +475,24 @@ mod tests {
             assert_eq!(began.elapsed() < limit, refused);
             assert!(world.log().contains(&"a:1 XNACK s g FAIL IDS 1 1-1".to_owned()), "{:?}", world.log());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_without_policies_is_asked_once_a_minute() {
+        let world = World::default();
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {
+            "XGROUP" => say("+OK|"),
+            "XINFO" => say("-ERR unknown subcommand 'POLICY'. Try XINFO HELP.|"),
+            "XREADGROUP" => Act::Late(Duration::from_secs(1), "*0\r\n"),
+            _ => say("*0|"),
+        });
+        let client = world.connect(&["a:1"]).await.unwrap();
+        let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), String>(()) }).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(90)).await;
+        worker.stop().await.unwrap();
+        let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+        assert_eq!((count("XINFO POLICY"), count(" CLAIM ")), (2, 0));
+        assert!(count("XREADGROUP") > 80);
     }
 
     // Uses real time: a paused clock never reaches the timeout while a task spins.

@@ -5,10 +5,18 @@ use crate::client::Client;
 use crate::command::Cmd;
 use crate::commands::{Add, Trim};
 use crate::error::Error;
-use crate::{Entry, EntryId, PendingEntry};
+use crate::{Entry, EntryId, Nack, PendingEntry, Policy};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// An idle time that no entry reaches. `CLAIM` with it only adds delivery counts to the reply.
+const NEVER_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// The number of rows to ask of `XPENDING`, beyond those of the entries that the worker holds.
+const PENDING_PAGE: usize = 10_000;
+
+/// Entries to release, each with the number of the delivery that failed, or `u64::MAX` if that is not known.
+pub(super) type Releases = BTreeMap<EntryId, u64>;
 
 /// Creates the group if it does not exist.
 pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), Error> {
@@ -21,16 +29,92 @@ pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), E
     }
 }
 
-/// Reads up to `count` new entries.
+/// Reads up to `count` entries with `>`. With `counted`, asks for the delivery counts of a policy's retries.
 pub(super) async fn read_new(
     client: Client,
     config: Config,
     count: usize,
     block: Duration,
-) -> Result<Vec<Entry>, Error> {
+    counted: bool,
+) -> Result<Vec<Taken>, Error> {
     let read = client.xreadgroup(&config.group, &config.consumer).new_of(&config.stream);
+    let read = read.count(count as u64).block(block);
     // Longer than the block, so that a silent node is noticed; what it delivered is then found pending.
-    Ok(read.count(count as u64).block(block).timeout(Duration::from_secs(3)).await?.into_only())
+    let timeout = Duration::from_secs(3);
+    if counted {
+        let entries = read.claim(NEVER_IDLE).timeout(timeout).await?.into_only();
+        return Ok(entries.into_iter().map(|read| (read.entry, read.deliveries.saturating_add(1))).collect());
+    }
+    Ok(read.timeout(timeout).await?.into_only().into_iter().map(|entry| (entry, 1)).collect())
+}
+
+/// Reads the group's policy with whichever command the user may run.
+pub(super) async fn read_policy(client: Client, config: Config) -> Result<Option<Policy>, Error> {
+    match client.xinfo_policy(&config.stream, &config.group).await {
+        Err(Error::Auth(_)) => client.xgroup_policy(&config.stream, &config.group).await,
+        info => Ok(info?.map(|info| info.policy)),
+    }
+}
+
+/// Returns the delivery counts of this consumer's pending entries from the lowest to the highest of `ids`.
+async fn owned(
+    client: &Client,
+    config: &Config,
+    ids: impl Iterator<Item = EntryId> + Clone,
+) -> Result<BTreeMap<EntryId, u64>, Error> {
+    let Some((first, last)) = ids.clone().min().zip(ids.max()) else { return Ok(BTreeMap::new()) };
+    let count = PENDING_PAGE.saturating_add(config.prefetch).min(i32::MAX as usize) as u64;
+    let pending = client.xpending_entries(&config.stream, &config.group, count);
+    let rows = pending.range(first, last).consumer(&config.consumer).await?;
+    Ok(rows.into_iter().map(|row| (row.id, row.deliveries)).collect())
+}
+
+/// Corrects the delivery counts of entries, as far as the server can be asked.
+pub(super) async fn with_counts(client: Client, config: Config, mut entries: Vec<Taken>) -> Vec<Taken> {
+    let counts = owned(&client, &config, super::ids_of(&entries).into_iter()).await.unwrap_or_default();
+    for (entry, deliveries) in &mut entries {
+        *deliveries = counts.get(&entry.id).copied().unwrap_or(*deliveries);
+    }
+    entries
+}
+
+/// Releases entries as failed. It is safe to repeat.
+///
+/// `XNACK` does not check the owner, so this skips entries that have been released or delivered again since.
+pub(super) async fn release(client: Client, config: Config, entries: Releases) -> Result<(), Error> {
+    let mut ours = owned(&client, &config, entries.keys().copied()).await?;
+    ours.retain(|id, deliveries| entries.get(id).is_some_and(|failed| *deliveries <= *failed));
+    if !ours.is_empty() {
+        client.xnack(&config.stream, &config.group, Nack::Fail, ours.into_keys()).await?;
+    }
+    Ok(())
+}
+
+/// Releases this consumer's pending entries that are not `held`, or every consumer's if the worker is exclusive.
+/// Returns whether there may be more.
+pub(super) async fn release_strays(
+    client: Client,
+    config: Config,
+    why: Nack,
+    held: BTreeSet<EntryId>,
+) -> Result<bool, Error> {
+    let mut owners = vec![config.consumer.clone()];
+    if config.exclusive {
+        let summary = client.xpending(&config.stream, &config.group).await?;
+        owners = summary.consumers.into_iter().map(|(name, _)| name).collect();
+    }
+    let (count, mut more) = (PENDING_PAGE + held.len(), false);
+    for owner in owners {
+        let rows =
+            client.xpending_entries(&config.stream, &config.group, count as u64).consumer(owner).await?;
+        more |= rows.len() == count;
+        let strays: Vec<EntryId> =
+            rows.into_iter().map(|row| row.id).filter(|id| !held.contains(id)).collect();
+        if !strays.is_empty() {
+            client.xnack(&config.stream, &config.group, why, strays).await?;
+        }
+    }
+    Ok(more)
 }
 
 /// Which pending entries to claim.
@@ -90,17 +174,9 @@ pub(super) async fn renew(
     ids: Vec<EntryId>,
     doubtful: bool,
 ) -> Result<Vec<EntryId>, Error> {
-    let (Some(first), Some(last)) = (ids.first().copied(), ids.last().copied()) else {
-        return Ok(Vec::new());
-    };
     let (ours, lost) = if doubtful {
-        let rows = client
-            .xpending_entries(&config.stream, &config.group, 10_000)
-            .range(first, last)
-            .consumer(&config.consumer)
-            .await?;
-        let own: BTreeSet<EntryId> = rows.into_iter().map(|row| row.id).collect();
-        ids.into_iter().partition(|id| own.contains(id))
+        let own = owned(&client, &config, ids.iter().copied()).await?;
+        ids.into_iter().partition(|id| own.contains_key(id))
     } else {
         (ids, Vec::new())
     };

@@ -2,13 +2,17 @@
 //!
 //! Requests run as concurrent futures and handlers run as tasks. Both report back to the loop as events.
 
-use super::ops::{self, Whose};
-use super::{Config, Delivery, Handler, Stop, Taken, WorkDone, ids_of};
+mod events;
+mod policy;
+
+use super::ops::{self, Releases, Whose};
+use super::{Config, Delivery, Handler, Stop, Taken, WorkDone};
 use crate::client::{Client, jittered};
 use crate::error::Error;
-use crate::{Entry, EntryId, Nack};
+use crate::{Entry, EntryId, Nack, Policy};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use policy::Mode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -20,8 +24,6 @@ use weir_env::{BoxFuture, TaskHandle};
 
 /// The maximum number of IDs in one `XACK`.
 const ACKS_MAX: usize = 1000;
-/// The lease to suggest after losing an entry, as a multiple of the observed stall.
-const LEASE_OVER_SILENCE: u32 = 4;
 
 pub(super) struct Runner {
     client: Client,
@@ -50,6 +52,14 @@ pub(super) struct Runner {
     next_renewal: Instant,
     /// When to remove idle consumers next.
     next_sweep: Instant,
+    mode: Mode,
+    /// When to read the group's policy next, or `None` while that request is in flight.
+    next_policy_check: Option<Instant>,
+    /// Failed entries that go back to the server's policy.
+    to_release: Releases,
+    releasing: bool,
+    /// Whether the entries that a previous run left pending have been dealt with.
+    resumed: bool,
     done: WorkDone,
     fatal: Option<Error>,
 }
@@ -58,6 +68,8 @@ pub(super) struct Runner {
 struct Job {
     entry: Entry,
     deliveries: u64,
+    /// Whether `deliveries` was read under a policy. Otherwise it may omit the server's retries.
+    counted: bool,
     state: State,
     /// The time of the last confirmed lease renewal.
     held_since: Instant,
@@ -85,7 +97,15 @@ struct End {
 
 /// The result of a request.
 enum Event {
-    Read(Result<Vec<Entry>, Error>),
+    /// `counted` is `true` if the read asked for delivery counts.
+    Read {
+        counted: bool,
+        result: Result<Vec<Taken>, Error>,
+    },
+    Policy(Result<Option<Policy>, Error>),
+    Released(Releases, Result<(), Error>),
+    /// Entries that the worker does not hold were released. `true` if there may be more.
+    ReleasedStrays(Result<bool, Error>),
     Took(Whose, Result<(Vec<Taken>, bool), Error>),
     Acked(Vec<EntryId>, Result<(), Error>),
     Renewed(Vec<EntryId>, Instant, Result<Vec<EntryId>, Error>),
@@ -128,6 +148,11 @@ impl Runner {
             next_claim: now,
             next_renewal,
             next_sweep,
+            mode: Mode::Undetermined,
+            next_policy_check: Some(now),
+            to_release: Releases::new(),
+            releasing: false,
+            resumed: false,
             done: WorkDone::default(),
             fatal: None,
         }
@@ -174,20 +199,29 @@ impl Runner {
 
     fn is_idle(&self) -> bool {
         let asks = self.reading || self.taking || self.acking || self.giving_back > 0;
-        self.jobs.is_empty() && self.to_ack.is_empty() && !asks
+        self.jobs.is_empty() && self.to_ack.is_empty() && self.to_release.is_empty() && !asks
     }
 
     /// Returns how many more entries the worker can accept.
     fn room(&self) -> usize {
-        if self.to_ack.len() >= ACKS_MAX { 0 } else { self.config.prefetch.saturating_sub(self.jobs.len()) }
+        if self.to_ack.len().max(self.to_release.len()) >= ACKS_MAX {
+            0
+        } else {
+            self.config.prefetch.saturating_sub(self.jobs.len())
+        }
     }
 
     /// Starts all work that is due.
     fn begin(&mut self, now: Instant, stopping: bool) {
         self.acknowledge(now);
+        self.release_failed(now);
         self.renew(now);
         self.go_on_with_jobs(now, stopping);
         if stopping || now < self.quiet_until {
+            return;
+        }
+        self.check_policy(now);
+        if self.mode == Mode::Undetermined {
             return;
         }
         self.sweep(now);
@@ -195,10 +229,13 @@ impl Runner {
         if room == 0 || self.taking {
             return;
         }
-        if self.recover {
+        let server_retries = self.policy().is_some();
+        if self.recover && server_retries {
+            self.release_strays();
+        } else if self.recover {
             let whose = if self.config.exclusive { Whose::Idle(Duration::ZERO) } else { Whose::Own };
             self.take(whose, room);
-        } else if !self.config.exclusive && now >= self.next_claim {
+        } else if !self.config.exclusive && !server_retries && now >= self.next_claim {
             self.take(Whose::Idle(self.config.lease), room);
             let lease = self.config.lease;
             self.next_claim = now + jittered(self.client.env(), lease / 2, lease / 2, 1);
@@ -208,13 +245,16 @@ impl Runner {
                 Some(until) => self.config.block.min(*until.borrow() - now),
                 None => self.config.block,
             };
-            let read = ops::read_new(self.client.clone(), self.config.clone(), room, block);
-            self.ask(async move { Event::Read(read.await) });
+            let read = ops::read_new(self.client.clone(), self.config.clone(), room, block, server_retries);
+            self.ask(async move { Event::Read { counted: server_retries, result: read.await } });
         }
     }
 
     /// Removes idle consumers if a sweep is due.
     fn sweep(&mut self, now: Instant) {
+        if self.policy().is_some_and(|policy| policy.consumer_ttl.is_some()) {
+            return;
+        }
         let Some(idle) = self.config.forget_after.filter(|_| now >= self.next_sweep) else { return };
         // Whoever waits for entries, or works on one, is heard of this often.
         let idle = idle.max(self.config.lease).max(self.config.block * 2);
@@ -249,7 +289,8 @@ impl Runner {
         if self.renewing || now < self.next_renewal {
             return;
         }
-        self.next_renewal = now + self.config.lease / 3;
+        let lease = self.lease();
+        self.next_renewal = now + lease / 3;
         let held: Vec<(EntryId, Instant)> = self
             .jobs
             .iter()
@@ -260,10 +301,12 @@ impl Runner {
             return;
         }
         self.renewing = true;
-        // Entries held without renewal for long may have been claimed by others meanwhile.
-        let doubtful = held.iter().any(|(_, since)| now - *since > self.config.lease * 2 / 3);
+        // Entries held without renewal for long may have been claimed by others meanwhile. A policy can also
+        // release them early, for example when the consumer is deleted.
+        let doubtful = self.policy().is_some() || held.iter().any(|(_, since)| now - *since > lease * 2 / 3);
         let ids: Vec<EntryId> = held.into_iter().map(|(id, _)| id).collect();
-        let renew = ops::renew(self.client.clone(), self.config.clone(), ids.clone(), doubtful);
+        let renew =
+            ops::renew(self.client.clone(), Config { lease, ..self.config.clone() }, ids.clone(), doubtful);
         self.ask(async move { Event::Renewed(ids, now, renew.await) });
     }
 
@@ -380,198 +423,6 @@ impl Runner {
         }
     }
 
-    fn happened(&mut self, event: Event) {
-        match event {
-            Event::Read(result) => {
-                self.reading = false;
-                match result {
-                    Ok(entries) => {
-                        self.went_well();
-                        entries.into_iter().for_each(|entry| self.receive(entry, 1));
-                    }
-                    Err(error) => {
-                        // What the lost answer delivered is pending under this name.
-                        self.recover |= matches!(error, Error::Unknown { .. });
-                        self.failed(&error);
-                    }
-                }
-            }
-            Event::Took(whose, result) => {
-                self.taking = false;
-                match result {
-                    Ok((taken, more)) => {
-                        self.went_well();
-                        if self.recover && (whose == Whose::Own || self.config.exclusive) {
-                            self.recover = more || !taken.is_empty();
-                        }
-                        if more && matches!(whose, Whose::Idle(_)) {
-                            // The rest follows as soon as there is room. A little later if nothing was left to take:
-                            // others are faster, or the entries are gone from the stream.
-                            let options = self.client.options();
-                            let pause = if taken.is_empty() { options.backoff_max } else { Duration::ZERO };
-                            self.next_claim = Instant::now() + pause;
-                        }
-                        if !taken.is_empty() {
-                            self.done.claimed += taken.len() as u64;
-                            self.client.options().observer.claimed(&self.config.stream, taken.len());
-                            tracing::info!(target: "weir_client", ids = ?ids_of(&taken), "claimed pending entries");
-                        }
-                        taken.into_iter().for_each(|(entry, deliveries)| self.receive(entry, deliveries));
-                    }
-                    Err(error) => {
-                        self.recover |= matches!(error, Error::Unknown { .. });
-                        self.failed(&error);
-                    }
-                }
-            }
-            Event::Acked(ids, result) => {
-                self.acking = false;
-                match result {
-                    Ok(()) => {
-                        self.went_well();
-                        self.done.acknowledged += ids.len() as u64;
-                        self.client.options().observer.acknowledged(&self.config.stream, ids.len());
-                        ids.iter().for_each(|id| {
-                            self.to_ack.remove(id);
-                        });
-                    }
-                    Err(error) => {
-                        self.failed(&error);
-                        if self.fatal.is_some() {
-                            // It will not be done any more; the entries stay pending.
-                            self.to_ack.clear();
-                        }
-                    }
-                }
-            }
-            Event::Renewed(ids, at, result) => {
-                self.renewing = false;
-                if let Ok(lost) = result {
-                    for id in ids {
-                        let Some(job) = self.jobs.get_mut(&id) else { continue };
-                        if lost.contains(&id) {
-                            // Whoever claims by age has to wait longer than a consumer may stand still.
-                            let silent = at.saturating_duration_since(job.held_since);
-                            let lease = silent * LEASE_OVER_SILENCE;
-                            tracing::warn!(
-                                target: "weir_client", %id, ?silent, lease_proposed = ?lease,
-                                "entry claimed by another consumer; consider a longer lease"
-                            );
-                            self.client.options().observer.lost(&self.config.stream, id, silent);
-                            job.lost.store(true, Ordering::Release);
-                            if !matches!(job.state, State::Running(_)) {
-                                self.jobs.remove(&id);
-                            }
-                        } else {
-                            job.held_since = at;
-                        }
-                    }
-                } else {
-                    self.next_renewal = Instant::now() + self.config.lease / 12;
-                }
-            }
-            Event::DeliveredAgain(id, result) => {
-                let Some(job) = self.jobs.get_mut(&id) else { return };
-                match result {
-                    Ok(Some(entry)) => {
-                        *job = Job { deliveries: job.deliveries + 1, ..Job::new(entry, job.deliveries) };
-                    }
-                    Ok(None) => {
-                        self.jobs.remove(&id);
-                    }
-                    Err(error) => {
-                        job.state = State::Waits(Instant::now() + self.config.retry.0);
-                        self.failed(&error);
-                    }
-                }
-            }
-            Event::Buried(id, reason, result) => match result {
-                Ok(()) => {
-                    self.jobs.remove(&id);
-                    self.done.dead_lettered += 1;
-                    self.client.options().observer.dead_lettered(&self.config.stream, id, &reason);
-                    tracing::warn!(target: "weir_client", %id, reason, "moved entry to the dead-letter stream");
-                }
-                Err(error) => {
-                    if let Some(job) = self.jobs.get_mut(&id) {
-                        job.state = State::Doomed(reason, Instant::now() + self.config.retry.0);
-                    }
-                    self.failed(&error);
-                    if self.fatal.is_some() {
-                        self.jobs.remove(&id);
-                    }
-                }
-            },
-            Event::Forgot(Ok(0)) => {}
-            Event::Forgot(Ok(count)) => {
-                tracing::info!(target: "weir_client", count, "removed idle consumers");
-            }
-            // Housekeeping: an old server has no such script, and what failed now is done later.
-            Event::Forgot(Err(error)) => {
-                tracing::debug!(target: "weir_client", %error, "failed to remove idle consumers");
-            }
-            Event::GaveBack(result) => {
-                self.giving_back -= 1;
-                if let Err(error) = result {
-                    tracing::debug!(target: "weir_client", %error, "failed to release entries before lease expiry");
-                }
-            }
-            Event::GroupMade(result) => {
-                self.taking = false;
-                match result {
-                    Ok(()) => self.recover = true,
-                    Err(error) => self.failed(&error),
-                }
-            }
-        }
-    }
-
-    /// Records an entry that was delivered to this consumer.
-    fn receive(&mut self, entry: Entry, deliveries: u64) {
-        let id = entry.id;
-        if self.jobs.contains_key(&id) || self.to_ack.contains(&id) {
-            return;
-        }
-        let mut job = Job::new(entry, deliveries);
-        if self.config.dead_letters.is_some() && deliveries > self.config.deliveries_max {
-            // Whoever had it did not live to tell.
-            job.state = State::Doomed("delivered too often without success".to_owned(), Instant::now());
-        }
-        self.jobs.insert(id, job);
-    }
-
-    fn went_well(&mut self) {
-        self.failed_in_a_row = 0;
-    }
-
-    /// Handles a failed request by backing off, recreating the group, or stopping the worker.
-    fn failed(&mut self, error: &Error) {
-        self.failed_in_a_row += 1;
-        let options = self.client.options();
-        let pause =
-            jittered(self.client.env(), options.backoff_min, options.backoff_max, self.failed_in_a_row);
-        self.quiet_until = Instant::now() + pause;
-        match error {
-            Error::Server(refusal) if refusal.code() == "NOGROUP" && !self.taking => {
-                tracing::warn!(target: "weir_client", "consumer group not found; recreating it");
-                self.taking = true;
-                let (client, config) = (self.client.clone(), self.config.clone());
-                self.ask(async move { Event::GroupMade(ops::make_group(&client, &config).await) });
-            }
-            Error::Server(refusal) if refusal.code() == "NOGROUP" => {}
-            Error::Unknown { .. } | Error::Unavailable { .. } | Error::Unreachable { .. } => {
-                tracing::warn!(target: "weir_client", %error, "worker request failed; retrying");
-            }
-            Error::Server(refusal) if refusal.is_passing() => {
-                tracing::warn!(target: "weir_client", %error, "worker request failed; retrying");
-            }
-            other => {
-                tracing::error!(target: "weir_client", error = %other, "stopping worker after a permanent error");
-                self.fatal.get_or_insert_with(|| other.clone());
-            }
-        }
-    }
-
     /// Returns the time of the next timer.
     fn next_moment(&self, now: Instant, stopping: bool) -> Instant {
         let mut next = now + self.config.lease;
@@ -579,7 +430,10 @@ impl Runner {
         if !self.renewing {
             sooner(self.next_renewal);
         }
-        let claims = !self.config.exclusive && !self.taking && !self.recover;
+        if let Some(check) = self.next_policy_check.filter(|_| !stopping) {
+            sooner(check.max(self.quiet_until));
+        }
+        let claims = !self.config.exclusive && !self.taking && !self.recover && self.policy().is_none();
         if !stopping && claims && self.room() > 0 {
             sooner(self.next_claim.max(self.quiet_until));
         }
@@ -602,7 +456,14 @@ impl Runner {
 
 impl Job {
     fn new(entry: Entry, deliveries: u64) -> Job {
-        Job { entry, deliveries, state: State::Ready, held_since: Instant::now(), lost: Arc::default() }
+        Job {
+            entry,
+            deliveries,
+            counted: false,
+            state: State::Ready,
+            held_since: Instant::now(),
+            lost: Arc::default(),
+        }
     }
 }
 

@@ -4,13 +4,12 @@
 //! in the shard's log, so it is applied atomically, and a retry cannot duplicate or reorder entries.
 //! Only one batch is in flight, which preserves order. The next batch accumulates in the meantime.
 
-use crate::call::Limits;
+mod task;
+
 use crate::client::Client;
-use crate::command::{Cmd, Repeat, Unit};
+use crate::command::{Cmd, Unit};
 use crate::commands::{Add, Trim};
-use crate::connection::NotAfter;
 use crate::error::{Error, ServerError};
-use crate::reply::FromValue;
 use crate::{EntryId, StreamInfo};
 use std::future::Future;
 use std::pin::Pin;
@@ -18,8 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use weir_env::time::Instant;
+use task::{Progress, Request, Task, Waiting};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use weir_resp::Value;
 
 /// The default deduplication window of a stream: 100 seconds, and 100 IDs per producer.
@@ -164,7 +163,8 @@ impl ProducerBuilder {
             None => (instance.into_bytes(), String::new()),
         };
         let half = memory.0 / 2;
-        let (queue, waiting) = mpsc::unbounded_channel();
+        let (queue, requests) = mpsc::unbounded_channel();
+        let reported = Arc::<AtomicU64>::default();
         let task = Task {
             client: self.client,
             stream: self.stream.clone(),
@@ -173,8 +173,9 @@ impl ProducerBuilder {
             bytes_max: self.batch_bytes_max,
             window: self.timeout.unwrap_or(Duration::from_secs(30)).min(half),
             trim: self.trim,
-            waiting,
-            left_over: None,
+            requests,
+            reported: reported.clone(),
+            progress: Progress::default(),
         };
         env.spawn.spawn("weir-client producer", Box::pin(task.run()));
         Ok(Producer {
@@ -185,7 +186,9 @@ impl ProducerBuilder {
                 bytes: Arc::new(Semaphore::new(self.bytes_max)),
                 bytes_max: self.bytes_max,
                 queue,
+                reported,
             }),
+            seen: AtomicU64::new(0),
         })
     }
 }
@@ -223,8 +226,14 @@ impl Client {
 
 /// Appends entries to one stream, exactly once and in order.
 ///
-/// Created by [`Client::producer`]. Clones share the same queue and producer ID. When the last clone is
-/// dropped, queued entries are still appended in the background, as long as the runtime is running.
+/// Created by [`Client::producer`]. Clones share the same queue and producer ID.
+///
+/// # Shutdown
+///
+/// Call [`Producer::close`] before your program exits. When the last clone is dropped instead, queued entries are
+/// still appended in the background, but only while the runtime is running. Entries that are left when it shuts
+/// down, or that failed unnoticed, are reported to [`Observer::abandoned`](crate::Observer::abandoned) and as a
+/// `tracing` error, or on stderr if nothing collects that. [`std::process::exit`] skips this report.
 ///
 /// # Deduplication
 ///
@@ -244,9 +253,19 @@ impl Client {
 ///
 /// - the stream is deleted, or its window is changed with `XCFGSET`, while the append is in flight;
 /// - the network delivers data from a broken connection more than half of the window's duration late.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
+    /// The number of failures that this handle need not report. Each clone counts for itself, so that one task's
+    /// flush cannot hide a failure from another.
+    seen: AtomicU64,
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Producer {
+        let seen = AtomicU64::new(self.shared.reported.load(Ordering::Acquire));
+        Producer { shared: self.shared.clone(), seen }
+    }
 }
 
 #[derive(Debug)]
@@ -256,16 +275,9 @@ struct Shared {
     entries: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     bytes_max: usize,
-    queue: mpsc::UnboundedSender<Waiting>,
-}
-
-/// An entry that is queued or in flight.
-#[derive(Debug)]
-struct Waiting {
-    add: Add,
-    id: Vec<u8>,
-    done: oneshot::Sender<Result<EntryId, Error>>,
-    _room: (OwnedSemaphorePermit, OwnedSemaphorePermit),
+    queue: mpsc::UnboundedSender<Request>,
+    /// The number of failures that any handle has reported.
+    reported: Arc<AtomicU64>,
 }
 
 impl Producer {
@@ -280,12 +292,15 @@ impl Producer {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if the entry has no fields, or [`Error::Closed`] if the producer's
-    /// task has exited because the runtime is shutting down.
+    /// Returns [`Error::Invalid`] if the entry has no fields, or [`Error::Closed`] if the producer
+    /// was closed or the runtime is shutting down.
     pub async fn send(&self, entry: impl Into<Add>) -> Result<Appended, Error> {
+        self.enqueue(self.next_id(), entry.into(), false).await
+    }
+
+    fn next_id(&self) -> Vec<u8> {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let id = format!("{}{number}", self.shared.prefix);
-        self.send_as(id, entry).await
+        format!("{}{number}", self.shared.prefix).into_bytes()
     }
 
     /// Like [`Producer::send`], but with your own idempotency ID, such as an offset or an order number.
@@ -297,7 +312,10 @@ impl Producer {
     ///
     /// See [`Producer::send`]. Also returns [`Error::Invalid`] if `id` is empty.
     pub async fn send_as(&self, id: impl AsRef<[u8]>, entry: impl Into<Add>) -> Result<Appended, Error> {
-        let (id, add) = (id.as_ref().to_vec(), entry.into());
+        self.enqueue(id.as_ref().to_vec(), entry.into(), false).await
+    }
+
+    async fn enqueue(&self, id: Vec<u8>, add: Add, awaited: bool) -> Result<Appended, Error> {
         if id.is_empty() || add.fields.is_empty() {
             return Err(Error::Invalid(
                 "an entry needs a non-empty idempotency ID and at least one field".to_owned(),
@@ -309,20 +327,60 @@ impl Producer {
         let entries = self.shared.entries.clone().acquire_owned().await.map_err(closed)?;
         let bytes = self.shared.bytes.clone().acquire_many_owned(bytes).await.map_err(closed)?;
         let (done, appended) = oneshot::channel();
-        let waiting = Waiting { add, id, done, _room: (entries, bytes) };
-        self.shared.queue.send(waiting).map_err(|_| Error::Closed)?;
+        let waiting = Waiting { add, id, awaited, done, _room: (entries, bytes) };
+        self.shared.queue.send(Request::Append(waiting)).map_err(|_| Error::Closed)?;
         Ok(Appended(appended))
     }
 
     /// Appends an entry and waits for its ID.
     ///
-    /// This is equivalent to `send(entry).await?.await`.
+    /// This is like `send(entry).await?.await`, except that [`Producer::flush`] does not report its failure again.
     ///
     /// # Errors
     ///
     /// See [`Producer::send`] and [`Appended`].
     pub async fn append(&self, entry: impl Into<Add>) -> Result<EntryId, Error> {
-        self.send(entry).await?.await
+        self.enqueue(self.next_id(), entry.into(), true).await?.await
+    }
+
+    /// Waits until every entry that any clone has queued so far is appended or has failed.
+    ///
+    /// # Cancel safety
+    ///
+    /// If this future is dropped, the entries are still appended, and the next flush reports their failures.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an entry of [`send`](Producer::send) or [`send_as`](Producer::send_as) has failed since this handle's
+    /// last flush, whichever clone sent it. The error is that of the last such entry, or [`Error::Unknown`] if any
+    /// has an unknown outcome. Keep the [`Appended`] futures to find out which entries failed.
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.drain(false).await
+    }
+
+    /// Closes the producer and all its clones, and waits for the queued entries like [`Producer::flush`].
+    ///
+    /// Later calls to `send`, and those that are waiting for capacity, fail with [`Error::Closed`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Producer::flush`].
+    pub async fn close(self) -> Result<(), Error> {
+        self.drain(true).await
+    }
+
+    pub(crate) async fn drain(&self, close: bool) -> Result<(), Error> {
+        if close {
+            self.shared.entries.close();
+            self.shared.bytes.close();
+        }
+        let (done, flushed) = oneshot::channel();
+        // If the task is gone, this drops `done`.
+        let _ = self.shared.queue.send(Request::Flush { close, done });
+        let failures = flushed.await.map_err(|_| Error::unknown("producer task exited"))?;
+        let seen = self.seen.fetch_max(failures.count, Ordering::AcqRel);
+        self.shared.reported.fetch_max(failures.count, Ordering::AcqRel);
+        failures.after(seen).map_or(Ok(()), Err)
     }
 }
 
@@ -345,89 +403,5 @@ impl Future for Appended {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let lost = |_| Err(Error::unknown("producer task exited"));
         Pin::new(&mut self.0).poll(cx).map(|outcome| outcome.unwrap_or_else(lost))
-    }
-}
-
-struct Task {
-    client: Client,
-    stream: Vec<u8>,
-    id: Vec<u8>,
-    entries_max: usize,
-    bytes_max: usize,
-    window: Duration,
-    trim: Option<Trim>,
-    waiting: mpsc::UnboundedReceiver<Waiting>,
-    /// A dequeued entry that did not fit in the previous batch.
-    left_over: Option<Waiting>,
-}
-
-impl Task {
-    async fn run(mut self) {
-        loop {
-            let first = match self.left_over.take() {
-                Some(first) => first,
-                None => match self.waiting.recv().await {
-                    Some(first) => first,
-                    None => return,
-                },
-            };
-            let batch = self.gather(first);
-            let began = Instant::now();
-            let outcomes = self.append(&batch).await;
-            let count = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
-            self.client.options().observer.appended(&self.stream, count, began.elapsed());
-            for (waiting, outcome) in batch.into_iter().zip(outcomes) {
-                let _ = waiting.done.send(outcome);
-            }
-        }
-    }
-
-    fn gather(&mut self, first: Waiting) -> Vec<Waiting> {
-        let mut bytes = first.add.fields.len();
-        let mut batch = vec![first];
-        while batch.len() < self.entries_max {
-            let Ok(next) = self.waiting.try_recv() else { break };
-            bytes += next.add.fields.len();
-            if bytes > self.bytes_max {
-                self.left_over = Some(next);
-                break;
-            }
-            batch.push(next);
-        }
-        batch
-    }
-
-    /// Appends a batch and returns the outcome of each entry.
-    async fn append(&self, batch: &[Waiting]) -> Vec<Result<EntryId, Error>> {
-        let cmds: Vec<Cmd> = batch.iter().map(|waiting| self.cmd(waiting)).collect();
-        let unit = match cmds.as_slice() {
-            [only] => only.unit(),
-            several => Unit::transaction("XADD", several),
-        };
-        debug_assert_eq!(unit.repeat, Repeat::Idempotent);
-        let limits = Limits {
-            deadline: Instant::now() + self.window,
-            not_after: Some(NotAfter::within(&*self.client.env().clock, self.window)),
-        };
-        let reply = match self.client.inner.run(&unit, limits).await {
-            Ok(mut values) => values.pop().unwrap_or(Value::Null),
-            Err(error) => return batch.iter().map(|_| Err(error.clone())).collect(),
-        };
-        let outcome = |value| match value {
-            Value::Error(text) => Err(Error::Server(ServerError::new(&text))),
-            value => EntryId::from_value(value).map_err(|got| Error::unexpected("XADD", &got)),
-        };
-        match reply {
-            only if batch.len() == 1 => vec![outcome(only)],
-            Value::Array(values) if values.len() == batch.len() => values.into_iter().map(outcome).collect(),
-            other => batch.iter().map(|_| Err(Error::unexpected("EXEC", &other))).collect(),
-        }
-    }
-
-    fn cmd(&self, waiting: &Waiting) -> Cmd {
-        let mut add = waiting.add.clone();
-        add.idmp = Some((self.id.clone(), waiting.id.clone()));
-        add.trim = add.trim.or(self.trim);
-        add.cmd(&self.stream).idempotent()
     }
 }

@@ -1,0 +1,208 @@
+//! Group policies: retries, dead letters and limits that the server applies.
+
+use super::millis;
+#[cfg(doc)]
+use crate::Error;
+use crate::client::{Call, Client};
+use crate::command::Cmd;
+use crate::reply::{Fields, FromValue};
+use bytes::Bytes;
+use std::time::Duration;
+use weir_resp::Value;
+
+/// The delivery policy of a consumer group. The default redelivers released entries at once, without a limit.
+///
+/// Durations are rounded up to whole milliseconds. Zero is the same as `None`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "a policy takes effect with `Client::xgroup_set_policy`"]
+pub struct Policy {
+    /// The time after which an unacknowledged entry is released (`ACKWAIT`).
+    pub ack_wait: Option<Duration>,
+    /// The delay after each failed delivery. The last one repeats (`BACKOFF`).
+    pub backoff: Vec<Duration>,
+    /// The maximum number of deliveries per entry (`MAXDELIVER`).
+    pub deliveries_max: Option<u64>,
+    /// The stream that receives entries after their last delivery (`DEADLETTER`). Without one they stay pending.
+    pub dead_letters: Option<Bytes>,
+    /// The maximum number of unacknowledged entries. 1 gives strict order (`MAXPENDING`).
+    pub pending_max: Option<u64>,
+    /// The idle time after which a consumer is removed and its entries are released (`CONSUMERTTL`).
+    pub consumer_ttl: Option<Duration>,
+}
+
+impl Default for Policy {
+    fn default() -> Policy {
+        Policy {
+            ack_wait: None,
+            backoff: vec![Duration::ZERO],
+            deliveries_max: None,
+            dead_letters: None,
+            pending_max: None,
+            consumer_ttl: None,
+        }
+    }
+}
+
+impl Policy {
+    /// Sets [`ack_wait`](#structfield.ack_wait).
+    pub fn ack_wait(self, time: Duration) -> Policy {
+        Policy { ack_wait: Some(time), ..self }
+    }
+
+    /// Sets [`backoff`](#structfield.backoff).
+    pub fn backoff(self, delays: impl IntoIterator<Item = Duration>) -> Policy {
+        Policy { backoff: delays.into_iter().collect(), ..self }
+    }
+
+    /// Sets [`deliveries_max`](#structfield.deliveries_max).
+    pub fn deliveries_max(self, deliveries: u64) -> Policy {
+        Policy { deliveries_max: Some(deliveries), ..self }
+    }
+
+    /// Sets [`dead_letters`](#structfield.dead_letters). In database 0 it must be in the slot of the source
+    /// stream, as `{orders}:dead` is for `orders`.
+    pub fn dead_letters(self, stream: impl AsRef<[u8]>) -> Policy {
+        Policy { dead_letters: Some(Bytes::copy_from_slice(stream.as_ref())), ..self }
+    }
+
+    /// Sets [`pending_max`](#structfield.pending_max).
+    pub fn pending_max(self, entries: u64) -> Policy {
+        Policy { pending_max: Some(entries), ..self }
+    }
+
+    /// Sets [`consumer_ttl`](#structfield.consumer_ttl).
+    pub fn consumer_ttl(self, idle: Duration) -> Policy {
+        Policy { consumer_ttl: Some(idle), ..self }
+    }
+
+    fn read(fields: &mut Fields) -> Result<Policy, Value> {
+        let mut limit = |name| fields.get::<u64>(name).map(|n| (n > 0).then_some(n));
+        Ok(Policy {
+            ack_wait: limit("ackwait")?.map(Duration::from_millis),
+            deliveries_max: limit("maxdeliver")?,
+            pending_max: limit("maxpending")?,
+            consumer_ttl: limit("consumerttl")?.map(Duration::from_millis),
+            backoff: fields.get::<Vec<u64>>("backoff")?.into_iter().map(Duration::from_millis).collect(),
+            dead_letters: fields.get("deadletter")?,
+        })
+    }
+}
+
+impl FromValue for Policy {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        Policy::read(&mut Fields::read(value)?)
+    }
+}
+
+/// A group's policy and its statistics, returned by [`Client::xinfo_policy`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PolicyInfo {
+    /// The policy.
+    pub policy: Policy,
+    /// The number of released entries that will be delivered again.
+    pub waiting: u64,
+    /// The number of entries that have no deliveries left and are still pending.
+    pub exhausted: u64,
+    /// The total number of redeliveries.
+    pub redelivered: u64,
+    /// The total number of entries moved to the dead-letter stream.
+    pub dead_lettered: u64,
+    /// The total number of pending entries that were given up because they were trimmed or deleted.
+    pub dropped: u64,
+}
+
+impl FromValue for PolicyInfo {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        let mut fields = Fields::read(value)?;
+        Ok(PolicyInfo {
+            policy: Policy::read(&mut fields)?,
+            waiting: fields.get("waiting")?,
+            exhausted: fields.get("exhausted")?,
+            redelivered: fields.get("redelivered")?,
+            dead_lettered: fields.get("dead-lettered")?,
+            dropped: fields.get("dropped")?,
+        })
+    }
+}
+
+impl Client {
+    /// Sets or replaces the policy of a group. The call is retried after a lost reply.
+    ///
+    /// The server then redelivers entries that time out or are released with [`Client::xnack`]. A
+    /// [`Worker`](crate::Worker) follows the policy instead of its own retry options.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
+    /// use std::time::Duration;
+    /// let policy = weir_client::Policy::default()
+    ///     .ack_wait(Duration::from_secs(30))
+    ///     .backoff([1, 10, 60].map(Duration::from_secs))
+    ///     .deliveries_max(5)
+    ///     .dead_letters("{orders}:dead");
+    /// client.xgroup_set_policy("orders", "billing", &policy).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CrossSlot`] if the dead-letter stream is in another slot. Returns [`Error::Server`] with
+    /// code `NOGROUP` if the group does not exist, or `ERR` if a value is out of range or the server has no policies.
+    pub fn xgroup_set_policy(
+        &self,
+        key: impl AsRef<[u8]>,
+        group: impl AsRef<[u8]>,
+        policy: &Policy,
+    ) -> Call<()> {
+        let steps: Vec<String> = policy.backoff.iter().map(|delay| millis(*delay).to_string()).collect();
+        let backoff = if steps.is_empty() { "0".to_owned() } else { steps.join(",") };
+        // BACKOFF is always sent, because RESET alone removes the policy.
+        let mut cmd =
+            Cmd::write("XGROUP POLICY").key(key).arg(group).arg("RESET").arg("BACKOFF").arg(backoff);
+        for (option, value) in [
+            ("ACKWAIT", policy.ack_wait.map(millis)),
+            ("MAXDELIVER", policy.deliveries_max),
+            ("MAXPENDING", policy.pending_max),
+            ("CONSUMERTTL", policy.consumer_ttl.map(millis)),
+        ] {
+            if let Some(value) = value {
+                cmd = cmd.arg(option).int(value);
+            }
+        }
+        if let Some(stream) = &policy.dead_letters {
+            cmd = cmd.arg("DEADLETTER").key(stream);
+        }
+        self.call(cmd.idempotent())
+    }
+
+    /// Returns the policy of a group, or `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Server`] with code `NOGROUP` if the group does not exist.
+    pub fn xgroup_policy(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<Option<Policy>> {
+        self.call(Cmd::read("XGROUP POLICY").key(key).arg(group))
+    }
+
+    /// Removes the policy of a group. Pending entries stay pending. The call is retried after a lost reply.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::xgroup_policy`].
+    pub fn xgroup_reset_policy(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<()> {
+        self.call(Cmd::write("XGROUP POLICY").key(key).arg(group).arg("RESET").idempotent())
+    }
+
+    /// Like [`Client::xgroup_policy`], but adds statistics and needs only read permission.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::xgroup_policy`].
+    pub fn xinfo_policy(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>) -> Call<Option<PolicyInfo>> {
+        self.call(Cmd::read("XINFO POLICY").key(key).arg(group))
+    }
+}
