@@ -15,7 +15,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(5);
+    pub const NEWEST: Level = Level(6);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -50,6 +50,7 @@ impl Level {
             Format::StreamSettings => Feature::StreamSettings,
             Format::Receipts => Feature::Receipts,
             Format::ColdStreams => Feature::ColdStreams,
+            Format::Delivery => Feature::Delivery,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -97,6 +98,8 @@ pub enum Feature {
     MixedCalls,
     /// Stream entries in block files, snapshots that refer to them, and retention by size.
     ColdStreams,
+    /// Group policies, timers and RETAIN-UNACKED.
+    Delivery,
 }
 
 impl Feature {
@@ -110,6 +113,7 @@ impl Feature {
             Feature::OneServer | Feature::ReplicaPorts => Level(4),
             Feature::Receipts | Feature::MixedCalls => Level(4),
             Feature::ColdStreams => Level(5),
+            Feature::Delivery => Level(6),
         }
     }
 
@@ -127,6 +131,7 @@ impl Feature {
             Feature::Receipts => "recovering the replies to forwarded writes",
             Feature::Databases => "a database other than 0",
             Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
+            Feature::Delivery => "a group policy, a timer or RETAIN-UNACKED",
             Feature::OneServer => "a command for all nodes",
         }
     }

@@ -60,6 +60,7 @@ pub fn weight(command: &Command) -> usize {
             read.group.len() + read.consumer.len()
         }
         Command::Xgroup { group, .. } => group.len(),
+        Command::Delivery(command) => command.weight(),
         Command::Transfer(
             Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
         ) => fragments.iter().map(Fragment::bytes).sum(),
@@ -108,6 +109,7 @@ pub fn command_grows(command: &Command) -> bool {
         | Command::InDatabase { command, .. }
         | Command::Checked { command, .. } => command_grows(command),
         Command::Xnack(nack) => nack.force,
+        Command::Delivery(command) => command.grows(),
         Command::Transfer(
             Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
         ) => !fragments.is_empty(),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
+use weir_stream::delivery::PolicyState;
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
@@ -21,13 +22,13 @@ const DEADLINE_TOLERANCE_MS: u64 = 1000;
 pub enum Aspect {
     /// As TYPE reports it.
     Type,
-    /// The string, the elements, or a stream's entries, last ID and retention.
+    /// The string, the elements, or a stream's entries, timers, last ID and retention.
     Value,
     /// When the key or its hash fields expire.
     Deadline,
     /// A stream's `entries-added` and `max-deleted-entry-id`, and each group's `entries-read`.
     Counters,
-    /// Consumer groups, their last delivered IDs and the names of their consumers.
+    /// Consumer groups, their last delivered IDs, their policies and the names of their consumers.
     Groups,
     /// Pending entries, with their owners and delivery counts.
     Pending,
@@ -240,6 +241,20 @@ impl Hasher {
 
     fn add_to_stream(&mut self, change: &Change) -> Result<(), &'static str> {
         match change {
+            Change::Policy { group, state: Some(PolicyState { policy, .. }) } => {
+                let bounds =
+                    [policy.ack_wait_ms, policy.max_deliver, policy.max_pending, policy.consumer_ttl_ms];
+                let names = std::iter::once(&group[..]).chain(policy.dead_letter.as_deref());
+                self.put(Aspect::Groups, names, &[&bounds[..], &policy.backoff_ms].concat());
+            }
+            Change::RetainUnacked(Some(_)) => self.put(Aspect::Value, [], &[]),
+            Change::Timers(timers) => {
+                for timer in timers {
+                    let aspect = if timer.fields.is_empty() { Aspect::Idempotence } else { Aspect::Value };
+                    let strings = std::iter::once(&timer.token).chain(&timer.fields);
+                    self.put(aspect, strings.map(|string| &string[..]), &[timer.at_ms]);
+                }
+            }
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 for record in records {

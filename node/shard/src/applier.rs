@@ -218,6 +218,7 @@ impl Applier {
         if !wake.is_empty() {
             self.core.wake_locked(&mut state, &wake);
         }
+        self.core.check_alarms(&state.machine);
         self.core.capture.advance(index);
         if *batch == MARKER && !self.core.is_stopped() {
             self.core.capture.mark(&state.machine);

@@ -26,7 +26,7 @@ const EXPIRE_BATCH: usize = 1000;
 const EXPIRE_ROUND_MAX: usize = 512 * EXPIRE_BATCH;
 
 /// Ends waits whose time is up and proposals that nobody can tell about, and wakes readers for whom pending entries have
-/// become old enough to claim. Waits for nothing but time: everybody who waits for a proposal relies on this task to
+/// become old enough to claim or due for a retry. Waits for nothing but time: everybody who waits for a proposal relies on this task to
 /// end the wait.
 pub(crate) async fn keep_time(
     core: Arc<Core>,
@@ -35,23 +35,25 @@ pub(crate) async fn keep_time(
 ) {
     while writes.upgrade().is_some() {
         let now = Instant::now();
-        let (next, claimable, next_claim_ms) = {
+        let (next, next_entries_ms) = {
             let mut state = core.lock();
             state.waiters.expire(now);
             let now_ms = core.clock.now_ms().max(state.machine.last_stamp_ms());
-            let (claimable, next_claim_ms) = state.waiters.claims_due(&state.machine, now_ms);
-            (state.waiters.next_deadline(), claimable, next_claim_ms)
+            let (mut due, next_claim_ms) = state.waiters.claims_due(&state.machine, now_ms);
+            due.append(&mut state.waiters.take_due_retries(now_ms));
+            if !due.is_empty() {
+                core.wake_locked(&mut state, &due);
+            }
+            let next_retry_ms = state.waiters.next_retry_ms().map(|at_ms| at_ms.saturating_sub(now_ms));
+            (state.waiters.next_deadline(), next_claim_ms.into_iter().chain(next_retry_ms).min())
         };
-        if !claimable.is_empty() {
-            core.wake(&claimable);
-        }
         progress.extend_deadlines(&core, Instant::now());
         let clients = core.in_flight.lock().expire(now);
         core.metrics.unknown.add(clients as u64);
         core.proposal_ended();
-        let until_claim = next_claim_ms.map_or(TICK, Duration::from_millis);
+        let until_entries = next_entries_ms.map_or(TICK, Duration::from_millis);
         let until_end = next.map_or(TICK, |at| at.saturating_duration_since(now));
-        let sleep = until_end.min(until_claim).clamp(TICK_MIN, TICK);
+        let sleep = until_end.min(until_entries).clamp(TICK_MIN, TICK);
         // A reader that parks with an earlier deadline ends the sleep.
         let _ = time::timeout(sleep, core.earlier_deadline.notified()).await;
     }
@@ -131,6 +133,7 @@ pub(crate) async fn follow_leadership(
             // Commands that wait for room in flight are refused now.
             core.proposal_ended();
         }
+        let won = leads && !led;
         led = leads;
         if leads && !core.lock().machine.is_founded() {
             let settle = Command::Configure(settings);
@@ -141,6 +144,10 @@ pub(crate) async fn follow_leadership(
             if submit(&writes, settle).await.is_none() || submit(&writes, own).await.is_none() {
                 return;
             }
+        }
+        if won {
+            core.sweep_alarm.ring();
+            core.letter_alarm.ring();
         }
         let changed = async {
             tokio::select! {

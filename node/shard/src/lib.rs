@@ -11,6 +11,7 @@
 //! the node only through [`Services`].
 
 mod admission;
+mod alarm;
 mod applier;
 mod arrange;
 mod background;
@@ -21,6 +22,7 @@ mod checksum;
 pub mod chunked;
 mod chunked_read;
 mod coalesce;
+mod dead_letters;
 mod draft;
 mod expectation;
 mod follower;
@@ -54,6 +56,7 @@ mod speculation;
 mod start;
 mod state;
 mod stream_cache;
+mod sweeper;
 mod tag;
 mod tiering;
 mod types;

@@ -28,6 +28,12 @@ pub struct ShardMetrics {
     pub follower_reads: Counter,
     /// Keys that this node, leading, removed at their deadline.
     pub expired: Counter,
+    /// Timers that this node fired as the leader.
+    pub timers_fired: Counter,
+    /// Entries that it moved to dead-letter streams.
+    pub dead_letters: Counter,
+    /// Its attempts to do so that failed.
+    pub dead_letter_failures: Counter,
     /// Keys that were read here for a client, and existed.
     pub hits: Counter,
     /// Likewise, keys that did not exist.
@@ -104,6 +110,9 @@ impl Default for ShardMetrics {
             busy: Counter::default(),
             follower_reads: Counter::default(),
             expired: Counter::default(),
+            timers_fired: Counter::default(),
+            dead_letters: Counter::default(),
+            dead_letter_failures: Counter::default(),
             hits: Counter::default(),
             misses: Counter::default(),
             snapshots: Counter::default(),

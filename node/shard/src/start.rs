@@ -16,7 +16,7 @@ use crate::settlement::Settlement;
 use crate::speculation::Trials;
 use crate::state::Core;
 use crate::stream_cache::StreamCache;
-use crate::{admission, background, chunked, tiering};
+use crate::{admission, background, chunked, dead_letters, sweeper, tiering};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -166,6 +166,8 @@ pub async fn start_above(
     spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
     let records = crate::record_expiry::expire_records(core.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
+    spawn.spawn("shard-sweeper", Box::pin(sweeper::run(core.clone(), writes.downgrade())));
+    spawn.spawn("shard-dead-letters", Box::pin(dead_letters::run(core.clone(), writes.downgrade())));
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));

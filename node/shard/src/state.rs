@@ -1,5 +1,6 @@
 //! The state that a replica's tasks share.
 
+use crate::alarm::Alarm;
 use crate::capture::Capture;
 use crate::gate::Gate;
 use crate::holds::Holds;
@@ -10,7 +11,7 @@ use crate::payloads::Payloads;
 use crate::receipts::Receipts;
 use crate::services::{EventSink, Services};
 use crate::types::Answer;
-use crate::waiters::{AwaitedKey, Waiter, Waiters};
+use crate::waiters::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -56,6 +57,9 @@ pub(crate) struct Core {
     pub(crate) earlier_deadline: Notify,
     /// Rung when parked takers may now be served, for the batcher, which proposes them again.
     pub(crate) woken: Notify,
+    /// Wake the leader's tasks in `sweeper.rs` and `dead_letters.rs`.
+    pub(crate) sweep_alarm: Alarm,
+    pub(crate) letter_alarm: Alarm,
     /// Set once the node has started.
     pub(crate) services: OnceLock<Services>,
     /// The shard has applied its first entries.
@@ -135,6 +139,8 @@ impl Core {
             stopped: AtomicBool::new(false),
             earlier_deadline: Notify::new(),
             woken: Notify::new(),
+            sweep_alarm: Alarm::default(),
+            letter_alarm: Alarm::default(),
             services: OnceLock::new(),
             founded: AtomicBool::new(false),
             metrics,
@@ -236,9 +242,18 @@ impl Core {
         if self.is_stopped() {
             return waiter.sender.send(Answer::Moved);
         }
-        let timed = waiter.park.deadline.is_some();
+        let (timed, retry_ms) = (waiter.park.deadline.is_some(), state.waiters.next_retry_ms());
+        let group_read = match &waiter.kind {
+            WaiterKind::Taker(command) if state.machine.stats().retries > 0 => {
+                command.awaits().map(|awaits| (awaits, awaited(command).collect::<Vec<_>>()))
+            }
+            _ => None,
+        };
         state.waiters.park(waiter);
-        if timed {
+        if let Some((awaits, keys)) = group_read {
+            keys.iter().for_each(|key| state.waiters.watch_retries(&state.machine, key, &awaits));
+        }
+        if timed || state.waiters.next_retry_ms() != retry_ms {
             self.earlier_deadline.notify_one();
         }
     }
@@ -252,9 +267,19 @@ impl Core {
     pub(crate) fn wake_locked(&self, state: &mut State, keys: &BTreeSet<AwaitedKey>) {
         let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
         let State { machine, waiters } = state;
+        let retry_ms = waiters.next_retry_ms();
         if waiters.wake(machine, now_ms, keys) {
             self.woken.notify_one();
         }
+        if waiters.next_retry_ms().is_some_and(|at_ms| retry_ms.is_none_or(|before_ms| at_ms < before_ms)) {
+            self.earlier_deadline.notify_one();
+        }
+    }
+
+    /// Wakes the leader's background tasks if `machine` has work before they would wake.
+    pub(crate) fn check_alarms(&self, machine: &Machine) {
+        self.sweep_alarm.ring_if_earlier(|| machine.next_sweep_ms());
+        self.letter_alarm.ring_if_earlier(|| machine.has_letters().then_some(0));
     }
 
     /// The cluster's format level, as far as this node knows it.

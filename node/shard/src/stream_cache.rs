@@ -152,6 +152,12 @@ impl StreamCache {
         self.0.node.as_ref().map(|(settings, _)| settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0)
     }
 
+    /// Whether the data that cannot be evicted exceeds `maxmemory`, as of each replica's last change.
+    pub(crate) fn exceeds_maxmemory(&self, can_evict: bool) -> bool {
+        let pinned = self.0.pinned_bytes.load(Relaxed) + if can_evict { 0 } else { self.sealed_bytes() };
+        self.maxmemory().is_some_and(|maxmemory| pinned > maxmemory)
+    }
+
     /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
     /// or else an eighth of the machine.
     pub fn budget_bytes(&self) -> u64 {

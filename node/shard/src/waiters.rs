@@ -3,6 +3,7 @@
 //! A waiter's ticket is its place in the queue and stays its own for the whole wait: whoever is woken and
 //! loses the race returns to the same place with the same deadline.
 
+mod retries;
 mod serve;
 
 use crate::request::{AnswerSender, Submission};
@@ -84,6 +85,7 @@ pub(crate) struct Waiters {
     by_client: BTreeMap<u64, u64>,
     /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
     claims: BTreeMap<(AwaitedKey, Bytes, u64), usize>,
+    retries: retries::RetryTimes,
     /// Woken takers, ready to be proposed again.
     ready: Vec<Submission>,
     most: usize,
@@ -97,6 +99,7 @@ impl Waiters {
             deadlines: BTreeSet::new(),
             by_client: BTreeMap::new(),
             claims: BTreeMap::new(),
+            retries: Default::default(),
             ready: Vec::new(),
             most,
         }
@@ -158,6 +161,7 @@ impl Waiters {
                 }
                 if queue.is_empty() {
                     self.by_key.remove(&key);
+                    self.retries.remove(&key);
                 }
             }
         }

@@ -140,10 +140,7 @@ impl Machine {
         let stream = self.keyspace.stream(key)?;
         let found = stream.and_then(|stream| Some((&stream.entries, stream.groups.get(group)?)));
         let (entries, group) = found.ok_or_else(|| Refusal::no_group_to_read(key, group))?;
-        let claimable = claim.map_or(0, |min_idle_ms| {
-            group.claimable(entries, now_ms, min_idle_ms).take(Ready::ENOUGH as usize).count() as u64
-        });
-        Ok(claimable + entries.count_after(group.last_delivered_id, Ready::ENOUGH))
+        Ok(group.deliverable(entries, now_ms, claim, Ready::ENOUGH))
     }
 
     /// When a reader of `group` parked on `key` that takes over pending entries of this age will find one, as things

@@ -22,8 +22,11 @@ const VERSION_LEVEL_4_TRANSFER: u8 = 10;
 /// Format level 5, likewise.
 const VERSION_LEVEL_5: u8 = 11;
 const VERSION_LEVEL_5_TRANSFER: u8 = 12;
+/// Format level 6, likewise.
+const VERSION_LEVEL_6: u8 = 13;
+const VERSION_LEVEL_6_TRANSFER: u8 = 14;
 /// The newest version read.
-const VERSION_MAX: u8 = VERSION_LEVEL_5_TRANSFER;
+const VERSION_MAX: u8 = VERSION_LEVEL_6_TRANSFER;
 /// The oldest version read: what came later are variants behind the others.
 const VERSION_MIN: u8 = 1;
 
@@ -45,6 +48,8 @@ impl Batch {
             (Format::First | Format::Transfers, true) => VERSION_TRANSFER,
             (Format::ColdStreams, false) => VERSION_LEVEL_5,
             (Format::ColdStreams, true) => VERSION_LEVEL_5_TRANSFER,
+            (Format::Delivery, false) => VERSION_LEVEL_6,
+            (Format::Delivery, true) => VERSION_LEVEL_6_TRANSFER,
             (_, false) => VERSION_LEVEL_4,
             (_, true) => VERSION_LEVEL_4_TRANSFER,
         };
@@ -56,7 +61,12 @@ impl Batch {
     pub fn moves_data(encoded: &[u8]) -> bool {
         matches!(
             encoded.first(),
-            Some(&(VERSION_TRANSFER | VERSION_LEVEL_4_TRANSFER | VERSION_LEVEL_5_TRANSFER))
+            Some(
+                &(VERSION_TRANSFER
+                    | VERSION_LEVEL_4_TRANSFER
+                    | VERSION_LEVEL_5_TRANSFER
+                    | VERSION_LEVEL_6_TRANSFER)
+            )
         )
     }
 

@@ -22,6 +22,7 @@ pub use sorted_sets::{
     SortedSetEdit, SortedSetQuery, Span,
 };
 
+use crate::delivery::{DeliveryCommand, DeliveryQuery};
 use crate::transfer::Transfer;
 use crate::{Database, EntryId, Extended, SlotRange, Stamp};
 use alloc::boxed::Box;
@@ -165,6 +166,8 @@ pub enum Command {
         retain_s: Option<u32>,
         bytes: u64,
     },
+    /// Policies, timers and RETAIN-UNACKED. Needs format level 6.
+    Delivery(Box<DeliveryCommand>),
 }
 
 /// A change of a string.
@@ -668,6 +671,8 @@ pub enum Query {
     RandomKey,
     /// MEMORY USAGE with DISK: the uncompressed size of a stream's cold entries. Needs format level 5.
     DiskUsage { key: Key },
+    /// Policies and timers. Needs format level 6.
+    Delivery(DeliveryQuery),
 }
 
 /// What LCS tells of the longest common subsequence.

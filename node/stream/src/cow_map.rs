@@ -56,6 +56,7 @@ impl Order for u32 {}
 impl Order for u64 {}
 impl Order for i64 {}
 impl Order for Box<[u8]> {}
+impl Order for Arc<[u8]> {}
 impl Order for Bytes {}
 impl Order for EntryId {}
 impl<A: Order, B: Order> Order for (A, B) {}

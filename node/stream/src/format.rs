@@ -26,6 +26,8 @@ pub enum Format {
     Receipts,
     /// Retention by size, and the disk usage of a key. Level 5.
     ColdStreams,
+    /// Group policies, timers and RETAIN-UNACKED. Level 6.
+    Delivery,
 }
 
 /// The newest of `formats`.
@@ -41,11 +43,15 @@ impl Command {
                 newest(ops.iter().map(Op::format))
             }
             Command::WithRefs { command, .. } => command.format(),
+            Command::Delivery(_) => Format::Delivery,
+            Command::Transfer(
+                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
+            ) if fragments.iter().any(Fragment::has_delivery_state) => Format::Delivery,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::Transfer(
                 Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
             ) if fragments.iter().any(Fragment::retains_bytes) => Format::ColdStreams,
-            Command::WithSettings { .. } => Format::StreamSettings,
+            Command::WithSettings { command, .. } => command.format().max(Format::StreamSettings),
             Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
                 newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
             }
@@ -112,6 +118,7 @@ impl Query {
             Query::WithSlots(query) => query.format().max(Format::Transfers),
             Query::OwnedSlots => Format::Transfers,
             Query::DiskUsage { .. } => Format::ColdStreams,
+            Query::Delivery(_) => Format::Delivery,
             Query::Bits { .. } => Format::Bits,
             Query::InDatabase { query, .. } => query.format().max(Format::Databases),
             Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => Format::Databases,

@@ -2,6 +2,7 @@
 
 use crate::collection::Typed;
 use crate::cow_map::{CowMap, Debris, Order};
+use crate::delivery::TimerDebris;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Producer, Producers, Record};
 use crate::item::{Item, Value};
@@ -35,6 +36,7 @@ enum Heap {
     Numbers(Debris<Bytes, u64>),
     Runs(Debris<Box<[u8]>, Run>),
     ListRuns(Debris<i64, Run>),
+    Timers(TimerDebris),
 }
 
 /// What weighs less is dropped on the spot, in bytes.
@@ -114,7 +116,7 @@ impl Heap {
             Heap::Slots(slots) => slots.drop_slice(budget, |(_, slot)| {
                 push_map(slot.keys, Heap::Keys, found);
                 push_map(slot.deadlines, Heap::Deadlines, found);
-                push_map(slot.records, Heap::Deadlines, found);
+                slot.agendas.into_iter().for_each(|keys| push_map(keys, Heap::Deadlines, found));
             }),
             Heap::Keys(keys) => keys.drop_slice(budget, |(item, ())| match item.into_large() {
                 Some(Value::Stream(stream)) => shed_stream(stream, found),
@@ -138,6 +140,7 @@ impl Heap {
             Heap::Numbers(numbers) => numbers.drop_slice(budget, drop),
             Heap::Runs(runs) => runs.drop_slice(budget, drop),
             Heap::ListRuns(runs) => runs.drop_slice(budget, drop),
+            Heap::Timers(timers) => timers.drop_slice(budget),
         }
     }
 }
@@ -147,6 +150,8 @@ fn shed_stream(stream: Arc<Stream>, heaps: &mut Vec<Heap>) {
     if let Some(stream) = Arc::into_inner(stream) {
         push_map(stream.entries.sealed, Heap::Blocks, heaps);
         push_map(stream.groups, Heap::Groups, heaps);
+        let timers = stream.delivery.and_then(Arc::into_inner).map(|delivery| delivery.timers);
+        heaps.extend(timers.map(|timers| Heap::Timers(timers.into_debris())));
         if let Some(idempotence) = stream.idempotence.and_then(Arc::into_inner) {
             push_map(idempotence.producers, Heap::Producers, heaps);
         }

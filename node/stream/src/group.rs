@@ -2,8 +2,10 @@
 
 use crate::EntryId;
 use crate::cow_map::CowMap;
+use crate::delivery::PolicyState;
 use crate::pending::{Nack, PendingList};
 use crate::stream::EntryStore;
+use alloc::boxed::Box;
 use bytes::Bytes;
 
 /// Reads a stream together, each entry going to one member.
@@ -22,6 +24,7 @@ pub(crate) struct Group {
     /// Number that the next consumer gets, unless numbers have run out and a free one is looked for.
     pub(crate) next_number: u32,
     pub(crate) pending: PendingList,
+    pub(crate) policy: Option<Box<PolicyState>>,
 }
 
 /// A member of a group.

@@ -1,6 +1,7 @@
 //! Statistics of single groups and consumers, for callers that choose which of them to report.
 
 use crate::Key;
+use crate::delivery::PolicyStats;
 use crate::figures::{AGES_MS, CHUNKS_OPENED};
 use crate::group::{Consumer, Group};
 use crate::stream::EntryStore;
@@ -47,6 +48,11 @@ impl<'a> StreamSummary<'a> {
 }
 
 impl<'a> GroupView<'a> {
+    /// The counters of its policy, if it has one.
+    pub fn policy_stats(&self) -> Option<PolicyStats> {
+        self.group.policy_stats()
+    }
+
     /// Its name.
     pub fn name(&self) -> &'a [u8] {
         self.name

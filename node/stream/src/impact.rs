@@ -2,6 +2,7 @@
 //!
 //! A leader uses this to order its proposals. It never affects what apply does.
 
+use crate::delivery::DeliveryCommand;
 use crate::{
     AddId, Command, Database, ExpireWhen, GroupChange, Key, ListEdit, Op, SetEdit, SortedSetEdit, Trim,
     TrimTo,
@@ -118,6 +119,15 @@ impl Command {
             }
             // Readers with CLAIM wait for released entries.
             Command::Xnack(nack) => on_all(adds(Added::Released, nack.ids.len() as u64, false)),
+            Command::Delivery(command) => match &**command {
+                // Blocked readers share the log entry of the timers that they wait for.
+                DeliveryCommand::Sweep { key, .. } => visit(key, adds(Added::Entries, 1, false)),
+                DeliveryCommand::DeadLetter { target, letters, .. } => {
+                    visit(target, adds(Added::Entries, letters.len() as u64, false));
+                }
+                DeliveryCommand::Schedule { .. } | DeliveryCommand::Cancel { .. } => {}
+                _ => on_all(Impact::Takes),
+            },
             Command::EditSet { edit, .. } if !matches!(edit, SetEdit::Store { .. }) => {}
             Command::Xtrim { trim: Trim { to: TrimTo::MaxLen(HARMLESS_MAXLEN_MIN..), .. }, .. }
             | Command::Expire { when: ExpireWhen::In(1..), .. }

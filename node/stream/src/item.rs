@@ -399,6 +399,11 @@ impl Item {
                         stats.memory_bytes += stream.memory_bytes();
                         stats.sealed_bytes = stream.entries.sealed_bytes();
                         stats.cold_bytes = stream.entries.cold.bytes;
+                        if let Some(delivery) = &stream.delivery {
+                            stats.timers = delivery.timers.waiting();
+                            (stats.retries, stats.exhausted) =
+                                (delivery.groups.waiting, delivery.groups.exhausted);
+                        }
                         trims = stream.next_trim_ms().is_some();
                     }
                     other => {

@@ -24,6 +24,10 @@ impl<'a> Keys<'a> {
     pub(crate) fn many(keys: &'a [Key]) -> Keys<'a> {
         Keys(Inner::Many(keys.iter()))
     }
+
+    pub(crate) fn two(first: &'a Key, second: &'a Key) -> Keys<'a> {
+        Keys(Inner::Two(first, second))
+    }
 }
 
 impl<'a> Iterator for Keys<'a> {
@@ -76,6 +80,7 @@ impl Command {
             | Command::WithSettings { command, .. }
             | Command::InDatabase { command, .. }
             | Command::Checked { command, .. } => return command.keys(),
+            Command::Delivery(command) => return command.keys(),
             Command::Set(set) => Inner::One(&set.key),
             Command::Xdel { key, .. }
             | Command::Xtrim { key, .. }
@@ -135,6 +140,7 @@ impl Query {
             | Query::Sets { keys, .. }
             | Query::SortedSets { keys, .. }
             | Query::HaveGroup { keys, .. } => Inner::Many(keys.iter()),
+            Query::Delivery(query) => Inner::One(query.key()),
             Query::Lcs { keys: (first, second), .. } => Inner::Two(first, second),
             Query::Xlen { key }
             | Query::Xrange { key, .. }

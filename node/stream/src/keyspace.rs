@@ -1,6 +1,8 @@
 //! A shard's keys of one database: slot > key > value, so that a slot can be counted, listed and cut out whole.
 
-mod record_expiry;
+mod agenda;
+
+pub(crate) use agenda::Agenda;
 
 use crate::collection::Typed;
 use crate::cow_map::{CowMap, Pair, Start};
@@ -9,18 +11,18 @@ use crate::item::{Head, Item, Value};
 use crate::slot_set::SlotSet;
 use crate::stream::{EntryStore, Stream};
 use crate::{Key, Refusal, Slot, Stats, key_slot};
+use agenda::{AGENDAS, Agendas};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
-use record_expiry::RecordIndex;
 
 /// Keys of one slot. An item has its key in itself.
 pub(crate) type SlotKeys = CowMap<Item, ()>;
 
 // Memory of a slot with keys, as tests/estimates.rs counts it.
-const SLOT_BYTES: u64 = 208;
+const SLOT_BYTES: u64 = 280;
 
 /// Everything about one slot, so that it moves between keyspaces in constant time.
 ///
@@ -30,8 +32,8 @@ pub(crate) struct SlotData {
     pub(crate) keys: SlotKeys,
     /// (next end, key)
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
-    /// (expiry of the oldest deduplication record, key)
-    pub(crate) records: CowMap<(u64, Bytes), ()>,
+    /// (due time, key) for each [`Agenda`]
+    pub(crate) agendas: [CowMap<(u64, Bytes), ()>; AGENDAS],
     stats: Stats,
     fingerprint: u64,
 }
@@ -43,7 +45,7 @@ pub(crate) struct Keyspace {
     slots: CowMap<u16, SlotData>,
     /// (next end, slot)
     deadlines: CowMap<(u64, u16), ()>,
-    records: RecordIndex,
+    agendas: Agendas,
     stats: Stats,
     /// The sum of a hash of each item's version.
     fingerprint: u64,
@@ -57,14 +59,14 @@ struct Indexed {
     stats: Stats,
     fingerprint: u64,
     next_end_ms: Option<u64>,
-    record_expiry_ms: Option<u64>,
+    due_ms: [Option<u64>; AGENDAS],
 }
 
 impl Indexed {
     fn of(item: &Item) -> Indexed {
-        let record_expiry_ms = item.stream().and_then(|stream| stream.idempotence.as_ref()?.next_expiry_ms());
+        let due_ms = item.stream().map(agenda::times_of).unwrap_or_default();
         let fingerprint = Draw::new(state_of(item), 0).next();
-        Indexed { stats: item.stats(), fingerprint, next_end_ms: item.next_end_ms(), record_expiry_ms }
+        Indexed { stats: item.stats(), fingerprint, next_end_ms: item.next_end_ms(), due_ms }
     }
 
     /// Updates a sum after an item or a slot has changed from `self` to `after`.
@@ -94,9 +96,9 @@ impl SlotData {
         before: &Indexed,
         after: &Indexed,
         deadlines: &mut CowMap<(u64, u16), ()>,
-        records: &mut RecordIndex,
+        agendas: &mut Agendas,
     ) {
-        records.update(self, (slot, key), before.record_expiry_ms, after.record_expiry_ms);
+        agendas.update(self, (slot, key), &before.due_ms, &after.due_ms);
         before.replace_in(&mut self.stats, &mut self.fingerprint, after);
         if before.next_end_ms == after.next_end_ms {
             return;
@@ -120,7 +122,7 @@ impl Keyspace {
         static EMPTY: Keyspace = Keyspace {
             slots: CowMap::EMPTY,
             deadlines: CowMap::EMPTY,
-            records: RecordIndex::EMPTY,
+            agendas: Agendas::EMPTY,
             stats: Stats::ZERO,
             fingerprint: 0,
             version: 0,
@@ -237,7 +239,7 @@ impl Keyspace {
         let (changed, answer) = change(item, self.version + 1)?;
         self.version += u64::from(changed);
         let after = Indexed::of(item);
-        data.reindex((slot, key), &before, &after, &mut self.deadlines, &mut self.records);
+        data.reindex((slot, key), &before, &after, &mut self.deadlines, &mut self.agendas);
         before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
         Some(answer)
     }
@@ -266,7 +268,7 @@ impl Keyspace {
         };
         let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
         let before = old.as_ref().map(Indexed::of).unwrap_or_default();
-        data.reindex((slot, item.key()), &before, &after, &mut self.deadlines, &mut self.records);
+        data.reindex((slot, item.key()), &before, &after, &mut self.deadlines, &mut self.agendas);
         before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
         old
     }
@@ -280,7 +282,7 @@ impl Keyspace {
         let data = self.slots.get_mut(&slot)?;
         let (item, ()) = data.keys.remove_pair(key)?;
         let before = Indexed::of(&item);
-        data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines, &mut self.records);
+        data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines, &mut self.agendas);
         if data.keys.is_empty() {
             self.slots.remove(&slot);
         }
@@ -443,7 +445,7 @@ impl Keyspace {
         self.remove_slot(slot);
         Indexed::default().replace_in(&mut self.stats, &mut self.fingerprint, &data.indexed());
         data.next_end_ms().map(|at| self.deadlines.insert((at, slot), ()));
-        self.records.add_slot(slot, &data);
+        self.agendas.add_slot(slot, &data);
         self.slots.insert(slot, data);
     }
 
@@ -451,7 +453,7 @@ impl Keyspace {
         let Some(data) = self.slots.remove(&slot) else { return };
         data.indexed().replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
-        self.records.remove_slot(slot, &data);
+        self.agendas.remove_slot(slot, &data);
     }
 }
 
@@ -468,6 +470,9 @@ impl Stats {
         ending_in_part: 0,
         sealed_bytes: 0,
         cold_bytes: 0,
+        timers: 0,
+        retries: 0,
+        exhausted: 0,
     };
 
     pub(crate) fn replace(&mut self, before: &Stats, after: &Stats) {
@@ -484,6 +489,9 @@ impl Stats {
         swap(&mut self.ending_in_part, before.ending_in_part, after.ending_in_part);
         swap(&mut self.sealed_bytes, before.sealed_bytes, after.sealed_bytes);
         swap(&mut self.cold_bytes, before.cold_bytes, after.cold_bytes);
+        swap(&mut self.timers, before.timers, after.timers);
+        swap(&mut self.retries, before.retries, after.retries);
+        swap(&mut self.exhausted, before.exhausted, after.exhausted);
     }
 }
 

@@ -28,6 +28,7 @@ mod collection;
 mod command;
 mod cow_map;
 mod databases;
+pub mod delivery;
 mod draw;
 pub mod dump;
 mod entry_store;

@@ -71,6 +71,12 @@ pub struct Stats {
     pub sealed_bytes: u64,
     /// The uncompressed length of the stream blocks that are on disk. They are not part of `memory_bytes`.
     pub cold_bytes: u64,
+    /// Timers that have not fired.
+    pub timers: u64,
+    /// Pending entries that a policy will deliver again.
+    pub retries: u64,
+    /// Pending entries with no attempts left.
+    pub exhausted: u64,
 }
 
 impl Stats {
@@ -168,9 +174,11 @@ impl Machine {
             Command::Xsetid { key, last_id, entries_added, max_deleted_id } => {
                 self.xsetid(unit, key, *last_id, *entries_added, *max_deleted_id)
             }
-            Command::Xgroup { key, group, change } => self.xgroup(unit, key, group, change),
+            Command::Xgroup { key, group, change } => {
+                self.xgroup(unit, key, group, change).inspect(|_| self.settle_groups(unit, key, &[]))
+            }
             Command::Xreadgroup(read) => self.xreadgroup(unit, read, None, ReadLimits::default()),
-            Command::Xack { key, group, ids } => self.xack(key, group, ids),
+            Command::Xack { key, group, ids } => self.xack(unit, key, group, ids),
             Command::Xclaim(claim) => self.xclaim(unit, claim),
             Command::Xautoclaim { key, group, consumer, min_idle_ms, start, count, justid } => {
                 self.xautoclaim(unit, (key, group, consumer), *min_idle_ms, *start, *count, *justid)
@@ -235,11 +243,15 @@ impl Machine {
             }
             Command::ExpireRecords { limit } => Ok(self.expire_records(unit, *limit)),
             Command::Xidmprecord { key, add, id } => self.xidmprecord(unit, key, add, *id),
-            Command::WithRefs { refs, command } => match &**command {
-                Command::Xadd(add) => self.xadd(unit, add, *refs),
-                Command::Xtrim { key, trim } => self.xtrim(unit, key, trim, *refs),
-                other => self.dispatch(unit, other),
-            },
+            Command::WithRefs { refs, command } => {
+                let reply = match &**command {
+                    Command::Xadd(add) => self.xadd(unit, add, *refs),
+                    Command::Xtrim { key, trim } => self.xtrim(unit, key, trim, *refs),
+                    other => self.dispatch(unit, other),
+                }?;
+                command.keys().for_each(|key| self.settle_groups(unit, key, &[]));
+                Ok(reply)
+            }
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),
             Command::Xnack(nack) => self.xnack(unit, nack),
@@ -257,6 +269,7 @@ impl Machine {
             }
             Command::SwapDatabases(first, second) => Ok(self.swap_databases(unit, *first, *second)),
             Command::FlushAll => self.flush_all(unit),
+            Command::Delivery(command) => self.apply_delivery(unit, command),
         }
     }
 
@@ -361,6 +374,7 @@ impl Machine {
             Query::Keys { pattern } => Ok(self.keys_matching(now_ms, pattern, meter)),
             Query::ScanPage(page) => Ok(self.scan_page(now_ms, page, meter)),
             Query::RandomKey => Ok(self.random_key(now_ms, 0)),
+            Query::Delivery(query) => self.query_delivery(query, meter),
         }
     }
 

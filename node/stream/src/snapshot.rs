@@ -25,6 +25,9 @@
 //! | 14 | section | as the end record, for the keys so far; the keys of the next staged or frozen slice follow |
 //! | 15 | database | its number, if not 0; its keys follow, up to the next such record or the end of the section |
 //! | 16 | extent | first id, address of the payload, index (layout in `cold/outline.rs`); in place of cold blocks |
+//! | 17 | policy | `PolicyState` in postcard; after its group's record |
+//! | 18 | unacked | `UnackedScan` in postcard, if RETAIN-UNACKED is on; after the stream's groups |
+//! | 19 | timers | a list of `TimerRecord` in postcard, by token; last of the stream's records |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
@@ -32,6 +35,7 @@
 //! Version 7 adds the records 13 and 14, and is written only for a shard that has moved data (format level 3).
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
+//! Version 10 adds the records 17 to 19, likewise (format level 6).
 
 mod restore;
 
@@ -42,13 +46,14 @@ use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
 use crate::collection::Collection;
 use crate::cow_map::Start;
 use crate::databases::Databases;
+use crate::delivery::TimerRecord;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Producer};
 use crate::item::{Head, Item, Value};
 use crate::machine::Machine;
 use crate::pending::Nack;
 use crate::retention::Retention;
-use crate::stream::EntryStore;
+use crate::stream::{EntryStore, Stream};
 use crate::varint::{put_str, put_u64};
 use crate::{EntryId, Key};
 use alloc::vec::Vec;
@@ -59,11 +64,12 @@ const VERSION: u8 = 6;
 const VERSION_TRANSFER: u8 = 7;
 const VERSION_DATABASES: u8 = 8;
 const VERSION_COLD: u8 = 9;
+const VERSION_DELIVERY: u8 = 10;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
 const RECORDS_MAX: usize = 1000;
-/// A record of idempotent ids ends after this many bytes.
+/// A record of idempotent ids or timers ends after this many bytes.
 const IIDS_BYTES: usize = 4096;
 
 const SHARD: u8 = 1;
@@ -82,6 +88,9 @@ const TRANSFERS: u8 = 13;
 const SECTION: u8 = 14;
 const DATABASE: u8 = 15;
 const EXTENT: u8 = 16;
+const POLICY: u8 = 17;
+const UNACKED: u8 = 18;
+const TIMERS: u8 = 19;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -141,6 +150,14 @@ enum At {
         key: Key,
         group: Bytes,
         from: EntryId,
+    },
+    Policy {
+        key: Key,
+        group: Bytes,
+    },
+    Timers {
+        key: Key,
+        after: Option<Bytes>,
     },
     /// The next database with keys, if there is one.
     Database,
@@ -300,10 +317,35 @@ impl Snapshot {
                 let stream = machine.keyspace.get(&key).and_then(Item::stream);
                 let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
                 match stream.and_then(|stream| stream.groups.iter_from(start).next()) {
-                    None => (None, At::Key { after: Some(key) }),
+                    None if stream.is_none_or(|stream| stream.delivery.is_none()) => {
+                        (None, At::Key { after: Some(key) })
+                    }
+                    None => {
+                        let tag = stream
+                            .and_then(Stream::unacked)
+                            .map(|scan| put_postcard(payload, UNACKED, &scan));
+                        (tag, At::Timers { key, after: None })
+                    }
                     Some((name, group)) => {
                         put_group(payload, name, group);
-                        (Some(GROUP), At::Consumer { key, group: name.clone(), after: None })
+                        (Some(GROUP), At::Policy { key, group: name.clone() })
+                    }
+                }
+            }
+            At::Policy { key, group } => {
+                let state = find_group(machine, &key, &group).and_then(|group| group.policy.as_deref());
+                (
+                    state.map(|state| put_postcard(payload, POLICY, state)),
+                    At::Consumer { key, group, after: None },
+                )
+            }
+            At::Timers { key, after } => {
+                let timers = timers_after(machine, &key, after.as_deref());
+                match timers.last() {
+                    None => (None, At::Key { after: Some(key) }),
+                    Some(last) => {
+                        let after = Some(last.token.clone());
+                        (Some(put_postcard(payload, TIMERS, &timers)), At::Timers { key, after })
                     }
                 }
             }
@@ -383,8 +425,14 @@ impl Snapshot {
 /// The oldest version that can hold the state.
 fn version_of(machine: &Machine, form: Form) -> u8 {
     let keyspaces = machine.sections().flat_map(Databases::in_use);
-    let mut streams = keyspaces.flat_map(|(_, keys)| keys.items_near_streams()).filter_map(Item::stream);
-    if form == Form::Linked && machine.stats().cold_bytes > 0 || streams.any(|one| one.retention.bytes > 0) {
+    let mut retains_bytes = false;
+    for stream in keyspaces.flat_map(|(_, keys)| keys.items_near_streams()).filter_map(Item::stream) {
+        if stream.delivery.as_ref().is_some_and(|delivery| !delivery.is_empty()) {
+            return VERSION_DELIVERY;
+        }
+        retains_bytes |= stream.retention.bytes > 0;
+    }
+    if form == Form::Linked && machine.stats().cold_bytes > 0 || retains_bytes {
         VERSION_COLD
     } else if machine.keyspace.has_numbered()
         || machine.transfers.slices().any(|slice| slice.0.has_numbered())
@@ -403,6 +451,24 @@ fn find_group<'a>(machine: &'a Machine, key: &[u8], group: &[u8]) -> Option<&'a 
 
 fn find_idempotence<'a>(machine: &'a Machine, key: &[u8]) -> Option<&'a Idempotence> {
     machine.keyspace.get(key)?.stream()?.idempotence.as_deref()
+}
+
+/// The timers of one record.
+fn timers_after(machine: &Machine, key: &[u8], after: Option<&[u8]>) -> Vec<TimerRecord> {
+    let timers = machine.keyspace.get(key).and_then(|item| item.stream()?.timers());
+    let mut bytes = 0;
+    let has_room = |timer: &TimerRecord| {
+        let before = bytes;
+        bytes += timer.bytes();
+        before < IIDS_BYTES
+    };
+    timers.into_iter().flat_map(|timers| timers.records(after)).take_while(has_room).collect()
+}
+
+/// Returns `tag`.
+fn put_postcard(out: &mut Vec<u8>, tag: u8, value: &impl serde::Serialize) -> u8 {
+    *out = postcard::to_extend(value, core::mem::take(out)).unwrap_or_default();
+    tag
 }
 
 /// The first block that starts above `after`, and whether it is the open one.

@@ -3,6 +3,7 @@
 pub(crate) use crate::entry_store::{Blocks, EntryStore};
 
 use crate::cow_map::CowMap;
+use crate::delivery::{Delivery, GroupFacts};
 use crate::group::Group;
 use crate::idempotence::Idempotence;
 use crate::retention::Retention;
@@ -21,6 +22,8 @@ pub(crate) struct Stream {
     /// `None` until the first idempotent add or XCFGSET.
     pub(crate) idempotence: Option<Arc<Idempotence>>,
     pub(crate) retention: Retention,
+    /// `None` until the first policy, timer or RETAIN-UNACKED.
+    pub(crate) delivery: Option<Arc<Delivery>>,
     /// Of the whole keyspace, when anything of the stream last changed.
     pub(crate) version: u64,
 }
@@ -38,9 +41,12 @@ impl Stream {
         let group = Arc::make_mut(self.groups.get_mut(name)?);
         self.consumers -= group.consumers.len() as u64;
         self.pending -= group.pending.len();
+        let before = group.facts();
         let answer = change(&self.entries, group);
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
+        let after = group.facts();
+        self.reindex_group(name, before, after);
         Some(answer)
     }
 
@@ -49,6 +55,7 @@ impl Stream {
         let group = self.groups.remove(name)?;
         self.consumers -= group.consumers.len() as u64;
         self.pending -= group.pending.len();
+        self.reindex_group(name, group.facts(), GroupFacts::default());
         Some(group)
     }
 
@@ -56,6 +63,7 @@ impl Stream {
     pub(crate) fn add_group(&mut self, name: Bytes, group: Group) {
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
+        self.reindex_group(&name, GroupFacts::default(), group.facts());
         self.groups.insert(name, Arc::new(group));
     }
 
@@ -74,6 +82,7 @@ impl Stream {
             + self.groups.len() as u64 * GROUP
             + self.consumers * CONSUMER
             + self.pending_bytes()
+            + self.delivery.as_ref().map_or(0, |delivery| delivery.memory_bytes())
             + self.idempotence.as_ref().map_or(0, |idempotence| idempotence.memory_bytes())
     }
 

@@ -3,6 +3,7 @@
 //! They change the outcome of apply, so each command that depends on them carries them through the log. Commands carry
 //! nothing while the settings have their defaults.
 
+use crate::delivery::DeliveryCommand;
 use crate::idempotence::Idempotence;
 use crate::machine::Machine;
 use crate::stream::Stream;
@@ -37,16 +38,15 @@ impl StreamSettings {
 
     /// Adds the overrides to a command that can create, extend or trim a stream. The result needs format level 4.
     pub fn attach(self, command: Command) -> Command {
-        match command {
-            Command::Xadd(_)
-            | Command::Xtrim { .. }
-            | Command::WithRefs { .. }
-            | Command::Xgroup { change: GroupChange::Create { .. }, .. }
-                if !self.is_empty() =>
-            {
-                Command::WithSettings { settings: self, command: Box::new(command) }
-            }
-            other => other,
+        let is_affected = match &command {
+            Command::Xadd(_) | Command::Xtrim { .. } | Command::WithRefs { .. } => true,
+            Command::Xgroup { change, .. } => matches!(change, GroupChange::Create { .. }),
+            Command::Delivery(command) => matches!(**command, DeliveryCommand::Schedule { .. }),
+            _ => false,
+        };
+        match is_affected && !self.is_empty() {
+            true => Command::WithSettings { settings: self, command: Box::new(command) },
+            false => command,
         }
     }
 }

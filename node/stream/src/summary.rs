@@ -34,6 +34,13 @@ pub struct GroupSummary<'a> {
     pub oldest_delivery_ms: Option<u64>,
 }
 
+impl StreamSummary<'_> {
+    /// The number of its timers that have not fired.
+    pub fn timers(&self) -> u64 {
+        self.stream.timers().map_or(0, |timers| timers.waiting())
+    }
+}
+
 impl Machine {
     /// The streams of the selected database, by slot and key. This visits every key of the slots that
     /// hold a stream, so call it on a clone.

@@ -244,7 +244,10 @@ fn read_by_pattern(row: &Row, args: &[Bytes]) -> Option<usize> {
 /// What the call does to its key with this ordinal. A command that Redis does not know needs all that it might do.
 pub fn need(row: &Row, args: &[Bytes], ordinal: usize) -> Need {
     let Some(specified) = facts::of(row.name).map(|fact| &fact.keys).filter(|keys| !keys.is_empty()) else {
-        return Need { read: true, write: row.key_use != KeyUse::Read };
+        // These only write, like XADD. A policy copies entries, so it needs to read its stream but not its target.
+        let only_writes =
+            matches!((row.name, ordinal), ("xschedule|add" | "xschedule|cancel", _) | ("xgroup|policy", 1));
+        return Need { read: !only_writes, write: row.key_use != KeyUse::Read };
     };
     // All keys of a range share one specification. That of what SORT reads by patterns stands between those of its keys.
     let at = if row.keys == Keys::Sorted { ordinal * 2 } else { ordinal };

@@ -3,6 +3,7 @@
 use super::*;
 use core::ops::RangeInclusive;
 use sha2::{Digest, Sha256};
+use weir_stream::delivery::DeliveryCommand;
 use weir_stream::{Command, Idempotent};
 
 /// IDMP or IDMPAUTO as it is met.
@@ -78,7 +79,17 @@ pub(crate) fn xcfgset(args: &[Bytes]) -> Parsed {
         return Err(Refused::from("ERR At least one parameter must be specified"));
     }
     let mut given = [None; XCFGSET_OPTIONS.len()];
+    let mut unacked = None;
     for option in args[2..].chunks(2) {
+        if let [name, value] = option
+            && is(name, "RETAIN-UNACKED")
+        {
+            let enabled = ["no", "yes"].iter().position(|word| is(value, word));
+            if unacked.replace(enabled.ok_or("ERR RETAIN-UNACKED must be yes or no")? == 1).is_some() {
+                return Err(Refused::from("ERR RETAIN-UNACKED specified multiple times"));
+            }
+            continue;
+        }
         let known = XCFGSET_OPTIONS.iter().position(|(name, ..)| is(&option[0], name));
         let (Some(at), Some(value)) = (known, option.get(1)) else { return Err(Refused::from(SYNTAX)) };
         let (name, allowed, unit) = &XCFGSET_OPTIONS[at];
@@ -93,6 +104,11 @@ pub(crate) fn xcfgset(args: &[Bytes]) -> Parsed {
     let [duration_s, maxsize, maxlen, retain_s, bytes] = given;
     let [duration_s, maxsize, retain_s] =
         [duration_s, maxsize, retain_s].map(|value| value.map(|value| value as u32));
+    if let Some(enabled) = unacked {
+        let idmp = (duration_s, maxsize);
+        let command = DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes };
+        return Ok(Request::write(Command::Delivery(Box::new(command))));
+    }
     Ok(Request::write(match (maxlen, retain_s, bytes) {
         (None, None, None) => Command::Xcfgset { key, duration_s, maxsize },
         (_, _, Some(bytes)) => {

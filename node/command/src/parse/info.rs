@@ -34,6 +34,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Show the consumers of a group.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
+            "POLICY <key> <group>",
+            "    Show the policy of a group and its counters.",
             "STREAM <key> [FULL [COUNT <count>]]",
             "    Show a stream; with FULL also its entries, groups, consumers and pending entries.",
             "HELP",

@@ -134,6 +134,7 @@ fn describe(row: &'static Row) -> Reply {
     let (first, last, step) = match row.keys {
         Keys::None | Keys::Streams | Keys::CountedPairs | Keys::Counted { target: false, .. } => (0, 0, 0),
         Keys::Counted { target: true, .. } | Keys::Sorted => (1, 1, 1),
+        Keys::Policy => (2, 2, 1),
         Keys::Range { first, last, step } => (first as i64, last as i64, step as i64),
     };
     Reply::Array(vec![
@@ -246,6 +247,10 @@ fn key_specifications(row: &Row) -> Vec<Reply> {
             (index(first), range(last, step as i64, 0))
         }
         Keys::Sorted => (index(1), range(0, 1, 0)),
+        Keys::Policy => {
+            let target = whole(vec!["RW", "insert"], keyword("DEADLETTER", 4), range(0, 1, 0));
+            return vec![whole(vec!["RW", "access", "update"], index(2), range(0, 1, 0)), target];
+        }
         Keys::Counted { count, target } => {
             if !target {
                 return vec![whole(key_flags(row), index(count), counted(1))];

@@ -105,6 +105,8 @@ pub enum Keys {
     },
     /// As many as the first argument says, behind it, each with its value.
     CountedPairs,
+    /// The argument after the subcommand, and the value of `DEADLETTER`: those of XGROUP POLICY.
+    Policy,
 }
 
 /// One key at position 1.
@@ -249,7 +251,7 @@ impl Row {
 
     /// Positions of the keys in `args`. Nothing if the arguments make no sense; parsing then says why.
     pub fn key_positions(&self, args: &[Bytes]) -> KeyPositions {
-        let none = KeyPositions { target: false, next: 0, end: 0, step: 1 };
+        let none = KeyPositions { target: None, next: 0, end: 0, step: 1 };
         match self.keys {
             Keys::None => none,
             Keys::Range { first, last, step } => {
@@ -258,20 +260,28 @@ impl Row {
                 } else {
                     last as usize + 1
                 };
-                KeyPositions { target: false, next: first, end: end.min(args.len()), step }
+                KeyPositions { target: None, next: first, end: end.min(args.len()), step }
             }
             Keys::Counted { count, target } => {
                 let keys = args.get(count).map_or(0, |arg| leading_number(arg));
                 let next = count + 1;
                 match next.checked_add(keys) {
-                    Some(end) if end <= args.len() => KeyPositions { target, next, end, step: 1 },
+                    Some(end) if end <= args.len() => {
+                        KeyPositions { target: target.then_some(1), next, end, step: 1 }
+                    }
                     _ => none,
                 }
             }
             Keys::Sorted => {
                 let stored = sort_options(args).filter(|at| is(&args[*at], "STORE")).last();
                 let next = stored.map_or(args.len(), |at| at + 1);
-                KeyPositions { target: true, next, end: (next + 1).min(args.len()), step: 1 }
+                KeyPositions { target: Some(1), next, end: (next + 1).min(args.len()), step: 1 }
+            }
+            Keys::Policy => {
+                let option = policy_options(args).find(|at| is(&args[*at], "DEADLETTER"));
+                let next = option.map_or(args.len(), |at| at + 1);
+                let target = (args.len() > 2).then_some(2);
+                KeyPositions { target, next, end: (next + 1).min(args.len()), step: 1 }
             }
             Keys::CountedPairs => {
                 let pairs = args.get(1).and_then(|arg| weir_resp::parse_i64(arg));
@@ -279,7 +289,7 @@ impl Row {
                 // The last value may be missing: that is said later.
                 let end = pairs.saturating_mul(2).saturating_add(1);
                 let end = if end > args.len() { 0 } else { end };
-                KeyPositions { target: false, next: 2, end, step: 2 }
+                KeyPositions { target: None, next: 2, end, step: 2 }
             }
             Keys::Streams => {
                 // Options before STREAMS take values that may themselves read "streams".
@@ -288,7 +298,7 @@ impl Row {
                     if arg.eq_ignore_ascii_case(b"STREAMS") {
                         let count = args.len() - at - 1;
                         let keys = if count.is_multiple_of(2) { count / 2 } else { 0 };
-                        return KeyPositions { target: false, next: at + 1, end: at + 1 + keys, step: 1 };
+                        return KeyPositions { target: None, next: at + 1, end: at + 1 + keys, step: 1 };
                     }
                     at += match arg.len() {
                         5 if arg.eq_ignore_ascii_case(b"COUNT") || arg.eq_ignore_ascii_case(b"BLOCK") => 2,
@@ -352,6 +362,12 @@ pub fn sort_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     })
 }
 
+/// The positions of the options of an XGROUP POLICY. Each but RESET is followed by its value.
+pub(crate) fn policy_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
+    let next = |at: &usize| Some(at + if is(args.get(*at)?, "RESET") { 1 } else { 2 });
+    std::iter::successors(Some(4), next).take_while(|at| *at < args.len())
+}
+
 /// The number that an argument begins with. Keys are looked for before it is known whether the whole is a number.
 fn leading_number(arg: &[u8]) -> usize {
     let text = arg.trim_ascii_start();
@@ -362,8 +378,8 @@ fn leading_number(arg: &[u8]) -> usize {
 /// Positions of keys, in order.
 #[derive(Debug, Clone)]
 pub struct KeyPositions {
-    /// The argument behind the name comes first.
-    target: bool,
+    /// A position that comes before the others.
+    target: Option<usize>,
     next: usize,
     end: usize,
     step: usize,
@@ -373,8 +389,8 @@ impl Iterator for KeyPositions {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
-        if std::mem::take(&mut self.target) {
-            return Some(1);
+        if let Some(at) = self.target.take() {
+            return Some(at);
         }
         (self.next < self.end).then(|| {
             let at = self.next;

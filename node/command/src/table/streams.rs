@@ -2,7 +2,8 @@
 
 use super::KeyUse::{Delete, Insert, Read, Update};
 use super::*;
-use crate::parse::{groups, idempotence, info, pending, ranges, reads, refs, trims, xadd};
+use crate::facts::REDIS_VERSION;
+use crate::parse::{groups, idempotence, info, pending, policy, ranges, reads, refs, timers, trims, xadd};
 
 const STREAM: &str = "stream";
 
@@ -49,7 +50,7 @@ pub(super) const ROWS: &[Row] = &[
         "O(1); O(N) if it makes the stream forget N idempotent ids",
         "Sets what a stream remembers of its producers, and bounds that it keeps by itself.",
         "key [IDMP-DURATION seconds] [IDMP-MAXSIZE maxsize] [RETAIN-MAXLEN entries] [RETAIN-DURATION seconds] \
-         [RETAIN-BYTES bytes]",
+         [RETAIN-BYTES bytes] [RETAIN-UNACKED yes|no]",
     ),
     row("xidmprecord", 5, WRITE | DENYOOM | FAST, ONE, Update, idempotence::xidmprecord).doc(
         STREAM,
@@ -139,6 +140,51 @@ pub(super) const ROWS: &[Row] = &[
     ),
     container("xgroup", XGROUP).doc(STREAM, "5.0.0", "depends on the subcommand", "Manages consumer groups.", ""),
     container("xinfo", XINFO).doc(STREAM, "5.0.0", "depends on the subcommand", "Looks into streams.", ""),
+    container("xschedule", XSCHEDULE).doc(
+        STREAM,
+        REDIS_VERSION,
+        "depends on the subcommand",
+        "Manages entries that are appended later.",
+        "",
+    ),
+];
+
+const XSCHEDULE: &[Row] = &[
+    row("xschedule|add", -8, WRITE | DENYOOM | FAST, SECOND, Insert, timers::add).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(log N), N being the timers of the stream",
+        "Schedules an entry to be appended exactly once; creates the stream if it is missing.",
+        "key token IN|AT milliseconds field value [field value ...]",
+    ),
+    row("xschedule|cancel", 4, WRITE | FAST, SECOND, Delete, timers::cancel).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(log N), N being the timers of the stream",
+        "Removes a timer that has not fired.",
+        "key token",
+    ),
+    row("xschedule|list", -3, READONLY, SECOND, Read, timers::list).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(N), N being the timers returned",
+        "Returns the timers of a stream, the earliest first.",
+        "key [FROM unix-time-milliseconds] [COUNT count]",
+    ),
+    row("xschedule|len", 3, READONLY | FAST, SECOND, Read, timers::len).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Returns the number of timers that have not fired.",
+        "key",
+    ),
+    plain("xschedule|help", 2, LOADING | STALE, timers::help).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Lists the subcommands.",
+        "",
+    ),
 ];
 
 const XGROUP: &[Row] = &[
@@ -177,6 +223,14 @@ const XGROUP: &[Row] = &[
         "Removes a consumer and its pending entries; answers how many those were.",
         "key group consumer",
     ),
+    row("xgroup|policy", -4, WRITE, Keys::Policy, Update, policy::xgroup).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1); O(N) to create or remove a policy or to change MAXDELIVER, N being the released entries",
+        "Sets or returns how the server retries and dead-letters the entries of a group.",
+        "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
+         [MAXPENDING count] [CONSUMERTTL milliseconds]",
+    ),
     plain("xgroup|help", 2, LOADING | STALE, groups::help).doc(
         STREAM,
         "5.0.0",
@@ -206,6 +260,13 @@ const XINFO: &[Row] = &[
         "5.0.0",
         "O(N), N being the consumers",
         "Lists the consumers of a group.",
+        "key group",
+    ),
+    row("xinfo|policy", 4, READONLY, SECOND, Read, policy::xinfo).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Returns the policy of a group and its counters.",
         "key group",
     ),
     plain("xinfo|help", 2, LOADING | STALE, info::help).doc(

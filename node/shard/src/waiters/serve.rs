@@ -95,7 +95,7 @@ impl Waiters {
             self.serve_readers(machine, now_ms, key);
             for awaited in self.awaited_at(key) {
                 match machine.in_database(key.0).ready(now_ms, &key.1, &awaited) {
-                    Ready::Nothing => {}
+                    Ready::Nothing => self.watch_retries(machine, key, &awaited),
                     Ready::For(count) => {
                         let woken = self.take_first(key, awaited, count, |_| 1);
                         self.ready.extend(woken);

@@ -1,6 +1,7 @@
 //! Which queries are long. The server answers those apart from others, on a clone, so that nobody waits behind them.
 
 use super::cursor_position;
+use crate::delivery::DeliveryQuery;
 use crate::item::Item;
 use crate::list::List;
 use crate::machine::Machine;
@@ -40,6 +41,11 @@ impl Machine {
             }),
             Query::XinfoGroups { key } => self.stream_steps(key, |stream| stream.groups.len() as u64),
             Query::XinfoConsumers { key, .. } => self.stream_steps(key, |stream| stream.consumers),
+            Query::Delivery(DeliveryQuery::Timers { key, count, .. }) => self.stream_steps(key, |stream| {
+                let Some(timers) = stream.timers().filter(|timers| timers.waiting() > 0) else { return 0 };
+                timers.waiting().min(*count) * (1 + timers.memory_bytes() / timers.waiting() / STEP_BYTES)
+            }),
+            Query::Delivery(_) => 1,
             Query::Scan { cursor, count } => self.scan_steps(*cursor, *count),
             Query::GetKeysInSlot { count, .. } => *count,
             Query::Hash { query: HashQuery::Draw { count, .. }, .. }

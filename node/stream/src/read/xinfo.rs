@@ -121,6 +121,9 @@ fn counters(stream: &Stream) -> Vec<(Reply, Reply)> {
     if retention.bytes > 0 {
         counters.push(field("retain-bytes", int(retention.bytes)));
     }
+    if stream.unacked().is_some() {
+        counters.push(field("retain-unacked", Reply::Int(1)));
+    }
     counters
 }
 

@@ -1,12 +1,13 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, GROUP, IDEMPOTENCE, IIDS, MAGIC, ROWS, RUN, SECTION,
-    SHARD, STREAM, STRING, TRANSFERS, VERSION_COLD, VERSION_MIN,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, GROUP, IDEMPOTENCE, IIDS, MAGIC, POLICY, ROWS, RUN,
+    SECTION, SHARD, STREAM, STRING, TIMERS, TRANSFERS, UNACKED, VERSION_DELIVERY, VERSION_MIN,
 };
 use crate::block::Block;
 use crate::cold::{self, Extent, Piece, Store};
 use crate::databases::Databases;
+use crate::delivery::TimerRecord;
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Record};
 use crate::item::{Head, Item, Value};
@@ -41,7 +42,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION_COLD}")
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_DELIVERY}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -178,7 +179,7 @@ impl Restore {
                     self.rest = bytes;
                     return Ok(());
                 }
-                Some(VERSION_MIN..=VERSION_COLD) => left = &left[MAGIC.len() + 1..],
+                Some(VERSION_MIN..=VERSION_DELIVERY) => left = &left[MAGIC.len() + 1..],
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             self.progress = Progress::Records;
@@ -233,6 +234,9 @@ impl Restore {
             RUN => self.run(Payload(payload, "run")),
             IDEMPOTENCE => self.idempotence(Payload(payload, "idempotence")),
             IIDS => self.iids(Payload(payload, "idempotent ids")),
+            POLICY => self.policy(payload).ok_or(RestoreError::Damaged("policy")),
+            UNACKED => self.unacked(payload).ok_or(RestoreError::Damaged("retention")),
+            TIMERS => self.timers(payload).ok_or(RestoreError::Damaged("timers")),
             _ => Err(RestoreError::Damaged("record of unknown kind")),
         }
     }
@@ -364,6 +368,22 @@ impl Restore {
         }
         self.group = Some((name, group));
         Ok(())
+    }
+
+    fn policy(&mut self, payload: &[u8]) -> Option<()> {
+        self.group.as_mut()?.1.policy = Some(postcard::from_bytes(payload).ok()?);
+        Some(())
+    }
+
+    fn unacked(&mut self, payload: &[u8]) -> Option<()> {
+        self.stream.as_mut()?.delivery_mut().unacked = Some(postcard::from_bytes(payload).ok()?);
+        Some(())
+    }
+
+    fn timers(&mut self, payload: &[u8]) -> Option<()> {
+        let records: Vec<TimerRecord> = postcard::from_bytes(payload).ok()?;
+        let timers = &mut self.stream.as_mut()?.delivery_mut().timers;
+        records.iter().all(|record| timers.restore(record)).then_some(())
     }
 
     fn consumer(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {

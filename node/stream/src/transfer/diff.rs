@@ -8,6 +8,7 @@ use super::{
 use crate::EntryId;
 use crate::cold::{BlockRef, Piece, Scanner};
 use crate::cow_map::{Pair, differences};
+use crate::delivery::{TimerRecord, Timers};
 use crate::group::Group;
 use crate::idempotence::{Idempotence, Producer, Record};
 use crate::item::{Item, Value};
@@ -143,7 +144,18 @@ fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
         deduplication(old.and_then(|old| old.idempotence.as_deref()), new.idempotence.as_deref());
     let blocks = blocks(old.map(|old| &old.entries), &new.entries);
     let retain_bytes = (new.retention.bytes > 0).then_some(Change::RetainBytes(new.retention.bytes));
-    Box::new(blocks.chain([Change::Stream(info)]).chain(retain_bytes).chain(deduplication).chain(groups))
+    let changes = blocks.chain([Change::Stream(info)]).chain(retain_bytes).chain(deduplication).chain(groups);
+    Box::new(changes.chain(delivery(old, new)))
+}
+
+fn delivery<'a>(old: Option<&'a Stream>, new: &'a Stream) -> impl Iterator<Item = Change> + Send + 'a {
+    let unacked =
+        (old.and_then(Stream::unacked) != new.unacked()).then(|| Change::RetainUnacked(new.unacked()));
+    let edits = Timers::differences(old.and_then(Stream::timers), new.timers()).map(|timer| {
+        let bytes = timer.as_ref().map_or_else(Bytes::len, TimerRecord::bytes);
+        timer.map_or_else(|token| Edit::Remove(token, bytes), |timer| Edit::Put(timer, bytes))
+    });
+    unacked.into_iter().chain(batched(edits, Change::RemoveTimers, Change::Timers))
 }
 
 fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator<Item = Change> + Send + 'a {
@@ -258,7 +270,9 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes
             |ids| Change::RemovePending { group: name.clone(), ids },
             |entries| Change::Pending { group: name.clone(), entries },
         ));
-    Box::new(changes)
+    let policy = (old.and_then(|old| old.policy.as_ref()) != new.policy.as_ref())
+        .then(|| Change::Policy { group: name.clone(), state: new.policy.as_deref().cloned() });
+    Box::new(changes.chain(policy))
 }
 
 fn is_changed<K, V>(pair: &Pair<&(K, Arc<V>)>) -> bool {

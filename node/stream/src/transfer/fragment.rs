@@ -3,6 +3,7 @@
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
 use crate::block::Block;
+use crate::delivery::{PolicyState, TimerRecord, UnackedScan};
 use crate::packed::Run;
 use crate::{Database, EntryId, Key, Slot};
 use alloc::vec::Vec;
@@ -24,7 +25,7 @@ pub struct Fragment {
 /// One step in building or updating a key. The key is valid after every step.
 ///
 /// A whole stream is `Create`, its blocks in ascending order, `Stream`, `Deduplication` and `Remember` if it has any,
-/// and then for each group `Group`, `Consumers` and `Pending`.
+/// then for each group `Group`, `Consumers`, `Pending` and `Policy`, and last `RetainUnacked` and `Timers`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum Change {
@@ -76,6 +77,14 @@ pub enum Change {
     Database(Database),
     /// Sets the retention by size of a stream, which [`Change::Stream`] clears. Needs format level 5.
     RetainBytes(u64),
+    /// Sets or removes the policy of a group. This and all later variants need format level 6.
+    Policy { group: Bytes, state: Option<PolicyState> },
+    /// Adds or replaces timers.
+    Timers(Vec<TimerRecord>),
+    /// Removes the timers with these tokens.
+    RemoveTimers(Vec<Bytes>),
+    /// Turns RETAIN-UNACKED on or off.
+    RetainUnacked(Option<UnackedScan>),
 }
 
 /// What every key has besides its value.
@@ -283,6 +292,14 @@ impl Fragment {
         self.changes.iter().any(|change| matches!(change, Change::RetainBytes(_)))
     }
 
+    /// Whether it needs format level 6.
+    pub fn has_delivery_state(&self) -> bool {
+        use Change::{Policy, RemoveTimers, RetainUnacked, Timers};
+        self.changes
+            .iter()
+            .any(|change| matches!(change, Policy { .. } | Timers(_) | RemoveTimers(_) | RetainUnacked(_)))
+    }
+
     /// Its approximate size in bytes, plus an allowance for the work of applying each element.
     pub fn weight(&self) -> usize {
         self.key.len() + self.changes.iter().map(Change::weight).sum::<usize>()
@@ -321,7 +338,14 @@ impl Change {
             | Change::Database(_)
             | Change::Stream(_)
             | Change::RetainBytes(_)
+            | Change::RetainUnacked(_)
             | Change::Deduplication(_) => (0, 0),
+            Change::Policy { group, state } => {
+                let target = state.as_ref().and_then(|state| state.policy.dead_letter.as_ref());
+                (1, group.len() + target.map_or(0, Bytes::len))
+            }
+            Change::Timers(timers) => sum(timers, TimerRecord::bytes),
+            Change::RemoveTimers(tokens) => sum(tokens, Bytes::len),
             Change::Fields(fields) => sum(fields, |field| field.name.len() + field.value.len()),
             Change::Members(items) | Change::Remove(items) | Change::Elements(items) => {
                 sum(items, Bytes::len)
@@ -343,7 +367,9 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::retains_bytes) {
+    let version = if fragments.iter().any(Fragment::has_delivery_state) {
+        VERSION_DELIVERY
+    } else if fragments.iter().any(Fragment::retains_bytes) {
         VERSION_RETAIN_BYTES
     } else if fragments.iter().any(Fragment::names_database) {
         VERSION_DATABASES
@@ -359,7 +385,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION..=VERSION_RETAIN_BYTES), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_DELIVERY), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -371,3 +397,4 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
 const VERSION: u8 = 1;
 const VERSION_DATABASES: u8 = 2;
 const VERSION_RETAIN_BYTES: u8 = 3;
+const VERSION_DELIVERY: u8 = 4;

@@ -3,6 +3,7 @@
 use super::{Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
 use crate::EntryId;
 use crate::cold::{BlockRef, Extent, Piece, PieceRef};
+use crate::delivery::BACKOFF_STEPS_MAX;
 use crate::group::{Consumer, Group};
 use crate::hash::END_MS_MAX;
 use crate::idempotence::Record;
@@ -12,6 +13,7 @@ use crate::packed::Run;
 use crate::pending::{NOBODY, Nack};
 use crate::retention::Retention;
 use crate::stream::{EntryStore, Stream};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -114,6 +116,22 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         Change::RemoveBlocks(ids) => ids.iter().for_each(|first| remove_block(&mut stream.entries, *first)),
         Change::Stream(info) => return set_info(stream, info),
         Change::RetainBytes(bytes) => stream.retention.bytes = *bytes,
+        Change::RetainUnacked(scan) => stream.delivery_mut().unacked = *scan,
+        Change::Timers(timers) => {
+            let restored = timers.iter().all(|timer| stream.delivery_mut().timers.restore(timer));
+            return check(restored, "a timer has a field without a value");
+        }
+        Change::RemoveTimers(tokens) => {
+            tokens.iter().for_each(|token| stream.delivery_mut().timers.remove(token))
+        }
+        Change::Policy { group, state } => {
+            let steps = state.as_ref().map_or(0, |state| state.policy.backoff_ms.len());
+            check(steps <= BACKOFF_STEPS_MAX, "a policy has too many back-off steps")?;
+            return in_group(stream, group, &|group| {
+                group.policy = state.clone().map(Box::new);
+                Ok(())
+            });
+        }
         Change::Deduplication(None) => stream.idempotence = None,
         Change::Deduplication(Some(info)) => {
             check(info.duration_s > 0 && info.maxsize > 0, "a deduplication setting is 0")?;

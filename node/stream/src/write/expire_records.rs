@@ -1,6 +1,7 @@
 //! Background expiry of deduplication records.
 
 use crate::Reply;
+use crate::keyspace::Agenda;
 use crate::machine::{Machine, int};
 use crate::unit::Unit;
 use alloc::vec::Vec;
@@ -10,7 +11,7 @@ impl Machine {
     pub fn next_record_expiry_ms(&self) -> Option<u64> {
         self.keyspace
             .in_use()
-            .filter_map(|(_, keys)| keys.next_record_expiry_ms())
+            .filter_map(|(_, keys)| keys.next_ms(Agenda::Records))
             .min()
             .filter(|_| !self.transfers.pauses_expiry())
     }

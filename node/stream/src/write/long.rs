@@ -1,5 +1,6 @@
 //! Which commands take long to apply. The server moves other tasks off their thread.
 
+use crate::delivery::DeliveryCommand;
 use crate::machine::Machine;
 use crate::read::long::STEP_BYTES;
 use crate::transfer::Transfer;
@@ -51,6 +52,11 @@ impl Machine {
             Command::Checked { conditions, command } => {
                 self.write_steps(command).saturating_add(conditions.len() as u64)
             }
+            Command::Delivery(command) => match &**command {
+                DeliveryCommand::SetPolicy { .. } => whole(),
+                DeliveryCommand::RetainUnacked { .. } => whole() / BLOCK,
+                _ => 1,
+            },
             Command::Xtrim { .. } => whole() / BLOCK,
             Command::WithSettings { command, .. } => self.write_steps(command),
             Command::WithRefs { command, .. } => self.write_steps(command).saturating_mul(BLOCK),

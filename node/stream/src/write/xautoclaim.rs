@@ -35,6 +35,7 @@ impl Machine {
         let scan = Scan { min_idle_ms, start, count, justid };
         let answer =
             self.change_group(key, group, |entries, group| claim_idle(entries, group, unit, consumer, &scan));
+        self.settle_groups(unit, key, &[]);
         Ok(answer.unwrap_or(Reply::NilArray))
     }
 }
@@ -61,11 +62,10 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             }
             looks -= 1;
             next = id.next();
-            if !entries.has(id) {
-                group.remove_pending(id);
+            if group.drop_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;
-            } else if nack.is_idle(now_ms, scan.min_idle_ms) {
+            } else if group.may_claim(nack, now_ms, scan.min_idle_ms, !scan.justid) {
                 let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };
                 group.set_pending(id, Nack { owner, delivered_ms: now_ms, deliveries });
                 claimed.push(unit, entries, id);

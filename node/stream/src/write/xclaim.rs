@@ -42,6 +42,7 @@ impl Machine {
         self.tell_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
         let claimed = self
             .change_group(&claim.key, &claim.group, |entries, group| claim_ids(entries, group, unit, claim));
+        self.settle_groups(unit, &claim.key, &[]);
         Ok(claimed.map_or(Reply::NilArray, Claimed::reply))
     }
 }
@@ -54,16 +55,15 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     let delivered_ms = delivery_time(claim.delivery_time, now_ms);
     let owner = group.see(&claim.consumer, now_ms);
     let mut claimed = Claimed::new(claim.justid);
-    let mut any = false;
+    let (mut any, delivers) = (false, !claim.justid && claim.retry_count.is_none());
     for &id in &claim.ids {
         let pending = group.pending.get(id);
-        if !entries.has(id) {
-            // What left the stream leaves the list too, whatever its age.
-            group.remove_pending(id);
+        // What left the stream leaves the list too, whatever its age.
+        if group.drop_if_gone(entries, id) {
             continue;
         }
         let before = match pending {
-            Some(nack) if !nack.is_idle(now_ms, claim.min_idle_ms) => continue,
+            Some(nack) if !group.may_claim(nack, now_ms, claim.min_idle_ms, delivers) => continue,
             Some(nack) => nack.deliveries,
             // A row made by FORCE starts as delivered once, and has no age to compare.
             None if claim.force => 1,

@@ -18,6 +18,7 @@ impl Machine {
         let answers = self.keyspace.change_stream(key, |stream| {
             ids.iter().map(|id| stream.delete_with_refs(*id, refs)).collect::<Vec<_>>()
         });
+        self.settle_groups(unit, key, &[]);
         Ok(each(unit, key, ids.len(), answers))
     }
 
@@ -46,6 +47,7 @@ impl Machine {
             };
             ids.iter().map(ack_and_delete).collect::<Vec<_>>()
         });
+        self.settle_groups(unit, key, &[]);
         Ok(each(unit, key, ids.len(), answers))
     }
 }

@@ -1,7 +1,7 @@
 //! XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.
 
 use crate::garbage::Garbage;
-use crate::group::Group;
+use crate::group::{Consumer, Group};
 use crate::item::Value;
 use crate::machine::{Machine, int};
 use crate::stream::EntryStore;
@@ -41,8 +41,11 @@ impl Machine {
                 Ok(Reply::Ok)
             }
             GroupChange::Destroy => {
-                let removed = self.keyspace.change_stream(key, |stream| stream.remove_group(group)).flatten();
-                Ok(Reply::Int(match removed {
+                let removed = self.keyspace.change_stream(key, |stream| {
+                    stream.rescan_unacked();
+                    stream.remove_group(group)
+                });
+                Ok(Reply::Int(match removed.flatten() {
                     Some(removed) => {
                         unit.wake(key);
                         unit.event(EventClass::Stream, "xgroup-destroy", key);
@@ -73,7 +76,12 @@ impl Machine {
                 Ok(int(u64::from(created.unwrap_or(false))))
             }
             GroupChange::DelConsumer { consumer } => {
-                let pending = self.change_group(key, group, |_, group| group.remove_consumer(consumer));
+                let pending = self.keyspace.change_stream(key, |stream| {
+                    stream.rescan_unacked();
+                    stream.change_group(group, |entries, group| {
+                        delete_consumer(entries, group, unit, key, consumer)
+                    })?
+                });
                 if pending.flatten().is_some() {
                     unit.event(EventClass::Stream, "xgroup-delconsumer", key);
                 }
@@ -106,6 +114,23 @@ impl Machine {
     pub(crate) fn touch_consumer(&mut self, unit: &Unit, key: &[u8], group: &[u8], consumer: &[u8]) {
         self.change_group(key, group, |_, group| group.see(consumer, unit.now_ms));
     }
+}
+
+/// Returns the number of its pending entries. Under a policy they go back to the group.
+fn delete_consumer(
+    entries: &EntryStore,
+    group: &mut Group,
+    unit: &mut Unit,
+    key: &Key,
+    name: &[u8],
+) -> Option<u64> {
+    let Consumer { number, pending, .. } = *group.consumers.get(name)?;
+    if group.policy.is_some() {
+        group.release_owned(entries, number, unit.now_ms, usize::MAX);
+        unit.wake(key);
+    }
+    group.remove_consumer(name);
+    Some(pending)
 }
 
 fn start(at: GroupStart, entries: &EntryStore) -> EntryId {

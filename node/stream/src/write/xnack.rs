@@ -11,7 +11,11 @@ impl Machine {
     pub(crate) fn xnack(&mut self, unit: &mut Unit, nack: &Xnack) -> Result<Reply, Refusal> {
         self.group(&nack.key, &nack.group)?;
         let released = self.change_group(&nack.key, &nack.group, |entries, group| {
-            nack.ids.iter().filter(|id| release(entries, group, nack, **id)).count() as u64
+            let is_released = |id: &&EntryId| match group.policy {
+                Some(_) => group.nack(entries, nack, **id, unit.now_ms),
+                None => release(entries, group, nack, **id),
+            };
+            nack.ids.iter().filter(is_released).count() as u64
         });
         let released = released.unwrap_or(0);
         if released > 0 {

@@ -13,6 +13,8 @@ use core::ops::ControlFlow;
 /// Pending rows whose entries are gone that one CLAIM passes over. They stay pending and stay the oldest, so that
 /// every claim meets them again; only XAUTOCLAIM and XCLAIM drop them.
 const VANISHED_MAX: usize = 4096;
+/// The most timed-out deliveries that a read releases. The leader's sweeps release the others.
+const RELEASED_MAX: usize = 1024;
 
 impl Machine {
     /// All keys are checked before anything is delivered. `claim`: pending entries of that age (ms) are taken over
@@ -27,24 +29,43 @@ impl Machine {
         self.have_group(read.keys.iter().map(|(key, _)| key), &read.group)?;
         let mut streams = Vec::new();
         let mut budget = Budget::new(limits);
-        let mut claim = claim;
+        let (mut claim, mut acked) = (claim, Vec::new());
         for (key, from) in &read.keys {
             if budget.is_spent() {
                 break;
             }
             // A key whose history is asked for ends the claiming, also of the keys behind it.
             claim = claim.filter(|_| history_after(*from).is_none());
+            let settles = self.release_overdue(unit, key, &read.group);
             if read.woken && self.has_nothing(unit.now_ms, key, &read.group, *from, claim) {
                 continue;
             }
             self.tell_new_consumer(unit, key, &read.group, &read.consumer);
             let shown = self.change_group(key, &read.group, |entries, group| match history_after(*from) {
-                None => deliver(entries, group, unit, read, claim, &mut budget),
+                None => deliver(entries, group, unit, read, claim, &mut budget, &mut acked),
                 Some(id) => Some(show_history(entries, group, unit, read, id, &mut budget)),
             });
             streams.extend(shown.flatten().map(|entries| (key.clone(), entries)));
+            if settles {
+                self.settle_groups(unit, key, &core::mem::take(&mut acked));
+            }
         }
         Ok(if streams.is_empty() { Reply::NilArray } else { Reply::Streams(streams) })
+    }
+
+    /// Releases the group's deliveries that have timed out, so that a read need not wait for the next sweep. Returns
+    /// whether the stream needs [`Machine::settle_groups`].
+    fn release_overdue(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
+        let stream = self.keyspace.stream(key).ok().flatten();
+        let Some(stream) = stream.filter(|stream| stream.delivery.is_some()) else { return false };
+        let timeout_ms = stream.groups.get(name).and_then(|group| group.next_timeout_ms());
+        if timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
+            self.change_group(key, name, |entries, group| {
+                group.release_overdue(entries, unit.now_ms, RELEASED_MAX)
+            });
+            unit.wake(key);
+        }
+        true
     }
 
     /// Refuses for the first key without the group.
@@ -71,11 +92,7 @@ impl Machine {
         claim: Option<u64>,
     ) -> bool {
         let Ok((stream, group)) = self.group(key, group) else { return false };
-        history_after(from).is_none()
-            && stream.entries.count_after(group.last_delivered_id, 1) == 0
-            && claim.is_none_or(|min_idle_ms| {
-                group.claimable(&stream.entries, now_ms, min_idle_ms).next().is_none()
-            })
+        history_after(from).is_none() && group.deliverable(&stream.entries, now_ms, claim, 1) == 0
     }
 }
 
@@ -88,16 +105,33 @@ impl Group {
         min_idle_ms: u64,
     ) -> impl Iterator<Item = (EntryId, Nack)> + 'a {
         // Nothing was delivered that long ago if the clock does not reach back so far.
-        let rows = match now_ms.checked_sub(min_idle_ms) {
-            Some(latest_ms) => self.pending.oldest_first(Some(latest_ms)),
-            None => self.pending.oldest_first(None),
+        let latest_ms = now_ms.checked_sub(min_idle_ms);
+        // A policy delivers the released rows itself.
+        let rows = match self.policy {
+            Some(_) => self.pending.oldest_owned_first(latest_ms),
+            None => self.pending.oldest_first(latest_ms),
         };
-        let mut vanished = 0;
-        let rows = rows.take_while(move |(id, _)| {
-            vanished += usize::from(!entries.has(*id));
-            vanished <= VANISHED_MAX
+        let mut passed = 0;
+        let rows = rows.map_while(move |(id, row)| {
+            let is_taken = entries.has(id) && self.may_claim(row, now_ms, min_idle_ms, true);
+            passed += usize::from(!is_taken);
+            (passed <= VANISHED_MAX).then_some(is_taken.then_some((id, row)))
         });
-        rows.filter(|(id, _)| entries.has(*id))
+        rows.flatten()
+    }
+
+    /// How many entries a read with `>` would find. Counting stops soon after `enough`.
+    pub(crate) fn deliverable(
+        &self,
+        entries: &EntryStore,
+        now_ms: u64,
+        claim: Option<u64>,
+        enough: u64,
+    ) -> u64 {
+        let claimable =
+            claim.into_iter().flat_map(|min_idle_ms| self.claimable(entries, now_ms, min_idle_ms));
+        let pending = self.due_retries(now_ms).chain(claimable.map(|(id, _)| id)).take(enough as usize);
+        pending.count() as u64 + entries.count_after(self.last_delivered_id, enough).min(self.room())
     }
 }
 
@@ -109,7 +143,8 @@ fn history_after(from: GroupReadId) -> Option<EntryId> {
     }
 }
 
-/// `None`: nothing old enough to claim and nothing new. An empty list if no reply is wanted.
+/// `None`: no retry, nothing old enough to claim and nothing new. An empty list if no reply is wanted. `acked` gets
+/// the retries that NOACK has acknowledged.
 fn deliver(
     entries: &EntryStore,
     group: &mut Group,
@@ -117,6 +152,7 @@ fn deliver(
     read: &Xreadgroup,
     claim: Option<u64>,
     budget: &mut Budget,
+    acked: &mut Vec<EntryId>,
 ) -> Option<Entries> {
     let owner = group.see(&read.consumer, unit.now_ms);
     let mut delivery = Delivery {
@@ -130,6 +166,10 @@ fn deliver(
     };
     if let Some(min_idle_ms) = claim {
         delivery.claim(entries, group, min_idle_ms, budget);
+    }
+    if group.policy.is_some() {
+        delivery.retry(entries, group, read.noack.then_some(acked), claim.is_some(), budget);
+        delivery.left = delivery.left.min(group.room());
     }
     delivery.deliver_new(entries, group, read.noack, claim.is_some(), budget);
     if !delivery.any {
@@ -185,6 +225,50 @@ impl Delivery<'_> {
         }
     }
 
+    /// Delivers the retries that are due. With `acked`, they leave the pending list and are added there.
+    fn retry(
+        &mut self,
+        entries: &EntryStore,
+        group: &mut Group,
+        mut acked: Option<&mut Vec<EntryId>>,
+        with_delivery: bool,
+        budget: &mut Budget,
+    ) {
+        let now_ms = self.unit.now_ms;
+        let (mut due, mut gone) = (Vec::new(), Vec::new());
+        for id in group.due_retries(now_ms) {
+            if self.left == 0 || budget.is_spent() || gone.len() == VANISHED_MAX {
+                break;
+            }
+            let Some(entry) = entries.entry(id) else {
+                gone.push(id);
+                continue;
+            };
+            self.left -= 1;
+            budget.spend(Some(&entry));
+            due.push((id, entry));
+        }
+        gone.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
+        group.count(|state| &mut state.redelivered, due.len() as u64);
+        due.sort_unstable_by_key(|(id, _)| *id);
+        for (id, entry) in due {
+            let before = group.pending.get(id).map_or(0, |row| row.deliveries);
+            if let Some(acked) = &mut acked {
+                group.remove_pending(id);
+                acked.push(id);
+            } else {
+                let row = Nack { owner: self.owner, delivered_ms: now_ms, deliveries: one_more(before) };
+                self.gained += u64::from(group.hand_over(id, row));
+            }
+            match (self.unit.want_reply, with_delivery) {
+                (true, true) => self.list.push_found_delivered(&entry, now_ms, before),
+                (true, false) => self.list.push_found(&entry),
+                (false, _) => {}
+            }
+            self.any = true;
+        }
+    }
+
     fn deliver_new(
         &mut self,
         entries: &EntryStore,
@@ -222,7 +306,8 @@ impl Delivery<'_> {
     }
 }
 
-/// The consumer's own pending entries. Those still present count as delivered once more.
+/// The consumer's own pending entries. Those still present count as delivered once more, except under a policy: there
+/// a consumer that keeps restarting must neither use up attempts nor postpone the timeout.
 fn show_history(
     entries: &EntryStore,
     group: &mut Group,
@@ -245,7 +330,7 @@ fn show_history(
     }
     for (id, nack) in rows {
         let entry = entries.entry(id);
-        if entry.is_some() {
+        if entry.is_some() && group.policy.is_none() {
             let deliveries = one_more(nack.deliveries);
             group.pending.set(id, Nack { delivered_ms: unit.now_ms, deliveries, ..nack });
         }

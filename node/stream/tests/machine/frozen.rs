@@ -1,10 +1,11 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
-//! the variants after it, and level 5 `RetainBytes` and `DiskUsage`.
+//! the variants after it, level 5 `RetainBytes` and `DiskUsage`, and level 6 `Delivery`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
 
 use bytes::Bytes;
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, Initial, LoadStep, Transfer};
 use weir_stream::*;
@@ -23,7 +24,9 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery;
+    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter;
+    DeliveryQuery: Policy Timers TimerCount;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
@@ -50,7 +53,7 @@ frozen! {
     Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
         CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
         RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots
-        Bits InDatabase Keys ScanPage RandomKey DiskUsage;
+        Bits InDatabase Keys ScanPage RandomKey DiskUsage Delivery;
     CommonPart: Text Length Places;
     ReadId: After Last LastEntry;
     HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist
@@ -74,7 +77,7 @@ frozen! {
     LoadStep: Open Stage Merge Run;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
-        RemovePending Database RetainBytes;
+        RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked;
     Initial: String Stream Hash Set SortedSet List;
 }
 

@@ -36,6 +36,11 @@ fn totals(page: &mut Page, labels: &Labels<'_>, stats: Stats) {
     page.gauge("weir_groups", "Consumer groups in the shard.", labels, stats.groups);
     page.gauge("weir_consumers", "Consumers in the shard.", labels, stats.consumers);
     page.gauge("weir_pending", "Pending entries in all consumer groups of the shard.", labels, stats.pending);
+    page.gauge("weir_timers", "Timers in the shard that have not fired.", labels, stats.timers);
+    let help = "Pending entries in the shard that a policy will deliver again.";
+    page.gauge("weir_retries_waiting", help, labels, stats.retries);
+    let help = "Pending entries in the shard that have no attempts left and are not in a dead-letter stream.";
+    page.gauge("weir_exhausted_entries", help, labels, stats.exhausted);
     page.gauge("weir_data_bytes", "Memory used by the shard's data.", labels, stats.memory_bytes);
     let help = "Uncompressed size of the shard's stream entries on disk.";
     page.gauge("weir_data_disk_bytes", help, labels, stats.cold_bytes);

@@ -38,6 +38,12 @@ pub(super) fn metrics(node: &Node, page: &mut Page, shard: &ShardHandle) {
         m.busy.get(),
     );
     page.counter("weir_follower_reads_total", "Reads served as a follower.", labels, m.follower_reads.get());
+    let help = "Timers that this node fired as the leader.";
+    page.counter("weir_timers_fired_total", help, labels, m.timers_fired.get());
+    let help = "Entries that this node moved to dead-letter streams as the leader.";
+    page.counter("weir_dead_letters_total", help, labels, m.dead_letters.get());
+    let help = "Failed attempts to move entries to a dead-letter stream. The log names the cause.";
+    page.counter("weir_dead_letter_failures_total", help, labels, m.dead_letter_failures.get());
     page.counter("weir_snapshots_total", "Snapshots taken.", labels, m.snapshots.get());
     page.counter(
         "weir_snapshot_installs_total",

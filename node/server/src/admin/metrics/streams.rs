@@ -4,6 +4,7 @@ use super::label::NameLabel;
 use super::page::{Labels, Page};
 use crate::telemetry::selection::Selection;
 use std::time::Duration;
+use weir_stream::delivery::PolicyStats;
 use weir_stream::{AGES_MS, ConsumerView, Database, GroupView, Machine, StreamSummary};
 
 /// The most blocks that a scrape counts per shard, for groups whose lag is hidden by deletions.
@@ -48,6 +49,7 @@ pub(super) fn metrics(
             blocks_left = blocks_left.max(LAG_BLOCKS_PER_GROUP);
             lag_metrics(page, &labels, group, group.lag(&mut blocks_left), stream.length());
             pending_metrics(page, &labels, group, now_ms);
+            group.policy_stats().into_iter().for_each(|stats| policy_metrics(page, &labels, stats));
             listed.groups += 1;
 
             for consumer in consumers.iter().filter_map(|name| group.consumer(name)) {
@@ -70,6 +72,23 @@ fn stream_metrics(page: &mut Page, labels: &Labels<'_>, stream: StreamSummary<'_
     page.gauge("weir_stream_disk_bytes", help, labels, stream.disk_bytes());
     let help = "Memory used by the stream's pending lists.";
     page.gauge("weir_stream_pending_bytes", help, labels, stream.pending_bytes());
+    if stream.timers() > 0 {
+        let help = "The stream's timers that have not fired, if it has any.";
+        page.gauge("weir_stream_timers", help, labels, stream.timers());
+    }
+}
+
+fn policy_metrics(page: &mut Page, labels: &Labels<'_>, stats: PolicyStats) {
+    let help = "Pending entries that the group's policy will deliver again.";
+    page.gauge("weir_group_retries_waiting", help, labels, stats.waiting);
+    let help = "Pending entries that have no attempts left and are not in a dead-letter stream.";
+    page.gauge("weir_group_exhausted_entries", help, labels, stats.exhausted);
+    let help = "Retries that the group's policy has delivered.";
+    page.counter("weir_group_redeliveries_total", help, labels, stats.redelivered);
+    let help = "Entries that the group's policy has moved to its dead-letter stream.";
+    page.counter("weir_group_dead_letters_total", help, labels, stats.dead_lettered);
+    let help = "Pending entries that the group's policy gave up because they were trimmed or deleted.";
+    page.counter("weir_group_dropped_total", help, labels, stats.dropped);
 }
 
 fn lag_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: Option<u64>, length: u64) {

@@ -1,0 +1,71 @@
+//! XSCHEDULE.
+
+use super::policy::unsigned;
+use super::*;
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, TOKEN_BYTES_MAX};
+use weir_stream::{Command, ExpireWhen, Query};
+
+/// The end of the year 9999. A time in microseconds is above it.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+fn write(command: DeliveryCommand) -> Parsed {
+    Ok(Request::write(Command::Delivery(Box::new(command))))
+}
+
+pub(crate) fn add(args: &[Bytes]) -> Parsed {
+    let [_, _, key, token, word, time, fields @ ..] = args else { return Err(SYNTAX.into()) };
+    if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) {
+        return Err(format!("ERR the token must have 1 to {TOKEN_BYTES_MAX} bytes").into());
+    }
+    let when = match word {
+        word if is(word, "IN") => ExpireWhen::In,
+        word if is(word, "AT") => ExpireWhen::At,
+        _ => return Err("ERR syntax error, the token must be followed by IN ms or AT unix-time-ms".into()),
+    };
+    let ms = unsigned(time).filter(|ms| *ms <= TIME_MS_MAX);
+    let ms = ms.ok_or_else(|| format!("ERR the time must be between 0 and {TIME_MS_MAX} milliseconds"))?;
+    if !fields.len().is_multiple_of(2) {
+        return Err(wrong_arity("xschedule|add"));
+    }
+    let (key, token) = (key.clone(), token.clone());
+    write(DeliveryCommand::Schedule { key, token, when: when(ms as i64), fields: fields.to_vec() })
+}
+
+pub(crate) fn cancel(args: &[Bytes]) -> Parsed {
+    write(DeliveryCommand::Cancel { key: args[2].clone(), token: args[3].clone() })
+}
+
+pub(crate) fn list(args: &[Bytes]) -> Parsed {
+    let (mut from_ms, mut count) = (0, u64::MAX);
+    for option in args[3..].chunks(2) {
+        let (value, arg) = match option {
+            [word, arg] if is(word, "FROM") => (&mut from_ms, arg),
+            [word, arg] if is(word, "COUNT") => (&mut count, arg),
+            _ => return Err(sub_syntax(args)),
+        };
+        *value = unsigned(arg).ok_or(NOT_AN_INTEGER)?;
+    }
+    Ok(Request::read(Query::Delivery(DeliveryQuery::Timers { key: args[2].clone(), from_ms, count })))
+}
+
+pub(crate) fn len(args: &[Bytes]) -> Parsed {
+    Ok(Request::read(Query::Delivery(DeliveryQuery::TimerCount { key: args[2].clone() })))
+}
+
+pub(crate) fn help(_: &[Bytes]) -> Parsed {
+    super::help(
+        "XSCHEDULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        &[
+            "ADD <key> <token> <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
+            "    Append an entry when the time comes. Returns 1, or 0 if the token is already known.",
+            "CANCEL <key> <token>",
+            "    Remove a timer that has not fired. Returns 1 or 0.",
+            "LIST <key> [FROM <unix-time-ms>] [COUNT <count>]",
+            "    Show the token, due time and fields of each timer, the earliest first.",
+            "LEN <key>",
+            "    Count the timers that have not fired.",
+            "HELP",
+            "    Print this help.",
+        ],
+    )
+}

@@ -1,0 +1,46 @@
+//! Lets a background task sleep until its next work is due, and lets apply wake it for earlier work.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::Notify;
+use weir_env::time::{Duration, timeout};
+
+/// The longest sleep, which bounds the effect of a clock step.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Alarm {
+    /// The time that the task sleeps until, in Unix milliseconds. 0 while it is not listening.
+    set_ms: AtomicU64,
+    rung: Notify,
+}
+
+impl Alarm {
+    /// Starts to listen for work before `at_ms`. Call it under the lock of the state that `at_ms` came from.
+    pub(crate) fn set(&self, at_ms: Option<u64>) {
+        self.set_ms.store(at_ms.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Wakes the task if it listens and `next_ms` is before its time. Call it under the same lock.
+    pub(crate) fn ring_if_earlier(&self, next_ms: impl FnOnce() -> Option<u64>) {
+        let set_ms = self.set_ms.load(Relaxed);
+        if set_ms > 0 && next_ms().is_some_and(|next_ms| next_ms < set_ms) {
+            self.ring();
+        }
+    }
+
+    pub(crate) fn ring(&self) {
+        self.set_ms.store(0, Relaxed);
+        self.rung.notify_one();
+    }
+
+    /// Returns at the time that was set, or when the alarm is rung.
+    pub(crate) async fn wait(&self, now_ms: u64) {
+        let left = match self.set_ms.load(Relaxed) {
+            0 => SLEEP_MAX,
+            set_ms => SLEEP_MAX.min(Duration::from_millis(set_ms.saturating_sub(now_ms))),
+        };
+        let _ = timeout(left, self.rung.notified()).await;
+        self.set_ms.store(0, Relaxed);
+    }
+}

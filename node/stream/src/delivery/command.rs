@@ -1,0 +1,122 @@
+//! The commands and queries of format level 6. The order of variants and fields is permanent.
+
+use crate::keys::Keys;
+use crate::{EntryId, ExpireWhen, Key};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A write that concerns policies, timers or `RETAIN-UNACKED`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum DeliveryCommand {
+    /// XGROUP POLICY with options.
+    SetPolicy { key: Key, group: Bytes, change: PolicyChange },
+    /// XSCHEDULE ADD. Replies 1, or 0 if the token is known.
+    Schedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
+    /// XSCHEDULE CANCEL. Replies 1 or 0.
+    Cancel { key: Key, token: Bytes },
+    /// XCFGSET with RETAIN-UNACKED. The other fields are those of [`crate::Command::RetainBytes`].
+    RetainUnacked {
+        key: Key,
+        enabled: bool,
+        idmp: (Option<u32>, Option<u32>),
+        maxlen: Option<u64>,
+        retain_s: Option<u32>,
+        bytes: Option<u64>,
+    },
+    /// Proposed by the leader: does up to `limit` steps of each kind of work that is due in a stream. Replies with the
+    /// number of timers that fired.
+    ///
+    /// `blocked` has the group and consumer of each blocked reader. Without it, no idle consumer is removed.
+    Sweep { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>> },
+    /// Proposed by the leader: moves the entries that are still exhausted to `target`. Replies with their number.
+    DeadLetter { key: Key, group: Bytes, target: Key, letters: Vec<Letter> },
+}
+
+/// The options of XGROUP POLICY. `None` keeps a value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyChange {
+    /// RESET: start from the defaults. Without other options, remove the policy.
+    pub reset: bool,
+    /// ACKWAIT.
+    pub ack_wait_ms: Option<u64>,
+    /// BACKOFF.
+    pub backoff_ms: Option<Vec<u64>>,
+    /// MAXDELIVER.
+    pub max_deliver: Option<u64>,
+    /// DEADLETTER.
+    pub dead_letter: Option<Key>,
+    /// MAXPENDING.
+    pub max_pending: Option<u64>,
+    /// CONSUMERTTL.
+    pub consumer_ttl_ms: Option<u64>,
+}
+
+/// An exhausted entry, with its contents: apply cannot read those of a cold block.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Letter {
+    /// The entry.
+    pub id: EntryId,
+    /// Its place among the released rows. A different place means that the row has changed since the leader read it.
+    pub place: u64,
+    /// Its names and values. Empty if it had been deleted.
+    pub fields: Vec<Bytes>,
+}
+
+/// A read of policies or timers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum DeliveryQuery {
+    /// XGROUP POLICY without options, or XINFO POLICY (`with_stats`).
+    Policy { key: Key, group: Bytes, with_stats: bool },
+    /// XSCHEDULE LIST.
+    Timers { key: Key, from_ms: u64, count: u64 },
+    /// XSCHEDULE LEN.
+    TimerCount { key: Key },
+}
+
+impl DeliveryCommand {
+    pub(crate) fn keys(&self) -> Keys<'_> {
+        match self {
+            Self::SetPolicy { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
+            | Self::DeadLetter { key, target, .. } => Keys::two(key, target),
+            Self::SetPolicy { key, .. }
+            | Self::Schedule { key, .. }
+            | Self::Cancel { key, .. }
+            | Self::RetainUnacked { key, .. }
+            | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
+        }
+    }
+
+    /// Whether it adds data, and so is refused on a full disk. A timer that fires only moves its data.
+    pub fn grows(&self) -> bool {
+        matches!(self, Self::Schedule { .. } | Self::DeadLetter { .. })
+    }
+
+    /// The approximate size of its arguments other than keys.
+    pub fn weight(&self) -> usize {
+        let all = |fields: &[Bytes]| fields.iter().map(|field| field.len() + 8).sum::<usize>();
+        match self {
+            Self::SetPolicy { group, change, .. } => {
+                group.len() + change.backoff_ms.as_ref().map_or(0, |steps| steps.len() * 8)
+            }
+            Self::Schedule { token, fields, .. } => token.len() + all(fields),
+            Self::Cancel { token, .. } => token.len(),
+            Self::RetainUnacked { .. } => 0,
+            Self::Sweep { blocked, .. } => {
+                blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
+            }
+            Self::DeadLetter { group, letters, .. } => {
+                group.len() + letters.iter().map(|letter| 24 + all(&letter.fields)).sum::<usize>()
+            }
+        }
+    }
+}
+
+impl DeliveryQuery {
+    pub(crate) fn key(&self) -> &Key {
+        let (Self::Policy { key, .. } | Self::Timers { key, .. } | Self::TimerCount { key }) = self;
+        key
+    }
+}

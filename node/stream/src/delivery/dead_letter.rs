@@ -1,0 +1,167 @@
+//! Moves exhausted entries to their group's dead-letter stream.
+
+use super::{Cause, DeliveryCommand, EXHAUSTED, Letter};
+use crate::group::Group;
+use crate::keyspace::Agenda;
+use crate::machine::{Machine, int};
+use crate::stream::Stream;
+use crate::unit::Unit;
+use crate::{AddId, Command, Database, Entries, EntryId, Key, Refs, Refusal, Reply, Xadd};
+use alloc::boxed::Box;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The fields that follow a dead letter's own. The Rust client's `Worker` writes the same.
+const ORIGIN: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
+/// The bounds of one log entry. It holds at least one letter.
+const LETTERS_MAX: usize = 512;
+const BYTES_MAX: usize = 256 << 10;
+
+/// The first exhausted entries of a group.
+#[derive(Debug)]
+pub struct DueLetters {
+    database: Database,
+    key: Key,
+    group: Bytes,
+    target: Key,
+    places: Vec<u64>,
+}
+
+impl DueLetters {
+    /// The command that moves them. `entries` is the reply that came with this value, after [`Reply::fill`].
+    pub fn into_command(self, entries: &Entries) -> Command {
+        let letters = entries.iter().zip(self.places).map(|(entry, place)| {
+            let fields = entry.fields.into_iter().flatten().map(Bytes::copy_from_slice).collect();
+            Letter { id: entry.id, place, fields }
+        });
+        let DueLetters { key, group, target, .. } = self;
+        let command = DeliveryCommand::DeadLetter { key, group, target, letters: letters.collect() };
+        Command::Delivery(Box::new(command)).in_database(self.database)
+    }
+}
+
+impl Stream {
+    pub(crate) fn has_letters(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| !delivery.groups.letters.is_empty())
+    }
+}
+
+impl Group {
+    fn target(&self) -> Option<&Key> {
+        self.policy()?.dead_letter.as_ref()
+    }
+}
+
+impl Machine {
+    /// Whether any group has entries for its dead-letter stream.
+    pub fn has_letters(&self) -> bool {
+        self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Letters).is_some())
+    }
+
+    /// The database, stream and name of each group that has entries for its dead-letter stream.
+    pub fn groups_with_letters(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
+        self.keyspace.in_use().flat_map(move |(database, keys)| {
+            let served = keys.due_on(Agenda::Letters, 0).filter(move |key| self.owns(database.slot_of(key)));
+            served.flat_map(move |key| {
+                let delivery = keys.get(key).and_then(|item| item.stream()?.delivery.as_deref());
+                let groups = delivery.into_iter().flat_map(|delivery| delivery.groups.letters.iter());
+                groups.map(move |(group, ())| (database, key, group))
+            })
+        })
+    }
+
+    /// The next entries to move for a group of the selected database, and a reply with their contents. `None` if
+    /// there are none.
+    ///
+    /// # Errors
+    /// Why they cannot be appended now.
+    pub fn due_letters(&self, key: &Key, name: &Bytes) -> Result<Option<(DueLetters, Reply)>, &'static str> {
+        let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
+        let Some(target) = group.target().filter(|_| group.pending.exhausted() > 0) else { return Ok(None) };
+        let database = self.keyspace.selected();
+        if target == key {
+            return Err("the stream was renamed to its own dead-letter stream");
+        }
+        if !self.owns(database.slot_of(target)) {
+            return Err("the dead-letter stream is in another shard");
+        }
+        let existing = self.keyspace.stream(target).map_err(|_| "the dead-letter key is not a stream")?;
+        if existing.is_some_and(|existing| existing.entries.last_id == EntryId::MAX) {
+            return Err("the dead-letter stream has used the last possible ID");
+        }
+        let (mut entries, mut places, mut bytes) = (Entries::new(), Vec::new(), 0);
+        for (place, id) in group.pending.released_from(EXHAUSTED).take(LETTERS_MAX) {
+            let entry = stream.entries.entry(id);
+            bytes += entry.as_ref().map_or(0, |entry| entry.reply_bytes());
+            if bytes > BYTES_MAX && !places.is_empty() {
+                break;
+            }
+            match entry {
+                Some(entry) => entries.push_found(&entry),
+                None => entries.push_gone(id),
+            }
+            places.push(place);
+        }
+        let due =
+            DueLetters { database, key: key.clone(), group: name.clone(), target: target.clone(), places };
+        Ok(Some((due, Reply::Entries(entries))))
+    }
+
+    /// An entry leaves the pending list only after its append has succeeded.
+    pub(super) fn dead_letter(
+        &mut self,
+        unit: &mut Unit,
+        (key, name): (&Key, &Bytes),
+        target: &Key,
+        letters: &[Letter],
+    ) -> Result<Reply, Refusal> {
+        if self.group(key, name)?.1.target() != Some(target) || target == key {
+            return Ok(Reply::Int(0));
+        }
+        let (mut moved, mut failure) = (Vec::new(), None);
+        for letter in letters {
+            let (stream, group) = self.group(key, name)?;
+            let row = group.pending.get(letter.id);
+            let Some(row) = row.filter(|row| row.is_released() && row.delivered_ms == letter.place) else {
+                continue;
+            };
+            if letter.fields.is_empty() {
+                if !stream.entries.has(letter.id) {
+                    self.change_group(key, name, |entries, group| group.drop_if_gone(entries, letter.id));
+                }
+                continue;
+            }
+            let fields = letter_fields(letter, key, name, row.deliveries);
+            let add = Xadd { key: target.clone(), no_mkstream: false, trim: None, id: AddId::Auto, fields };
+            if let Err(refusal) = self.xadd(unit, &add, Refs::Keep) {
+                failure = Some(refusal);
+                break;
+            }
+            self.change_group(key, name, |_, group| {
+                group.remove_pending(letter.id);
+                group.count(|state| &mut state.dead_lettered, 1);
+            });
+            moved.push(letter.id);
+        }
+        self.settle_groups(unit, key, &moved);
+        failure.filter(|_| moved.is_empty()).map_or_else(|| Ok(int(moved.len() as u64)), Err)
+    }
+}
+
+fn letter_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> Vec<Bytes> {
+    // The origin of an earlier hop is replaced, so that an entry cannot grow in a cycle of dead-letter streams.
+    let own = match letter.fields.split_last_chunk::<{ 2 * ORIGIN.len() }>() {
+        Some((own, last)) if last.iter().step_by(2).eq(ORIGIN.iter()) => own,
+        _ => &letter.fields,
+    };
+    let values = [
+        key.clone(),
+        group.clone(),
+        letter.id.to_string().into(),
+        deliveries.to_string().into(),
+        Cause::of(letter.place).name().into(),
+    ];
+    let origin = ORIGIN.into_iter().zip(values).flat_map(|(name, value)| [name.into(), value]);
+    own.iter().cloned().chain(origin).collect()
+}

@@ -1,0 +1,71 @@
+//! Sums and due times of a stream's groups, so that no command has to visit all of them.
+
+use crate::cow_map::CowMap;
+use crate::group::Group;
+use crate::stream::Stream;
+use bytes::Bytes;
+
+/// What the index holds about one group with a policy.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct GroupFacts {
+    has_policy: bool,
+    is_bounded: bool,
+    has_letters: bool,
+    waiting: u64,
+    exhausted: u64,
+    sweep_ms: Option<u64>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct GroupIndex {
+    /// Groups with a policy.
+    pub(crate) policies: u64,
+    /// Groups with MAXPENDING.
+    pub(crate) bounded: u64,
+    pub(crate) waiting: u64,
+    pub(crate) exhausted: u64,
+    /// (next timeout or check of consumers, group)
+    pub(super) sweeps: CowMap<(u64, Bytes), ()>,
+    /// Groups with exhausted entries and a dead-letter stream.
+    pub(super) letters: CowMap<Bytes, ()>,
+}
+
+impl Group {
+    pub(crate) fn facts(&self) -> GroupFacts {
+        let (Some(policy), Some(stats)) = (self.policy(), self.policy_stats()) else {
+            return GroupFacts::default();
+        };
+        GroupFacts {
+            has_policy: true,
+            is_bounded: policy.max_pending > 0,
+            has_letters: stats.exhausted > 0 && policy.dead_letter.is_some(),
+            waiting: stats.waiting,
+            exhausted: stats.exhausted,
+            sweep_ms: self.next_timeout_ms().into_iter().chain(self.next_consumer_check_ms()).min(),
+        }
+    }
+}
+
+impl Stream {
+    /// Updates the index after a group was added, changed or removed.
+    pub(crate) fn reindex_group(&mut self, name: &[u8], before: GroupFacts, after: GroupFacts) {
+        if before == after {
+            return;
+        }
+        let index = &mut self.delivery_mut().groups;
+        index.policies = index.policies + u64::from(after.has_policy) - u64::from(before.has_policy);
+        index.bounded = index.bounded + u64::from(after.is_bounded) - u64::from(before.is_bounded);
+        index.waiting = index.waiting + after.waiting - before.waiting;
+        index.exhausted = index.exhausted + after.exhausted - before.exhausted;
+        if before.sweep_ms != after.sweep_ms {
+            let name = Bytes::copy_from_slice(name);
+            before.sweep_ms.map(|at_ms| index.sweeps.remove(&(at_ms, name.clone())));
+            after.sweep_ms.map(|at_ms| index.sweeps.insert((at_ms, name), ()));
+        }
+        match (before.has_letters, after.has_letters) {
+            (false, true) => _ = index.letters.insert(Bytes::copy_from_slice(name), ()),
+            (true, false) => _ = index.letters.remove(name),
+            _ => {}
+        }
+    }
+}

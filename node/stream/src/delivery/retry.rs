@@ -1,0 +1,224 @@
+//! What happens to a pending entry between two attempts, in a group with a policy.
+//!
+//! A row without an owner has a unique *place*, and the pending list indexes those rows by it. Under a policy the place
+//! encodes the row's schedule, so that index is also the queue of retries and of dead letters:
+//!
+//! ```text
+//! bit 62     exhausted: no attempts are left
+//! 61..=20    Unix milliseconds: when the retry is due, or when the row was exhausted
+//! 19..=2     the order within that millisecond
+//! 1..=0      the cause of the last failure
+//! ```
+//!
+//! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
+
+use crate::group::Group;
+use crate::pending::{DELIVERIES_MAX, NOBODY, Nack};
+use crate::stream::EntryStore;
+use crate::{EntryId, NackMode, Xnack};
+use alloc::vec::Vec;
+
+/// The lowest place of an exhausted row.
+pub(crate) const EXHAUSTED: u64 = 1 << 62;
+const TIME_SHIFT: u32 = 20;
+const WITHIN_MS: u64 = (1 << TIME_SHIFT) - 1;
+const CAUSE: u64 = 3;
+/// In the year 2109. It leaves room for rows that overflow their millisecond.
+const TIME_MS_MAX: u64 = (EXHAUSTED >> TIME_SHIFT) - (1 << 20);
+
+/// Why an attempt failed. The numbers are permanent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Timeout = 0,
+    Nack = 1,
+    Fatal = 2,
+    ConsumerRemoved = 3,
+}
+
+impl Cause {
+    pub(super) fn of(place: u64) -> Cause {
+        [Cause::Timeout, Cause::Nack, Cause::Fatal, Cause::ConsumerRemoved][(place & CAUSE) as usize]
+    }
+
+    /// The value of `dead-reason`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Cause::Timeout => "ack-timeout",
+            Cause::Nack => "nack",
+            Cause::Fatal => "fatal",
+            Cause::ConsumerRemoved => "consumer-removed",
+        }
+    }
+}
+
+/// The first millisecond in which `delay_ms` has certainly passed, since `from_ms` was rounded down.
+fn after(from_ms: u64, delay_ms: u64) -> u64 {
+    from_ms.saturating_add(delay_ms).saturating_add((delay_ms > 0).into())
+}
+
+fn is_due(place: u64, now_ms: u64) -> bool {
+    place < EXHAUSTED && place >> TIME_SHIFT <= now_ms
+}
+
+impl Group {
+    /// The retries that are due, the earliest first. Their entries may be gone.
+    pub(crate) fn due_retries(&self, now_ms: u64) -> impl Iterator<Item = EntryId> + '_ {
+        let rows = self.policy.iter().flat_map(|_| self.pending.released_from(0));
+        rows.take_while(move |(place, _)| is_due(*place, now_ms)).map(|(_, id)| id)
+    }
+
+    /// When the first retry is due.
+    pub(crate) fn next_retry_ms(&self) -> Option<u64> {
+        self.policy.as_ref()?;
+        let (place, _) = self.pending.released_from(0).next()?;
+        (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
+    }
+
+    /// When the oldest delivery times out.
+    pub(crate) fn next_timeout_ms(&self) -> Option<u64> {
+        let wait_ms = Some(self.policy()?.ack_wait_ms).filter(|ms| *ms > 0)?;
+        Some(after(self.pending.oldest_ms()?, wait_ms))
+    }
+
+    /// Whether a claim may take the row. `delivers`: the claim counts as an attempt.
+    pub(crate) fn may_claim(&self, row: Nack, now_ms: u64, min_idle_ms: u64, delivers: bool) -> bool {
+        let Some(policy) = self.policy() else { return row.is_idle(now_ms, min_idle_ms) };
+        match row.is_released() {
+            true if row.delivered_ms >= EXHAUSTED => !delivers && min_idle_ms == 0,
+            true => min_idle_ms == 0 || is_due(row.delivered_ms, now_ms),
+            false => row.is_idle(now_ms, min_idle_ms) && !(delivers && policy.is_spent(row.deliveries)),
+        }
+    }
+
+    /// Releases up to `limit` deliveries that have timed out, and returns their number.
+    pub(crate) fn release_overdue(&mut self, entries: &EntryStore, now_ms: u64, limit: usize) -> usize {
+        let Some(wait_ms) = self.policy().map(|policy| policy.ack_wait_ms).filter(|ms| *ms > 0) else {
+            return 0;
+        };
+        let latest_ms = now_ms.checked_sub(after(0, wait_ms));
+        let rows: Vec<_> = self.pending.oldest_owned_first(latest_ms).take(limit).collect();
+        for (id, row) in &rows {
+            self.fail(entries, *id, row.deliveries, row.delivered_ms.saturating_add(wait_ms), Cause::Timeout);
+        }
+        rows.len()
+    }
+
+    /// Releases up to `limit` entries of a consumer that is about to be removed, and returns their number.
+    pub(crate) fn release_owned(
+        &mut self,
+        entries: &EntryStore,
+        owner: u32,
+        now_ms: u64,
+        limit: usize,
+    ) -> usize {
+        let rows: Vec<_> = self.pending.iter_owned_from(owner, EntryId::MIN).take(limit).collect();
+        for (id, row) in &rows {
+            self.fail(entries, *id, row.deliveries, now_ms, Cause::ConsumerRemoved);
+        }
+        rows.len()
+    }
+
+    /// XNACK of one entry. Returns whether it was pending, or is now.
+    pub(crate) fn nack(&mut self, entries: &EntryStore, nack: &Xnack, id: EntryId, now_ms: u64) -> bool {
+        let row = self.pending.get(id);
+        if row.is_none() && !(nack.force && entries.has(id)) {
+            return false;
+        }
+        // A repeated XNACK changes nothing, so a client can retry it after a failover.
+        if row.is_some_and(|row| row.is_released())
+            && nack.retry_count.is_none()
+            && nack.mode != NackMode::Fatal
+        {
+            return true;
+        }
+        let attempt = nack.retry_count.unwrap_or_else(|| row.map_or(0, |row| row.deliveries));
+        let due_ms = self.retry_ms(attempt, now_ms);
+        let (deliveries, cause) = match (nack.retry_count, nack.mode) {
+            (None, NackMode::Silent) => (attempt.saturating_sub(1), Cause::Nack),
+            (None, NackMode::Fatal) => (attempt, Cause::Fatal),
+            _ => (attempt, Cause::Nack),
+        };
+        if !self.drop_if_gone(entries, id) {
+            self.requeue(id, deliveries, cause, due_ms, now_ms);
+        }
+        true
+    }
+
+    /// Gives up a pending entry that has left the stream. Returns whether it has.
+    pub(crate) fn drop_if_gone(&mut self, entries: &EntryStore, id: EntryId) -> bool {
+        let gone = !entries.has(id);
+        if gone && self.remove_pending(id).is_some() {
+            self.count(|state| &mut state.dropped, 1);
+        }
+        gone
+    }
+
+    /// Makes the rows that were released before there was a policy due at once, in their order.
+    pub(super) fn enter_policy(&mut self) {
+        for (id, deliveries, _) in self.take_released(|_, _| true) {
+            let cause = if deliveries == DELIVERIES_MAX { Cause::Fatal } else { Cause::Nack };
+            self.requeue(id, deliveries, cause, 0, 0);
+        }
+    }
+
+    /// Turns exhausted rows into ordinary released rows, once the policy is gone.
+    pub(super) fn leave_policy(&mut self) {
+        for (id, deliveries, cause) in self.take_released(|place, _| place >= EXHAUSTED) {
+            let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
+            let delivered_ms = self.pending.next_release();
+            self.set_pending(id, Nack { owner: NOBODY, delivered_ms, deliveries });
+        }
+    }
+
+    /// Exhausts or revives released rows after MAXDELIVER has changed.
+    pub(super) fn apply_max_deliver(&mut self, now_ms: u64) {
+        let Some(policy) = self.policy().cloned() else { return };
+        let is_misplaced = |place: u64, deliveries: u64| {
+            (place >= EXHAUSTED) != (Cause::of(place) == Cause::Fatal || policy.is_spent(deliveries))
+        };
+        for (id, deliveries, cause) in self.take_released(is_misplaced) {
+            self.requeue(id, deliveries, cause, now_ms, now_ms);
+        }
+    }
+
+    /// Removes the released rows whose place and deliveries match, and returns them in order.
+    fn take_released(&mut self, matches: impl Fn(u64, u64) -> bool) -> Vec<(EntryId, u64, Cause)> {
+        let rows = self.pending.released_from(0).filter_map(|(place, id)| {
+            let deliveries = self.pending.get(id)?.deliveries;
+            matches(place, deliveries).then(|| (id, deliveries, Cause::of(place)))
+        });
+        let rows: Vec<_> = rows.collect();
+        rows.iter().for_each(|(id, ..)| _ = self.remove_pending(*id));
+        rows
+    }
+
+    fn fail(&mut self, entries: &EntryStore, id: EntryId, attempt: u64, failed_ms: u64, cause: Cause) {
+        if !self.drop_if_gone(entries, id) {
+            self.requeue(id, attempt, cause, self.retry_ms(attempt, failed_ms), failed_ms);
+        }
+    }
+
+    fn retry_ms(&self, attempt: u64, failed_ms: u64) -> u64 {
+        after(failed_ms, self.policy().map_or(0, |policy| policy.backoff_after(attempt)))
+    }
+
+    fn requeue(&mut self, id: EntryId, deliveries: u64, cause: Cause, due_ms: u64, failed_ms: u64) {
+        let exhausted =
+            cause == Cause::Fatal || self.policy().is_some_and(|policy| policy.is_spent(deliveries));
+        let (class, at_ms) = if exhausted { (EXHAUSTED, failed_ms) } else { (0, due_ms) };
+        let place = self.free_place(class | (at_ms.min(TIME_MS_MAX) << TIME_SHIFT)) | cause as u64;
+        self.set_pending(id, Nack { owner: NOBODY, delivered_ms: place, deliveries });
+    }
+
+    /// The place after the last row of the millisecond that begins at `start`, or of the next one with room.
+    fn free_place(&self, mut start: u64) -> u64 {
+        loop {
+            let end = start | WITHIN_MS;
+            match self.pending.last_place_up_to(end).filter(|last| *last >= start) {
+                None => return start,
+                Some(last) if last | CAUSE < end => return (last | CAUSE) + 1,
+                Some(_) => start = end + 1,
+            }
+        }
+    }
+}

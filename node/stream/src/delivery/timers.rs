@@ -1,0 +1,304 @@
+//! XSCHEDULE: entries that wait inside their stream's value, and get their ID when they are due.
+
+use crate::cow_map::{CowMap, Debris, Start};
+use crate::idempotence::Idempotence;
+use crate::item::Value;
+use crate::machine::{Machine, int};
+use crate::stream::Stream;
+use crate::unit::Unit;
+use crate::varint::{put_str, take_str};
+use crate::{EntryId, EventClass, ExpireWhen, Key, Refusal, Reply, ReplyMeter, Settings};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The longest token.
+pub const TOKEN_BYTES_MAX: usize = 1024;
+/// The memory of a timer besides its token and fields.
+const TIMER_BYTES: u64 = 176;
+/// One sweep stops firing timers after this many bytes.
+const FIRED_BYTES_MAX: usize = 1 << 20;
+
+/// A timer in a snapshot or a fragment. The order of fields is part of format level 6.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerRecord {
+    /// Unique within the stream.
+    pub token: Bytes,
+    /// When it is due or, without fields, when it fired. In Unix milliseconds.
+    pub at_ms: u64,
+    /// Orders the timers that are due in the same millisecond.
+    pub sequence: u64,
+    /// The names and values of the entry. Empty once it has fired.
+    pub fields: Vec<Bytes>,
+}
+
+type Token = Arc<[u8]>;
+/// ((time, sequence), token)
+type QueueKey = ((u64, u64), Token);
+type Queue = CowMap<QueueKey, ()>;
+
+#[derive(Clone, PartialEq)]
+struct Timer {
+    at: (u64, u64),
+    /// Each after its length. `None` once the timer has fired: the token then only detects a repeated ADD.
+    fields: Option<Arc<[u8]>>,
+}
+
+/// Invariant: each timer is in `waiting` or in `fired`.
+#[derive(Clone, Default)]
+pub(crate) struct Timers {
+    by_token: CowMap<Token, Timer>,
+    waiting: Queue,
+    fired: Queue,
+    /// Of all tokens and fields.
+    bytes: u64,
+}
+
+impl Timer {
+    fn new(at: (u64, u64), fields: &[Bytes]) -> Timer {
+        let mut packed = Vec::new();
+        fields.iter().for_each(|field| put_str(&mut packed, field));
+        Timer { at, fields: (!fields.is_empty()).then(|| packed.into()) }
+    }
+
+    fn fields(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = self.fields.as_deref().unwrap_or_default();
+        core::iter::from_fn(move || (!rest.is_empty()).then(|| take_str(&mut rest)))
+    }
+
+    fn bytes(&self) -> usize {
+        self.fields.as_ref().map_or(0, |fields| fields.len())
+    }
+
+    fn record(&self, token: &[u8]) -> TimerRecord {
+        let fields = self.fields().map(Bytes::copy_from_slice).collect();
+        TimerRecord { token: Bytes::copy_from_slice(token), at_ms: self.at.0, sequence: self.at.1, fields }
+    }
+}
+
+impl TimerRecord {
+    /// The size of its token and fields.
+    pub fn bytes(&self) -> usize {
+        self.token.len() + self.fields.iter().map(|field| field.len() + 1).sum::<usize>()
+    }
+}
+
+impl Timers {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_token.is_empty()
+    }
+
+    /// The timers that have not fired.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.waiting.len() as u64
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.by_token.len() as u64 * TIMER_BYTES + self.bytes
+    }
+
+    /// All timers after the token `after`, by token.
+    pub(crate) fn records<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = TimerRecord> + use<'a> {
+        let timers = self.by_token.iter_from(after.map_or(Start::Edge, Start::Beyond));
+        timers.map(|(token, timer)| timer.record(token))
+    }
+
+    /// The timers that differ from those in `old`, or as `Err` the token of one that is gone.
+    pub(crate) fn differences<'a>(
+        old: Option<&'a Timers>,
+        new: Option<&'a Timers>,
+    ) -> impl Iterator<Item = Result<TimerRecord, Bytes>> + Send + 'a {
+        static NONE: CowMap<Token, Timer> = CowMap::EMPTY;
+        let pairs = new.map_or(&NONE, |new| &new.by_token).diff(old.map(|old| &old.by_token));
+        pairs.filter(|(old, new)| old != new).filter_map(|pair| match pair {
+            (_, Some((token, timer))) => Some(Ok(timer.record(token))),
+            (old, None) => Some(Err(Bytes::copy_from_slice(&old?.0))),
+        })
+    }
+
+    /// Adds or replaces a timer. Returns `false` if the record is malformed.
+    pub(crate) fn restore(&mut self, record: &TimerRecord) -> bool {
+        let is_sound = record.fields.len().is_multiple_of(2);
+        if is_sound {
+            self.remove(&record.token);
+            self.insert(record.token[..].into(), Timer::new((record.at_ms, record.sequence), &record.fields));
+        }
+        is_sound
+    }
+
+    pub(crate) fn remove(&mut self, token: &[u8]) {
+        self.take(token);
+    }
+
+    pub(crate) fn into_debris(self) -> TimerDebris {
+        TimerDebris(self.by_token.into_debris(), [self.waiting, self.fired].map(CowMap::into_debris))
+    }
+
+    fn insert(&mut self, token: Token, timer: Timer) {
+        self.bytes += (token.len() + timer.bytes()) as u64;
+        self.queue_of(&timer).insert((timer.at, token.clone()), ());
+        self.by_token.insert(token, timer);
+    }
+
+    fn take(&mut self, token: &[u8]) -> Option<Timer> {
+        let (token, timer) = self.by_token.remove_pair(token)?;
+        self.bytes -= (token.len() + timer.bytes()) as u64;
+        self.queue_of(&timer).remove(&(timer.at, token));
+        Some(timer)
+    }
+
+    fn queue_of(&mut self, timer: &Timer) -> &mut Queue {
+        if timer.fields.is_some() { &mut self.waiting } else { &mut self.fired }
+    }
+
+    fn next_sequence(&self, due_ms: u64) -> u64 {
+        let last = self.waiting.floor(&((due_ms, u64::MAX), Token::default()));
+        last.filter(|((at, _), ())| at.0 == due_ms).map_or(0, |((at, _), ())| at.1.saturating_add(1))
+    }
+}
+
+/// Timers that are being freed.
+pub(crate) struct TimerDebris(Debris<Token, Timer>, [Debris<QueueKey, ()>; 2]);
+
+impl TimerDebris {
+    /// As [`Debris::drop_slice`].
+    pub(crate) fn drop_slice(&mut self, budget: &mut usize) -> bool {
+        self.0.drop_slice(budget, drop) || self.1.iter_mut().any(|queue| queue.drop_slice(budget, drop))
+    }
+}
+
+/// The first token of `queue`, if its time is before `now_ms`.
+fn first_before(queue: &Queue, now_ms: u64) -> Option<Token> {
+    queue.first().filter(|((at, _), ())| at.0 < now_ms).map(|((_, token), ())| token.clone())
+}
+
+impl Stream {
+    /// How long the token of a fired timer is kept.
+    fn token_lifetime_ms(&self) -> u64 {
+        let seconds = self.idempotence.as_ref().map_or(Idempotence::DEFAULTS.0, |known| known.duration_s);
+        u64::from(seconds) * 1000
+    }
+
+    /// When a timer fires, or old tokens are removed. Tokens go late by a sixteenth, so that many go at once.
+    pub(super) fn next_timer_work_ms(&self) -> Option<u64> {
+        let timers = self.timers()?;
+        let first_ms = |queue: &Queue| queue.first().map(|(((at_ms, _), _), ())| at_ms.saturating_add(1));
+        let fires = first_ms(&timers.waiting).filter(|_| self.entries.last_id < EntryId::MAX);
+        let forgets =
+            first_ms(&timers.fired).map(|ms| ms.saturating_add(self.token_lifetime_ms() / 16 * 17 + 16));
+        fires.into_iter().chain(forgets).min()
+    }
+
+    /// Appends up to `limit` timers that are due, and returns their number. A timer fires once its millisecond has
+    /// passed, because times are rounded down.
+    pub(super) fn fire_timers(&mut self, now_ms: u64, limit: usize, settings: &Settings) -> u64 {
+        let (mut fired, mut bytes) = (0, 0);
+        while fired < limit
+            && bytes < FIRED_BYTES_MAX
+            && let Some(next_id) = self.entries.last_id.next()
+            && let Some(token) = self.timers().and_then(|timers| first_before(&timers.waiting, now_ms))
+            && let Some(timer) = self.delivery_mut().timers.take(&token)
+        {
+            let fields: Vec<&[u8]> = timer.fields().collect();
+            self.entries.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings);
+            self.delivery_mut().timers.insert(token, Timer { at: (now_ms, 0), fields: None });
+            (fired, bytes) = (fired + 1, bytes + timer.bytes());
+        }
+        fired as u64
+    }
+
+    /// Removes up to `limit` tokens of timers that fired long ago.
+    pub(super) fn forget_tokens(&mut self, now_ms: u64, limit: usize) {
+        let oldest_ms = now_ms.saturating_sub(self.token_lifetime_ms());
+        for _ in 0..limit {
+            let Some(token) = self.timers().and_then(|timers| first_before(&timers.fired, oldest_ms)) else {
+                return;
+            };
+            self.delivery_mut().timers.remove(&token);
+        }
+    }
+}
+
+impl Machine {
+    pub(super) fn schedule(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        token: &Bytes,
+        when: ExpireWhen,
+        fields: &[Bytes],
+    ) -> Result<Reply, Refusal> {
+        if fields.is_empty() || !fields.len().is_multiple_of(2) {
+            return Err(Refusal::wrong_arity("xschedule|add"));
+        }
+        let due_ms = match when {
+            ExpireWhen::In(delay_ms) => unit.now_ms.saturating_add_signed(delay_ms).min(i64::MAX as u64),
+            ExpireWhen::At(at_ms) => u64::try_from(at_ms).unwrap_or(0),
+        };
+        match self.keyspace.stream(key)? {
+            Some(stream)
+                if stream.timers().is_some_and(|timers| timers.by_token.contains_key(&token[..])) =>
+            {
+                return Ok(Reply::Int(0));
+            }
+            Some(stream) if stream.entries.last_id == EntryId::MAX => return Err(Refusal::xadd_exhausted()),
+            Some(_) => {}
+            None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
+        }
+        self.change_timers(key, |timers| {
+            timers.insert(token[..].into(), Timer::new((due_ms, timers.next_sequence(due_ms)), fields));
+        });
+        unit.event(EventClass::Stream, "xschedule-add", key);
+        Ok(Reply::Int(1))
+    }
+
+    pub(super) fn cancel_timer(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        token: &Bytes,
+    ) -> Result<Reply, Refusal> {
+        let timer = self.timers_at(key)?.and_then(|timers| timers.by_token.get(&token[..]));
+        if timer.is_none_or(|timer| timer.fields.is_none()) {
+            return Ok(Reply::Int(0));
+        }
+        self.change_timers(key, |timers| timers.remove(token));
+        unit.event(EventClass::Stream, "xschedule-cancel", key);
+        Ok(Reply::Int(1))
+    }
+
+    pub(super) fn count_timers(&self, key: &Key) -> Result<Reply, Refusal> {
+        Ok(int(self.timers_at(key)?.map_or(0, Timers::waiting)))
+    }
+
+    pub(super) fn list_timers(
+        &self,
+        key: &Key,
+        from_ms: u64,
+        count: u64,
+        meter: &ReplyMeter,
+    ) -> Result<Reply, Refusal> {
+        let Some(timers) = self.timers_at(key)? else { return Ok(Reply::Array(Vec::new())) };
+        let due = timers.waiting.iter_from(Start::At(&((from_ms, 0), Token::default())));
+        let rows = due.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|((at, token), ())| {
+            let fields = Reply::Array(meter.bulks(timers.by_token.get(token)?.fields()));
+            let row = Reply::Array(vec![meter.bulk(token).unwrap_or(Reply::None), int(at.0), fields]);
+            meter.add(3 * size_of::<Reply>()).then_some(row)
+        });
+        Ok(Reply::Array(rows.collect()))
+    }
+
+    fn timers_at(&self, key: &Key) -> Result<Option<&Timers>, Refusal> {
+        Ok(self.keyspace.stream(key)?.and_then(Stream::timers))
+    }
+
+    /// Counts as a change of the entries, so that WATCH sees it.
+    fn change_timers(&mut self, key: &Key, change: impl FnOnce(&mut Timers)) {
+        self.keyspace.change_stream(key, |stream| {
+            change(&mut stream.delivery_mut().timers);
+            stream.entries.edits = stream.entries.edits.wrapping_add(1);
+        });
+    }
+}

@@ -1,0 +1,112 @@
+//! Finds the streams in which the leader has background work to propose.
+//!
+//! These indexes are derived from the streams and are not stored. They are separate from the deadlines of keys, because
+//! a due deadline turns reads into writes, and decides what older log entries do.
+
+use super::{Indexed, Keyspace, SlotData};
+use crate::cow_map::CowMap;
+use crate::key_slot;
+use crate::stream::Stream;
+use bytes::Bytes;
+
+/// A kind of work. Each has its own index.
+#[derive(Clone, Copy)]
+pub(crate) enum Agenda {
+    /// Deduplication records expire.
+    Records,
+    /// Timers, timeouts, idle consumers and RETAIN-UNACKED.
+    Sweeps,
+    /// Exhausted entries wait for their dead-letter stream. Always due.
+    Letters,
+}
+
+pub(crate) const AGENDAS: usize = 3;
+
+/// When a stream is due on each agenda.
+pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
+    let records = stream.idempotence.as_ref().and_then(|known| known.next_expiry_ms());
+    [records, stream.next_sweep_ms(), stream.has_letters().then_some(0)]
+}
+
+/// The first entry of each of the [`SlotData::agendas`], as (time, slot).
+#[derive(Clone, Default)]
+pub(super) struct Agendas([CowMap<(u64, u16), ()>; AGENDAS]);
+
+impl Agendas {
+    pub(super) const EMPTY: Agendas = Agendas([CowMap::EMPTY; AGENDAS]);
+
+    /// Moves a key whose times have changed.
+    pub(super) fn update(
+        &mut self,
+        data: &mut SlotData,
+        (slot, key): (u16, &[u8]),
+        before: &[Option<u64>; AGENDAS],
+        after: &[Option<u64>; AGENDAS],
+    ) {
+        for agenda in (0..AGENDAS).filter(|agenda| before[*agenda] != after[*agenda]) {
+            let (slots, keys) = (&mut self.0[agenda], &mut data.agendas[agenda]);
+            let (first, key) = (first_ms(keys), Bytes::copy_from_slice(key));
+            before[agenda].map(|at_ms| keys.remove(&(at_ms, key.clone())));
+            after[agenda].map(|at_ms| keys.insert((at_ms, key), ()));
+            if first != first_ms(keys) {
+                first.map(|at_ms| slots.remove(&(at_ms, slot)));
+                first_ms(keys).map(|at_ms| slots.insert((at_ms, slot), ()));
+            }
+        }
+    }
+
+    pub(super) fn add_slot(&mut self, slot: u16, data: &SlotData) {
+        for (slots, keys) in self.0.iter_mut().zip(&data.agendas) {
+            first_ms(keys).map(|at_ms| slots.insert((at_ms, slot), ()));
+        }
+    }
+
+    pub(super) fn remove_slot(&mut self, slot: u16, data: &SlotData) {
+        for (slots, keys) in self.0.iter_mut().zip(&data.agendas) {
+            first_ms(keys).map(|at_ms| slots.remove(&(at_ms, slot)));
+        }
+    }
+}
+
+fn first_ms(keys: &CowMap<(u64, Bytes), ()>) -> Option<u64> {
+    keys.first().map(|((at_ms, _), ())| *at_ms)
+}
+
+impl Keyspace {
+    /// When the first stream is due, in any slot.
+    pub(crate) fn next_ms(&self, agenda: Agenda) -> Option<u64> {
+        self.agendas.0[agenda as usize].first().map(|((at_ms, _), ())| *at_ms)
+    }
+
+    /// The streams that are due, slot by slot, starting with the earliest.
+    pub(crate) fn due_on(&self, agenda: Agenda, now_ms: u64) -> impl Iterator<Item = &Bytes> {
+        let slots =
+            self.agendas.0[agenda as usize].iter().take_while(move |((at_ms, _), ())| *at_ms <= now_ms);
+        slots.filter_map(|((_, slot), ())| self.slots.get(slot)).flat_map(move |data| {
+            let keys = data.agendas[agenda as usize].iter();
+            keys.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, key), ())| key)
+        })
+    }
+
+    /// Frees up to `limit` expired records of the first stream in the index. Returns `None` if no stream has any.
+    ///
+    /// The key's version stays, so WATCH is unaffected. The stream's version rises, because a script that found one of
+    /// these records would not find it when its writes are applied: it has to run again.
+    pub(crate) fn expire_records(&mut self, now_ms: u64, limit: usize) -> Option<usize> {
+        let key = self.due_on(Agenda::Records, now_ms).next()?.clone();
+        let slot = key_slot(&key).0;
+        let data = self.slots.get_mut(&slot)?;
+        let (item, ()) = data.keys.get_pair_mut(&key[..])?;
+        let before = Indexed::of(item);
+        self.version += 1;
+        let version = self.version;
+        let (_, freed) = item.change_stream(version, |stream| {
+            stream.version = version;
+            stream.idempotence_mut().forget_old(now_ms, limit)
+        })?;
+        let after = Indexed::of(item);
+        data.reindex((slot, &key), &before, &after, &mut self.deadlines, &mut self.agendas);
+        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
+        Some(freed)
+    }
+}
