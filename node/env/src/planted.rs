@@ -84,6 +84,13 @@ bugs! {
     IgnoreProposals, "ignore-proposals", "A pipelined command runs on a state without the writes ahead of it";
     UnsyncedManifest, "unsynced-manifest", "The log is purged before the checkpoint's manifest is synced";
     DeleteReferencedFile, "delete-referenced-file", "A block file is deleted while the stored checkpoint refers to it";
+    LoseDeadLetter, "lose-dead-letter", "An exhausted entry is acknowledged without its dead letter";
+    ExtraAttempt, "extra-attempt", "An entry is delivered once more than MAXDELIVER allows";
+    ConstantBackoff, "constant-backoff", "Every retry waits only for the first BACKOFF step";
+    ForgetFiredToken, "forget-fired-token", "A repeated XSCHEDULE ADD schedules a timer that has already fired";
+    SnapshotWithoutTimers, "snapshot-without-timers", "Snapshots omit waiting timers";
+    DropOnFirstAck, "drop-on-first-ack", "RETAIN-UNACKED drops an entry that another group still needs";
+    SweepWithoutWake, "sweep-without-wake", "Timers and retries do not wake blocked readers";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

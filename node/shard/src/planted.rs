@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::Transfer;
 use weir_stream::{
     Batch, Command, Condition, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange, Query, Refs,
@@ -99,8 +100,76 @@ pub(crate) fn spoiled<'a>(
             let sequence = machine.loads().find(|load| load.id == *id).map_or(0, |load| load.next);
             Cow::Owned(Command::Transfer(Transfer::Load { id: *id, sequence, step: step.clone() }))
         }
+        Command::Xack { key, ids, .. }
+            if planted(Bug::DropOnFirstAck) && has_counter(machine, key, "retain-unacked") =>
+        {
+            let ids = ids.iter().filter_map(|id| EntryId::parse(id, 0).ok()).collect();
+            machine.apply(stamp, &Command::Xdel { key: key.clone(), ids }, false);
+            Cow::Borrowed(command)
+        }
+        Command::Delivery(delivery) => {
+            spoiled_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)
+        }
         _ => Cow::Borrowed(command),
     }
+}
+
+fn delivery(command: DeliveryCommand) -> Command {
+    Command::Delivery(Box::new(command))
+}
+
+/// The command that a bug applies instead of `command`, if any.
+fn spoiled_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryCommand) -> Option<Command> {
+    match command {
+        DeliveryCommand::DeadLetter { key, group, letters, .. } if planted(Bug::LoseDeadLetter) => {
+            let ids = letters.iter().map(|letter| Bytes::from(letter.id.to_string())).collect();
+            Some(Command::Xack { key: key.clone(), group: group.clone(), ids })
+        }
+        DeliveryCommand::SetPolicy { key, group, change } => {
+            let mut change = change.clone();
+            if planted(Bug::ExtraAttempt) {
+                *change.max_deliver.as_mut()? += 1;
+            } else if planted(Bug::ConstantBackoff) {
+                change.backoff_ms.as_mut()?.truncate(1);
+            } else {
+                return None;
+            }
+            Some(delivery(DeliveryCommand::SetPolicy { key: key.clone(), group: group.clone(), change }))
+        }
+        DeliveryCommand::Schedule { key, token, when, fields } if planted(Bug::ForgetFiredToken) => {
+            // The token of a fired timer can be neither cancelled nor scheduled.
+            let cancel = DeliveryCommand::Cancel { key: key.clone(), token: token.clone() };
+            let mut copy = machine.clone();
+            copy.apply(stamp, &delivery(cancel), false);
+            let fired = copy.apply(stamp, &delivery(command.clone()), true).reply == Reply::Int(0);
+            let (key, token) = (key.clone(), [&token[..], b"'"].concat().into());
+            fired.then(|| {
+                delivery(DeliveryCommand::Schedule { key, token, when: *when, fields: fields.clone() })
+            })
+        }
+        DeliveryCommand::Sweep { key, .. } if planted(Bug::SweepWithoutWake) => {
+            // The sweep's effects are discarded, and a command that changes nothing takes its place.
+            machine.apply(stamp, &delivery(command.clone()), false);
+            Some(delivery(DeliveryCommand::Cancel { key: key.clone(), token: Bytes::new() }))
+        }
+        _ => None,
+    }
+}
+
+/// The tokens of a stream's waiting timers.
+fn timer_tokens(machine: &Machine, key: &Key) -> Vec<Bytes> {
+    let query = Query::Delivery(DeliveryQuery::Timers { key: key.clone(), from_ms: 0, count: u64::MAX });
+    let Reply::Array(rows) = machine.query_as_logged(machine.last_stamp_ms(), &query) else {
+        return Vec::new();
+    };
+    let token = |row: Reply| match row {
+        Reply::Array(row) => match &row[..] {
+            [Reply::Bulk(token), ..] => Some(token.clone()),
+            _ => None,
+        },
+        _ => None,
+    };
+    rows.into_iter().filter_map(token).collect()
 }
 
 /// The first write of a script, and the others, as if nobody had seen anything.
@@ -143,23 +212,28 @@ fn released(machine: &Machine, key: &Key, group: &Key) -> Vec<Bytes> {
     rows.into_iter().filter_map(id).collect()
 }
 
-/// Whether a stream remembers idempotent adds.
-fn remembers(machine: &Machine, key: &Key) -> bool {
+/// Whether XINFO STREAM has the field `counter`, with a value other than 0.
+fn has_counter(machine: &Machine, key: &Key, counter: &str) -> bool {
     let query = Query::XinfoStream { key: key.clone(), full: None };
     let Reply::Map(fields) = machine.query_as_logged(machine.last_stamp_ms(), &query) else { return false };
-    let tracked = |name: &Reply| matches!(name, Reply::Bulk(name) if name.as_ref() == b"iids-tracked");
-    fields.iter().any(|(name, count)| tracked(name) && *count != Reply::Int(0))
+    let wanted = |name: &Reply| matches!(name, Reply::Bulk(name) if name.as_ref() == counter.as_bytes());
+    fields.iter().any(|(name, count)| wanted(name) && *count != Reply::Int(0))
 }
 
 /// Takes out of a restored machine what a snapshot that forgot it would not have brought.
 pub(crate) fn forget(machine: &mut Machine) {
     let stamp = Stamp { now_ms: machine.last_stamp_ms() };
     for (key, stats) in machine.stream_stats(0, None, usize::MAX) {
-        if planted(Bug::SnapshotWithoutDedup) && remembers(machine, &key) {
+        if planted(Bug::SnapshotWithoutDedup) && has_counter(machine, &key, "iids-tracked") {
             // Another setting and back: what was remembered goes.
             for seconds in [101, 100] {
                 let command = Command::Xcfgset { key: key.clone(), duration_s: Some(seconds), maxsize: None };
                 machine.apply(stamp, &command, false);
+            }
+        }
+        if planted(Bug::SnapshotWithoutTimers) {
+            for token in timer_tokens(machine, &key) {
+                machine.apply(stamp, &delivery(DeliveryCommand::Cancel { key: key.clone(), token }), false);
             }
         }
         for group in stats.groups.iter().filter(|_| planted(Bug::SnapshotWithoutReleased)) {

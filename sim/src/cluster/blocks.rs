@@ -34,6 +34,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// The number of block files on all running nodes.
+    pub(crate) fn block_files(&self) -> u64 {
+        self.running().flat_map(|node| node.shards.all()).map(|replica| replica.block_stats().files).sum()
+    }
+
     /// Reads every cold block, and compares the replicas that are at one index. The inner error is damage that may
     /// still be repaired.
     pub(crate) fn audit_block_files(&self) -> Result<Result<(), Violation>, Violation> {

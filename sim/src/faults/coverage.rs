@@ -9,39 +9,57 @@ use crate::{cluster::membership::Step, world::disk::DiskStep};
 /// The row of power losses that are aimed at a step of a checkpoint or a compaction.
 pub(crate) const CUT_AT_STEP: &str = "power off at a step";
 
-/// How often each fault struck at each point.
+/// What one or more runs exercised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Coverage(BTreeMap<String, BTreeMap<String, u64>>);
+pub(crate) struct Coverage {
+    /// How often each fault struck at each point.
+    faults: BTreeMap<String, BTreeMap<String, u64>>,
+    /// How often events such as redeliveries occurred.
+    events: BTreeMap<String, u64>,
+}
 
 impl Coverage {
     pub(crate) fn count(&mut self, fault: &str, point: &str) {
-        *self.0.entry(fault.to_owned()).or_default().entry(point.to_owned()).or_default() += 1;
+        *self.faults.entry(fault.to_owned()).or_default().entry(point.to_owned()).or_default() += 1;
+    }
+
+    pub(crate) fn count_events(&mut self, name: &str, count: u64) {
+        *self.events.entry(name.to_owned()).or_default() += count;
+    }
+
+    /// The event counts on one line, if there are any.
+    pub(crate) fn events(&self) -> Option<String> {
+        let counts: Vec<String> = self.events.iter().map(|(name, count)| format!("{count} {name}")).collect();
+        (!counts.is_empty()).then(|| format!("exercised: {}", counts.join(", ")))
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        for (fault, points) in &other.0 {
+        for (name, count) in &other.events {
+            self.count_events(name, *count);
+        }
+        for (fault, points) in &other.faults {
             for (point, count) in points {
-                *self.0.entry(fault.clone()).or_default().entry(point.clone()).or_default() += count;
+                *self.faults.entry(fault.clone()).or_default().entry(point.clone()).or_default() += count;
             }
         }
     }
 
     fn at(&self, fault: &str, point: &str) -> u64 {
-        self.0.get(fault).and_then(|points| points.get(point)).copied().unwrap_or(0)
+        self.faults.get(fault).and_then(|points| points.get(point)).copied().unwrap_or(0)
     }
 
     /// The table: one row a fault, one column a point.
     pub(crate) fn table(&self) -> String {
-        let mut points: Vec<&String> = self.0.values().flat_map(BTreeMap::keys).collect();
+        let mut points: Vec<&String> = self.faults.values().flat_map(BTreeMap::keys).collect();
         points.sort_unstable();
         points.dedup();
-        let first = self.0.keys().map(String::len).max().unwrap_or(0).max(5);
+        let first = self.faults.keys().map(String::len).max().unwrap_or(0).max(5);
         let mut out = format!("{:first$}", "fault");
         for point in &points {
             out.push_str(&format!("  {point}"));
         }
         out.push('\n');
-        for fault in self.0.keys() {
+        for fault in self.faults.keys() {
             out.push_str(&format!("{fault:first$}"));
             for point in &points {
                 let count = self.at(fault, point);

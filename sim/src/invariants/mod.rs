@@ -2,7 +2,9 @@
 //!
 //! They take observations and never drive the cluster. The checks of stream histories are in `weir_checker::check`.
 
+pub(crate) mod attempts_are_bounded;
 pub(crate) mod block_files_are_intact;
+pub(crate) mod blocked_readers_wake;
 pub(crate) mod bounds_are_kept;
 pub(crate) mod collections;
 pub(crate) mod damaged_nodes_stop;
@@ -11,6 +13,8 @@ pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
 pub(crate) mod followers_catch_up;
 pub(crate) mod heals_in_time;
+pub(crate) mod idle_consumers_are_removed;
+pub(crate) mod jobs_end_once;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
 pub(crate) mod log_matching;
@@ -24,11 +28,15 @@ pub(crate) mod one_identity_per_raft_id;
 pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
+pub(crate) mod pending_is_bounded;
 pub(crate) mod pending_is_settled;
+pub(crate) mod queue;
 pub(crate) mod records_expire_on_time;
 pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
+pub(crate) mod retention_follows_acks;
+pub(crate) mod retries_are_not_early;
 pub(crate) mod search;
 pub(crate) mod settings_converge;
 pub(crate) mod shards_serve_soon;
@@ -36,6 +44,7 @@ pub(crate) mod space_is_reclaimed;
 pub(crate) mod stale_copies_are_fenced;
 pub(crate) mod surface;
 pub(crate) mod time_follows_clocks;
+pub(crate) mod timers_fire_once;
 pub(crate) mod trims_are_exact;
 pub(crate) mod voters_are_caught_up;
 pub(crate) mod wait_is_on_disk;
@@ -47,7 +56,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 40] = [
+pub(crate) const WORDS: [(&str, &str); 48] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -131,6 +140,20 @@ pub(crate) const WORDS: [(&str, &str); 40] = [
         trims_are_exact::NAME,
         "a stream holds exactly the entries that deletions, trims and RETAIN-BYTES leave",
     ),
+    (jobs_end_once::NAME, "under a group policy, every job is acknowledged or dead-lettered, exactly once"),
+    (attempts_are_bounded::NAME, "a job is delivered at most MAXDELIVER times, and never after it has ended"),
+    (retries_are_not_early::NAME, "a job is delivered again only after its release and its back-off"),
+    (pending_is_bounded::NAME, "a group stays within MAXPENDING, and a limit of 1 delivers jobs in order"),
+    (
+        timers_fire_once::NAME,
+        "a timer appends one entry, not before its time, and a cancelled one appends none",
+    ),
+    (
+        retention_follows_acks::NAME,
+        "RETAIN-UNACKED keeps the entries that a group needs and drops all others",
+    ),
+    (blocked_readers_wake::NAME, "after the faults, a blocked reader receives an available job within 3 s"),
+    (idle_consumers_are_removed::NAME, "CONSUMERTTL removes every consumer that has stopped reading"),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

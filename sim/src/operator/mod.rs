@@ -84,6 +84,9 @@ impl Operator {
         for event in std::mem::take(&mut self.observer.events) {
             let subject = event.subject.map_or("world", |index| &cluster.world.nodes[index].name);
             cluster.world.trace.line(subject, format_args!("group {}: {}", event.group, event.step.name()));
+            if event.step == Step::MigrationEnded {
+                injector.coverage.count_events("slot migrations", 1);
+            }
             self.armed.retain(|trigger| {
                 let Some(fault) = trigger.fault(event, &self.observer, cluster) else { return true };
                 injector.inject(&fault, cluster);

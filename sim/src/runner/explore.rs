@@ -116,6 +116,9 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
     }
     progress.end();
     println!("{}", progress.summary(wanted.jobs));
+    if let Some(events) = coverage.events() {
+        println!("{events}");
+    }
     if wanted.coverage {
         println!("\n{}", coverage.table());
         let missing = coverage.missing();

@@ -55,6 +55,9 @@ pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
     let told = run.execute();
     let (violations, undecided) = run.judge(told.err());
     let (done, refused, unknown) = run.counts;
+    for (name, count) in run.stage.recorder.events() {
+        run.injector.coverage.count_events(&name, count);
+    }
     trace.mark_traffic();
     Verdict {
         violations,
@@ -284,6 +287,7 @@ impl Run {
             let all_back = restarted.iter().all(|node| self.cluster.node(*node).is_some());
             if all_back && self.cluster.replicas_are_level() {
                 let installed = self.cluster.snapshots_installed();
+                self.injector.coverage.count_events("installed snapshots", installed);
                 let told = format!(
                     "replicas are level and equal, {installed} snapshots installed since they started"
                 );
@@ -330,6 +334,7 @@ impl Run {
                 self.step()?;
             }
         }
+        self.injector.coverage.count_events("block files", self.cluster.block_files());
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 56] = [
+const TOPICS: [(&str, &str); 64] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -18,6 +18,14 @@ const TOPICS: [(&str, &str); 56] = [
     ("delivered_once", "delivery"),
     ("gone_clients_get_nothing", "delivery"),
     ("noack_leaves_nothing", "delivery"),
+    ("jobs_end_once", "delivery"),
+    ("attempts_are_bounded", "delivery"),
+    ("retries_are_not_early", "time"),
+    ("pending_is_bounded", "delivery"),
+    ("timers_fire_once", "time"),
+    ("retention_follows_acks", "delivery"),
+    ("blocked_readers_wake", "liveness"),
+    ("idle_consumers_are_removed", "delivery"),
     ("ids_increase", "ordering"),
     ("pipelines_keep_order", "ordering"),
     ("mixed_pipelines_keep_order", "ordering"),
@@ -106,7 +114,7 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "search"].contains(&name.as_str()) {
+                if !["mod", "queue", "search"].contains(&name.as_str()) {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }

@@ -52,6 +52,13 @@ impl Bug {
             ServerBug::RepeatLoadStep => Scenario::Restore,
             ServerBug::UnsyncedManifest | ServerBug::DeleteReferencedFile => Scenario::ColdStreams,
             ServerBug::IgnoreUnnamedKeys | ServerBug::ForgetDatabase => Scenario::Databases,
+            ServerBug::LoseDeadLetter
+            | ServerBug::ExtraAttempt
+            | ServerBug::ConstantBackoff
+            | ServerBug::ForgetFiredToken
+            | ServerBug::SnapshotWithoutTimers
+            | ServerBug::DropOnFirstAck
+            | ServerBug::SweepWithoutWake => Scenario::Retries,
         }
     }
 
@@ -143,6 +150,12 @@ impl Bug {
             ServerBug::NoFence => &["stale_copies_are_fenced"],
             ServerBug::UnsyncedManifest => &["damaged_nodes_stop", "block_files_are_intact", "adds_are_kept"],
             ServerBug::DeleteReferencedFile => &["block_files_are_intact"],
+            ServerBug::ForgetFiredToken | ServerBug::SnapshotWithoutTimers => &["timers_fire_once"],
+            ServerBug::LoseDeadLetter => &["jobs_end_once"],
+            ServerBug::ExtraAttempt => &["attempts_are_bounded"],
+            ServerBug::ConstantBackoff => &["retries_are_not_early"],
+            ServerBug::DropOnFirstAck => &["retention_follows_acks"],
+            ServerBug::SweepWithoutWake => &["blocked_readers_wake"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

@@ -66,7 +66,8 @@ fn size(plan: &Plan) -> String {
         + crowd.scratchers
         + crowd.pipeliners
         + crowd.false_wakers
-        + crowd.trimmers;
+        + crowd.trimmers
+        + crowd.queues;
     let calls = plan.calls_max.map_or_else(|| "all".to_owned(), |most| most.to_string());
     format!("{} faults, {clients} clients, {calls} calls", plan.faults.len() + triggers(plan).len())
 }
@@ -131,10 +132,11 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
         keep(&mut plan, &|plan| _ = plan.operator.as_mut().map(|script| script.actions.remove(at)));
     }
     // Whole kinds of clients, then all but one of a kind.
-    let kinds: [fn(&mut Crowd) -> &mut usize; 11] = [
+    let kinds: [fn(&mut Crowd) -> &mut usize; 12] = [
         |crowd| &mut crowd.pipeliners,
         |crowd| &mut crowd.false_wakers,
         |crowd| &mut crowd.trimmers,
+        |crowd| &mut crowd.queues,
         |crowd| &mut crowd.scratchers,
         |crowd| &mut crowd.repeaters,
         |crowd| &mut crowd.readers,

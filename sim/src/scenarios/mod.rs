@@ -31,6 +31,7 @@ mod remove;
 mod replace;
 mod reshard;
 mod restore;
+mod retries;
 mod slow_cluster;
 mod slow_disk;
 mod small_disk;
@@ -137,6 +138,8 @@ pub(crate) enum Scenario {
     Databases,
     /// Streams move to block files, with power losses at each step of a checkpoint.
     ColdStreams,
+    /// Retries, dead letters and timers while nodes fail, clocks jump and slots move.
+    Retries,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -222,6 +225,7 @@ impl Scenario {
             Self::Restore => restore::draw,
             Self::Databases => databases::draw,
             Self::ColdStreams => cold_streams::draw,
+            Self::Retries => retries::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);

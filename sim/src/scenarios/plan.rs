@@ -84,6 +84,7 @@ impl Plan {
                 pipeliners: 0,
                 false_wakers: 0,
                 trimmers: 0,
+                queues: 0,
                 plain: false,
                 pause_ms_max: 140,
             },

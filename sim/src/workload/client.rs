@@ -160,6 +160,26 @@ impl Client {
         last
     }
 
+    /// Runs `commands` between MULTI and EXEC. If one is rejected while it is queued, returns that error.
+    pub(crate) async fn transact(&mut self, key: &str, commands: &[Vec<String>]) -> Fate {
+        let all = [&[vec!["MULTI".to_owned()]], commands, &[vec!["EXEC".to_owned()]]].concat();
+        let mut first_error = None;
+        let note = |number, fate| {
+            if let Fate::Refused(error) = fate {
+                first_error.get_or_insert((number, error));
+            }
+        };
+        match (self.pipeline(key, &all, note).await, first_error) {
+            // The commands ran one by one.
+            (_, Some((0, error))) => Fate::Unknown(error),
+            (Some(Fate::Refused(_)), Some((_, error))) => {
+                self.leaders.extend(parse_moved(&error));
+                Fate::Refused(error)
+            }
+            (last, _) => last.unwrap_or(Fate::Unreachable),
+        }
+    }
+
     /// Sends a command and closes the connection after `after`, unless it was answered. `None`: closed.
     pub(crate) async fn attempt_and_quit(
         &mut self,

@@ -58,6 +58,9 @@ pub(crate) struct Crowd {
     /// XADD, XDEL, XTRIM and reads, each on a stream of its own. Every second one sets RETAIN-BYTES instead of deleting.
     #[serde(default)]
     pub(crate) trimmers: usize,
+    /// Job queues with a group policy and timers. Each has a producer, two consumers and an auditor.
+    #[serde(default)]
+    pub(crate) queues: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

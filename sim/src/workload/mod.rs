@@ -15,6 +15,7 @@ mod overwriter;
 mod pipeliner;
 mod prober;
 mod producer;
+mod queue;
 mod quitter;
 mod read_back;
 mod reader;
@@ -217,6 +218,9 @@ impl Stage {
         }
         for number in 0..crowd.trimmers {
             workers.push(spawn_local(trimmer::run(worker(), number % 2 == 1)));
+        }
+        for number in 0..crowd.queues {
+            workers.push(spawn_local(queue::run(std::array::from_fn(|_| worker()), number)));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

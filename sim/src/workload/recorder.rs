@@ -41,6 +41,7 @@ struct Inner {
     leases: Vec<Lease>,
     journals: BTreeMap<String, Journal>,
     violations: Vec<Violation>,
+    events: BTreeMap<String, u64>,
     tokens: u64,
     calls: u64,
 }
@@ -123,6 +124,20 @@ impl Recorder {
     pub(crate) fn surface(&self) -> (Vec<surface::Call>, Vec<Timed>) {
         let mut inner = lock(&self.inner);
         (std::mem::take(&mut inner.surface), std::mem::take(&mut inner.timed))
+    }
+
+    /// Counts a call that a workload records by itself.
+    pub(crate) fn count_call(&self) {
+        lock(&self.inner).calls += 1;
+    }
+
+    /// Counts something that a workload is meant to provoke, such as a redelivery.
+    pub(crate) fn count_events(&self, name: &str, count: u64) {
+        *lock(&self.inner).events.entry(name.to_owned()).or_default() += count;
+    }
+
+    pub(crate) fn events(&self) -> BTreeMap<String, u64> {
+        lock(&self.inner).events.clone()
     }
 
     /// Calls so far.

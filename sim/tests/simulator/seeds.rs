@@ -34,6 +34,14 @@ fn cold_streams_survive_power_losses_during_checkpoints() {
 }
 
 #[test]
+fn retries_dead_letters_and_timers_survive_faults() {
+    let report = expect_status(0, &["explore", "retries", "--seeds", "1..6", "--jobs", "1"]);
+    for event in ["redeliveries", "dead letters", "fired timers", "dropped entries", "slot migrations"] {
+        assert!(report.contains(event) && !report.contains(&format!(" 0 {event}")), "{event}: {report}");
+    }
+}
+
+#[test]
 fn membership_changes_survive_faults_at_their_steps() {
     for scenario in ["join", "remove", "replace", "stale_copy", "zone_loss"] {
         passes(scenario, "1..2");
@@ -138,6 +146,23 @@ mod system {
     fn checkpoint_bugs_are_detected() {
         for bug in ["unsynced-manifest", "delete-referenced-file"] {
             expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn delivery_bugs_are_detected() {
+        for bug in [
+            "lose-dead-letter",
+            "extra-attempt",
+            "constant-backoff",
+            "forget-fired-token",
+            "snapshot-without-timers",
+            "drop-on-first-ack",
+            "sweep-without-wake",
+        ] {
+            expect_status(0, &["planted", bug, "--seeds-max", "200", "--jobs", "1"]);
         }
     }
 

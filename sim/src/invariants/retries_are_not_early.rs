@@ -1,0 +1,57 @@
+//! A job is delivered again only after its release and the back-off of that attempt.
+
+use super::queue::{Action, History, Policy, Span};
+
+pub(crate) const NAME: &str = "retries_are_not_early";
+
+pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
+    for id in history.entries.keys() {
+        let deliveries = history.deliveries(*id);
+        let nacks = history.spans(*id, |action| matches!(action, Action::Nack { .. }));
+        let due_ms_min = |delivery: Span| {
+            let nacked = nacks.iter().filter(|nack| !nack.precedes(delivery));
+            let released_ms = nacked
+                .map(|nack| nack.earliest_ms.max(delivery.earliest_ms))
+                .fold(delivery.earliest_ms + policy.hold_ms(), u64::min);
+            let earlier = deliveries.iter().filter(|other| other.precedes(delivery)).count();
+            released_ms + policy.backoff_ms.get(earlier).or(policy.backoff_ms.last()).unwrap_or(&0)
+        };
+        // Replies can overtake each other, so either of two deliveries may have been the first.
+        for (index, one) in deliveries.iter().enumerate() {
+            for other in &deliveries[index + 1..] {
+                let due_ms = due_ms_min(*one);
+                if other.latest_ms < due_ms && one.latest_ms < due_ms_min(*other) {
+                    let early_ms = due_ms - other.latest_ms;
+                    return Err(format!(
+                        "{id} was retried {early_ms} ms early or more: {one:?}, then {other:?}"
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::queue::examples::*, *};
+    use Action::Delivery;
+
+    const NACK: Action = Action::Nack { fatal: false };
+
+    fn passes(events: &[(u64, Action, u64)]) -> bool {
+        let policy = Policy { ack_wait_ms: 100, backoff_ms: vec![10, 50], ..Policy::default() };
+        check(&policy, &history(&[1], events)).is_ok()
+    }
+
+    #[test]
+    fn a_retry_before_its_timeout_or_back_off_is_seen() {
+        assert!(passes(&[(1, Delivery, 0), (1, Delivery, 110), (1, Delivery, 260), (1, Delivery, 410)]));
+        assert!(passes(&[(1, Delivery, 110), (1, Delivery, 0)]));
+        assert!(!passes(&[(1, Delivery, 0), (1, Delivery, 109)]));
+        assert!(!passes(&[(1, Delivery, 0), (1, Delivery, 110), (1, Delivery, 259)]));
+        assert!(passes(&[(1, Delivery, 0), (1, NACK, 5), (1, Delivery, 15)]));
+        assert!(!passes(&[(1, Delivery, 0), (1, NACK, 5), (1, Delivery, 14)]));
+        assert!(!passes(&[(1, Delivery, 0), (1, NACK, 5), (1, Delivery, 15), (1, Delivery, 100)]));
+    }
+}
