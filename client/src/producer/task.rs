@@ -210,7 +210,7 @@ impl Drop for Task {
         let options = self.client.options();
         options.observer.abandoned(&self.stream, entries);
         let message = format!(
-            "{entries} entries sent to \"{}\" may be lost; await `Producer::close` to wait for them and see errors",
+            "entries sent to \"{}\" may be lost ({entries} in all); await `Producer::close` to wait for them and see errors",
             self.stream.escape_ascii()
         );
         if tracing::enabled!(target: "weir_client", tracing::Level::ERROR) {

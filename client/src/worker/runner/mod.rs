@@ -214,7 +214,7 @@ impl Runner {
     /// Starts all work that is due.
     fn begin(&mut self, now: Instant, stopping: bool) {
         self.acknowledge(now);
-        self.release_failed(now);
+        self.release_failed(now, stopping);
         self.renew(now);
         self.go_on_with_jobs(now, stopping);
         if stopping || now < self.quiet_until {
@@ -316,11 +316,12 @@ impl Runner {
             self.give_back();
         }
         let in_order = self.config.concurrency == 1;
+        let retries = self.policy().is_none();
         let mut starts = Vec::new();
         for (id, job) in &self.jobs {
             match &job.state {
                 State::Ready if self.running + starts.len() < self.config.concurrency => starts.push(*id),
-                State::Waits(until) | State::Doomed(_, until) if *until <= now => starts.push(*id),
+                State::Waits(until) | State::Doomed(_, until) if retries && *until <= now => starts.push(*id),
                 _ => {}
             }
             if in_order {
@@ -455,6 +456,10 @@ impl Runner {
 }
 
 impl Job {
+    fn has_failed(&self) -> bool {
+        matches!(self.state, State::Waits(_) | State::Doomed(..))
+    }
+
     fn new(entry: Entry, deliveries: u64) -> Job {
         Job {
             entry,

@@ -3,7 +3,7 @@
 //! The worker then only renews the entries that it holds, and releases those that fail. It reads the policy
 //! periodically, so that one can be set, changed or removed while it runs.
 
-use super::{ACKS_MAX, Event, Runner, State};
+use super::{ACKS_MAX, Event, Job, Runner};
 use crate::error::{Error, Fate};
 use crate::worker::ops::{self, Releases};
 use crate::worker::{LEASE_MIN, Taken};
@@ -60,11 +60,14 @@ impl Runner {
             // The server has no policies, at least until it is upgraded.
             Err(_) => (Mode::Client, CHECK_REJECTED_EVERY),
         };
-        let now = Instant::now();
-        self.next_policy_check = Some(now + pause);
-        if mode == self.mode {
-            return;
+        self.next_policy_check = Some(Instant::now() + pause);
+        if mode != self.mode {
+            self.switch_to(mode);
         }
+        self.queue_failed();
+    }
+
+    fn switch_to(&mut self, mode: Mode) {
         let (stream, group) = (self.config.stream.escape_ascii(), self.config.group.escape_ascii());
         match &mode {
             Mode::Server(policy) if policy.ack_wait.is_none() && policy.consumer_ttl.is_none() => {
@@ -85,7 +88,7 @@ impl Runner {
         let previous = std::mem::replace(&mut self.mode, mode);
         if self.policy().is_some() {
             // The held entries may be close to a new ACKWAIT.
-            self.next_renewal = now;
+            self.next_renewal = Instant::now();
         } else if matches!(previous, Mode::Server(_)) {
             self.claim_released();
         }
@@ -97,13 +100,22 @@ impl Runner {
         self.recover |= self.config.exclusive;
     }
 
-    /// Under a policy, gives failed entries back to the server instead of retrying or dead-lettering them.
-    pub(super) fn release_failed(&mut self, now: Instant) {
+    /// Under a policy, queues failed entries for release instead of retrying or dead-lettering them.
+    fn queue_failed(&mut self) {
         if self.policy().is_some() {
-            let failed =
-                self.jobs.extract_if(.., |_, job| matches!(job.state, State::Waits(_) | State::Doomed(..)));
-            self.to_release
-                .extend(failed.map(|(id, job)| (id, if job.counted { job.deliveries } else { u64::MAX })));
+            let failed = self.jobs.extract_if(.., |_, job| job.has_failed());
+            let delivery = |job: Job| if job.counted { job.deliveries } else { u64::MAX };
+            self.to_release.extend(failed.map(|(id, job)| (id, delivery(job))));
+        }
+    }
+
+    /// Gives failed entries back to the server.
+    pub(super) fn release_failed(&mut self, now: Instant, stopping: bool) {
+        if stopping {
+            self.queue_failed();
+        } else if self.policy().is_some() && self.jobs.values().any(Job::has_failed) {
+            // They wait for a check. If the policy is gone, a released entry would return without any back-off.
+            self.next_policy_check = self.next_policy_check.map(|_| now);
         }
         // A renewal that arrived after the release would claim the entry back.
         if self.to_release.is_empty() || self.releasing || self.renewing || now < self.quiet_until {
