@@ -9,6 +9,20 @@ use weir_stream::{Command, Machine, Reply, SLOT_COUNT, Slot, SlotRange, Stamp};
 
 const EXAMPLES: &str = include_str!("../../../../tests/compat/bad-input.txt");
 
+/// Extensions, which have no counterpart in Redis to compare with.
+const OWN_EXAMPLES: &str = "\
+XCFGSET {d}s RETAIN-MAXLEN 1 RETAIN-DURATION 5 RETAIN-BYTES 9 RETAIN-UNACKED yes
+XGROUP POLICY {d}s g RESET ACKWAIT 5 BACKOFF 1,2 MAXDELIVER 3 DEADLETTER {d}new MAXPENDING 4 CONSUMERTTL 6
+XINFO POLICY {d}s g
+XSCHEDULE ADD {d}new token IN 5 f v
+XSCHEDULE ADD {d}s token AT 5 f v
+XSCHEDULE CANCEL {d}s token
+XSCHEDULE LIST {d}s FROM 5 COUNT 1";
+
+fn examples() -> impl Iterator<Item = &'static str> {
+    EXAMPLES.lines().chain(OWN_EXAMPLES.lines())
+}
+
 const NONSENSE: &[&[u8]] = &[
     b"",
     b"x",
@@ -85,7 +99,7 @@ fn what_is_refused_changes_nothing() {
     let machine = machine();
     let before = machine.state_hash();
     let (mut refused_early, mut refused, mut done) = (0, 0, 0);
-    for line in EXAMPLES.lines() {
+    for line in examples() {
         spoiled(&words(line), |args| {
             let Ok((_, Request::Write(command, _))) = parse(&args) else {
                 refused_early += 1;
@@ -108,7 +122,7 @@ fn what_is_refused_changes_nothing() {
 #[test]
 fn every_command_on_keys_has_an_example_of_bad_input() {
     let named: Vec<String> =
-        EXAMPLES.lines().map(|line| line.split(' ').next().unwrap_or_default().to_lowercase()).collect();
+        examples().map(|line| line.split(' ').next().unwrap_or_default().to_lowercase()).collect();
     for row in table::rows() {
         // A pop might wait for ever.
         let exempt = ["migrate", "flushall", "flushdb", "wait", "waitaof"].contains(&row.name)

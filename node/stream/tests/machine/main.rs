@@ -5,6 +5,7 @@ mod claims;
 mod cold;
 mod collections;
 mod databases;
+mod delivery;
 mod dump;
 mod entries;
 mod events;

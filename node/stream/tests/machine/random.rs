@@ -14,7 +14,7 @@ pub(crate) fn any_key() -> impl Strategy<Value = Key> {
     prop::sample::select(vec!["s", "t", "{s}2"]).prop_map(|name| Bytes::from_static(name.as_bytes()))
 }
 
-fn any_group() -> impl Strategy<Value = Bytes> {
+pub(crate) fn any_group() -> impl Strategy<Value = Bytes> {
     prop::sample::select(vec!["g", "h"]).prop_map(|name| Bytes::from_static(name.as_bytes()))
 }
 
@@ -328,6 +328,7 @@ pub(crate) fn any_command() -> impl Strategy<Value = Command> {
     let xsetid = (any_key(), any_id(), prop::option::of(0..100u64), prop::option::of(any_id()));
     let plain = prop_oneof![
         60 => any_stream_command(),
+        10 => crate::delivery::any_delivery_command(),
         2 => xsetid.prop_map(|(key, last_id, entries_added, max_deleted_id)| Command::Xsetid { key, last_id, entries_added, max_deleted_id }),
         1 => prop::collection::vec(any_key(), 1..3).prop_map(|keys| Command::Del { keys }),
         1 => set.prop_map(|(key, len, expire, keep_ttl, get)| {
