@@ -9,15 +9,11 @@ use weir_stream::{Command, Machine, Reply, SLOT_COUNT, Slot, SlotRange, Stamp};
 
 const EXAMPLES: &str = include_str!("../../../../tests/compat/bad-input.txt");
 
-/// Extensions, which have no counterpart in Redis to compare with.
+/// Extensions of commands that Redis has, so that the comparison with it would not skip them.
 const OWN_EXAMPLES: &str = "\
 XCFGSET {d}s RETAIN-MAXLEN 1 RETAIN-DURATION 5 RETAIN-BYTES 9 RETAIN-UNACKED yes
 XGROUP POLICY {d}s g RESET ACKWAIT 5 BACKOFF 1,2 MAXDELIVER 3 DEADLETTER {d}new MAXPENDING 4 CONSUMERTTL 6
-XINFO POLICY {d}s g
-XSCHEDULE ADD {d}new token IN 5 f v
-XSCHEDULE ADD {d}s token AT 5 f v
-XSCHEDULE CANCEL {d}s token
-XSCHEDULE LIST {d}s FROM 5 COUNT 1";
+XINFO POLICY {d}s g";
 
 fn examples() -> impl Iterator<Item = &'static str> {
     EXAMPLES.lines().chain(OWN_EXAMPLES.lines())
