@@ -26,6 +26,7 @@ import redis
 PORT = 11431  # Also in tests/tests/cluster/upgrade.rs: a node cannot change its port at level 1.
 PLAIN_PORT = 11430
 FUTURE_MS = 32503680000000
+YEAR_MS = 365 * 86_400_000
 MANY = [f"m{n}" for n in range(600)]
 
 # "%" stands for the key prefix.
@@ -59,6 +60,28 @@ XADD %brief 1-1 n 0; XCFGSET %brief IDMP-DURATION 1; XIDMPRECORD %brief p zero 1
 COLD_WRITES = """
 XGROUP CREATE %cold g 0; XREADGROUP GROUP g ann COUNT 70 STREAMS %cold >; COPY %cold %cold-copy
 XDEL %cold 65-1 130-1 131-1; XTRIM %cold-copy MINID 23; XCFGSET %cold RETAIN-BYTES 19000 RETAIN-MAXLEN 1000
+"""
+
+# No reply may depend on when the recording is opened, so only groups without consumers or entries in flight have
+# ACKWAIT or CONSUMERTTL: "%timed" loses its entries to the first, and "%idle" to the second.
+DELIVERY_WRITES = f"""
+XGROUP CREATE %jobs g 0 MKSTREAM; XCFGSET %jobs RETAIN-UNACKED yes
+XGROUP POLICY %jobs g MAXDELIVER 2 DEADLETTER %dead MAXPENDING 9 BACKOFF 0,{YEAR_MS}
+{";".join(f"XADD %jobs {n}-1 n {n}" for n in range(1, 8))}; XREADGROUP GROUP g ann COUNT 6 STREAMS %jobs >
+XNACK %jobs g FAIL IDS 2 1-1 2-1; XREADGROUP GROUP g bob COUNT 2 STREAMS %jobs >; XNACK %jobs g FAIL IDS 1 1-1
+XNACK %jobs g FATAL IDS 1 3-1; XACK %jobs g 4-1; XNACK %jobs g SILENT IDS 1 5-1
+XADD %timed 1-1 n 1; XADD %timed 2-1 n 2; XGROUP CREATE %timed g 0; XREADGROUP GROUP g ann STREAMS %timed >
+XDEL %timed 2-1; XGROUP POLICY %timed g ACKWAIT 1 BACKOFF {YEAR_MS}; XGROUP CREATE %timed reset 0
+XGROUP POLICY %timed reset MAXPENDING 1; XGROUP POLICY %timed reset RESET
+XADD %idle 1-1 n 1; XGROUP CREATE %idle g 0; XREADGROUP GROUP g ann STREAMS %idle >
+XGROUP POLICY %idle g CONSUMERTTL 1 MAXDELIVER 1
+XSCHEDULE ADD %timers second AT {FUTURE_MS} n 2; XSCHEDULE ADD %timers a-third AT {FUTURE_MS} n 3 m 4
+XCFGSET %timers IDMP-DURATION 86400; XSCHEDULE ADD %timers fired IN 1 n 1
+XSCHEDULE ADD %timers cancelled IN 100000 n 5; XSCHEDULE CANCEL %timers cancelled
+"""
+
+DELIVERY_READS = """
+XINFO POLICY %jobs g; XINFO POLICY %timed g; XINFO POLICY %timed reset; XINFO POLICY %idle g; XSCHEDULE LIST %timers
 """
 
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
@@ -97,21 +120,26 @@ def library(name: str) -> str:
     return f"#!lua name={name}\nredis.register_function('{name}', function() return 7 end)"
 
 
+def commands(text: str, prefix: str) -> list[str]:
+    return [command.strip() for command in re.split("[;\n]", text.strip().replace("%", prefix))]
+
+
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
-    for command in re.split("[;\n]", WRITES.strip().replace("%", prefix)):
+    for command in commands(WRITES, prefix) + commands(DELIVERY_WRITES, prefix):
         call(node, *shlex.split(command))
     for key in ("stream", "hash"):
         call(node, "RESTORE", f"{prefix}restored-{key}", 0, call(node, "DUMP", prefix + key))
     call(node, "ACL", "SETUSER", name, "on", ">password", f"~{prefix}*", "&news", "+@read", "-hgetall")
     sha = show(call(node, "SCRIPT", "LOAD", f"return '{name}'"))
     call(node, "FUNCTION", "LOAD", library(name))
-    time.sleep(0.3)  # Lets the node log the expiry.
+    time.sleep(0.3)  # Lets the node log the expiry, the timeouts, the timer and the dead letters.
     reads = [f"ACL GETUSER {name}", f"EVALSHA {sha} 1 {prefix}", f"FCALL {name} 1 {prefix}"]
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
+    reads += commands(DELIVERY_READS, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 

@@ -18,7 +18,7 @@ use weir_tests::workload::{self, Clients, Crowd, Stage};
 const RELEASE: &str = "f36dcb2";
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
-const NEWEST_LEVEL: u32 = 5;
+const NEWEST_LEVEL: u32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn run(command: &mut Command) -> Result<()> {
@@ -168,6 +168,18 @@ async fn data_of_level_5_opens_whole_with_its_block_files_and_grows() -> Result<
         resources["cold_bytes"].as_u64() > Some(0) && resources["damaged_block_files"] == 0,
         "{resources}"
     );
+    cluster.operate(0, "rebalance --cancel").await?;
+    grow_and_check(&mut cluster, &(replies + &plain_replies)).await
+}
+
+#[tokio::test]
+async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() -> Result<()> {
+    let mut cluster = prepare(1, "--plain-port {plain-port}");
+    let replies = unpack(6, cluster.dir.path())?;
+    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
+    cluster.start_node(0).await?;
+    script(&mut connect(&cluster, 0).await, &replies).await;
+    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
     cluster.operate(0, "rebalance --cancel").await?;
     grow_and_check(&mut cluster, &(replies + &plain_replies)).await
 }
