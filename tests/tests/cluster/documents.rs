@@ -5,6 +5,7 @@ mod install;
 mod machines;
 mod markdown;
 mod references;
+mod retries;
 mod steps;
 mod terminal;
 
