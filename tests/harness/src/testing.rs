@@ -234,6 +234,17 @@ pub async fn script(connection: &mut Connection, text: &str) {
     }
 }
 
+/// As [`script`], but repeats each command until its reply is as expected.
+///
+/// # Panics
+/// A reply still differs after 30 s.
+pub async fn script_eventually(connection: &mut Connection, text: &str) {
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (command, expected) = line.split_once(" => ").unwrap_or_else(|| panic!("no `=>` in {line:?}"));
+        ask_until(connection, command, |reply| fits(expected.trim(), reply)).await;
+    }
+}
+
 /// Whether a reply is as expected, where each `?` may be any run of digits.
 fn fits(expected: &str, reply: &str) -> bool {
     match expected.split_once('?') {

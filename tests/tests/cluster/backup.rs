@@ -2,6 +2,7 @@
 
 mod archive;
 mod databases;
+mod retries;
 mod snapshots;
 mod system;
 

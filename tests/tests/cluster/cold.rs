@@ -7,6 +7,7 @@ mod files;
 mod levels;
 mod moving;
 mod recovery;
+mod retries;
 
 use anyhow::Result;
 use rand::distr::{Alphanumeric, SampleString};
