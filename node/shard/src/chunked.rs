@@ -4,14 +4,16 @@
 use crate::chunked_read::Reading;
 use crate::request::AnswerSender;
 use crate::request::{Long, Submission, Work, submit, submit_marked};
-use crate::stream_cache::StreamCache;
+use crate::state::Core;
 use crate::tag::Mark;
 use crate::types::Answer;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
+use weir_env::time::Instant;
 use weir_stream::{Command, Reply, ReplyLimit, ReplyMeter};
 
 /// Whether it is done in parts of `part_max` ids or entries. Those behind it in a pipeline wait until all are done.
@@ -29,14 +31,14 @@ pub(crate) async fn run(
     mut queue: mpsc::UnboundedReceiver<Long>,
     writes: mpsc::WeakUnboundedSender<Submission>,
     part_max: usize,
-    cache: StreamCache,
+    core: Arc<Core>,
 ) {
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
             next = queue.recv() => match next {
-                Some(long) => running.push(carry_out(long, &writes, part_max, cache.delivery_bytes_max())),
+                Some(long) => running.push(carry_out(long, &writes, part_max, &core)),
                 None => break,
             },
             Some(()) = running.next() => {}
@@ -44,18 +46,13 @@ pub(crate) async fn run(
     }
 }
 
-async fn carry_out(
-    long: Long,
-    writes: &mpsc::WeakUnboundedSender<Submission>,
-    part_max: usize,
-    bytes_max: usize,
-) {
+async fn carry_out(long: Long, writes: &mpsc::WeakUnboundedSender<Submission>, part_max: usize, core: &Core) {
     let answer = match long.work {
         Work::Ids(command) => {
             let marks = long.sender.marks.clone();
             whole(command, writes, part_max, long.sender.reply_limit(), marks).await
         }
-        Work::Reading(reading) => read_on(reading, &long.sender, writes, bytes_max).await,
+        Work::Reading(reading) => read_on(reading, &long.sender, writes, core).await,
     };
     long.sender.send(answer);
 }
@@ -117,15 +114,18 @@ fn joined(before: Reply, reply: Reply) -> Reply {
     }
 }
 
-/// Reads what the first part left. New entries stay undelivered once the reply exceeds `bytes_max`.
+/// Reads what the first part left. New entries stay undelivered once the reply is too large, or has taken
+/// so long that its first entries could time out and come back in it.
 async fn read_on(
     mut reading: Reading,
     sender: &AnswerSender,
     writes: &mpsc::WeakUnboundedSender<Submission>,
-    bytes_max: usize,
+    core: &Core,
 ) -> Answer {
     let history_only = !reading.delivers_new;
     let meter = ReplyMeter::new(sender.reply_limit());
+    let (bytes_max, started) = (core.payloads.cache.delivery_bytes_max(), Instant::now());
+    let time_max = reading.ack_wait(&core.lock().machine).map(|wait| wait / 4);
     let mut counted = 0;
     loop {
         let bytes = reading.bytes();
@@ -133,7 +133,7 @@ async fn read_on(
             return Answer::Reply { reply: Reply::too_large_after_write(), index: reading.index };
         }
         counted = bytes;
-        if bytes > bytes_max && !history_only {
+        if (bytes > bytes_max || time_max.is_some_and(|max| started.elapsed() > max)) && !history_only {
             reading = match reading.without_new() {
                 ControlFlow::Continue(history) => history,
                 ControlFlow::Break(answer) => return answer,

@@ -3,7 +3,10 @@
 use crate::types::Answer;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Op, ReadLimits, Reply, Xreadgroup};
+use std::time::Duration;
+use weir_stream::{
+    Command, Database, Entries, EntryId, GroupReadId, Key, Machine, Op, ReadLimits, Reply, Xreadgroup,
+};
 
 /// Adds a MAXSIZE to the reads of new entries that may find many but cannot be split: those with options, and those in
 /// a transaction. Otherwise they could deliver a backlog that no reply can hold.
@@ -137,6 +140,13 @@ impl Reading {
             }
             false => ControlFlow::Continue(self),
         }
+    }
+
+    /// The shortest ACKWAIT of the groups that it reads.
+    pub(crate) fn ack_wait(&self, machine: &Machine) -> Option<Duration> {
+        let policies =
+            self.rest.keys.iter().filter_map(|(key, _)| machine.policy(self.database, key, &self.rest.group));
+        policies.map(|policy| policy.ack_wait_ms).filter(|ms| *ms > 0).min().map(Duration::from_millis)
     }
 
     /// Bytes of the entries collected so far.

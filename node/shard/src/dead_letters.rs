@@ -11,11 +11,14 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use weir_env::in_place;
 use weir_env::time::{Duration, Instant, sleep};
 use weir_stream::{Database, Key, Reply};
 
-/// The most groups in one round.
-const GROUPS_MAX: usize = 16;
+/// The most groups whose entries are in flight at once.
+const GROUPS_MAX: usize = 32;
+/// With more exhausted entries, listing their groups may take milliseconds.
+const SCANNED_INLINE_MAX: u64 = 4096;
 /// How long a group is left alone after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often other groups are looked for while some are failing.
@@ -36,34 +39,43 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
             core.letter_alarm.wait(0).await;
             continue;
         };
-        if sources.is_empty() {
-            sleep(CHECK_EVERY).await;
-        }
-        let results = join_all(sources.iter().map(|source| move_letters(&core, &writes, source))).await;
-        for (source, result) in sources.into_iter().zip(results) {
-            let Err(cause) = result else { continue };
-            if core.serving() {
+        for round in sources.chunks(GROUPS_MAX).take_while(|_| core.serving()) {
+            let results = join_all(round.iter().map(|source| move_letters(&core, &writes, source))).await;
+            for (source, result) in round.iter().zip(results) {
+                let Err(cause) = result else { continue };
                 core.metrics.dead_letter_failures.inc();
                 if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
                     warned = Some(Instant::now());
-                    warn(&source, &cause);
+                    warn(source, &cause);
                 }
+                failed.insert(source.clone(), Instant::now());
             }
-            failed.insert(source, Instant::now());
+            // A failure involves no waiting.
+            tokio::task::yield_now().await;
+        }
+        if sources.is_empty() || !failed.is_empty() {
+            sleep(CHECK_EVERY).await;
         }
     }
 }
 
-/// `None`, with the alarm set, if no group has exhausted entries to move.
+/// The groups of one pass. `None`, with the alarm set, if no group has exhausted entries to move.
 fn due_sources(core: &Core, failed: &BTreeMap<Source, Instant>) -> Option<Vec<Source>> {
     let state = core.lock();
-    let mut all = state.machine.groups_with_letters().peekable();
-    if all.peek().is_none() {
+    if !state.machine.has_letters() {
         core.letter_alarm.set(None);
         return None;
     }
-    let all = all.map(|(database, key, group)| (database, key.clone(), group.clone()));
-    Some(all.filter(|source| !failed.contains_key(source)).take(GROUPS_MAX).collect())
+    let machine = state.machine.clone();
+    drop(state);
+    let many = machine.stats().exhausted > SCANNED_INLINE_MAX;
+    let scan = move || {
+        let all = machine
+            .groups_with_letters()
+            .map(|(database, key, group)| (database, key.clone(), group.clone()));
+        all.filter(|source| !failed.contains_key(source)).collect()
+    };
+    Some(if many { in_place(scan) } else { scan() })
 }
 
 /// Succeeds too if the entries were acknowledged or their slot has left meanwhile.

@@ -100,7 +100,7 @@ pub async fn start_above(
         cannot_write: false.into(),
         counters: Default::default(),
     });
-    let (waiters_max, delivery) = (options.limits.waiters_max, payloads.cache.clone());
+    let waiters_max = options.limits.waiters_max;
     let core = Arc::new(Core::new(options.clock, space_low, garbage, waiters_max, options.metrics, payloads));
     tiering::start(&core);
     // Before the group: replaying the log produces garbage too.
@@ -174,7 +174,12 @@ pub async fn start_above(
     let (long, long_commands) = mpsc::unbounded_channel();
     spawn.spawn(
         "shard-parts",
-        Box::pin(chunked::run(long_commands, writes.downgrade(), options.limits.command_part_max, delivery)),
+        Box::pin(chunked::run(
+            long_commands,
+            writes.downgrade(),
+            options.limits.command_part_max,
+            core.clone(),
+        )),
     );
     let following = background::follow_leadership(
         core.clone(),

@@ -99,7 +99,7 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "DESTROY <key> <group>",
             "    Remove the group.",
             "POLICY <key> <group> [option ...]",
-            "    Show or change how the server retries the group's entries. 0 turns an option off. Options:",
+            "    Show or change how the server retries the group's entries. 0 turns a limit off. Options:",
             "    * ACKWAIT ms",
             "      Deliver an entry again if it is not acknowledged within this time.",
             "    * BACKOFF ms,ms,...",

@@ -54,9 +54,10 @@ impl Group {
 }
 
 impl Machine {
-    /// Whether any group has entries for its dead-letter stream.
+    /// Whether any group has entries to move now. They wait for a restore, which may still replace their target.
     pub fn has_letters(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Letters).is_some())
+            && !self.is_restoring()
     }
 
     /// The database, stream and name of each group that has entries for its dead-letter stream.
@@ -78,7 +79,10 @@ impl Machine {
     /// Why they cannot be appended now.
     pub fn due_letters(&self, key: &Key, name: &Bytes) -> Result<Option<(DueLetters, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
-        let Some(target) = group.target().filter(|_| group.pending.exhausted() > 0) else { return Ok(None) };
+        let Some(target) = group.target().filter(|_| group.pending.exhausted() > 0 && self.has_letters())
+        else {
+            return Ok(None);
+        };
         let database = self.keyspace.selected();
         if target == key {
             return Err("the stream was renamed to its own dead-letter stream");

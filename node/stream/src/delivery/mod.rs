@@ -20,7 +20,7 @@ pub use timers::{TOKEN_BYTES_MAX, TimerRecord};
 pub use unacked::UnackedScan;
 
 pub(crate) use index::{GroupFacts, GroupIndex};
-pub(crate) use retry::{Cause, EXHAUSTED};
+pub(crate) use retry::{Cause, Claim, EXHAUSTED};
 pub(crate) use timers::{TimerDebris, Timers};
 
 use crate::machine::Machine;

@@ -3,6 +3,7 @@
 use super::PolicyChange;
 use crate::group::Group;
 use crate::machine::{Machine, int};
+use crate::stream::Stream;
 use crate::unit::Unit;
 use crate::{Database, EventClass, Key, Refusal, Reply, key_slot};
 use alloc::boxed::Box;
@@ -72,7 +73,7 @@ impl Policy {
         steps.last().copied().unwrap_or(0)
     }
 
-    pub(super) fn is_spent(&self, deliveries: u64) -> bool {
+    pub(crate) fn is_spent(&self, deliveries: u64) -> bool {
         self.max_deliver > 0 && deliveries >= self.max_deliver
     }
 
@@ -131,7 +132,23 @@ impl Group {
     }
 }
 
+impl Stream {
+    /// For a copy of the stream: the user who makes it may have no right to write to those keys.
+    pub(crate) fn clear_dead_letter_targets(&mut self) {
+        let has_target = |group: &Group| group.policy().is_some_and(|policy| policy.dead_letter.is_some());
+        let names = self.groups.iter().filter(|(_, group)| has_target(group)).map(|(name, _)| name.clone());
+        for name in names.collect::<Vec<_>>() {
+            self.change_group(&name, |_, group| group.policy.as_mut()?.policy.dead_letter.take());
+        }
+    }
+}
+
 impl Machine {
+    /// The policy of a group.
+    pub fn policy(&self, database: Database, key: &[u8], group: &[u8]) -> Option<&Policy> {
+        self.keyspace.database(database)?.get(key)?.stream()?.groups.get(group)?.policy()
+    }
+
     pub(super) fn set_policy(
         &mut self,
         unit: &mut Unit,

@@ -51,6 +51,16 @@ impl Cause {
     }
 }
 
+/// What a claim does to the delivery count.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Claim {
+    Delivers,
+    /// JUSTID.
+    KeepsCount,
+    /// RETRYCOUNT.
+    SetsCount,
+}
+
 /// The first millisecond in which `delay_ms` has certainly passed, since `from_ms` was rounded down.
 fn after(from_ms: u64, delay_ms: u64) -> u64 {
     from_ms.saturating_add(delay_ms).saturating_add((delay_ms > 0).into())
@@ -80,13 +90,24 @@ impl Group {
         Some(after(self.pending.oldest_ms()?, wait_ms))
     }
 
-    /// Whether a claim may take the row. `delivers`: the claim counts as an attempt.
-    pub(crate) fn may_claim(&self, row: Nack, now_ms: u64, min_idle_ms: u64, delivers: bool) -> bool {
-        let Some(policy) = self.policy() else { return row.is_idle(now_ms, min_idle_ms) };
+    /// Whether a claim may take the row. An idle entry that it would deliver once too often is exhausted instead.
+    pub(crate) fn admit_claim(
+        &mut self,
+        (id, row): (EntryId, Nack),
+        now_ms: u64,
+        min_idle_ms: u64,
+        claim: Claim,
+    ) -> bool {
+        let is_idle = row.is_idle(now_ms, min_idle_ms);
+        let Some(policy) = self.policy() else { return is_idle };
         match row.is_released() {
-            true if row.delivered_ms >= EXHAUSTED => !delivers && min_idle_ms == 0,
+            true if row.delivered_ms >= EXHAUSTED => claim == Claim::SetsCount,
             true => min_idle_ms == 0 || is_due(row.delivered_ms, now_ms),
-            false => row.is_idle(now_ms, min_idle_ms) && !(delivers && policy.is_spent(row.deliveries)),
+            false if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
+                self.requeue(id, row.deliveries, Cause::Timeout, now_ms, now_ms);
+                false
+            }
+            false => is_idle,
         }
     }
 

@@ -99,17 +99,21 @@ impl Machine {
         self.keyspace.in_use().filter_map(|(_, keys)| keys.next_ms(Agenda::Sweeps)).min()
     }
 
-    /// Up to `limit` streams of each database that need a sweep.
+    /// Up to `limit` streams of each database that need a sweep. A restore that is still running finds the streams that
+    /// it has loaded unchanged, unless clients use them.
     pub fn due_sweeps(&self, now_ms: u64, limit: usize) -> Vec<DueSweep> {
+        let is_restoring = self.is_restoring();
         let due = self.keyspace.in_use().flat_map(|(database, keys)| {
             let served =
                 keys.due_on(Agenda::Sweeps, now_ms).filter(move |key| self.owns(database.slot_of(key)));
-            served.take(limit).filter_map(move |key| {
-                let stream = keys.get(key)?.stream()?;
+            let sweeps = served.filter_map(move |key| {
+                // A load leaves version 0.
+                let stream = keys.get(key)?.stream().filter(|stream| !is_restoring || stream.version > 0)?;
                 let mut groups = stream.due_groups(now_ms).filter_map(|name| stream.groups.get(name));
                 let checks_consumers = groups.any(|group| group.checks_consumers(now_ms));
                 Some(DueSweep { database, key: key.clone(), checks_consumers })
-            })
+            });
+            sweeps.take(limit)
         });
         due.collect()
     }

@@ -34,6 +34,11 @@ pub struct LoadState {
 }
 
 impl Machine {
+    /// Whether a load is open, other than an import that follows its source for an unlimited time.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.transfers.loads.values().any(|load| !load.pause_expiry)
+    }
+
     /// The loads of this shard.
     pub fn loads(&self) -> impl Iterator<Item = LoadState> + '_ {
         let loads = self.transfers.loads.iter();

@@ -1,6 +1,7 @@
 //! COPY.
 
 use crate::machine::Machine;
+use crate::stream::Stream;
 use crate::unit::Unit;
 use crate::{Database, EventClass, Key, Reply};
 
@@ -8,7 +9,13 @@ impl Machine {
     pub(crate) fn copy(&mut self, unit: &mut Unit, from: &Key, to: (Database, &Key), replace: bool) -> Reply {
         let copied = self.copy_value(unit, from, to, replace);
         if copied {
-            self.with_database(unit, to.0, |_, unit| unit.event(EventClass::Generic, "copy_to", to.1));
+            self.with_database(unit, to.0, |machine, unit| {
+                let delivery = machine.keyspace.get(to.1).and_then(|item| item.stream()?.delivery.as_deref());
+                if delivery.is_some_and(|delivery| delivery.groups.policies > 0) {
+                    machine.keyspace.change_stream(to.1, Stream::clear_dead_letter_targets);
+                }
+                unit.event(EventClass::Generic, "copy_to", to.1);
+            });
         }
         Reply::Int(copied.into())
     }

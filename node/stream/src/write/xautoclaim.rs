@@ -1,6 +1,7 @@
 //! XAUTOCLAIM: take over pending entries that have been idle long enough, a stretch of the list at a time.
 
 use super::xclaim::Claimed;
+use crate::delivery::Claim;
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::pending::{Nack, one_more};
@@ -46,6 +47,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
     let owner = group.see(consumer, now_ms);
     let (mut left, mut looks) = (scan.count, scan.count.saturating_mul(10));
     let (mut claimed, mut vanished, mut any) = (Claimed::new(scan.justid), Vec::new(), false);
+    let kind = if scan.justid { Claim::KeepsCount } else { Claim::Delivers };
     let mut next = Some(scan.start);
     while let Some(from) = next
         && left > 0
@@ -65,7 +67,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             if group.drop_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;
-            } else if group.may_claim(nack, now_ms, scan.min_idle_ms, !scan.justid) {
+            } else if group.admit_claim((id, nack), now_ms, scan.min_idle_ms, kind) {
                 let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };
                 group.set_pending(id, Nack { owner, delivered_ms: now_ms, deliveries });
                 claimed.push(unit, entries, id);

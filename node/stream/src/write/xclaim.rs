@@ -1,5 +1,6 @@
 //! XCLAIM: take over named pending entries.
 
+use crate::delivery::Claim;
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::pending::{Nack, one_more};
@@ -55,7 +56,12 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     let delivered_ms = delivery_time(claim.delivery_time, now_ms);
     let owner = group.see(&claim.consumer, now_ms);
     let mut claimed = Claimed::new(claim.justid);
-    let (mut any, delivers) = (false, !claim.justid && claim.retry_count.is_none());
+    let mut any = false;
+    let kind = match (claim.retry_count, claim.justid) {
+        (Some(_), _) => Claim::SetsCount,
+        (None, true) => Claim::KeepsCount,
+        (None, false) => Claim::Delivers,
+    };
     for &id in &claim.ids {
         let pending = group.pending.get(id);
         // What left the stream leaves the list too, whatever its age.
@@ -63,7 +69,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
             continue;
         }
         let before = match pending {
-            Some(nack) if !group.may_claim(nack, now_ms, claim.min_idle_ms, delivers) => continue,
+            Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
             Some(nack) => nack.deliveries,
             // A row made by FORCE starts as delivered once, and has no age to compare.
             None if claim.force => 1,

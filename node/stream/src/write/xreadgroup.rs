@@ -1,6 +1,7 @@
 //! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
 
 use crate::budget::Budget;
+use crate::delivery::Claim;
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::pending::{Nack, one_more};
@@ -111,13 +112,12 @@ impl Group {
             Some(_) => self.pending.oldest_owned_first(latest_ms),
             None => self.pending.oldest_first(latest_ms),
         };
-        let mut passed = 0;
-        let rows = rows.map_while(move |(id, row)| {
-            let is_taken = entries.has(id) && self.may_claim(row, now_ms, min_idle_ms, true);
-            passed += usize::from(!is_taken);
-            (passed <= VANISHED_MAX).then_some(is_taken.then_some((id, row)))
+        let mut vanished = 0;
+        let rows = rows.take_while(move |(id, _)| {
+            vanished += usize::from(!entries.has(*id));
+            vanished <= VANISHED_MAX
         });
-        rows.flatten()
+        rows.filter(|(id, _)| entries.has(*id))
     }
 
     /// How many entries a read with `>` would find. Counting stops soon after `enough`.
@@ -205,6 +205,10 @@ impl Delivery<'_> {
             if self.left == 0 || budget.is_spent() {
                 break;
             }
+            if group.policy().is_some_and(|policy| policy.is_spent(nack.deliveries)) {
+                claimed.push((id, nack));
+                continue;
+            }
             self.left -= 1;
             budget.spend(entry.as_ref());
             if let (true, Some(entry)) = (self.unit.want_reply, entry)
@@ -217,6 +221,9 @@ impl Delivery<'_> {
             claimed.push((id, nack));
         }
         for (id, nack) in claimed {
+            if !group.admit_claim((id, nack), now_ms, min_idle_ms, Claim::Delivers) {
+                continue;
+            }
             let deliveries = one_more(nack.deliveries);
             let nack = Nack { owner: self.owner, delivered_ms: now_ms, deliveries };
             self.gained += u64::from(group.hand_over(id, nack));
@@ -251,6 +258,10 @@ impl Delivery<'_> {
         gone.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
         group.count(|state| &mut state.redelivered, due.len() as u64);
         due.sort_unstable_by_key(|(id, _)| *id);
+        // After SETID, such an entry would appear a second time among the new ones.
+        if due.last().is_some_and(|(id, _)| *id > group.last_delivered_id) {
+            self.left = 0;
+        }
         for (id, entry) in due {
             let before = group.pending.get(id).map_or(0, |row| row.deliveries);
             if let Some(acked) = &mut acked {

@@ -128,6 +128,56 @@ fn a_janitor_cannot_bypass_the_back_off_or_the_delivery_limit() {
     assert_eq!(shard.run(all), "[0-0  []]");
     assert_eq!(shard.run(Command::Xclaim(xclaim("s", "g", "j", 1, "1-0 2-0 3-0"))), "");
     assert_eq!(shard.run(xreadgroup_claim("g", "j", "s", 1)), "nil-array");
+    shard.run(Command::Xclaim(Xclaim { justid: true, ..xclaim("s", "g", "a", 0, "2-0") }));
+    shard.lead(0);
+    assert!(info(&shard).ends_with("waiting=1 exhausted=0 redelivered=0 dead-lettered=2 dropped=0}"));
+}
+
+#[test]
+fn a_read_with_claim_exhausts_an_idle_entry_on_its_last_attempt() {
+    let mut shard = delivered(1, policy(0, &[0], 1));
+    shard.wait_ms(5);
+    assert_eq!(shard.run(xreadgroup_claim("g", "j", "s", 5)), "nil-array");
+    assert_eq!(shard.machine.stats().exhausted, 1);
+}
+
+#[test]
+fn a_reply_has_no_entry_twice_after_setid() {
+    let mut shard = delivered(1, policy(0, &[0], 0));
+    shard.run(nack(NackMode::Fail, "1-0"));
+    shard.run(xgroup("s", "g", GroupChange::SetId { at: GroupStart::Id(EntryId::MIN), entries_read: None }));
+    assert_eq!(shard.read("b"), "s: 1-0 n 1");
+}
+
+#[test]
+fn a_copy_does_not_write_to_the_dead_letter_stream_of_the_original() {
+    let mut shard = delivered(1, policy(10, &[0], 1));
+    shard.run(Command::Copy { from: key("s"), to: key("{s}copy"), replace: false });
+    shard.lead(11);
+    assert_eq!((letters(&shard).len(), shard.machine.stats().exhausted), (1, 1));
+}
+
+#[test]
+fn a_restored_stream_waits_for_the_end_of_its_load() {
+    use weir_stream::transfer::{LoadStep, SlotSet, Transfer};
+    let mut source = delivered(2, policy(10, &[0], 1));
+    source.run(nack(NackMode::Fail, "1-0"));
+    let fragments =
+        source.machine.slice(&SlotSet::all()).chunks(usize::MAX).flat_map(Result::unwrap).collect();
+    let mut shard = Shard::new();
+    let steps = [
+        LoadStep::Open { pause_expiry: false },
+        LoadStep::Stage(fragments),
+        LoadStep::Merge { replace: false },
+    ];
+    for (sequence, step) in (0..).zip(steps) {
+        shard.run(Command::Transfer(Transfer::Load { id: 7, sequence, step }));
+    }
+    shard.wait_ms(20);
+    assert!(shard.machine.due_sweeps(shard.now_ms, 9).is_empty() && shard.letter_commands().is_empty());
+    shard.run(Command::Transfer(Transfer::EndLoad { id: 7 }));
+    shard.lead(0);
+    assert_eq!(letters(&shard).len(), 2);
 }
 
 #[test]
