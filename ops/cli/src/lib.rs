@@ -7,6 +7,7 @@ mod change;
 mod connection;
 pub mod consumers;
 mod database;
+mod dlq;
 mod doctor;
 mod endpoint;
 mod export;
@@ -53,6 +54,7 @@ pub fn commands() -> Vec<Command> {
         streams::command(),
         tail::command(),
         consumers::command(),
+        dlq::command(),
         generate::completions_command("weir"),
         generate::man_command("weir"),
     ]
@@ -67,10 +69,11 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
     while let Some(inner) = selected.1.subcommand() {
         selected = inner;
     }
-    let is_backup = matches.subcommand_name() == Some("backup");
+    let outer = matches.subcommand_name();
     let (name, matches) = selected;
     let result = match name {
-        _ if is_backup => block_on(backup::run(name, matches)),
+        _ if outer == Some("backup") => block_on(backup::run(name, matches)),
+        _ if outer == Some("dlq") => block_on(dlq::run(name, matches)),
         "completions" => return generate::completions(matches, root),
         "man" => return generate::man(matches, root),
         "consumers" => return consumers::run(matches),

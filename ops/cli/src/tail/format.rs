@@ -1,6 +1,7 @@
 //! One line per entry, as text or JSON.
 
 use crate::terminal::json_line;
+use bytes::Bytes;
 use indicatif::HumanBytes;
 use serde::Serialize;
 use weir_admin::Name;
@@ -9,9 +10,9 @@ use weir_client::Entry;
 /// Longer fields and values are cut, unless `--full` is given.
 const BYTES_MAX: usize = 256;
 
-pub(super) struct Format {
-    pub(super) json: bool,
-    pub(super) full: bool,
+pub(crate) struct Format {
+    pub(crate) json: bool,
+    pub(crate) full: bool,
 }
 
 #[derive(Serialize)]
@@ -23,7 +24,7 @@ struct JsonEntry {
 
 /// A length is set if its text was cut.
 #[derive(Serialize)]
-struct Field {
+pub(crate) struct Field {
     name: Name,
     #[serde(skip_serializing_if = "Option::is_none")]
     name_bytes: Option<u64>,
@@ -33,16 +34,27 @@ struct Field {
 }
 
 impl Format {
-    pub(super) fn line(&self, entry: &Entry) -> anyhow::Result<String> {
-        let fields = entry.fields.iter().map(|(name, value)| {
+    pub(crate) fn line(&self, entry: &Entry) -> anyhow::Result<String> {
+        if self.json {
+            return json_line(&JsonEntry {
+                id: entry.id.to_string(),
+                fields: self.fields(&entry.fields).collect(),
+            });
+        }
+        Ok(format!("{} {}", entry.id, self.pairs(&entry.fields)))
+    }
+
+    pub(crate) fn fields(&self, fields: &[(Bytes, Bytes)]) -> impl Iterator<Item = Field> {
+        fields.iter().map(|(name, value)| {
             let ((name, name_bytes), (value, value_bytes)) = (self.cut(name), self.cut(value));
             Field { name, name_bytes, value, value_bytes }
-        });
-        if self.json {
-            return json_line(&JsonEntry { id: entry.id.to_string(), fields: fields.collect() });
-        }
+        })
+    }
+
+    /// Each field as a space and `name=value`.
+    pub(crate) fn pairs(&self, fields: &[(Bytes, Bytes)]) -> String {
         let pair = |f: Field| format!(" {}={}", word(&f.name, f.name_bytes), word(&f.value, f.value_bytes));
-        Ok(format!("{} {}", entry.id, fields.map(pair).collect::<String>()))
+        self.fields(fields).map(pair).collect()
     }
 
     fn cut(&self, bytes: &[u8]) -> (Name, Option<u64>) {

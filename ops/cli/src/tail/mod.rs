@@ -1,6 +1,6 @@
 //! `weir tail`. Every read starts after the last printed ID, so a retry neither skips nor repeats an entry.
 
-mod format;
+pub(crate) mod format;
 
 use crate::endpoint::{self, Endpoint};
 use crate::flags::{self, option, switch};

@@ -1,0 +1,110 @@
+//! `weir dlq`: lists, replays and purges dead letters.
+
+mod change;
+mod list;
+mod stream;
+
+use crate::endpoint;
+use crate::flags::{self, option, switch};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use stream::DeadLetters;
+use weir_admin::Name;
+use weir_types::EntryId;
+
+const HELP: &str =
+    "A dead letter is a copy of an entry that a group gave up on. It is written by the server, to the
+DEADLETTER key of `XGROUP POLICY`, or by the Rust worker, by default to {STREAM}:dead.";
+
+const LIST_HELP: &str = "Examples:
+  weir dlq list '{orders}:dead'                      # the oldest 50
+  weir dlq list '{orders}:dead' --group billing --from 1700000000000
+  weir dlq list failed --db 1 --id 1700000000000-0 --full
+  weir dlq list '{orders}:dead' --all --json | jq -r .reason | sort | uniq -c";
+
+const REPLAY_HELP: &str = "Examples:
+  weir dlq replay '{orders}:dead' --dry-run          # show who would receive what
+  weir dlq replay '{orders}:dead' --group billing
+  weir dlq replay '{orders}:dead' --id 1700000000000-0 --all-groups --yes
+
+If the group has a policy and the source entry still exists, only that group receives it again.
+Otherwise it is appended to the source stream, which needs --all-groups if that has other groups.
+
+Each letter is delivered and deleted in one step, so the command is safe to interrupt and repeat.
+It exits with 1 if any selected letter could not be replayed.";
+
+const PURGE_HELP: &str = "Examples:
+  weir dlq purge '{orders}:dead' --id 1700000000000-0
+  weir dlq purge '{orders}:dead' --group billing --to 1700000000000 --dry-run
+  weir dlq purge '{orders}:dead' --all --yes
+
+Needs a filter or --all. Entries that are not dead letters are never deleted.";
+
+const FILTERS: [&str; 5] = ["id", "from", "to", "stream", "group"];
+
+pub(crate) fn command() -> Command {
+    let list = subcommand("list", "List dead letters, oldest first", LIST_HELP).args([
+        option("count", "N", "List at most N letters")
+            .short('n')
+            .value_parser(value_parser!(u64).range(1..))
+            .default_value("50"),
+        switch("all", "List every matching letter").conflicts_with("count"),
+        switch("full", "Do not cut long names and values"),
+        switch("json", "Print each letter as one line of JSON"),
+    ]);
+    let replay =
+        subcommand("replay", "Give dead letters back to the groups that failed", REPLAY_HELP).args([
+            switch(
+                "all-groups",
+                "Also replay letters that all groups of the source stream will then receive",
+            ),
+            flags::dry_run(),
+            flags::yes(),
+            flags::json(),
+        ]);
+    let purge = subcommand("purge", "Delete dead letters", PURGE_HELP)
+        .arg(switch("all", "Delete every letter").conflicts_with_all(FILTERS))
+        .args([flags::dry_run(), flags::yes(), flags::json()])
+        .group(ArgGroup::new("selection").args(FILTERS).arg("all").multiple(true).required(true));
+    Command::new("dlq")
+        .about("List, replay or purge dead letters")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands([list, replay, purge].map(|command| command.args(endpoint::flags())))
+        .after_help(HELP)
+}
+
+fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Command {
+    let key = Arg::new("key").value_name("KEY").required(true).value_parser(value_parser!(Name));
+    let filters = [
+        option("id", "ID,...", "Letters with these IDs in the dead-letter stream")
+            .value_parser(|text: &str| id(text, 0))
+            .value_delimiter(',')
+            .action(ArgAction::Append),
+        option("from", "ID", "Letters from this ID, or time in Unix milliseconds")
+            .value_parser(|text: &str| id(text, 0)),
+        option("to", "ID", "Letters up to and including this ID or time")
+            .value_parser(|text: &str| id(text, u64::MAX)),
+        option("stream", "KEY", "Letters from this source stream").value_parser(value_parser!(Name)),
+        option("group", "NAME", "Letters of this group").value_parser(value_parser!(Name)),
+    ];
+    Command::new(name)
+        .about(about)
+        .arg(key.help(r"Key of the dead-letter stream; \xNN is a byte, and \\ a backslash"))
+        .arg(flags::database("Database of the stream [default: that of the URL, or 0]"))
+        .args(filters.map(|filter| filter.help_heading("Filters")))
+        .after_help(help)
+}
+
+fn id(text: &str, missing_sequence: u64) -> Result<EntryId, &'static str> {
+    EntryId::parse(text.as_bytes(), missing_sequence)
+        .map_err(|_| "expected an entry ID such as 1700000000000-0, or its first part")
+}
+
+pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {
+    let letters = DeadLetters::connect(matches).await?;
+    match subcommand {
+        "list" => list::run(letters, matches).await,
+        "replay" => change::replay(letters, matches).await,
+        _ => change::purge(letters, matches).await,
+    }
+}

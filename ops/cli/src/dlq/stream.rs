@@ -1,0 +1,148 @@
+//! The dead-letter stream and the filter that the flags name.
+
+use crate::endpoint::Endpoint;
+use crate::progress::Meter;
+use crate::terminal::{key_name, note, printable};
+use anyhow::{anyhow, bail};
+use bytes::Bytes;
+use clap::ArgMatches;
+use indicatif::HumanCount;
+use std::time::Duration;
+use weir_admin::Name;
+use weir_client::{Client, Value};
+use weir_dlq::{Command, Connection, Filter, Letter, Policy, Scan};
+use weir_env::time::Instant;
+
+/// The time limit of one command, with its retries.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter work shows no progress.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+/// The most groups whose policies are read for a hint.
+const HINT_GROUPS_MAX: usize = 20;
+
+pub(super) struct DeadLetters {
+    pub(super) link: Link,
+    pub(super) key: Bytes,
+    pub(super) database: u8,
+    pub(super) filter: Filter,
+}
+
+impl DeadLetters {
+    pub(super) async fn connect(matches: &ArgMatches) -> anyhow::Result<DeadLetters> {
+        let (endpoint, database) = Endpoint::with_database(matches)?;
+        let (options, database) =
+            (endpoint.client_options().name("weir-dlq").timeout(TIMEOUT), database.unwrap_or(0));
+        let name = |flag| matches.get_one::<Name>(flag).map(|name| Bytes::from(name.0.clone()));
+        let filter = Filter {
+            ids: matches.get_many("id").map(|ids| ids.copied().collect()),
+            first: matches.get_one("from").copied(),
+            last: matches.get_one("to").copied(),
+            stream: name("stream"),
+            group: name("group"),
+        };
+        if filter.first.zip(filter.last).is_some_and(|(first, last)| first > last) {
+            bail!("--from is after --to: swap them");
+        }
+        let link = Link(crate::database::connect(endpoint, database, options).await?);
+        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter })
+    }
+
+    /// `activity` names the pass in its progress.
+    pub(super) async fn start(&mut self, activity: &'static str) -> anyhow::Result<Pass> {
+        let scan = Scan::start(&mut self.link, self.key.clone(), self.filter.clone()).await?;
+        Ok(Pass { scan, activity, letters: 0, total: None, started: Instant::now(), meter: None })
+    }
+
+    /// Says why a pass found nothing. A missing key is no error, because the first letter creates it.
+    pub(super) async fn explain_none(&self, pass: Pass) {
+        let (key, client, scan) = (key_name(&self.key), &self.link.0, pass.scan);
+        if client.exists([&self.key]).await.is_ok_and(|count| count == 0) {
+            return note(&format!(
+                "{key} does not exist: it has had no letter yet, or the key or --db is wrong"
+            ));
+        }
+        if scan.other_entries > 0 {
+            note(&format!("{key} has entries that are not dead letters: {}", HumanCount(scan.other_entries)));
+        }
+        // The operator may have named the source stream.
+        for group in client.xinfo_groups(&self.key).await.unwrap_or_default().iter().take(HINT_GROUPS_MAX) {
+            let reply = client.raw("XINFO POLICY").key(&self.key).arg(&group.name).is_read().query().await;
+            let policy = reply.ok().and_then(|reply| Policy::parse(&reply).ok().flatten());
+            if let Some(target) = policy.and_then(|policy| policy.dead_letter) {
+                note(&format!(
+                    "the dead letters of group {} are in {}",
+                    key_name(&group.name),
+                    key_name(&target.0)
+                ));
+            }
+        }
+    }
+}
+
+/// A scan that shows its progress.
+pub(super) struct Pass {
+    scan: Scan,
+    activity: &'static str,
+    /// The matching letters so far.
+    pub(super) letters: u64,
+    /// The number that an earlier pass found.
+    pub(super) total: Option<u64>,
+    started: Instant,
+    meter: Option<Meter>,
+}
+
+impl Pass {
+    /// The next page that has a matching letter.
+    pub(super) async fn next(&mut self, link: &mut Link) -> anyhow::Result<Option<Vec<Letter>>> {
+        loop {
+            if self.started.elapsed() >= PROGRESS_AFTER {
+                let (activity, letters) = (self.activity, HumanCount(self.letters));
+                self.meter.get_or_insert_with(|| Meter::new(0)).say(&match self.total {
+                    Some(total) => format!("{activity}: {letters} of {} letters", HumanCount(total)),
+                    None => {
+                        format!("{activity}: {letters} letters in {} entries", HumanCount(self.scan.examined))
+                    }
+                });
+            }
+            match self.scan.next_page(link, u64::MAX).await? {
+                Some(letters) if letters.is_empty() => {}
+                Some(letters) => {
+                    self.letters += letters.len() as u64;
+                    return Ok(Some(letters));
+                }
+                None => {
+                    self.hide_progress();
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    /// Clears the terminal's last line for other output.
+    pub(super) fn hide_progress(&mut self) {
+        (self.meter, self.started) = (None, Instant::now());
+    }
+}
+
+pub(super) struct Link(Client);
+
+impl Connection for Link {
+    type Error = anyhow::Error;
+
+    async fn call(&mut self, command: Command) -> anyhow::Result<Value> {
+        let raw = self.0.raw(command.name).args(&command.before);
+        let raw = command.keys.iter().fold(raw, |raw, key| raw.key(key)).args(&command.after);
+        let reply = if command.writes { raw.is_idempotent() } else { raw.is_read() }.query().await;
+        reply.map_err(|error| {
+            let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
+            match error.server().map(|error| error.code()) {
+                Some("WRONGTYPE") => anyhow!("{key} is not a stream: `weir streams` lists the streams"),
+                _ if text.contains("NOPERM") || text.contains("ACL failure") => anyhow!(
+                    "{text}: listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd, \
+                     on both the dead-letter and the source stream"
+                ),
+                _ => anyhow!(text),
+            }
+        })
+    }
+}
