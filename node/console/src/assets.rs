@@ -21,6 +21,7 @@ const FILES: &[(&str, &str)] = embed![
     "app.js",
     "chart.js",
     "cluster.js",
+    "delivery.js",
     "entries.js",
     "format.js",
     "group.js",

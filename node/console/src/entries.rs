@@ -6,6 +6,7 @@ use crate::extract::{self, Params, entry_id};
 use crate::link::{array, command, id, string};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use http::header;
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
@@ -21,12 +22,12 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// How much of an entry is returned.
 #[derive(Clone, Copy)]
-struct Detail {
+pub(crate) struct Detail {
     fields: usize,
     value_bytes: usize,
 }
 
-const IN_PAGE: Detail = Detail { fields: 20, value_bytes: 512 };
+pub(crate) const IN_PAGE: Detail = Detail { fields: 20, value_bytes: 512 };
 const ALONE: Detail = Detail { fields: 200, value_bytes: 32 * 1024 };
 
 #[derive(Deserialize)]
@@ -55,9 +56,32 @@ pub(crate) struct Page {
 #[derive(Serialize)]
 struct Entry {
     id: String,
-    bytes: usize,
+    #[serde(flatten)]
+    fields: Fields,
+}
+
+/// The shortened fields of an entry, a timer or a dead letter.
+#[derive(Serialize)]
+pub(crate) struct Fields {
+    /// Their size before they were shortened.
+    pub(crate) bytes: usize,
     field_count: usize,
     fields: Vec<Field>,
+}
+
+impl Fields {
+    pub(crate) fn new(pairs: &[(Bytes, Bytes)], detail: Detail) -> Self {
+        let shown =
+            pairs.iter().take(detail.fields).map(|(name, value)| field(name, value, detail.value_bytes));
+        let bytes = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        Self { bytes, field_count: pairs.len(), fields: shown.collect() }
+    }
+
+    /// From alternating names and values.
+    pub(crate) fn of_reply(items: &[Value], detail: Detail) -> Result<Self, ApiError> {
+        let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
+        Ok(Self::new(&items.chunks_exact(2).map(pair).collect::<Result<Vec<_>, ApiError>>()?, detail))
+    }
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -89,7 +113,7 @@ pub(crate) async fn entries(caller: Caller, Params(range): Params<Range>) -> Res
         let rows = array(&reply)?;
         for row in rows {
             let (id, entry) = shorten(row, detail)?;
-            (budget, largest) = (budget.saturating_sub(entry.bytes), largest.max(entry.bytes));
+            (budget, largest) = (budget.saturating_sub(entry.fields.bytes), largest.max(entry.fields.bytes));
             next = if range.oldest_first { id.next() } else { id.prev() }.filter(|_| id != end);
             entries.push(entry);
         }
@@ -108,14 +132,7 @@ fn parts(row: &Value) -> Result<(EntryId, &[Value]), ApiError> {
 
 fn shorten(row: &Value, detail: Detail) -> Result<(EntryId, Entry), ApiError> {
     let (id, items) = parts(row)?;
-    let shown = |pair: &[Value]| Ok(field(string(&pair[0])?, string(&pair[1])?, detail.value_bytes));
-    let entry = Entry {
-        id: id.to_string(),
-        bytes: items.iter().filter_map(Value::bytes).map(|item| item.len()).sum(),
-        field_count: items.len() / 2,
-        fields: items.chunks_exact(2).take(detail.fields).map(shown).collect::<Result<_, ApiError>>()?,
-    };
-    Ok((id, entry))
+    Ok((id, Entry { id: id.to_string(), fields: Fields::of_reply(items, detail)? }))
 }
 
 fn field(name: &[u8], value: &[u8], bytes_max: usize) -> Field {

@@ -62,6 +62,7 @@ impl ApiError {
                 Self::unauthenticated("wrong user name or password, or the user is disabled")
             }
             "NOPERM" => Self::forbidden("no-permission", text),
+            "ERR" if text.starts_with("ERR ACL failure in script") => Self::forbidden("no-permission", text),
             "NOGROUP" => Self::not_found(text),
             "ERR" if text == "ERR no such key" => Self::not_found("no such stream"),
             "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" | "LOADING" | "OOM" => Self::unavailable(text),
@@ -70,9 +71,19 @@ impl ApiError {
         }
     }
 
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+
     /// Appends to the message.
     pub(crate) fn with_note(self, note: impl std::fmt::Display) -> Self {
         Self { message: format!("{} ({note})", self.message), ..self }
+    }
+}
+
+impl From<weir_dlq::UnexpectedReply> for ApiError {
+    fn from(_: weir_dlq::UnexpectedReply) -> Self {
+        Self::unexpected_reply()
     }
 }
 

@@ -7,6 +7,7 @@
 mod actions;
 mod assets;
 mod auth;
+mod delivery;
 mod entries;
 mod error;
 mod extract;
@@ -38,6 +39,11 @@ impl Console {
             .route("/pending", get(groups::pending))
             .route("/entries", get(entries::entries))
             .route("/value", get(entries::value))
+            .route("/policy", get(delivery::policy))
+            .route("/timers", get(delivery::timers))
+            .route("/dead-letters", get(delivery::dead_letters))
+            .route("/actions/replay", post(actions::dead_letters::replay))
+            .route("/actions/purge", post(actions::dead_letters::purge))
             .route("/actions/claim", post(actions::pending::claim))
             .route("/actions/ack", post(actions::pending::acknowledge))
             .route("/actions/trim", post(actions::position::trim))

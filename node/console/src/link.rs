@@ -100,6 +100,14 @@ impl Link {
     }
 }
 
+impl weir_dlq::Connection for Link {
+    type Error = ApiError;
+
+    async fn call(&mut self, command: weir_dlq::Command) -> Result<Value, ApiError> {
+        Link::call(self, &command.into_words()).await
+    }
+}
+
 fn closed() -> ApiError {
     ApiError::unknown("the node closed the connection before it replied; its log may say why")
 }

@@ -30,6 +30,24 @@ export const acknowledge = (target) => ({ path: "ack", title: "Acknowledge pendi
 
 export const deleteConsumer = (target) => ({ path: "delete-consumer", title: "Delete a consumer", verb: "Delete", target });
 
+export const replay = (target) => ({
+  path: "replay",
+  title: "Replay dead letters",
+  verb: "Replay",
+  harmless: true,
+  target,
+  inputs: html`
+    <label>If a letter cannot go to its group alone
+      <select name="fallback">
+        <option value="keep">keep it</option>
+        <option value="append">append it; all groups will see it</option>
+      </select>
+    </label>`,
+  rest: ({ fallback }) => ({ all_groups: fallback === "append" }),
+});
+
+export const purge = (target) => ({ path: "purge", title: "Purge dead letters", verb: "Purge", target });
+
 export const setPosition = (target) => ({
   path: "set-position",
   title: "Move a group's position",
@@ -78,7 +96,7 @@ export function ActionDialog({ action, onChange, onClose }) {
     preview();
   }
   useEffect(() => void (action.inputs || preview()), []);
-  const subjects = [["Database", String(target.db)], ["Stream", target.key], ["Group", target.group], ["Consumer", target.consumer]];
+  const subjects = [["Database", String(target.db)], ["Stream", target.key], ["Source", target.stream], ["Group", target.group], ["Consumer", target.consumer]];
   return html`
     <${Dialog} title=${action.title} onClose=${onClose}>
       <form ref=${form} onSubmit=${submit} onInput=${() => setState({})}>

@@ -18,7 +18,7 @@ const Value = ({ field }) => html`
 
 const Size = ({ field }) => html`<${Badge} tone="plain">${field.encoding === "hex" ? "binary, " : ""}${bytes(field.bytes)}<//>`;
 
-const fields = (entry) => html`
+export const fields = (entry) => html`
   <div class="fields">
     ${entry.fields.map((field) => html`
       <span class="field">

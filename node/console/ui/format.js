@@ -24,6 +24,12 @@ export function duration(ms) {
   return ms < 1000 ? "< 1 s" : `${number(Math.floor(ms / size))} ${unit}`;
 }
 
+/** A configured time, in the largest unit that keeps it exact. */
+export function setting(ms) {
+  const [size, unit] = [[3_600_000, "h"], [60_000, "min"], [1000, "s"]].find(([size]) => ms > 0 && ms % size === 0) ?? [1, "ms"];
+  return `${number(ms / size)} ${unit}`;
+}
+
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 
 /** The local time in an entry ID, or nothing for IDs that are not timestamps. */

@@ -2,6 +2,7 @@
 
 import { acknowledge, claim, deleteConsumer } from "./actions.js";
 import { get, usePoll } from "./api.js";
+import { Policy } from "./delivery.js";
 import { duration, number } from "./format.js";
 import { html, useEffect, useState } from "./libraries.js";
 import { REFRESH_MS, age } from "./streams.js";
@@ -109,6 +110,7 @@ export function Group({ at, group, changes, act, open }) {
   const active = (poll.data?.consumers ?? []).filter(({ stuck }) => !stuck).toSorted((a, b) => a.idle_ms - b.idle_ms);
   const candidates = active.map(({ name }) => name);
   return html`
+    <${Policy} of=${of} />
     <div class="columns">
       <${Consumers} of=${of} poll=${poll} candidates=${candidates} act=${act} showMore=${() => setCount(count * 10)} />
       <${PendingEntries} of=${of} group=${group} changes=${changes} candidates=${candidates} act=${act} open=${open} />

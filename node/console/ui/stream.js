@@ -3,6 +3,7 @@
 import { ActionDialog, setPosition, trim } from "./actions.js";
 import { get, usePoll } from "./api.js";
 import { Chart, rates, record } from "./chart.js";
+import { DeadLetters, Timers } from "./delivery.js";
 import { Entries, EntryDialog } from "./entries.js";
 import { bytes, number, rate } from "./format.js";
 import { Group } from "./group.js";
@@ -77,12 +78,14 @@ export function StreamPage({ params }) {
       ["Memory", bytes(stream.memory_bytes)],
       ["On disk", bytes(stream.disk_bytes)],
     ]} />
+    <${DeadLetters} at=${at} isKnown=${params.letters !== undefined} isEmpty=${stream.length === 0} changes=${changes} act=${act} open=${open} />
     <${Charts} samples=${samples} group=${group} />
     <${Card} title="Groups" tools=${hidden > 0 && html`<span class="hint">${number(hidden)} with a smaller backlog are not shown</span>`}>
       <${Table} columns=${groupColumns(at, act)} rows=${groups.toSorted((a, b) => a.name.localeCompare(b.name))} rowKey=${({ name }) => name}
         rowClass=${(row) => (row === group && groups.length > 1 ? "selected" : "")} empty="This stream has no consumer groups." />
     <//>
     ${group && html`<${Group} key=${group.name} at=${at} group=${group} changes=${changes} act=${act} open=${open} />`}
+    <${Timers} at=${at} nowMs=${stream.now_ms} />
     <${Entries} at=${at} changes=${changes} open=${open} />
     ${action && html`<${ActionDialog} action=${action} onChange=${changed} onClose=${() => act(null)} />`}
     ${openedId && html`<${EntryDialog} at=${at} id=${openedId} onClose=${() => open(null)} />`}`;

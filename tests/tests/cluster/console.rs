@@ -2,6 +2,7 @@
 
 mod access;
 mod actions;
+mod delivery;
 mod reading;
 mod system;
 

@@ -41,7 +41,11 @@ pub(crate) async fn delete(caller: Caller, Body(request): Body<Delete>) -> Reply
         found.ok_or_else(|| ApiError::not_found(format!("group {group} has no consumer {consumer}")))?;
     if !request.confirm {
         let held = entries(found.pending, "pending ");
-        let warning = format!("Its {held} will never be delivered again. To keep them, claim them first.");
+        let policy = link.call(&command!["XINFO", "POLICY", key, group]).await;
+        let warning = match policy.is_ok_and(|policy| !policy.is_nil()) {
+            true => format!("The group's policy takes back its {held}, which counts as a failed attempt."),
+            false => format!("Its {held} will never be delivered again. To keep them, claim them first."),
+        };
         let warnings = if found.pending > 0 { vec![warning] } else { Vec::new() };
         let summary = format!(
             "Deletes consumer {consumer}, which has {held} and was last seen {} s ago.",

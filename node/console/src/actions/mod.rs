@@ -5,6 +5,7 @@
 //! cannot affect more than was shown.
 
 pub(crate) mod consumer;
+pub(crate) mod dead_letters;
 pub(crate) mod pending;
 pub(crate) mod position;
 
@@ -34,26 +35,38 @@ fn preview(affected: u64, summary: String, warnings: Vec<String>, confirmed: imp
     Ok(Json(Outcome { done: false, affected, summary, warnings, request }))
 }
 
-/// The preview of an action without effect.
 fn nothing_to_do(summary: &str) -> Reply {
-    Ok(Json(Outcome {
-        done: false,
-        affected: 0,
-        summary: summary.to_owned(),
-        warnings: Vec::new(),
-        request: None,
-    }))
+    preview_without_effect(summary, Vec::new())
+}
+
+fn preview_without_effect(summary: &str, warnings: Vec<String>) -> Reply {
+    Ok(Json(Outcome { done: false, affected: 0, summary: summary.to_owned(), warnings, request: None }))
+}
+
+fn done(caller: &Caller, stream: (&Name, u8), affected: u64, summary: String) -> Reply {
+    done_with_warnings(caller, stream, affected, summary, Vec::new())
 }
 
 /// Logs a completed action and returns its result.
-fn done(caller: &Caller, (key, db): (&Name, u8), affected: u64, summary: String) -> Reply {
+fn done_with_warnings(
+    caller: &Caller,
+    (key, db): (&Name, u8),
+    affected: u64,
+    summary: String,
+    warnings: Vec<String>,
+) -> Reply {
     let user = Name::from(&caller.user.name[..]);
     tracing::info!(%user, from = %caller.peer.addr, %key, db, result = %summary, "console action");
-    Ok(Json(Outcome { done: true, affected, summary, warnings: Vec::new(), request: None }))
+    Ok(Json(Outcome { done: true, affected, summary, warnings, request: None }))
 }
 
 /// "1 entry", or "12,000 pending entries" for the adjective `"pending "`.
 fn entries(count: u64, adjective: &str) -> String {
+    format!("{} {adjective}{}", grouped(count), if count == 1 { "entry" } else { "entries" })
+}
+
+/// A number with thousands separators.
+fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut grouped = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -62,5 +75,5 @@ fn entries(count: u64, adjective: &str) -> String {
         }
         grouped.push(digit);
     }
-    format!("{grouped} {adjective}{}", if count == 1 { "entry" } else { "entries" })
+    grouped
 }

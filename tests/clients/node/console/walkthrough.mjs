@@ -187,6 +187,47 @@ const steps = {
     await row("Entries", "found").waitFor();
   },
 
+  async "follows a policy to its dead letters, replays and purges them"() {
+    await redis.xgroup("CREATE", "mail", "sender", "0", "MKSTREAM");
+    await redis.xgroup("POLICY", "mail", "sender", "ACKWAIT", 600_000, "BACKOFF", "500,5000,60000", "MAXDELIVER", 5, "DEADLETTER", "{mail}:dead");
+    const ids = [];
+    for (const to of ["ann@example.com", "bob@example.com", HOSTILE]) ids.push(await redis.xadd("mail", "*", "to", to));
+    await redis.xgroup("CREATE", "mail", "statistics", "$");
+    await redis.xreadgroup("GROUP", "sender", "worker-1", "STREAMS", "mail", ">");
+    await redis.call("XNACK", "mail", "sender", "FATAL", "IDS", ids.length, ...ids);
+    await redis.call("XSCHEDULE", "ADD", "mail", HOSTILE, "IN", 10_000_000, "to", "cy@example.com");
+    await page.goto(`${origin}/console/#/stream?key=mail&group=sender`);
+    await sees(card("Policy"), "500 ms, 5 s, 1 min");
+    await card("Policy").locator("div", { hasText: /^Dead-lettered in total3$/ }).waitFor();
+    await sees(row("Timers", HOSTILE), "in 2 h");
+    assert.equal(await card("Dead letters").count(), 0);
+    await look("policy");
+
+    await redis.xdel("mail", ids[1]);
+    await card("Policy").getByRole("link").click();
+    await sees(row("Dead letters", HOSTILE), "fatal");
+    await openStream(":dead", "{mail}:dead");
+    await row("Dead letters", HOSTILE).getByRole("checkbox").check();
+    await look("letters");
+    await click(card("Dead letters"), "Purge 1…");
+    await click(dialog, "Purge");
+    await sees(dialog, "Deleted 1 dead letter.");
+    await click(dialog, "Close");
+    await click(card("Dead letters"), "Replay all…");
+    await click(dialog, "Preview");
+    await sees(dialog, "the source entry is gone, so all groups would see it");
+    await look("replay");
+    await dialog.getByLabel("If a letter cannot go to its group alone").selectOption("append");
+    await click(dialog, "Preview");
+    await click(dialog, "Replay");
+    await sees(dialog, "Replayed 2 dead letters.");
+    await click(dialog, "Close");
+    await sees(card("Dead letters"), "No dead letters.");
+    const received = async (group) => (await redis.xreadgroup("GROUP", group, "c", "STREAMS", "mail", ">"))[0][1].map(([, [, to]]) => to);
+    assert.deepEqual([await received("sender"), await received("statistics")], [["ann@example.com", "bob@example.com"], ["bob@example.com"]]);
+    assert.equal(await page.locator("main img, main script").count(), 0);
+  },
+
   async "limits a restricted user"() {
     await click(page, "Log out");
     await logIn("viewer", "viewer-secret");

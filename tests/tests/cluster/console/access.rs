@@ -7,20 +7,25 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use weir_harness::testing::{ask, start, wait_for};
 
-const READS: [&str; 7] = [
+const READS: [&str; 10] = [
     "stream?key=b",
     "consumers?key=b&group=g",
     "pending?key=b&group=g",
+    "policy?key=b&group=g",
+    "timers?key=b",
+    "dead-letters?key=b",
     "entries?key=b",
     "value?key=b&id=1-1&field=0",
     "cluster",
     "streams",
 ];
 
-fn actions() -> [(&'static str, serde_json::Value); 5] {
+fn actions() -> [(&'static str, serde_json::Value); 7] {
     [
         ("actions/claim", json!({"key": "b", "group": "g", "to": "x", "confirm": true})),
         ("actions/ack", json!({"key": "b", "group": "g", "confirm": true})),
+        ("actions/replay", json!({"key": "b", "confirm": true})),
+        ("actions/purge", json!({"key": "b", "confirm": true})),
         ("actions/trim", json!({"key": "b", "keep": 0, "confirm": true})),
         ("actions/set-position", json!({"key": "b", "group": "g", "id": "0", "confirm": true})),
         (
@@ -55,7 +60,7 @@ async fn every_route_needs_a_login_and_follows_the_users_rules() {
     }
     assert_eq!(column(&eve.get("streams").await.ok()["streams"], "key"), json!(["a"]));
     assert_eq!(eve.get(READS[0]).await.refusal(), "404 not-found");
-    for route in READS[1..6].iter().chain(&["entries?key=a&db=2"]) {
+    for route in READS[1..9].iter().chain(&["entries?key=a&db=2"]) {
         assert_eq!(eve.get(route).await.refusal(), "403 no-permission", "{route}");
     }
     for (route, mut body) in actions() {

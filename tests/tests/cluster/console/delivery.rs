@@ -1,0 +1,91 @@
+//! Policies, timers and dead letters.
+
+use super::{Http, column};
+use crate::dlq::{dead_letter, letter};
+use crate::listing::{PLAIN, plain, write};
+use serde_json::{Value, json};
+use weir_harness::testing::{script, start};
+
+#[tokio::test]
+async fn policies_and_timers_are_shown() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    dead_letter(c, "s", "{s}:dead", 2).await;
+    write(c, "XGROUP CREATE s bare 0; XGROUP POLICY s g BACKOFF 5,6 MAXPENDING 7; XADD s * n 3").await;
+    write(c, "XREADGROUP GROUP g c STREAMS s >").await;
+    assert_eq!(http.get("policy?key=s&group=bare").await.ok(), json!({"policy": null}));
+    assert_eq!(
+        http.get("policy?key=s&group=g").await.ok()["policy"],
+        json!({"ack_wait_ms": 0, "backoff_ms": [5, 6], "max_deliver": 1, "dead_letter": "{s}:dead", "max_pending": 7,
+            "consumer_ttl_ms": 0, "waiting": 0, "exhausted": 0, "redelivered": 0, "dead_lettered": 2, "dropped": 0})
+    );
+    assert_eq!(http.get("policy?key=s&group=missing").await.refusal(), "404 not-found");
+    let delete =
+        http.post("actions/delete-consumer", &json!({"key": "s", "group": "g", "consumer": "c"})).await.ok();
+    assert!(
+        delete["warnings"][0].as_str().unwrap().contains("policy takes back its 1 pending entry"),
+        "{delete}"
+    );
+
+    assert_eq!(http.get("timers?key=s").await.ok(), json!({"timers": [], "total": 0}));
+    for n in 0..15 {
+        write(c, &format!("XSCHEDULE ADD s t{n} AT {} n {}", 9_000_000_000_000u64 - n, "x".repeat(600)))
+            .await;
+    }
+    let page = http.get("timers?key=s&count=12").await.ok();
+    assert_eq!((&page["total"], page["timers"].as_array().unwrap().len()), (&json!(15), 12));
+    assert_eq!(page["timers"][0]["fields"][0]["truncated"], true);
+    let last = http.get("timers?key=s&from_ms=8999999999999").await.ok();
+    assert_eq!(column(&last["timers"], "token"), json!(["t1", "t0"]));
+}
+
+#[tokio::test]
+async fn dead_letter_actions_affect_only_what_was_previewed() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    write(c, "SELECT 1; ACL SETUSER viewer on >pw +@read +select ~dead").await;
+    write(c, "ACL SETUSER narrow on >pw +@all ~dead").await;
+    dead_letter(c, "s", "dead", 600).await;
+    write(c, &format!("XGROUP CREATE s other $; XDEL s 2-0; {}", letter("dead", "s", "other", "9-0"))).await;
+
+    let viewer = http.log_in("viewer", "pw").await;
+    let first = viewer.get("dead-letters?key=dead&db=1&count=2").await.ok();
+    assert_eq!(column(&first["letters"], "source_id"), json!(["1-0", "2-0"]));
+    let next = format!("dead-letters?key=dead&db=1&count=1&min_id={}", first["next"].as_str().unwrap());
+    assert_eq!(viewer.get(&next).await.ok()["letters"][0]["fields"][0]["value"], "3");
+    let found = viewer.get("dead-letters?key=dead&db=1&group=other").await.ok();
+    assert_eq!((column(&found["letters"], "source_id"), &found["next"]), (json!(["9-0"]), &Value::Null));
+    assert_eq!(viewer.get("policy?key=s&db=1&group=g").await.refusal(), "403 no-permission");
+    let confirmed = json!({"key": "dead", "db": 1, "confirm": true});
+    let narrow = http.log_in("narrow", "pw").await;
+    for (user, action) in
+        [(&viewer, "actions/replay"), (&viewer, "actions/purge"), (&narrow, "actions/replay")]
+    {
+        assert_eq!(user.post(action, &confirmed).await.refusal(), "403 no-permission", "{action}");
+    }
+
+    let replay = http.post("actions/replay", &json!({"key": "dead", "db": 1, "group": "g"})).await.ok();
+    assert_eq!(
+        replay["summary"],
+        "Replays 599 dead letters. 599 for group g of s: retried by this group only."
+    );
+    assert_eq!(
+        replay["warnings"],
+        json!(["1 for group g of s: kept: the source entry is gone, so all groups would see it."])
+    );
+    script(c, "XLEN dead => 601").await;
+    for affected in [599, 0] {
+        assert_eq!(http.post("actions/replay", &replay["request"]).await.ok()["affected"], affected);
+    }
+    script(c, "XLEN dead => 2\nXLEN s => 599").await;
+
+    let id = &first["letters"][1]["id"];
+    let append = json!({"key": "dead", "db": 1, "ids": [id], "all_groups": true, "confirm": true});
+    assert_eq!(http.post("actions/replay", &append).await.ok()["affected"], 1);
+    script(c, "XREADGROUP GROUP other c STREAMS s > => [[s, [[?-?, [n, 2]]]]]").await;
+
+    let purge = http.post("actions/purge", &json!({"key": "dead", "db": 1})).await.ok();
+    write(c, &letter("dead", "s", "g", "1-0")).await;
+    assert_eq!(http.post("actions/purge", &purge["request"]).await.ok()["summary"], "Deleted 1 dead letter.");
+    script(c, "XLEN dead => 1").await;
+}
