@@ -1,6 +1,7 @@
 //! `weir doctor`, `weir size` and the start-up warnings, against real nodes.
 
 mod nodes;
+mod policies;
 mod size;
 mod streams;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
+use weir_dlq::Policy;
 
 /// Why a fact is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,7 +146,10 @@ pub(super) struct StreamDetails {
     pub(super) removed: u64,
     /// The larger of the first and the last entry.
     pub(super) entry_bytes: u64,
+    /// Whether it has a bound on its length, age or size.
     pub(super) has_retention: bool,
+    /// RETAIN-UNACKED.
+    pub(super) drops_acknowledged: bool,
 }
 
 impl StreamDetails {
@@ -165,6 +169,8 @@ pub(super) struct Group {
     pub(super) pending: Fact<Vec<PendingEntry>>,
     /// The first entry that the group has not received.
     pub(super) next_id: Fact<Option<EntryId>>,
+    /// Its `exhausted` leaves out entries that are just being moved to the dead-letter stream.
+    pub(super) policy: Fact<Option<Policy>>,
 }
 
 /// A group with a smaller lag is not behind.

@@ -7,12 +7,12 @@ use weir_harness::connection::{Connection, show};
 use weir_harness::testing::{prepare, start};
 
 /// A time in 2020.
-const LONG_AGO_MS: u64 = 1_600_000_000_000;
+pub(super) const LONG_AGO_MS: u64 = 1_600_000_000_000;
 /// Written as `Name` prints it.
 const HOSTILE: &str = r#"a"$(b)`\x1b[2J"#;
 
 /// Creates a stream with `count` old entries and the group `g`, whose consumer `c` reads `read` of them.
-async fn create(connection: &mut Connection, key: &str, count: u64, read: u64) {
+pub(super) async fn create(connection: &mut Connection, key: &str, count: u64, read: u64) {
     run_all(connection, (1..=count).map(|n| format!("XADD {key} {LONG_AGO_MS}-{n} a 1"))).await;
     run_all(connection, [format!("XGROUP CREATE {key} g 0")]).await;
     run_all(connection, (read > 0).then(|| format!("XREADGROUP GROUP g c COUNT {read} STREAMS {key} >")))
@@ -20,12 +20,12 @@ async fn create(connection: &mut Connection, key: &str, count: u64, read: u64) {
 }
 
 /// Makes the first entry pending for an hour.
-fn age_first(key: &str) -> String {
+pub(super) fn age_first(key: &str) -> String {
     format!("XCLAIM {key} g c 0 {LONG_AGO_MS}-1 IDLE 3600000 JUSTID")
 }
 
 /// Types the commands of a remedy as they are printed, with values for its placeholders.
-async fn follow_remedy(connection: &mut Connection, case: &Value) {
+pub(super) async fn follow_remedy(connection: &mut Connection, case: &Value) {
     run_all(connection, [format!("SELECT {}", case["db"])]).await;
     let quoted = case["remedy"].as_str().unwrap().split('`').skip(1).step_by(2);
     for command in quoted.filter(|command| command.starts_with('X')) {
@@ -36,7 +36,7 @@ async fn follow_remedy(connection: &mut Connection, case: &Value) {
     }
 }
 
-fn set(items: &[&str]) -> BTreeSet<String> {
+pub(super) fn set(items: &[&str]) -> BTreeSet<String> {
     items.iter().map(|item| (*item).to_owned()).collect()
 }
 
@@ -106,6 +106,9 @@ async fn each_anti_pattern_is_named_once_and_its_remedy_works() {
         }
     }
     assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&remaining));
+    run_all(plain, ["SELECT 0"]).await;
+    let policy = weir_harness::testing::ask(plain, "XGROUP POLICY stuck g").await;
+    assert!(policy.contains("ackwait, 300000") && policy.contains("deadletter, {stuck}:dead"), "{policy}");
 }
 
 #[tokio::test]

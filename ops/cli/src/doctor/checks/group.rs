@@ -4,18 +4,22 @@ use super::text::{argument, in_database, span};
 use super::{Check, Verdict, check};
 use crate::doctor::facts::{Context, Fact, Group, LAG_MIN};
 use crate::doctor::report::Case;
-use crate::doctor::report::Severity::{self, Critical, Warning};
+use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::terminal::key_name;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
 use weir_client::{ConsumerInfo, PendingEntry};
+use weir_dlq::Policy;
+use weir_types::{hash_tag, key_slot};
 
 /// The Rust worker gives up after this many deliveries by default.
 const DELIVERIES_MAX: u64 = 10;
 const IDLE_CONSUMERS_MIN: u64 = 100;
 /// This many trimmed pending entries are a finding however young they are.
 const TRIMMED_MANY: u64 = 1000;
+/// The shortest CONSUMERTTL that a remedy suggests.
+const CONSUMER_TTL: Duration = Duration::from_secs(3600);
 
 pub(super) const CHECKS: &[Check<Group>] = &[
     check("no-consumers", "Entries wait for a group that nobody reads", no_consumers),
@@ -26,6 +30,9 @@ pub(super) const CHECKS: &[Check<Group>] = &[
     check("trimmed-pending", "Entries were trimmed before they were acknowledged", trimmed_pending),
     check("trimmed-unread", "Entries were trimmed before they were delivered", trimmed_unread),
     check("idle-consumers", "A group collects consumers that never return", idle_consumers),
+    check("pending-limit", "A group receives no new entries because of MAXPENDING", pending_limit),
+    check("exhausted-entries", "Entries have no attempts left and are not dead-lettered", exhausted_entries),
+    check("dropped-entries", "Entries left the stream before their retry or dead letter", dropped_entries),
 ];
 
 impl Group {
@@ -40,6 +47,47 @@ impl Group {
 
     fn claim_command(&self, context: &Context) -> String {
         format!("`XAUTOCLAIM {} CONSUMER {} 0`", self.arguments(), context.stale_after.as_millis())
+    }
+
+    /// A number from the policy, or 0 without one.
+    fn in_policy(&self, number: impl Fn(&Policy) -> u64) -> Fact<u64> {
+        Ok(self.policy.as_ref()?.as_ref().map_or(0, number))
+    }
+
+    /// The XGROUP POLICY command for `options`. It also limits the attempts, unless the policy does already.
+    fn policy_command(&self, options: &str) -> Fact<String> {
+        let limit = match self.in_policy(|policy| policy.max_deliver)? {
+            0 => format!(" MAXDELIVER {DELIVERIES_MAX}{}", self.dead_letter_option()?),
+            _ => String::new(),
+        };
+        Ok(format!("`XGROUP POLICY {}{options}{limit}`", self.arguments()))
+    }
+
+    /// Suggests the key that the Rust worker uses, unless the policy has one.
+    fn dead_letter_option(&self) -> Fact<String> {
+        if self.policy.as_ref()?.as_ref().is_some_and(|policy| policy.dead_letter.is_some()) {
+            return Ok(String::new());
+        }
+        let key = &self.stream.row.key.0[..];
+        let dead =
+            if hash_tag(key) == key { [b"{", key, b"}:dead"].concat() } else { [key, b":dead"].concat() };
+        let is_usable = self.stream.row.db != 0 || key_slot(&dead) == key_slot(key);
+        let placeholder = "KEY_IN_THE_SAME_SLOT";
+        Ok(format!(
+            " DEADLETTER {}",
+            if is_usable { argument(&Name(dead), placeholder) } else { placeholder.into() }
+        ))
+    }
+
+    /// Makes the server retry stale entries.
+    fn retry_command(&self, context: &Context) -> Fact<String> {
+        self.policy_command(&format!(" ACKWAIT {}", context.stale_after.as_millis().max(1)))
+    }
+
+    /// Whether MAXPENDING holds back new entries from the group's consumers. These look silent while they block.
+    fn is_at_pending_limit(&self) -> Fact<bool> {
+        let limit = self.in_policy(|policy| policy.max_pending)?;
+        Ok(limit > 0 && self.row.pending >= limit && self.row.consumers > 0)
     }
 
     fn silent_consumers(&self, context: &Context) -> Fact<Vec<&ConsumerInfo>> {
@@ -64,18 +112,18 @@ impl Group {
     }
 }
 
+fn is_released(entry: &PendingEntry) -> bool {
+    entry.idle == Duration::from_millis(u64::MAX)
+}
+
 /// The time since the last delivery. XNACK resets that, so a released entry counts from its creation.
 fn waited(entry: &PendingEntry, context: &Context) -> Duration {
-    if entry.idle == Duration::from_millis(u64::MAX) {
-        context.age(entry.id).unwrap_or_default()
-    } else {
-        entry.idle
-    }
+    if is_released(entry) { context.age(entry.id).unwrap_or_default() } else { entry.idle }
 }
 
 fn no_consumers(group: &Group, context: &Context) -> Verdict {
     let Some(overdue) = group.overdue(context)? else { return Ok(None) };
-    Ok((!group.has_live_consumer(context)?).then(|| {
+    Ok((!group.has_live_consumer(context)? && !group.is_at_pending_limit()?).then(|| {
         let evidence = format!("no consumer has read for {}; {overdue}", span(context.stale_after));
         let remedy =
             format!("start its consumers, or run `XGROUP DESTROY {}` if it is unused", group.arguments());
@@ -89,40 +137,48 @@ fn growing_backlog(group: &Group, context: &Context) -> Verdict {
     }
     let Some(overdue) = group.overdue(context)? else { return Ok(None) };
     let shrinks = group.info.as_ref()?.lag.is_some_and(|later| later < group.row.lag);
-    Ok((!shrinks && group.has_live_consumer(context)?).then(|| {
+    Ok((!shrinks && group.has_live_consumer(context)? && !group.is_at_pending_limit()?).then(|| {
         let remedy = "add consumers, read with a larger COUNT, or speed up the handler";
         Case::new(Warning, format!("{overdue}; it did not shrink during the check"), remedy)
     }))
 }
 
 fn dead_consumer(group: &Group, context: &Context) -> Verdict {
-    if group.row.pending == 0 {
+    // Either setting releases the entries in time.
+    if group.row.pending == 0 || group.in_policy(|policy| policy.ack_wait_ms.max(policy.consumer_ttl_ms))? > 0
+    {
         return Ok(None);
     }
+    let (retry, has_policy) = (group.retry_command(context)?, group.policy.as_ref()?.is_some());
     let mut dead = group.silent_consumers(context)?;
     dead.retain(|consumer| consumer.pending > 0);
     Ok(dead.iter().max_by_key(|consumer| consumer.pending).map(|worst| {
         let (name, pending) = (key_name(&worst.name), HumanCount(worst.pending));
         let others = if dead.len() > 1 { format!(", like {} more", dead.len() - 1) } else { String::new() };
-        let evidence = format!("{name} has {pending} pending and has been silent for {}{others}", span(worst.idle));
+        let evidence =
+            format!("{name} has {pending} pending and has been silent for {}{others}", span(worst.idle));
+        let deleting = if has_policy { "also releases" } else { "without a policy would drop" };
         let remedy = format!(
-            "have a live consumer run {} regularly and process the result. Deleting the consumer would drop its entries",
+            "let the server retry them with {retry}, or have a live consumer run {} and process the result. \
+             Deleting the consumer {deleting} its entries",
             group.claim_command(context)
         );
         group.case(Warning, evidence, remedy)
     }))
 }
 
-/// Leaves out the entries that `dead_consumer` and `trimmed_pending` explain.
+/// Leaves out the entries that `dead_consumer` and `trimmed_pending` explain, and those that a policy will handle.
 fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     let oldest = Duration::from_millis(group.row.oldest_pending_ms.unwrap_or(0));
-    if oldest <= context.stale_after {
+    if oldest <= context.stale_after || group.in_policy(|policy| policy.ack_wait_ms)? > 0 {
         return Ok(None);
     }
+    let (retry, has_policy) = (group.retry_command(context)?, group.policy.as_ref()?.is_some());
     let (silent, details) =
         (group.silent_consumers(context).unwrap_or_default(), group.stream.details.as_ref().ok());
     let is_stuck = |entry: &&PendingEntry| {
         waited(entry, context) > context.stale_after
+            && !(has_policy && is_released(entry))
             && !silent.iter().any(|consumer| consumer.name == entry.consumer)
             && !details.is_some_and(|details| details.has_trimmed(entry.id))
     };
@@ -139,30 +195,37 @@ fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     };
     Ok(evidence.map(|evidence| {
         let remedy = format!(
-            "make the handler call XACK on every path that is done with an entry, and retry the others with {}",
+            "make the handler call XACK on every path that is done with an entry, and retry the others with {retry} \
+             or {}",
             group.claim_command(context)
         );
         group.case(Warning, evidence, remedy)
     }))
 }
 
-fn poison_entry(group: &Group, _: &Context) -> Verdict {
+fn poison_entry(group: &Group, context: &Context) -> Verdict {
     let worst = group.pending.as_ref()?.iter().max_by_key(|entry| entry.deliveries);
-    Ok(worst.filter(|entry| entry.deliveries > DELIVERIES_MAX).map(|entry| {
-        let evidence = match entry.deliveries {
-            deliveries if deliveries >= i64::MAX as u64 => {
-                format!("entry {} was released with XNACK FATAL", entry.id)
-            }
-            deliveries => format!("entry {} was delivered {} times", entry.id, HumanCount(deliveries)),
-        };
-        let (id, key) = (entry.id, argument(&group.stream.row.key, "KEY"));
-        let remedy = format!(
-            "copy it from `XRANGE {key} {id} {id}` to a dead-letter stream, run `XACK {} {id}`, and make the \
-             consumers limit deliveries",
-            group.arguments()
-        );
-        group.case(Warning, evidence, remedy)
-    }))
+    let Some(entry) = worst.filter(|entry| entry.deliveries > DELIVERIES_MAX) else { return Ok(None) };
+    if group.in_policy(|policy| policy.max_deliver)? > 0 {
+        return Ok(None);
+    }
+    let evidence = match entry.deliveries {
+        deliveries if deliveries >= i64::MAX as u64 => {
+            format!("entry {} was released with XNACK FATAL", entry.id)
+        }
+        deliveries => format!("entry {} was delivered {} times", entry.id, HumanCount(deliveries)),
+    };
+    let limit = match group.in_policy(|policy| policy.ack_wait_ms)? {
+        0 => group.retry_command(context)?,
+        _ => group.policy_command("")?,
+    };
+    let (id, key) = (entry.id, argument(&group.stream.row.key, "KEY"));
+    let remedy = format!(
+        "let the server move such entries aside with {limit}, or save this one from `XRANGE {key} {id} {id}` and \
+         run `XACK {} {id}`",
+        group.arguments()
+    );
+    Ok(Some(group.case(Warning, evidence, remedy)))
 }
 
 fn trimmed_pending(group: &Group, context: &Context) -> Verdict {
@@ -183,10 +246,13 @@ fn trimmed_pending(group: &Group, context: &Context) -> Verdict {
     let (trimmed, pending) = (HumanCount(trimmed), HumanCount(group.row.pending));
     let evidence =
         format!("at least {trimmed} of {pending} pending entries are gone, so more consumers do not help");
-    let remedy = format!(
-        "raise MAXLEN to the value from `weir size`, and repeat {} with the cursor it returns to clear them",
-        group.claim_command(context)
-    );
+    let clear = match group.in_policy(|policy| policy.ack_wait_ms)? {
+        0 => {
+            format!(", and repeat {} with the cursor it returns to clear them", group.claim_command(context))
+        }
+        _ => ". The policy drops these entries without a dead letter".to_owned(),
+    };
+    let remedy = format!("raise MAXLEN to the value from `weir size`{clear}");
     Ok(Some(group.case(Critical, evidence, remedy)))
 }
 
@@ -196,6 +262,13 @@ fn trimmed_unread(group: &Group, _: &Context) -> Verdict {
     }
     let (details, info) = (group.stream.details.as_ref()?, group.info.as_ref()?);
     let remedy = "raise MAXLEN to the value from `weir size`, or trim with the ACKED option";
+    // RETAIN-UNACKED never drops an entry that a group has not received, but may have done so before it was created.
+    if details.drops_acknowledged
+        && !details.has_retention
+        && info.last_delivered_id == weir_client::EntryId::MIN
+    {
+        return Ok(None);
+    }
     // Nothing records whether such a group was created before or after the trim.
     if info.last_delivered_id == weir_client::EntryId::MIN && details.removed > 0 {
         let removed = HumanCount(details.removed);
@@ -212,7 +285,7 @@ fn trimmed_unread(group: &Group, _: &Context) -> Verdict {
 
 fn idle_consumers(group: &Group, context: &Context) -> Verdict {
     let all = group.row.consumers;
-    if all < IDLE_CONSUMERS_MIN {
+    if all < IDLE_CONSUMERS_MIN || group.in_policy(|policy| policy.consumer_ttl_ms)? > 0 {
         return Ok(None);
     }
     let (idle, example) = match (group.silent_consumers(context), context.connected_clients) {
@@ -230,9 +303,61 @@ fn idle_consumers(group: &Group, context: &Context) -> Verdict {
         let evidence = format!("at least {} of {} consumers are idle", HumanCount(idle), HumanCount(all));
         let name = example.map_or_else(|| "CONSUMER".to_owned(), |name| argument(&name, "CONSUMER"));
         let remedy = format!(
-            "give consumers stable names, and delete those without pending entries, as with `XGROUP DELCONSUMER {} {name}`",
+            "let the server remove them with `XGROUP POLICY {0} CONSUMERTTL {1}`, or give consumers stable names and \
+             delete those without pending entries, as with `XGROUP DELCONSUMER {0} {name}`",
+            group.arguments(),
+            context.stale_after.max(CONSUMER_TTL).as_millis()
+        );
+        group.case(Warning, evidence, remedy)
+    }))
+}
+
+fn pending_limit(group: &Group, context: &Context) -> Verdict {
+    if group.row.lag == 0 || !group.is_at_pending_limit()? {
+        return Ok(None);
+    }
+    Ok(group.overdue(context)?.map(|overdue| {
+        let evidence = format!("its {} pending entries reach the limit; {overdue}", HumanCount(group.row.pending));
+        let remedy = format!(
+            "more consumers do not help: check that they run and acknowledge, find the entries that block it with \
+             `XPENDING {} - + 10`, or raise MAXPENDING",
             group.arguments()
         );
         group.case(Warning, evidence, remedy)
+    }))
+}
+
+fn exhausted_entries(group: &Group, _: &Context) -> Verdict {
+    let Some(policy) = group.policy.as_ref()?.as_ref().filter(|policy| policy.exhausted > 0) else {
+        return Ok(None);
+    };
+    let count = HumanCount(policy.exhausted);
+    Ok(Some(match &policy.dead_letter {
+        None => {
+            let remedy = format!("run `XGROUP POLICY {}{}`", group.arguments(), group.dead_letter_option()?);
+            group.case(Warning, format!("{count} stay pending, because the policy has no DEADLETTER"), remedy)
+        }
+        Some(key) => {
+            let evidence =
+                format!("{count} stay pending, because they cannot be appended to {}", key_name(&key.0));
+            let remedy = format!(
+                "check that `TYPE {}` is stream or none, that it is in the slot of the source, and that memory and \
+                 disk are not full. The move is retried every second",
+                argument(key, "KEY")
+            );
+            group.case(Critical, evidence, remedy)
+        }
+    }))
+}
+
+/// A note, because the counter never returns to 0.
+fn dropped_entries(group: &Group, _: &Context) -> Verdict {
+    let dropped = group.in_policy(|policy| policy.dropped)?;
+    Ok((dropped > 0).then(|| {
+        let evidence =
+            format!("{} pending entries were trimmed or deleted since the policy was created", HumanCount(dropped));
+        let remedy = "keep entries for longer than all attempts with their ACKWAIT and BACKOFF take, or replace \
+                      the bound with RETAIN-UNACKED";
+        Case::new(Note, evidence, remedy)
     }))
 }

@@ -44,15 +44,18 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
     let details = stream.details.as_ref()?;
     let grows = context.age(details.last_id).is_none_or(|age| age < GROWING_WITHIN);
     Ok((grows && !details.has_retention).then(|| {
-        let evidence = format!(
-            "it has no retention, and holds {} of the {} entries ever added, in {usage}",
-            HumanCount(row.length),
-            HumanCount(row.entries_added),
-        );
         let key = argument(&row.key, "KEY");
-        let remedy = format!(
-            "run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`, or set RETAIN-BYTES"
-        );
+        let bound = format!("run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`, or set RETAIN-BYTES");
+        let (cause, remedy) = match (details.drops_acknowledged, row.group_count) {
+            (false, _) => ("it has no retention", bound),
+            (true, 0) => ("it has no group for RETAIN-UNACKED to follow", format!("create its group, or {bound}")),
+            (true, _) => (
+                "it keeps its entries for a group that has not acknowledged them",
+                format!("find that group with `weir streams`, and start its consumers or destroy it. As a last bound, {bound}"),
+            ),
+        };
+        let (length, added) = (HumanCount(row.length), HumanCount(row.entries_added));
+        let evidence = format!("{cause}, and holds {length} of the {added} entries ever added, in {usage}");
         Case::new(severity, evidence, in_database(row.db, remedy))
     }))
 }

@@ -3,8 +3,11 @@
 use super::Inspector;
 use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails};
 use std::rc::Rc;
+use std::time::Duration;
 use weir_admin::{GroupRow, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
+use weir_dlq::Policy;
+use weir_env::time::sleep;
 
 /// The most groups that are inspected per stream.
 const GROUPS_MAX: usize = 50;
@@ -12,6 +15,8 @@ const GROUPS_MAX: usize = 50;
 const LIST_MAX: u64 = 10_000;
 /// The number of pending entries that are read per group, from the lowest ID.
 const PENDING_SAMPLE: &[u8] = b"500";
+/// A healthy leader moves an exhausted entry to the dead-letter stream within this time.
+const DEAD_LETTER_TIME: Duration = Duration::from_millis(200);
 
 impl Inspector {
     /// `None` if the stream has been deleted since it was listed, or if the listing cut its key, which could then name
@@ -80,7 +85,29 @@ impl Inspector {
                 next.map(|entries| entries.first().map(|entry| entry.id))
             }
         };
-        Group { stream: stream.clone(), row, info, consumers, pending, next_id }
+        let mut policy = self.policy(&stream.row, name).await;
+        if let Ok(Some(first)) = &policy
+            && first.exhausted > 0
+            && first.dead_letter.is_some()
+        {
+            let moved = first.dead_lettered;
+            sleep(DEAD_LETTER_TIME).await;
+            policy = self.policy(&stream.row, name).await;
+            if let Ok(Some(second)) = &mut policy
+                && second.dead_lettered > moved
+            {
+                second.exhausted = 0;
+            }
+        }
+        Group { stream: stream.clone(), row, info, consumers, pending, next_id, policy }
+    }
+
+    async fn policy(&mut self, stream: &StreamRow, group: &[u8]) -> Fact<Option<Policy>> {
+        match self.call_on(stream, "XINFO POLICY", &[group]).await {
+            Ok(reply) => Policy::parse(&reply).map_err(|why| Gap(why.to_string())),
+            Err(why) if Policy::is_unsupported(&why.0) => Ok(None),
+            Err(why) => Err(why),
+        }
     }
 }
 
@@ -89,10 +116,13 @@ fn is_gone<T>(reply: &Fact<T>) -> bool {
 }
 
 fn details(reply: Value) -> Fact<StreamDetails> {
-    // Only a stream with retention has this field.
-    let names_retention = |name: &Value| name.bytes().is_some_and(|name| name == "retain-maxlen");
-    let has_retention =
-        matches!(&reply, Value::Array(fields) if fields.iter().step_by(2).any(names_retention));
+    let is_set = |wanted: &str| {
+        let matches =
+            |pair: &[Value]| pair[0].bytes().is_some_and(|name| name == wanted) && pair[1] != Value::Int(0);
+        matches!(&reply, Value::Array(fields) if fields.chunks_exact(2).any(matches))
+    };
+    let has_retention = ["retain-maxlen", "retain-duration", "retain-bytes"].into_iter().any(is_set);
+    let drops_acknowledged = is_set("retain-unacked");
     let info =
         StreamInfo::from_value(reply).map_err(|_| Gap("cannot read the reply to XINFO STREAM".to_owned()))?;
     let size = |entry: &Entry| {
@@ -104,5 +134,6 @@ fn details(reply: Value) -> Fact<StreamDetails> {
         removed: info.entries_added.unwrap_or(0).saturating_sub(info.length),
         entry_bytes: info.first.iter().chain(&info.last).map(size).max().unwrap_or(0),
         has_retention,
+        drops_acknowledged,
     })
 }

@@ -1,0 +1,55 @@
+//! Groups with a policy, and streams with RETAIN-UNACKED.
+
+use super::streams::{LONG_AGO_MS, age_first, create, follow_remedy, set};
+use super::{cases, connect_plain, doctor, found_on, run_all};
+use weir_harness::testing::{ask_until, start};
+
+#[tokio::test]
+async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
+    let cluster = start(1, "--plain-port {plain-port}").await;
+    let plain = &mut connect_plain(&cluster).await;
+    for (key, count, policy) in [
+        ("slow", 1, "ACKWAIT 86400000 MAXDELIVER 50"),
+        ("waiting", 2, "BACKOFF 86400000"),
+        ("ordered", 200, "ACKWAIT 86400000 MAXPENDING 1"),
+        ("exhausted", 1, "MAXDELIVER 1"),
+        ("blocked", 1, "MAXDELIVER 1 DEADLETTER {blocked}:dead"),
+        ("dropped", 1, "ACKWAIT 1"),
+    ] {
+        create(plain, key, count, 1).await;
+        run_all(plain, (key == "dropped").then_some("XTRIM dropped MAXLEN 0")).await;
+        run_all(plain, [format!("XGROUP POLICY {key} g {policy}")]).await;
+    }
+    let first = format!("{LONG_AGO_MS}-1");
+    run_all(plain, [age_first("slow") + " RETRYCOUNT 20", "SET {blocked}:dead text".to_owned()]).await;
+    run_all(plain, ["XREADGROUP GROUP g c NOACK STREAMS waiting >"]).await;
+    run_all(
+        plain,
+        ["waiting", "exhausted", "blocked"].map(|key| format!("XNACK {key} g FAIL IDS 1 {first}")),
+    )
+    .await;
+    ask_until(plain, "XINFO POLICY dropped g", |policy| policy.ends_with("dropped, 1]")).await;
+    // The second group starts after the first one's entry was dropped.
+    create(plain, "queue", 1, 1).await;
+    run_all(plain, ["XCFGSET queue RETAIN-UNACKED yes", &format!("XACK queue g {first}")]).await;
+    run_all(plain, ["XGROUP CREATE queue late 0", "XADD queue * a 1"]).await;
+
+    let report = doctor(&cluster, "").await;
+    let lasting = ["pending-limit ordered", "dropped-entries dropped"];
+    let exhausted = ["exhausted-entries exhausted", "exhausted-entries blocked"];
+    assert_eq!(found_on(&report, "stream"), set(&[lasting, exhausted].concat()), "{report:#}");
+    let impatient = found_on(&doctor(&cluster, "--stale-after 1ms").await, "stream");
+    assert!(
+        !impatient.iter().any(|found| found.starts_with("dead-") || found.starts_with("stuck-")),
+        "{impatient:?}"
+    );
+
+    run_all(plain, ["DEL {blocked}:dead"]).await;
+    for case in cases(&report, "exhausted-entries") {
+        assert_eq!(case["severity"], if case["stream"] == "blocked" { "critical" } else { "warning" });
+        follow_remedy(plain, case).await;
+        let length = format!("XLEN {{{}}}:dead", case["stream"].as_str().unwrap());
+        ask_until(plain, &length, |length| length == "1").await;
+    }
+    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&lasting));
+}
