@@ -19,6 +19,9 @@ groups:
       # Pending entries of a group that may have been trimmed from the stream.
       - record: weir:threshold:pending_trimmed
         expr: 0
+      # Pending entries of a shard that have no attempts left under a policy.
+      - record: weir:threshold:exhausted_entries
+        expr: 0
       # A lag or a pending list that is far too large.
       - record: weir:threshold:group_backlog_large
         expr: 10000
@@ -304,6 +307,30 @@ groups:
         annotations:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}: pending lists use {{ $value | humanize1024 }}B, more than the entries; they are limited by maxmemory, not by the stream's length"
           runbook_url: docs/runbooks.md#weirpendingheavy
+      # Per shard, so that these two also cover groups without series of their own.
+      - alert: WeirDeadLetterFailing
+        expr: increase(weir_dead_letter_failures_total[2m]) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }}: entries without attempts left cannot be moved to their dead-letter stream; find them with weir doctor"
+          runbook_url: docs/runbooks.md#weirdeadletterfailing
+      - alert: WeirEntriesExhausted
+        expr: weir_exhausted_entries > scalar(weir:threshold:exhausted_entries) and on (instance, shard) weir_raft_serving == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }}: {{ $value }} entries have no attempts left and stay pending; find them with weir doctor"
+          runbook_url: docs/runbooks.md#weirentriesexhausted
+      # The counter is replicated, so it is compared across a change of leader.
+      - alert: WeirEntriesDropped
+        expr: |
+          max without (instance, shard) (weir_group_dropped_total)
+            - min without (instance, shard) (min_over_time(weir_group_dropped_total[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} pending entries were trimmed or deleted before their retry or dead letter. Retain more entries"
+          runbook_url: docs/runbooks.md#weirentriesdropped
       - alert: WeirStreamLong
         expr: weir_stream_length > scalar(weir:threshold:stream_length)
         for: 5m

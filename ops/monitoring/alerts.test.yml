@@ -663,3 +663,58 @@ tests:
             exp_annotations:
               summary: "Shard 0: streams or groups without series of their own exceed a threshold; find them with weir streams"
               runbook_url: docs/runbooks.md#weirunlistedstreams
+
+  # Shard 1 fails only once.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_dead_letter_failures_total{instance="n1",shard="0"}', values: 7x9 67+60x30 }
+      - { series: 'weir_dead_letter_failures_total{instance="n1",shard="1"}', values: 0x9 1x30 }
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: WeirDeadLetterFailing
+        exp_alerts: []
+      - eval_time: 13m
+        alertname: WeirDeadLetterFailing
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: n1, shard: "0" }
+            exp_annotations:
+              summary: "Shard 0: entries without attempts left cannot be moved to their dead-letter stream; find them with weir doctor"
+              runbook_url: docs/runbooks.md#weirdeadletterfailing
+
+  - interval: 1m
+    input_series:
+      - { series: 'weir_exhausted_entries{instance="n1",shard="0"}', values: 0x9 3x30 }
+      - { series: 'weir_exhausted_entries{instance="n2",shard="0"}', values: 0x9 3x30 }
+      - { series: 'weir_raft_serving{instance="n1",shard="0"}', values: 1x40 }
+      - { series: 'weir_raft_serving{instance="n2",shard="0"}', values: 0x40 }
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: WeirEntriesExhausted
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: WeirEntriesExhausted
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, shard: "0" }
+            exp_annotations:
+              summary: "Shard 0: 3 entries have no attempts left and stay pending; find them with weir doctor"
+              runbook_url: docs/runbooks.md#weirentriesexhausted
+
+  # Two entries are dropped while the leader changes.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_group_dropped_total{instance="n1",shard="0",stream="orders",group="billing"}', values: 5x9 stale }
+      - { series: 'weir_group_dropped_total{instance="n2",shard="0",stream="orders",group="billing"}', values: _x10 7x30 }
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: WeirEntriesDropped
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: WeirEntriesDropped
+        exp_alerts:
+          - exp_labels: { severity: critical, stream: orders, group: billing }
+            exp_annotations:
+              summary: "Stream orders, group billing: 2 pending entries were trimmed or deleted before their retry or dead letter. Retain more entries"
+              runbook_url: docs/runbooks.md#weirentriesdropped
+      - eval_time: 25m
+        alertname: WeirEntriesDropped
+        exp_alerts: []
