@@ -185,6 +185,34 @@ async fn an_export_lists_what_its_version_cannot_carry() {
 }
 
 #[tokio::test]
+async fn an_export_names_policies_timers_and_retain_unacked_and_keeps_waiting_entries() {
+    let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
+    let mut weir = connect_plain(&cluster).await;
+    let setup = "XADD policy 1-0 f v => 1-0
+        XGROUP CREATE policy g 0 => OK
+        XGROUP POLICY policy g BACKOFF 3600000 => OK
+        XNACK policy g FAIL IDS 1 1-0 RETRYCOUNT 2 FORCE => 1
+        XSCHEDULE ADD timer token IN 3600000 f v => 1
+        XSCHEDULE ADD fired token IN 0 f v => 1
+        XADD queue 1-0 f v => 1-0
+        XCFGSET queue RETAIN-UNACKED yes => OK";
+    script(&mut weir, setup).await;
+    weir_harness::testing::ask_until(&mut weir, "XLEN fired", |length| length == "1").await;
+
+    let out = directory.path().join("out.rdb").display().to_string();
+    let export = expect(&cluster, &format!("export {out} --rdb-version 14 --json"), 0, &[]).await;
+    let result = export.json().expect("JSON");
+    let omissions = result["not_carried"].as_array().expect("a list").iter();
+    let kinds: Vec<_> =
+        omissions.map(|one| format!("{} {}", one["kind"].as_str().expect("text"), one["count"])).collect();
+    assert_eq!(kinds, ["group-policies 1", "timers 1", "retain-unacked 1"]);
+
+    script(&mut weir, "FLUSHALL => OK").await;
+    expect(&cluster, &format!("import {out}"), 0, &["Imported 4 keys."]).await;
+    script(&mut weir, "XAUTOCLAIM policy g c 1000 0 JUSTID => [0-0, [1-0], []]").await;
+}
+
+#[tokio::test]
 async fn an_unknown_version_is_refused_before_connecting() {
     let arguments = ["export", "out.rdb", "--rdb-version", "8"].map(str::to_owned);
     let running = Running::spawn(&weir_binary().expect("weir"), &arguments, &[]).expect("weir starts");

@@ -21,6 +21,9 @@ pub enum Loss {
     AmbiguousLength,
     /// The same in version 80, which both Valkey 9.0 and 9.1 load.
     AmbiguousLengthInValkey,
+    GroupPolicies,
+    Timers,
+    RetainUnacked,
 }
 
 impl Loss {
@@ -35,6 +38,9 @@ impl Loss {
             Loss::StreamCounters => "stream-counters",
             Loss::Functions => "functions",
             Loss::AmbiguousLength | Loss::AmbiguousLengthInValkey => "ambiguous-length",
+            Loss::GroupPolicies => "group-policies",
+            Loss::Timers => "timers",
+            Loss::RetainUnacked => "retain-unacked",
         }
     }
 
@@ -50,13 +56,16 @@ impl Loss {
             Loss::Functions => "function libraries are gone",
             Loss::AmbiguousLength => "Redis 8.8, Valkey 9.1 and later misread these streams",
             Loss::AmbiguousLengthInValkey => "Valkey 9.0 misreads these streams; 9.1 and later do not",
+            Loss::GroupPolicies => "XGROUP POLICY is gone: entries stay pending until they are claimed",
+            Loss::Timers => "the waiting entries of XSCHEDULE are gone",
+            Loss::RetainUnacked => "RETAIN-UNACKED is gone: acknowledged entries stay in the stream",
         }
     }
 
     /// The values of `--rdb-version` that avoid it.
     pub fn avoided_by(self) -> Option<&'static str> {
         match self {
-            Loss::Retention => None,
+            Loss::Retention | Loss::GroupPolicies | Loss::Timers | Loss::RetainUnacked => None,
             Loss::FieldDeadlines => Some("12 or later, or 80"),
             Loss::Idempotence => Some("13 to 15"),
             Loss::ReleasedEntries => Some("14 or 15"),

@@ -30,6 +30,9 @@ pub(super) struct Stream {
     groups: BTreeMap<Bytes, Group>,
     is_ambiguous: bool,
     retains_bytes: bool,
+    retains_unacked: bool,
+    has_policies: bool,
+    has_timers: bool,
 }
 
 struct Group {
@@ -63,6 +66,9 @@ impl Stream {
             groups: BTreeMap::new(),
             is_ambiguous: false,
             retains_bytes: false,
+            retains_unacked: false,
+            has_policies: false,
+            has_timers: false,
         }
     }
 
@@ -71,6 +77,10 @@ impl Stream {
             Change::Block(block) => self.add_block(block, spool)?,
             Change::Stream(info) => self.info = *info,
             Change::RetainBytes(_) => self.retains_bytes = true,
+            Change::RetainUnacked(scan) => self.retains_unacked = scan.is_some(),
+            Change::Policy { state, .. } => self.has_policies |= state.is_some(),
+            // A timer without fields has fired, and only its token is remembered.
+            Change::Timers(timers) => self.has_timers |= timers.iter().any(|timer| !timer.fields.is_empty()),
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();
@@ -133,6 +143,9 @@ impl Stream {
             (Loss::ReleasedEntries, has_released && lacks(StreamForm::Released)),
             (Loss::AmbiguousLength, self.is_ambiguous && self.back_lengths == BackLengths::Padded),
             (Loss::AmbiguousLengthInValkey, self.is_ambiguous && self.for_valkey),
+            (Loss::GroupPolicies, self.has_policies),
+            (Loss::Timers, self.has_timers),
+            (Loss::RetainUnacked, self.retains_unacked),
         ]
         .into_iter()
         .filter_map(|(loss, applies)| applies.then_some(loss))
