@@ -147,8 +147,8 @@ fn spoiled_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComma
                 delivery(DeliveryCommand::Schedule { key, token, when: *when, fields: fields.clone() })
             })
         }
-        DeliveryCommand::Sweep { key, .. } if planted(Bug::SweepWithoutWake) => {
-            // The sweep's effects are discarded, and a command that changes nothing takes its place.
+        DeliveryCommand::DeadLetter { key, .. } if planted(Bug::DeadLetterWithoutWake) => {
+            // Its effects are discarded, and a command that changes nothing takes its place.
             machine.apply(stamp, &delivery(command.clone()), false);
             Some(delivery(DeliveryCommand::Cancel { key: key.clone(), token: Bytes::new() }))
         }

@@ -58,7 +58,7 @@ impl Bug {
             | ServerBug::ForgetFiredToken
             | ServerBug::SnapshotWithoutTimers
             | ServerBug::DropOnFirstAck
-            | ServerBug::SweepWithoutWake => Scenario::Retries,
+            | ServerBug::DeadLetterWithoutWake => Scenario::Retries,
         }
     }
 
@@ -150,12 +150,13 @@ impl Bug {
             ServerBug::NoFence => &["stale_copies_are_fenced"],
             ServerBug::UnsyncedManifest => &["damaged_nodes_stop", "block_files_are_intact", "adds_are_kept"],
             ServerBug::DeleteReferencedFile => &["block_files_are_intact"],
-            ServerBug::ForgetFiredToken | ServerBug::SnapshotWithoutTimers => &["timers_fire_once"],
+            ServerBug::ForgetFiredToken => &["timers_fire_once"],
+            ServerBug::SnapshotWithoutTimers => &["timers_fire_once", "equal_state_at_equal_index"],
             ServerBug::LoseDeadLetter => &["jobs_end_once"],
             ServerBug::ExtraAttempt => &["attempts_are_bounded"],
             ServerBug::ConstantBackoff => &["retries_are_not_early"],
             ServerBug::DropOnFirstAck => &["retention_follows_acks"],
-            ServerBug::SweepWithoutWake => &["blocked_readers_wake"],
+            ServerBug::DeadLetterWithoutWake => &["blocked_readers_wake"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",
