@@ -16,17 +16,24 @@ pub(crate) struct Topology {
     owners: Vec<u16>,
     nodes: Vec<Arc<str>>,
     ids: BTreeMap<Arc<str>, Bytes>,
+    /// The first slot of each row of `CLUSTER SLOTS`, sorted.
+    starts: Vec<u16>,
 }
 
 impl Topology {
     /// Creates a map with no nodes.
     pub(crate) fn empty() -> Topology {
-        Topology { owners: vec![NOBODY; usize::from(SLOTS)], nodes: Vec::new(), ids: BTreeMap::new() }
+        Topology {
+            owners: vec![NOBODY; usize::from(SLOTS)],
+            nodes: Vec::new(),
+            ids: BTreeMap::new(),
+            starts: Vec::new(),
+        }
     }
 
     /// Creates the map of a standalone server, which owns every slot.
     pub(crate) fn single(addr: &Arc<str>) -> Topology {
-        Topology { owners: vec![0; usize::from(SLOTS)], nodes: vec![addr.clone()], ids: BTreeMap::new() }
+        Topology { owners: vec![0; usize::from(SLOTS)], nodes: vec![addr.clone()], ..Topology::empty() }
     }
 
     /// Adds nodes that own no slot.
@@ -49,6 +56,7 @@ impl Topology {
             if first > last || last >= SLOTS {
                 return None;
             }
+            map.starts.push(first);
             for (at, node) in nodes.iter().enumerate() {
                 let Value::Array(node) = node else { return None };
                 let [host, Value::Int(port), ..] = node.as_slice() else { return None };
@@ -71,6 +79,7 @@ impl Topology {
                 }
             }
         }
+        map.starts.sort_unstable();
         Some(map)
     }
 
@@ -91,6 +100,11 @@ impl Topology {
     pub(crate) fn leads(&self, addr: &str, slot: u16) -> bool {
         let owner = self.owners.get(usize::from(slot)).and_then(|index| self.nodes.get(usize::from(*index)));
         owner.is_some_and(|owner| **owner == *addr)
+    }
+
+    /// Returns a number that is equal for the slots of one row of `CLUSTER SLOTS`.
+    pub(crate) fn range_of(&self, slot: u16) -> usize {
+        self.starts.partition_point(|start| *start <= slot)
     }
 
     /// Returns all nodes, including followers.

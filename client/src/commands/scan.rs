@@ -2,6 +2,7 @@
 //!
 //! A node scans only the slots that it leads at that moment, and does not say which those were. Each page is
 //! therefore followed by `CLUSTER SLOTS`. A slot is complete once one node has led it from its first page to its last.
+//! The slot map also names a node for a shard that has no working leader, so reads of keys confirm it.
 
 use crate::call::{Verdict, rejected, verdict};
 use crate::client::Client;
@@ -13,6 +14,7 @@ use crate::slot::{SLOTS, key_slot};
 use crate::topology::{Topology, is_standalone};
 use bytes::Bytes;
 use futures_util::Stream;
+use futures_util::future::try_join_all;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use weir_env::time::{Instant, sleep, timeout_at};
@@ -166,7 +168,8 @@ impl Scan {
             self.position = Position::Seeking(map.owner(slot));
             return Err(OpenError::Later(format!("not the leader of slot {slot}")));
         }
-        let slots = self.remaining.iter().copied().filter(|slot| map.leads(&addr, *slot)).collect();
+        let slots: Vec<u16> = self.remaining.iter().copied().filter(|slot| map.leads(&addr, *slot)).collect();
+        self.confirm(&addr, &map, &slots, deadline).await?;
         self.position = Position::Node { addr, cursor: 0, slots };
         Ok(())
     }
@@ -176,8 +179,13 @@ impl Scan {
         let (next, keys) = <(u64, Vec<Bytes>)>::from_value(page)
             .map_err(|got| OpenError::Never(Error::unexpected("SCAN", &got)))?;
         let map = slot_map(self.request(addr, &Cmd::read("CLUSTER SLOTS"), deadline).await?, addr)?;
+        if let Position::Node { slots, .. } = &mut self.position {
+            slots.retain(|slot| map.leads(addr, *slot));
+        }
+        if let Position::Node { slots, .. } = &self.position {
+            self.confirm(addr, &map, slots, deadline).await?;
+        }
         let Position::Node { cursor, slots, .. } = &mut self.position else { return Ok(()) };
-        slots.retain(|slot| map.leads(addr, *slot));
         self.keys.extend(keys.into_iter().filter(|key| slots.binary_search(&key_slot(key)).is_ok()));
         *cursor = next;
         if next == 0 || slots.is_empty() {
@@ -187,6 +195,25 @@ impl Scan {
             self.position = Position::Seeking(None);
         }
         Ok(())
+    }
+
+    /// Fails unless the node serves a read in each range of `map` that contains one of `slots`.
+    async fn confirm(
+        &self,
+        addr: &Arc<str>,
+        map: &Topology,
+        slots: &[u16],
+        deadline: Instant,
+    ) -> Result<(), OpenError> {
+        let probes = slots.chunk_by(|a, b| map.range_of(*a) == map.range_of(*b)).map(|range| async {
+            let probe = Cmd::read("EXISTS").key(key_in(range[0]));
+            match accepted(self.request(addr, &probe, deadline).await?) {
+                Err(OpenError::Later(why)) => Err(OpenError::Later(why)),
+                // A user who may not read the key has to rely on the slot map.
+                Ok(_) | Err(OpenError::Never(_)) => Ok(()),
+            }
+        });
+        try_join_all(probes.collect::<Vec<_>>()).await.map(drop)
     }
 
     /// Sends a command to one node, once.
@@ -204,6 +231,12 @@ impl Scan {
             }
         }
     }
+}
+
+/// Returns a key that hashes to `slot`.
+fn key_in(slot: u16) -> [u8; 2] {
+    // CRC-16 is a bijection on two bytes, so every slot has such a key.
+    (0..=u16::MAX).map(u16::to_be_bytes).find(|key| key_slot(key) == slot).unwrap_or_default()
 }
 
 /// Turns an error reply into a transient or permanent failure.
