@@ -6,6 +6,8 @@ local dry_run, all_groups = ARGV[2] == '1', ARGV[3] == '1'
 local TRAILER = 10
 -- unpack() returns fewer than 8,000 values.
 local VALUES_MAX = 7900
+-- The server's reasons. A Rust worker deduplicates its letters by the source ID, so its entries must get a new one.
+local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
 
 local function as_map(flat)
     local map = {}
@@ -18,9 +20,9 @@ local function fields_of(key, id)
     return entry and entry[2]
 end
 
-local function has_policy()
+local function read_policy()
     local reply = redis.pcall('XINFO', 'POLICY', source, group)
-    if not (reply and reply.err) then return reply ~= false end
+    if not (reply and reply.err) then return reply and as_map(reply) end
     -- The cluster is not upgraded yet. Any other error, such as a missing permission, stops the replay.
     if reply.err:find('^ERR [Uu]nknown') or reply.err:find(' needs format level ', 1, true) then return false end
     error(reply)
@@ -40,16 +42,18 @@ local groups, info = is_stream and redis.call('XINFO', 'GROUPS', source) or {}, 
 for _, row in ipairs(groups) do
     if row[2] == group then info = as_map(row) end
 end
-local policy = info and has_policy()
+local policy = info and read_policy()
 
 -- The number of appends before RETAIN-MAXLEN would trim entries that the group has not finished.
-local room
+local room, limit
 local function take_room()
     if not room then
         local stream = as_map(redis.call('XINFO', 'STREAM', source))
-        local limit = stream['retain-maxlen'] or 0
+        limit = stream['retain-maxlen'] or 0
         room = limit > 0 and limit - (info.lag or stream.length) - info.pending or math.huge
     end
+    -- Entries that wait for a retry may be the oldest, so nothing may be trimmed then.
+    if limit > 0 and policy and policy.waiting > 0 and redis.call('XLEN', source) >= limit then return false end
     room = room - 1
     return room >= 0
 end
@@ -66,10 +70,11 @@ local function replay(id)
     if redis.call('XPENDING', source, group, source_id, source_id, 1)[1] then return 'pending' end
 
     local outcome = #groups == 1 and 'appended' or 'all-groups'
-    if policy and is_original(fields_of(source, source_id), letter, length) then
-        outcome = 'retried'
+    local may_retry = policy and BY_SERVER[letter[#letter]]
+    if may_retry and is_original(fields_of(source, source_id), letter, length) then
+        outcome, policy.waiting = 'retried', policy.waiting + 1
     elseif #groups > 1 and not all_groups then
-        return policy and 'entry-gone' or 'no-policy'
+        return may_retry and 'entry-gone' or 'no-policy'
     elseif length > VALUES_MAX then
         return 'too-many-fields'
     elseif not take_room() then

@@ -52,7 +52,9 @@ impl Outcome {
             Outcome::Appended => "appended with a new ID; the stream has no other group",
             Outcome::AllGroups => "appended with a new ID; all groups will see it",
             Outcome::Gone => "already replayed or deleted",
-            Outcome::NoPolicy => "kept: the group has no policy, so all groups would see it",
+            Outcome::NoPolicy => {
+                "kept: the group has no policy or a client wrote it, so all groups would see it"
+            }
             Outcome::EntryGone => "kept: the source entry is gone, so all groups would see it",
             Outcome::Pending => "kept: still pending in the group; repeat once it is acknowledged",
             Outcome::StreamFull => "kept: RETAIN-MAXLEN would trim it; repeat once the group has caught up",

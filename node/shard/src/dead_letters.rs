@@ -39,9 +39,11 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
             core.letter_alarm.wait(0).await;
             continue;
         };
+        let mut progressed = false;
         for round in sources.chunks(GROUPS_MAX).take_while(|_| core.serving()) {
             let results = join_all(round.iter().map(|source| move_letters(&core, &writes, source))).await;
             for (source, result) in round.iter().zip(results) {
+                progressed |= result.is_ok();
                 let Err(cause) = result else { continue };
                 core.metrics.dead_letter_failures.inc();
                 if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
@@ -53,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
             // A failure involves no waiting.
             tokio::task::yield_now().await;
         }
-        if sources.is_empty() || !failed.is_empty() {
+        if !progressed {
             sleep(CHECK_EVERY).await;
         }
     }

@@ -25,7 +25,7 @@ pub(crate) async fn dead_letter(c: &mut Connection, key: &str, dead: &str, count
 /// The XADD of a letter that some client wrote.
 pub(crate) fn letter(dead: &str, stream: &str, group: &str, id: &str) -> String {
     format!(
-        "XADD {dead} * n 0 dead-stream {stream} dead-group {group} dead-id {id} dead-deliveries 1 dead-reason x"
+        "XADD {dead} * n 0 dead-stream {stream} dead-group {group} dead-id {id} dead-deliveries 1 dead-reason nack"
     )
 }
 
@@ -146,6 +146,21 @@ async fn a_replay_reaches_other_groups_only_with_the_flag() {
             "other-slot": 1, "appended": 1, "stream-full": 1})
     );
     script(c, "XLEN {s}:dead => 8\nXLEN s => 3\nEXISTS {s}:missing => 0").await;
+}
+
+#[tokio::test]
+async fn a_replay_keeps_a_letter_rather_than_risk_losing_an_entry() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    dead_letter(c, "s", "{s}:dead", 3).await;
+    // The append for the last letter could trim the two retries.
+    write(c, "XDEL s 3-0; XADD s 4-0 n 0; XGROUP SETID s g $; XCFGSET s RETAIN-MAXLEN 3").await;
+    assert_eq!(replay(&cluster, "{s}:dead").await, json!({"retried": 2, "stream-full": 1}));
+
+    // A worker's next letter for the same ID would be deduplicated.
+    write(c, "XGROUP CREATE s other $").await;
+    write(c, &letter("{s}:own", "s", "g", "4-0").replace("nack", "declined")).await;
+    assert_eq!(replay(&cluster, "{s}:own").await, json!({"no-policy": 1}));
 }
 
 #[tokio::test]
