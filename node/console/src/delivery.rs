@@ -139,7 +139,7 @@ pub(crate) async fn dead_letters(
         let Some(page) = scan.next_page(&mut link, step).await? else { break };
         found.extend(page);
     }
-    let next = found.get(count).map(|letter| letter.id).or(scan.position());
+    let next = found.get(count).map(|letter| letter.id).or_else(|| scan.position());
     let letters = found.iter().take(count).map(|letter| Letter {
         id: letter.id.to_string(),
         stream: short_name(&letter.stream),

@@ -14,7 +14,7 @@ pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
                 .map(|nack| nack.earliest_ms.max(delivery.earliest_ms))
                 .fold(delivery.earliest_ms + policy.hold_ms(), u64::min);
             let earlier = deliveries.iter().filter(|other| other.precedes(delivery)).count();
-            released_ms + policy.backoff_ms.get(earlier).or(policy.backoff_ms.last()).unwrap_or(&0)
+            released_ms + policy.backoff_ms.get(earlier).or_else(|| policy.backoff_ms.last()).unwrap_or(&0)
         };
         // Replies can overtake each other, so either of two deliveries may have been the first.
         for (index, one) in deliveries.iter().enumerate() {

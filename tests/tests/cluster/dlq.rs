@@ -79,7 +79,7 @@ async fn letters_are_listed_as_text_and_purged_only_on_purpose() {
         assert_eq!(list(&cluster, &format!("dead --db 2 {filter}")).await, expected, "{filter}");
     }
     let table = dlq(&cluster, &format!("list dead --db 2 --from {}", id(1199)), 0).await;
-    let columns: Vec<_> = table.lines().map(|line| line.find("FIELDS").or(line.find("n="))).collect();
+    let columns: Vec<_> = table.lines().map(|line| line.find("FIELDS").or_else(|| line.find("n="))).collect();
     assert_eq!(columns, [columns[0]; 3], "{table}");
     assert!(table.len() < 600 && !table.contains(['\x1b', '\u{202e}']), "{table}");
 

@@ -69,8 +69,8 @@ pub struct PolicyStats {
 impl Policy {
     /// The delay after attempt number `attempt`, counted from 1.
     pub(super) fn backoff_after(&self, attempt: u64) -> u64 {
-        let steps = self.backoff_ms.iter().take(usize::try_from(attempt).unwrap_or(usize::MAX));
-        steps.last().copied().unwrap_or(0)
+        let mut steps = self.backoff_ms.iter().take(usize::try_from(attempt).unwrap_or(usize::MAX));
+        steps.next_back().copied().unwrap_or(0)
     }
 
     pub(crate) fn is_spent(&self, deliveries: u64) -> bool {

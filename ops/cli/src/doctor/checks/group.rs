@@ -177,8 +177,9 @@ fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     let (silent, details) =
         (group.silent_consumers(context).unwrap_or_default(), group.stream.details.as_ref().ok());
     let is_stuck = |entry: &&PendingEntry| {
+        let is_left_to_policy = has_policy && is_released(entry);
         waited(entry, context) > context.stale_after
-            && !(has_policy && is_released(entry))
+            && !is_left_to_policy
             && !silent.iter().any(|consumer| consumer.name == entry.consumer)
             && !details.is_some_and(|details| details.has_trimmed(entry.id))
     };
