@@ -14,10 +14,15 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
         return show(args, false);
     }
     let (mut change, mut seen) = (PolicyChange::default(), Vec::new());
-    for at in crate::table::policy_options(args) {
+    for at in options(args) {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
-            format!("ERR unknown option '{shown}': XGROUP POLICY takes {}", OPTIONS.join(", "))
+            match seen.last() {
+                Some(&"BACKOFF") if unsigned(&args[at]).is_some() => {
+                    "ERR BACKOFF takes one argument: separate the delays by commas, such as 1000,5000".into()
+                }
+                _ => format!("ERR unknown option '{shown}': XGROUP POLICY takes {}", OPTIONS.join(", ")),
+            }
         })?;
         if seen.contains(&name) {
             return Err(format!("ERR {name} specified multiple times").into());
@@ -36,6 +41,12 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     }
     let command = DeliveryCommand::SetPolicy { key: args[2].clone(), group: args[3].clone(), change };
     Ok(Request::write(Command::Delivery(Box::new(command))))
+}
+
+/// The positions of the options of an XGROUP POLICY. Each but RESET is followed by its value.
+pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
+    let next = |at: &usize| Some(at + if is(args.get(*at)?, "RESET") { 1 } else { 2 });
+    std::iter::successors(Some(4), next).take_while(|at| *at < args.len())
 }
 
 pub(crate) fn xinfo(args: &[Bytes]) -> Parsed {
@@ -60,8 +71,9 @@ fn count(name: &str, arg: &[u8]) -> Parsed<u64> {
 }
 
 fn duration(name: &str, arg: &[u8]) -> Parsed<u64> {
-    milliseconds(arg)
-        .ok_or_else(|| format!("ERR {name} must be between 0 and {DURATION_MS_MAX} milliseconds").into())
+    milliseconds(arg).ok_or_else(|| {
+        format!("ERR {name} must be an integer number of milliseconds, from 0 to {DURATION_MS_MAX}").into()
+    })
 }
 
 fn backoff(arg: &[u8]) -> Parsed<Vec<u64>> {

@@ -23,7 +23,9 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
         _ => return Err("ERR syntax error, the token must be followed by IN ms or AT unix-time-ms".into()),
     };
     let ms = unsigned(time).filter(|ms| *ms <= TIME_MS_MAX);
-    let ms = ms.ok_or_else(|| format!("ERR the time must be between 0 and {TIME_MS_MAX} milliseconds"))?;
+    let ms = ms.ok_or_else(|| {
+        format!("ERR the time must be an integer number of milliseconds, from 0 to {TIME_MS_MAX}")
+    })?;
     if !fields.len().is_multiple_of(2) {
         return Err(wrong_arity("xschedule|add"));
     }

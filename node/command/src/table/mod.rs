@@ -21,7 +21,7 @@ mod weir;
 
 use crate::errors::{Refused, wrong_arity};
 use crate::facts;
-use crate::parse::is;
+use crate::parse::{is, policy};
 use crate::request::Request;
 use bytes::Bytes;
 use std::sync::LazyLock;
@@ -278,7 +278,7 @@ impl Row {
                 KeyPositions { target: Some(1), next, end: (next + 1).min(args.len()), step: 1 }
             }
             Keys::Policy => {
-                let option = policy_options(args).find(|at| is(&args[*at], "DEADLETTER"));
+                let option = policy::options(args).find(|at| is(&args[*at], "DEADLETTER"));
                 let next = option.map_or(args.len(), |at| at + 1);
                 let target = (args.len() > 2).then_some(2);
                 KeyPositions { target, next, end: (next + 1).min(args.len()), step: 1 }
@@ -360,12 +360,6 @@ pub fn sort_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
         };
         Some(at)
     })
-}
-
-/// The positions of the options of an XGROUP POLICY. Each but RESET is followed by its value.
-pub(crate) fn policy_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
-    let next = |at: &usize| Some(at + if is(args.get(*at)?, "RESET") { 1 } else { 2 });
-    std::iter::successors(Some(4), next).take_while(|at| *at < args.len())
 }
 
 /// The number that an argument begins with. Keys are looked for before it is known whether the whole is a number.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub const BACKOFF_STEPS_MAX: usize = 64;
 
 const OWN_TARGET: &str = "ERR DEADLETTER must name another stream";
+const NO_STREAM: &str = "WRONGTYPE the DEADLETTER key is not a stream: delete it, or name another key";
 const OTHER_SLOT: &str = "CROSSSLOT the dead-letter stream must be in the same slot as its source: use a hash tag, \
                           such as {jobs}:dead for the stream jobs";
 
@@ -113,8 +114,17 @@ impl Group {
 
     /// How many new entries MAXPENDING allows.
     pub(crate) fn room(&self) -> u64 {
+        self.room_beside(self.pending.len())
+    }
+
+    /// How many retries it allows. Replays, or a lowered bound, can leave more of them waiting than may be in flight.
+    pub(super) fn room_for_retries(&self) -> u64 {
+        self.room_beside(self.pending.len() - self.pending.released())
+    }
+
+    fn room_beside(&self, taken: u64) -> u64 {
         let bound = self.policy().map(|policy| policy.max_pending).filter(|bound| *bound > 0);
-        bound.map_or(u64::MAX, |bound| bound.saturating_sub(self.pending.len()))
+        bound.map_or(u64::MAX, |bound| bound.saturating_sub(taken))
     }
 
     fn change_policy(&mut self, change: &PolicyChange, now_ms: u64) {
@@ -164,7 +174,7 @@ impl Machine {
             if unit.database == Database::ZERO && key_slot(target) != key_slot(key) {
                 return Err(Refusal::Text(OTHER_SLOT.into()));
             }
-            self.keyspace.stream(target)?;
+            self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
         self.change_group(key, group, |_, group| group.change_policy(change, unit.now_ms));
         unit.wake(key);

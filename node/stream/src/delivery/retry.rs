@@ -71,15 +71,16 @@ fn is_due(place: u64, now_ms: u64) -> bool {
 }
 
 impl Group {
-    /// The retries that are due, the earliest first. Their entries may be gone.
+    /// The retries that are due and have room, the earliest first. Their entries may be gone.
     pub(crate) fn due_retries(&self, now_ms: u64) -> impl Iterator<Item = EntryId> + '_ {
         let rows = self.policy.iter().flat_map(|_| self.pending.released_from(0));
+        let rows = rows.take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX));
         rows.take_while(move |(place, _)| is_due(*place, now_ms)).map(|(_, id)| id)
     }
 
-    /// When the first retry is due.
+    /// When the first retry is due, if there is room for it.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
-        self.policy.as_ref()?;
+        self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
         let (place, _) = self.pending.released_from(0).next()?;
         (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
     }

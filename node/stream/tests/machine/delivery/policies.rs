@@ -255,6 +255,17 @@ fn maxpending_one_keeps_the_order_through_retries_and_wakes_readers() {
 }
 
 #[test]
+fn maxpending_also_bounds_the_retries_in_flight() {
+    let mut shard = delivered(2, policy(0, &[0], 0));
+    shard.run(nack(NackMode::Fail, "1-0 2-0"));
+    shard.run(set_policy("s", PolicyChange { max_pending: Some(1), ..PolicyChange::default() }));
+    assert_eq!([shard.read("a"), shard.read("b")], ["s: 1-0 n 1", "nil-array"]);
+    assert_eq!(shard.machine.next_retry_ms(Database::ZERO, &key("s"), b"g"), None);
+    shard.run(xack("s", "g", "1-0"));
+    assert_eq!((shard.woken(), shard.read("b")), (vec!["s".into()], "s: 2-0 n 2".into()));
+}
+
+#[test]
 fn an_idle_consumer_is_removed_and_its_entries_return_unless_it_is_blocked() {
     let mut shard = delivered(7, PolicyChange { consumer_ttl_ms: Some(1000), ..policy(0, &[0], 0) });
     shard.read("b");
