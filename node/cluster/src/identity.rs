@@ -627,8 +627,8 @@ mod tests {
         assert!(refused(&moved).contains("weir upgrade finalize"));
 
         let file = temp.path().join(FILE);
-        env.disk.write_atomic(&file, br#"{"format": 7, "something": "new"}"#).unwrap();
-        assert!(refused(&[("name", "n1")]).contains("data format 7, this build reads 2"));
+        env.disk.write_atomic(&file, br#"{"format": 99, "something": "new"}"#).unwrap();
+        assert!(refused(&[("name", "n1")]).contains("data format 99, this build reads 2"));
         env.disk.write_atomic(&file, b"{").unwrap();
         assert!(refused(&[("name", "n1")]).contains("is damaged"));
     }

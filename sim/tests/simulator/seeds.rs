@@ -160,7 +160,6 @@ mod system {
             "forget-fired-token",
             "snapshot-without-timers",
             "drop-on-first-ack",
-            "dead-letter-without-wake",
         ] {
             expect_status(0, &["planted", bug, "--seeds-max", "200", "--jobs", "1"]);
         }

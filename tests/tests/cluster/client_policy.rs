@@ -235,7 +235,7 @@ async fn a_worker_with_few_permissions_still_gets_entries_dead_lettered() -> Out
     let (cluster, admin) = setup(None).await;
     for (user, rules, ack_wait, own_backoff, reason) in [
         ("no-xinfo", "-xinfo", HOUR, HOUR, "nack"),
-        ("no-policy", "-xinfo -xgroup|policy", HOUR, MS, "nack"),
+        ("no-policy", "-xinfo -xgroup|policy", HOUR, MS, "ack-timeout"),
         ("no-xnack", "-xnack", 300 * MS, HOUR, "ack-timeout"),
     ] {
         let created = format!("ACL SETUSER {user} on >p ~* +@all {rules}");

@@ -185,6 +185,8 @@ async fn scrape_all_families() -> BTreeMap<String, Family> {
     let mut client = Connection::open(&address, Duration::from_secs(5)).await.expect("a connection");
     let workload = "
         XGROUP CREATE s g 0 MKSTREAM     => OK
+        XGROUP POLICY s g MAXDELIVER 3   => OK
+        XSCHEDULE ADD s t IN 9000000 k v => 1
         XADD s 1-1 k v                   => 1-1
         XREADGROUP GROUP g c STREAMS s > => [[s, [[1-1, [k, v]]]]]
         GET s                            => -WRONGTYPE Operation against a key holding the wrong kind of value
