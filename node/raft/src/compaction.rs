@@ -77,8 +77,11 @@ struct Sizes {
     offloaded: u64,
     /// Its value at the snapshot.
     offloaded_covered: u64,
-    /// The largest [`Sizes::data`] since the snapshot.
+    /// The largest [`Sizes::data`] since the last forced compaction. Other snapshots do not reset it, because they keep a
+    /// tail of the log that may still hold the deleted data.
     state_peak: u64,
+    /// The snapshot after a deletion has failed, and is still needed.
+    shrink_failed: bool,
     /// After a failure: when, or at which value of `applied`, to try again.
     retry: Option<(Instant, u64)>,
 }
@@ -104,9 +107,23 @@ impl Sizes {
             && self.retry.is_none_or(|(at, applied)| self.applied >= applied || Instant::now() >= at)
     }
 
-    fn failed(&mut self) {
-        // Only further deletions are a reason to try earlier.
+    fn has_shrunk(&self, gain_min: u64) -> bool {
+        self.state_peak > 2 * self.data() + gain_min || (self.shrink_failed && self.may_retry())
+    }
+
+    fn may_retry(&self) -> bool {
+        self.retry.is_none_or(|(at, _)| Instant::now() >= at)
+    }
+
+    /// Records the start of a forced compaction. Returns whether it follows a deletion.
+    fn begin_forced(&mut self, gain_min: u64) -> bool {
+        let shrunk = self.shrink_failed || self.has_shrunk(gain_min);
+        // If it fails, only further deletions are a reason to try again early.
         self.state_peak = self.data();
+        shrunk
+    }
+
+    fn failed(&mut self) {
         self.retry = Some((Instant::now() + RETRY, self.applied.saturating_add(self.threshold())));
     }
 }
@@ -181,7 +198,7 @@ impl Compaction {
     pub(crate) fn build_started(&self) -> u64 {
         self.stats.send_modify(|stats| stats.building_since = Some(Instant::now()));
         let mut sizes = self.sizes.lock();
-        (sizes.state_peak, sizes.offloaded_covered) = (sizes.data(), sizes.offloaded);
+        sizes.offloaded_covered = sizes.offloaded;
         sizes.applied
     }
 
@@ -303,16 +320,18 @@ impl Compactor {
     }
 
     fn has_shrunk(&self) -> bool {
-        let gain_min = self.shared.space.segment_bytes() / 4;
-        let sizes = self.shared.sizes.lock();
-        sizes.state_peak > 2 * sizes.data() + gain_min && !planted(Bug::IgnoreFreeSpace)
+        self.shared.sizes.lock().has_shrunk(self.gain_min()) && !planted(Bug::IgnoreFreeSpace)
+    }
+
+    /// Freeing fewer bytes is not worth a snapshot.
+    fn gain_min(&self) -> u64 {
+        self.shared.space.segment_bytes() / 4
     }
 
     /// Whether a new snapshot would free much more than it writes. That includes an old one whose contents have moved to
     /// block files.
     fn has_obsolete_files(&self) -> bool {
-        let (obsolete, gain_min) =
-            (self.shared.files.lock().obsolete_bytes(), self.shared.space.segment_bytes() / 4);
+        let (obsolete, gain_min) = (self.shared.files.lock().obsolete_bytes(), self.gain_min());
         let sizes = self.shared.sizes.lock();
         let moved = sizes.offloaded > 0 && sizes.snapshot > 2 * sizes.state + gain_min;
         obsolete > 2 * sizes.snapshot + gain_min || moved
@@ -336,8 +355,9 @@ impl Compactor {
         let files = self.shared.files.lock().clone();
         let (damaged, frees_files) = (files.has_obsolete_damage(), files.obsolete_bytes() > 0);
         drop(files);
-        let repairs = damaged && self.shared.sizes.lock().retry.is_none_or(|(at, _)| Instant::now() >= at);
+        let repairs = damaged && self.shared.sizes.lock().may_retry();
         let forced = reasons.shrunk || repairs || !requests.is_empty();
+        let shrunk = forced && self.shared.sizes.lock().begin_forced(self.gain_min());
         let due = pressure.is_some() || reasons.obsolete || self.shared.sizes.lock().log_is_long();
         // A new snapshot would free no log, and would replace the file that the follower may be receiving.
         let pinned =
@@ -345,6 +365,9 @@ impl Compactor {
         let mut taken = false;
         if urgent || forced || (due && !pinned()) {
             taken = self.take_snapshot(damaged || frees_files || reasons.obsolete).await?;
+            if shrunk {
+                self.shared.sizes.lock().shrink_failed = !taken;
+            }
             self.account_for_files().await;
             let tail = if urgent { 0 } else { self.tail_bytes(forced) };
             *target = (*target).max(self.purge_point(tail));
@@ -526,6 +549,19 @@ mod tests {
             Sizes { threshold_min: 1000, applied: 250, offloaded, snapshot, ..Sizes::default() }.log_is_long()
         };
         assert_eq!([is_due(200, 10), is_due(100, 10), is_due(200, 20)], [true, false, false]);
+    }
+
+    #[test]
+    fn a_failed_snapshot_after_a_deletion_is_retried_later_or_after_further_deletions() {
+        let mut sizes = Sizes { threshold_min: 1000, state_peak: 1000, state: 400, ..Sizes::default() };
+        assert!(sizes.has_shrunk(10) && sizes.begin_forced(10));
+        sizes.failed();
+        sizes.shrink_failed = true;
+        assert!(!sizes.has_shrunk(10));
+        sizes.state = 100;
+        assert!(sizes.has_shrunk(10) && sizes.begin_forced(10) && !sizes.has_shrunk(10));
+        sizes.retry = Some((Instant::now(), u64::MAX));
+        assert!(sizes.has_shrunk(10), "the pause is over");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{TestCluster, ask, connect, http_get, leader_of, metric, prepare, start};
+use weir_harness::testing::{TestCluster, ask, connect, http_get, leader_of, metric, prepare, script, start};
 use weir_tests::chaos::sandbox::mount_tmpfs;
 
 const MIB: usize = 1 << 20;
@@ -112,6 +112,18 @@ fn bytes_in(dir: &Path) -> usize {
         other => other.map_or(0, |meta| meta.len() as usize),
     };
     std::fs::read_dir(dir).expect("a directory").flatten().map(size).sum()
+}
+
+/// The entry that deletes the data also makes a regular snapshot due, which keeps a quarter of the threshold as a tail.
+#[tokio::test]
+async fn deleted_data_leaves_the_log_even_if_a_regular_snapshot_comes_first() {
+    let cluster = start(1, "--shards 1 --wal-segment-bytes 1048576 --snapshot-log-bytes 8000000").await;
+    write(&cluster.addresses(), "RPUSH a", 100_000, 75).await.expect("written");
+    let commands =
+        format!("MULTI => OK\nRPUSH a {} => QUEUED\nDEL a => QUEUED\nEXEC => [76, 1]", random_text(MIB));
+    script(&mut connect(&cluster, 0).await, &commands).await;
+    let live_bytes = async || metric(&cluster, 0, "weir_wal_live_bytes", &[]).await.expect("a gauge");
+    eventually("the log is purged", async || live_bytes().await < 10_000.0).await;
 }
 
 #[tokio::test]
