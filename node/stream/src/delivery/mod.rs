@@ -14,7 +14,7 @@ mod unacked;
 
 pub use command::{DeliveryCommand, DeliveryQuery, Letter, PolicyChange};
 pub use dead_letter::DueLetters;
-pub use policy::{BACKOFF_STEPS_MAX, Policy, PolicyState, PolicyStats};
+pub use policy::{BACKOFF_STEPS_MAX, DEAD_LETTER_CROSS_SLOT, Policy, PolicyState, PolicyStats};
 pub use sweep::DueSweep;
 pub use timers::{TOKEN_BYTES_MAX, TimerRecord};
 pub use unacked::UnackedScan;

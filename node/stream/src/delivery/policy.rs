@@ -17,8 +17,9 @@ pub const BACKOFF_STEPS_MAX: usize = 64;
 
 const OWN_TARGET: &str = "ERR DEADLETTER must name another stream";
 const NO_STREAM: &str = "WRONGTYPE the DEADLETTER key is not a stream: delete it, or name another key";
-const OTHER_SLOT: &str = "CROSSSLOT the dead-letter stream must be in the same slot as its source: use a hash tag, \
-                          such as {jobs}:dead for the stream jobs";
+/// The error for a dead-letter stream that could not be changed atomically with its source.
+pub const DEAD_LETTER_CROSS_SLOT: &str = "CROSSSLOT the dead-letter stream must be in the same slot as its source: use a \
+                                          hash tag, such as {jobs}:dead for the stream jobs";
 
 /// The settings of XGROUP POLICY. 0 turns one off. The order of fields is part of format level 6.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +173,7 @@ impl Machine {
                 return Err(Refusal::Text(OWN_TARGET.into()));
             }
             if unit.database == Database::ZERO && key_slot(target) != key_slot(key) {
-                return Err(Refusal::Text(OTHER_SLOT.into()));
+                return Err(Refusal::Text(DEAD_LETTER_CROSS_SLOT.into()));
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }

@@ -54,7 +54,8 @@ async fn the_target_shares_the_slot_or_the_database_and_the_plain_port_forwards(
     let (direct, forwarded) = (&mut connect(&cluster, leader).await, &mut plain(&cluster, other).await);
     deliver_one(forwarded, "jobs", "MAXDELIVER 1 DEADLETTER {jobs}:dead").await;
     for client in [&mut *direct, &mut *forwarded] {
-        assert_error(client, "XGROUP POLICY jobs g DEADLETTER dead", "-CROSSSLOT").await;
+        assert_error(client, "XGROUP POLICY jobs g DEADLETTER dead", "-CROSSSLOT the dead-letter stream")
+            .await;
     }
     for command in
         ["XGROUP POLICY jobs g", "XINFO POLICY jobs g", "XSCHEDULE LIST jobs", "XSCHEDULE CANCEL jobs t"]

@@ -31,6 +31,7 @@ use weir_env::time::Instant;
 use weir_script::Step;
 use weir_shard::memory::reply_limit;
 use weir_shard::{Park, chunked};
+use weir_stream::delivery::DEAD_LETTER_CROSS_SLOT;
 use weir_stream::{Command, Database, Op, Query, Reply, ReplyMeter, Slot, key_slot};
 
 /// Preparing a longer transaction may take milliseconds.
@@ -153,7 +154,10 @@ impl Connection {
                 if let Some(transaction) = &mut self.session.transaction {
                     transaction.broken = true;
                 }
-                return Err(redirected(&redirect, &self.session.client));
+                return Err(match row.keys {
+                    Keys::Policy => error(DEAD_LETTER_CROSS_SLOT),
+                    _ => redirected(&redirect, &self.session.client),
+                });
             }
         };
         if let Err(refused) = self.may_while_listening(row).and_then(|()| self.may_while_monitoring(row)) {
