@@ -1,6 +1,7 @@
 //! The leader moves exhausted entries by itself, and keeps them pending while it cannot.
 
 use super::{TIMEOUT, assert_error, dead_letter, deliver_one, wait_metric};
+use crate::listing::write;
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
 use weir_harness::testing::{ask, connect, metric, script, script_eventually, start};
@@ -71,6 +72,28 @@ async fn an_entry_stays_pending_until_its_dead_letter_can_be_appended() {
     fail_and_stay_pending(&cluster, client, "oom").await;
     script(client, "XSCHEDULE CANCEL oom a => 1\nEXISTS {oom}:dead => 0\nDEL large => 1").await;
     wait_moved(&cluster, client, "oom").await;
+}
+
+/// One pass over these groups outlasts the pause after a failure, so the leader's task always has work that never waits.
+#[tokio::test]
+async fn thousands_of_failing_groups_hold_up_neither_clients_nor_other_groups() {
+    let cluster = start(1, "--shards 1 --worker-threads 1").await;
+    let client = &mut connect(&cluster, 0).await;
+    let for_groups = async |client: &mut Connection, commands: fn(usize) -> String| {
+        for chunk in Vec::from_iter(0..20_000).chunks(1000) {
+            write(client, &chunk.iter().map(|n| commands(*n)).collect::<Vec<_>>().join(";")).await;
+        }
+    };
+    write(client, "XADD a 1-1 n 1").await;
+    for_groups(client, |n| format!("XGROUP CREATE a g{n} 0; XGROUP POLICY a g{n} DEADLETTER {{a}}:dead"))
+        .await;
+    write(client, "SET {a}:dead text").await;
+    for_groups(client, |n| format!("XNACK a g{n} FATAL IDS 1 1-1 FORCE")).await;
+
+    deliver_one(client, "{a}z", "ACKWAIT 1 MAXDELIVER 1 DEADLETTER {a}z:dead").await;
+    script_eventually(client, "XLEN {a}z:dead => 1").await;
+    script(client, "DEL {a}:dead => 1").await;
+    script_eventually(client, "XLEN {a}:dead => 20000").await;
 }
 
 async fn fail_and_stay_pending(cluster: &Cluster, client: &mut Connection, key: &str) {

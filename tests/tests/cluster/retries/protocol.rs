@@ -1,6 +1,7 @@
 //! Transactions, scripts, RESP3 and bad input.
 
 use super::{TIMEOUT, assert_error, dead_letter, deliver_one};
+use crate::listing::write;
 use weir_harness::connection::{Connection, show};
 use weir_harness::testing::{ask, connect, script, script_eventually, start};
 
@@ -12,6 +13,18 @@ async fn transactions_scripts_and_resp3_work_and_bad_input_changes_nothing() {
     scripts(client).await;
     bad_input(client).await;
     resp3(client).await;
+}
+
+/// The read would take 3,000 log entries, and its first entries time out after a few of them.
+#[tokio::test]
+async fn a_read_in_parts_ends_before_its_own_entries_come_back() {
+    let cluster = start(1, "--shards 1 --command-part-max 1").await;
+    let client = &mut connect(&cluster, 0).await;
+    let entries: String = (1..=3000).map(|n| format!("XADD s {n}-0 n {n};")).collect();
+    write(client, &format!("{entries} XGROUP CREATE s g 0; XGROUP POLICY s g ACKWAIT 4")).await;
+    let reply = ask(client, "XREADGROUP GROUP g ann COUNT 3000 STREAMS s >").await;
+    let count = reply.matches("[n, ").count();
+    assert!((1..1000).contains(&count), "{count} entries");
 }
 
 async fn transactions(client: &mut Connection) {
