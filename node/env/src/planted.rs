@@ -90,6 +90,7 @@ bugs! {
     ForgetFiredToken, "forget-fired-token", "A repeated XSCHEDULE ADD schedules a timer that has already fired";
     SnapshotWithoutTimers, "snapshot-without-timers", "Snapshots omit waiting timers";
     DropOnFirstAck, "drop-on-first-ack", "RETAIN-UNACKED drops an entry that another group still needs";
+    StaleHeartbeat, "stale-heartbeat", "XCLAIM JUSTID does not restart ACKWAIT";
     DeadLetterWithoutWake, "dead-letter-without-wake", "A dead letter does not wake the readers that MAXPENDING blocks";
 }
 

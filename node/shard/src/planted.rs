@@ -10,8 +10,8 @@ use weir_raft::Nonce;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::Transfer;
 use weir_stream::{
-    Batch, Command, Condition, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange, Query, Refs,
-    Reply, Set, SetCondition, SetEdit, SetQuery, Stamp,
+    Batch, ClaimTime, Command, Condition, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange,
+    Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp, Xclaim,
 };
 
 /// Answers the clients of a batch with what it would come to, before anybody has it.
@@ -106,6 +106,9 @@ pub(crate) fn spoiled<'a>(
             let ids = ids.iter().filter_map(|id| EntryId::parse(id, 0).ok()).collect();
             machine.apply(stamp, &Command::Xdel { key: key.clone(), ids }, false);
             Cow::Borrowed(command)
+        }
+        Command::Xclaim(claim) if planted(Bug::StaleHeartbeat) && claim.justid => {
+            Cow::Owned(Command::Xclaim(Xclaim { delivery_time: ClaimTime::At(1), ..claim.clone() }))
         }
         Command::Delivery(delivery) => {
             spoiled_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)

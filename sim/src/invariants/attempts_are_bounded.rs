@@ -1,5 +1,5 @@
-//! A job is delivered at most MAXDELIVER times and never after it has ended. It is dead-lettered only when it has no
-//! attempts left.
+//! A job is delivered at most MAXDELIVER times, plus once per `XNACK SILENT`, and never after it has ended. It is
+//! dead-lettered only when it has no attempts left.
 
 use super::queue::{Action, History, Policy, Span, State};
 
@@ -9,7 +9,7 @@ pub(crate) fn check(policy: &Policy, history: &History, last: &State) -> Result<
     let limit = policy.deliveries_max;
     for id in history.entries.keys() {
         let deliveries = history.deliveries(*id);
-        let seen = deliveries.len() as u64;
+        let seen = deliveries.len().saturating_sub(history.returns(*id)) as u64;
         if seen > limit {
             return Err(format!("{id} was delivered {seen} times with MAXDELIVER {limit}"));
         }
@@ -34,7 +34,7 @@ pub(crate) fn check(policy: &Policy, history: &History, last: &State) -> Result<
 #[cfg(test)]
 mod tests {
     use super::{super::queue::examples::*, *};
-    use Action::{Ack, Delivery, Nack};
+    use Action::{Ack, Delivery, Nack, Return};
 
     fn passes(events: &[(u64, Action, u64)], last: &State) -> bool {
         check(&Policy { deliveries_max: 2, ..Policy::default() }, &history(&[1], events), last).is_ok()
@@ -45,6 +45,7 @@ mod tests {
         let none = State::default();
         assert!(passes(&[(1, Delivery, 1), (1, Delivery, 2), (1, Ack, 2)], &none));
         assert!(!passes(&[(1, Delivery, 1), (1, Delivery, 2), (1, Delivery, 3)], &none));
+        assert!(passes(&[(1, Delivery, 1), (1, Return, 1), (1, Delivery, 2), (1, Delivery, 3)], &none));
         assert!(!passes(&[(1, Delivery, 1), (1, Ack, 2), (1, Delivery, 3)], &none));
         assert!(!passes(&[(1, Delivery, 101)], &dead(1, 2, "nack")));
     }

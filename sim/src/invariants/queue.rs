@@ -55,6 +55,10 @@ pub(crate) enum Action {
     Nack {
         fatal: bool,
     },
+    /// An `XNACK SILENT` that may have taken effect. It takes back an attempt.
+    Return,
+    /// An `XCLAIM JUSTID` that returned the job.
+    Heartbeat,
 }
 
 /// What a consumer did with a job.
@@ -153,6 +157,11 @@ impl History {
 
     pub(crate) fn deliveries(&self, id: Id) -> Vec<Span> {
         self.spans(id, |action| action == Action::Delivery)
+    }
+
+    /// The most attempts of a job that were taken back.
+    pub(crate) fn returns(&self, id: Id) -> usize {
+        self.spans(id, |action| action == Action::Return).len()
     }
 }
 

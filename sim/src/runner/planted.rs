@@ -55,6 +55,7 @@ impl Bug {
             ServerBug::LoseDeadLetter
             | ServerBug::ExtraAttempt
             | ServerBug::ConstantBackoff
+            | ServerBug::StaleHeartbeat
             | ServerBug::ForgetFiredToken
             | ServerBug::SnapshotWithoutTimers
             | ServerBug::DropOnFirstAck
@@ -154,7 +155,7 @@ impl Bug {
             ServerBug::SnapshotWithoutTimers => &["timers_fire_once", "equal_state_at_equal_index"],
             ServerBug::LoseDeadLetter => &["jobs_end_once"],
             ServerBug::ExtraAttempt => &["attempts_are_bounded"],
-            ServerBug::ConstantBackoff => &["retries_are_not_early"],
+            ServerBug::ConstantBackoff | ServerBug::StaleHeartbeat => &["retries_are_not_early"],
             ServerBug::DropOnFirstAck => &["retention_follows_acks"],
             ServerBug::DeadLetterWithoutWake => &["blocked_readers_wake"],
             ServerBug::PurgeTooMuch => &[

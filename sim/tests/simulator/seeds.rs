@@ -36,7 +36,9 @@ fn cold_streams_survive_power_losses_during_checkpoints() {
 #[test]
 fn retries_dead_letters_and_timers_survive_faults() {
     let report = expect_status(0, &["explore", "retries", "--seeds", "1..6", "--jobs", "1"]);
-    for event in ["redeliveries", "dead letters", "fired timers", "dropped entries", "slot migrations"] {
+    for event in
+        ["redeliveries", "heartbeats", "dead letters", "fired timers", "dropped entries", "slot migrations"]
+    {
         assert!(report.contains(event) && !report.contains(&format!(" 0 {event}")), "{event}: {report}");
     }
 }
@@ -157,6 +159,7 @@ mod system {
             "lose-dead-letter",
             "extra-attempt",
             "constant-backoff",
+            "stale-heartbeat",
             "forget-fired-token",
             "snapshot-without-timers",
             "drop-on-first-ack",

@@ -121,10 +121,13 @@ fn check_end(queue: &Queue, last: &State) -> Result<(), Violation> {
 fn count_events(me: &Worker, queue: &Queue, last: &State) {
     let (recorder, history) = (&me.stage.recorder, queue.history.borrow());
     let tokens: BTreeSet<u64> = history.entries.values().copied().collect();
+    let events = |action| history.events.iter().filter(|event| event.action == action).count();
     let counts = [
         ("jobs", history.entries.len()),
         ("redeliveries", last.redelivered as usize),
-        ("unknown acks", history.events.iter().filter(|event| event.action == Action::UnknownAck).count()),
+        ("unknown acks", events(Action::UnknownAck)),
+        ("heartbeats", events(Action::Heartbeat)),
+        ("silent releases", events(Action::Return)),
         ("fired timers", history.timers.keys().filter(|token| tokens.contains(token)).count()),
         (
             "cancelled timers",

@@ -1,4 +1,5 @@
-//! Reads jobs with `>` and acknowledges, releases or abandons them. It never claims: all retries come from the server.
+//! Reads jobs with `>` and acknowledges, releases or abandons them. It claims only its own jobs, as a heartbeat: all
+//! retries come from the server.
 
 use std::{rc::Rc, time::Duration};
 
@@ -87,6 +88,11 @@ impl Consumer {
     async fn process(&mut self, jobs: Vec<(Id, u64)>) {
         let decisions: Vec<(Id, Action)> =
             jobs.iter().filter_map(|(id, token)| Some((*id, self.decide(*token)?))).collect();
+        if !self.draining && self.me.client.rng().random_ratio(1, 5) {
+            let hold_ms = self.queue.policy.hold_ms();
+            sleep(Duration::from_millis(self.me.client.rng().random_range(hold_ms / 2..hold_ms + 8))).await;
+            self.heartbeat(&jobs).await;
+        }
         if !self.draining && self.me.client.rng().random_ratio(1, 6) {
             // The reply races with the release of the job and its move to the dead-letter stream.
             let ms = self.queue.policy.hold_ms() + self.me.client.rng().random_range(0..16) - 8;
@@ -100,13 +106,32 @@ impl Consumer {
         }
     }
 
+    async fn heartbeat(&mut self, jobs: &[(Id, u64)]) {
+        let ids: Vec<String> = jobs.iter().map(|(id, _)| id.to_string()).collect();
+        let line = format!("XCLAIM {} {WORK} {} 0 {} JUSTID", self.queue.key, self.name(), ids.join(" "));
+        let timed = self.me.client.rng().random();
+        let attempt = self.queue.send(&mut self.me, &[command(&line)], timed).await;
+        match &attempt.outcome {
+            Outcome::Applied(replies) => match replies::ids(&replies[0]) {
+                Some(kept) => {
+                    kept.into_iter().for_each(|id| self.queue.record(&attempt, id, Action::Heartbeat))
+                }
+                None => _ = unexpected(&self.me, "XCLAIM", replies),
+            },
+            Outcome::Rejected => {}
+            // It may take a job back after this consumer has released it.
+            Outcome::Unknown => self.restart(),
+        }
+    }
+
     /// `None` abandons the job.
     fn decide(&mut self, token: u64) -> Option<Action> {
         let poison = token.is_multiple_of(POISON_EVERY);
-        match if self.draining { 0 } else { self.me.client.rng().random_range(0..20u32) } {
+        match if self.draining { 0 } else { self.me.client.rng().random_range(0..21u32) } {
             0..11 if !poison => Some(Action::Ack),
             0..14 => Some(Action::Nack { fatal: false }),
             14 => Some(Action::Nack { fatal: true }),
+            15 => Some(Action::Return),
             _ => None,
         }
     }
@@ -117,6 +142,7 @@ impl Consumer {
         let line = |(id, action): &(Id, Action)| match action {
             Action::Nack { fatal: true } => format!("XNACK {key} {WORK} FATAL IDS 1 {id}"),
             Action::Nack { fatal: false } => format!("XNACK {key} {WORK} FAIL IDS 1 {id}"),
+            Action::Return => format!("XNACK {key} {WORK} SILENT IDS 1 {id}"),
             _ => format!("XACK {key} {WORK} {id}"),
         };
         let commands: Vec<_> = decisions.iter().map(|decision| command(&line(decision))).collect();

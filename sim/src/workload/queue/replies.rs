@@ -23,6 +23,10 @@ pub(super) fn id(value: &Value) -> Option<Id> {
     parse(value)
 }
 
+pub(super) fn ids(value: &Value) -> Option<Vec<Id>> {
+    array(value)?.iter().map(id).collect()
+}
+
 fn count(value: &Value) -> Option<u64> {
     if let Value::Int(count) = value { u64::try_from(*count).ok() } else { None }
 }
