@@ -48,6 +48,11 @@ proptest! {
             shared.wait_ms(7);
             let own = &mut alone[usize::from(number)];
             own.now_ms = shared.now_ms;
+            // Only database 0 refuses a dead-letter stream in another slot.
+            let mut trial = Shard { machine: own.machine.clone(), now_ms: own.now_ms, effects: Vec::new() };
+            if number > 0 && trial.run(command.clone()).contains(delivery::DEAD_LETTER_CROSS_SLOT) {
+                continue;
+            }
             prop_assert_eq!(shared.run(within(command.clone(), db(number * 7))), own.run(command));
             if at % 16 == 0 {
                 let restored = through_a_snapshot(&shared.machine, 100);
