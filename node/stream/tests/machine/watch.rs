@@ -13,7 +13,7 @@ fn exec_watched(name: &str, seen: u64) -> Command {
 }
 
 /// Whether the command changes the version of `s`.
-fn touches(shard: &mut Shard, command: Command) -> bool {
+pub(crate) fn touches(shard: &mut Shard, command: Command) -> bool {
     let before = version(shard, "s");
     shard.run(command);
     version(shard, "s") != before

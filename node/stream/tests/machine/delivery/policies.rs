@@ -312,3 +312,57 @@ fn more_retries_than_fit_in_one_millisecond_all_return() {
     shard.machine.apply(Stamp { now_ms: shard.now_ms }, &xreadgroup("g", "b", "s", ">"), false);
     assert!(info(&shard).contains(&format!("waiting=0 exhausted=0 redelivered={JOBS} ")));
 }
+
+#[test]
+fn fatal_ends_a_back_off_and_outlasts_the_policy() {
+    let mut shard = delivered(1, PolicyChange { dead_letter: None, ..policy(0, &[1000], 5) });
+    shard.run(nack(NackMode::Fail, "1-0"));
+    shard.run(nack(NackMode::Fatal, "1-0"));
+    assert_eq!(shard.machine.stats().exhausted, 1);
+    shard.run(set_policy("s", PolicyChange { reset: true, ..PolicyChange::default() }));
+    assert_eq!(shard.ask(pending_rows("s", "g")), format!("[[1-0  -1 {}]]", i64::MAX));
+}
+
+#[test]
+fn consumers_are_also_checked_at_half_their_ttl() {
+    let mut shard = delivered(1, PolicyChange { consumer_ttl_ms: Some(1000), ..policy(0, &[0], 0) });
+    let seen_ms = shard.now_ms;
+    for (pause_ms, next_ms) in [(1, 500), (499, 1001)] {
+        shard.lead(pause_ms);
+        assert_eq!(shard.machine.next_sweep_ms(), Some(seen_ms + next_ms));
+    }
+}
+
+#[test]
+fn the_leader_has_no_work_in_a_slot_that_it_does_not_own() {
+    let mut shard = delivered(2, policy(10, &[0], 1));
+    shard.run(nack(NackMode::Fail, "1-0"));
+    let work = |shard: &Shard| {
+        (shard.machine.due_sweeps(shard.now_ms + 20, 9).len(), shard.machine.groups_with_letters().count())
+    };
+    assert_eq!(work(&shard), (1, 1));
+    shard.run(Command::SetOwnedSlots { ranges: Vec::new() });
+    assert_eq!(work(&shard), (0, 0));
+}
+
+#[test]
+fn large_entries_are_moved_a_few_at_a_time() {
+    let mut shard = delivered(0, policy(0, &[0], 1));
+    for (id, bytes) in [("1-0", 300_000), ("2-0", 100_000), ("3-0", 100_000), ("4-0", 100_000)] {
+        shard.run(xadd("s", id, &format!("n {}", "x".repeat(bytes))));
+    }
+    shard.read("a");
+    shard.run(nack(NackMode::Fail, "1-0 2-0 3-0 4-0"));
+    assert_eq!([(); 3].map(|()| shard.run(shard.letter_commands().remove(0))), ["1", "2", "1"]);
+}
+
+#[test]
+fn a_prepared_move_does_nothing_once_the_target_has_changed() {
+    let mut shard = delivered(1, policy(0, &[0], 1));
+    shard.run(nack(NackMode::Fail, "1-0"));
+    let prepared = shard.letter_commands().remove(0);
+    shard.run(set_policy("s", PolicyChange { dead_letter: Some(key("{s}new")), ..PolicyChange::default() }));
+    assert_eq!(shard.run(prepared), "0");
+    shard.lead(0);
+    assert_eq!([shard.ask(xlen(DEAD)), shard.ask(xlen("{s}new"))], ["0", "1"]);
+}

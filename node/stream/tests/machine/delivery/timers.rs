@@ -82,3 +82,49 @@ fn timers_follow_a_rename_and_expire_with_their_stream() {
     shard.lead(50);
     assert_eq!(shard.machine.stats().keys, 0);
 }
+
+#[test]
+fn a_sweep_for_other_work_neither_fires_a_timer_nor_forgets_its_token_early() {
+    let mut shard = Shard::new();
+    shard.run(add("a", ExpireWhen::In(10)));
+    for (pause_ms, fired) in [(10, "0"), (1, "1"), (100_000, "0")] {
+        shard.wait_ms(pause_ms);
+        assert_eq!(shard.run(sweep(key("s"), 9)), fired);
+    }
+    assert_eq!(shard.run(add("a", ExpireWhen::In(0))), "0");
+}
+
+#[test]
+fn one_sweep_fires_about_a_megabyte() {
+    let mut shard = Shard::new();
+    for token in ["a", "b", "c"] {
+        let (when, fields) = (ExpireWhen::At(1), words(&format!("n {}", "x".repeat(600_000))));
+        shard.run(command(DeliveryCommand::Schedule { key: key("s"), token: key(token), when, fields }));
+    }
+    assert_eq!([(); 2].map(|()| shard.run(sweep(key("s"), 9))), ["2", "1"]);
+}
+
+#[test]
+fn fired_timers_are_trimmed_to_the_bounds_of_their_stream() {
+    let mut shard = Shard::new();
+    (0..1000).for_each(|n| _ = shard.run(add(&n.to_string(), ExpireWhen::At(1))));
+    let (enabled, idmp, maxlen, retain_s, bytes) = (false, (None, None), Some(100), None, None);
+    shard.run(command(DeliveryCommand::RetainUnacked {
+        key: key("s"),
+        enabled,
+        idmp,
+        maxlen,
+        retain_s,
+        bytes,
+    }));
+    shard.lead(0);
+    assert!((100..=200).contains(&shard.machine.stats().entries), "{:?}", shard.machine.stats());
+}
+
+#[test]
+fn watch_sees_a_timer_being_added_or_cancelled() {
+    let mut shard = Shard::with_jobs(1);
+    for change in [add("a", ExpireWhen::In(5)), cancel("a")] {
+        assert!(crate::watch::touches(&mut shard, change));
+    }
+}
