@@ -200,11 +200,12 @@ mod system {
         admit_heavy();
         let (cluster, _mounts) = on_volumes(64 * MIB, "--shards 1").await;
         for delete in ["DEL a", "XTRIM a MAXLEN 0", "FLUSHALL SYNC"] {
-            let refusal =
-                write(&cluster.addresses(), "XADD a * f", 100_000, 1000).await.expect_err("too much");
-            assert!(refusal.starts_with("OOM disk full"), "{refusal}");
-            assert!(run(&cluster, "XLEN a").await.parse::<usize>().expect("a length") > 200, "{refusal}");
+            // The first refusal may not last: a snapshot then moves entries to block files, and needs less room itself.
             eventually("a node reports the full disk", async || {
+                let refusal =
+                    write(&cluster.addresses(), "XADD a * f", 100_000, 1000).await.expect_err("too much");
+                assert!(refusal.starts_with("OOM disk full"), "{refusal}");
+                assert!(run(&cluster, "XLEN a").await.parse::<usize>().expect("a length") > 200, "{refusal}");
                 let reports = (0..3).map(async |node| {
                     http_get(cluster.port(node) + 20_000, "/readyz").await.1.starts_with("disk full")
                         && ask_node(&cluster, node, "INFO persistence")
