@@ -14,7 +14,8 @@ pub(crate) async fn dead_letter(c: &mut Connection, key: &str, dead: &str, count
     let expected = (ask(c, &format!("XLEN {dead}")).await.parse::<usize>().unwrap() + count).to_string();
     let policy = format!("XGROUP POLICY {key} g MAXDELIVER 1 DEADLETTER {dead}");
     write(c, &format!("XGROUP CREATE {key} g 0 MKSTREAM; {policy} ACKWAIT 1")).await;
-    for numbers in Vec::from_iter(1..=count).chunks(1000) {
+    // With this ACKWAIT, a read may end after its first part of `command-part-max` entries.
+    for numbers in Vec::from_iter(1..=count).chunks(500) {
         let entries: String = numbers.iter().map(|n| format!("XADD {key} {n}-0 n {n};")).collect();
         write(c, &format!("{entries} XREADGROUP GROUP g c STREAMS {key} >")).await;
     }
