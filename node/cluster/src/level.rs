@@ -15,7 +15,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(6);
+    pub const NEWEST: Level = Level(7);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -51,6 +51,7 @@ impl Level {
             Format::Receipts => Feature::Receipts,
             Format::ColdStreams => Feature::ColdStreams,
             Format::Delivery => Feature::Delivery,
+            Format::Corrections => Feature::Corrections,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -100,6 +101,8 @@ pub enum Feature {
     ColdStreams,
     /// Group policies, timers and RETAIN-UNACKED.
     Delivery,
+    /// The corrected rules for queues and loads, and the commands that came with them.
+    Corrections,
 }
 
 impl Feature {
@@ -114,6 +117,7 @@ impl Feature {
             Feature::Receipts | Feature::MixedCalls => Level(4),
             Feature::ColdStreams => Level(5),
             Feature::Delivery => Level(6),
+            Feature::Corrections => Level(7),
         }
     }
 
@@ -132,6 +136,7 @@ impl Feature {
             Feature::Databases => "a database other than 0",
             Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
             Feature::Delivery => "a group policy, a timer or RETAIN-UNACKED",
+            Feature::Corrections => "this command or option",
             Feature::OneServer => "a command for all nodes",
         }
     }

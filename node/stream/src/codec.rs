@@ -4,29 +4,16 @@
 //! know; a new one is written only after every node can read it.
 
 use crate::format::newest;
-use crate::{Batch, Command, Format};
+use crate::{Batch, Command};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The version written. Since 2 there are idempotent adds; since 3 references, claims and limits of reads;
-/// since 4 watched keys, since 5 copies and edits of strings, since 6 restored values, since 7 hashes, sets, sorted sets,
-/// lists and scripts.
-const VERSION: u8 = 7;
-/// Format level 3. Written only for a batch that moves data, so that a lower level never sees it.
-const VERSION_TRANSFER: u8 = 8;
-/// Format level 4. Written only for a batch that uses one of its commands.
-const VERSION_LEVEL_4: u8 = 9;
-/// As [`VERSION_LEVEL_4`], for a batch that also moves data.
-const VERSION_LEVEL_4_TRANSFER: u8 = 10;
-/// Format level 5, likewise.
-const VERSION_LEVEL_5: u8 = 11;
-const VERSION_LEVEL_5_TRANSFER: u8 = 12;
-/// Format level 6, likewise.
-const VERSION_LEVEL_6: u8 = 13;
-const VERSION_LEVEL_6_TRANSFER: u8 = 14;
+/// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A
+/// batch gets the oldest version that can hold it. `docs/formats.md` lists what each version adds.
+const VERSIONS: [[u8; 2]; 7] = [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16]];
 /// The newest version read.
-const VERSION_MAX: u8 = VERSION_LEVEL_6_TRANSFER;
+const VERSION_MAX: u8 = VERSIONS[VERSIONS.len() - 1][1];
 /// The oldest version read: what came later are variants behind the others.
 const VERSION_MIN: u8 = 1;
 
@@ -43,31 +30,20 @@ impl Batch {
     /// The form in which a batch goes into the log.
     pub fn encode(&self) -> Vec<u8> {
         let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
-        let version = match (newest(self.commands.iter().map(Command::format)), transfers) {
-            (Format::First | Format::Transfers, false) => VERSION,
-            (Format::First | Format::Transfers, true) => VERSION_TRANSFER,
-            (Format::ColdStreams, false) => VERSION_LEVEL_5,
-            (Format::ColdStreams, true) => VERSION_LEVEL_5_TRANSFER,
-            (Format::Delivery, false) => VERSION_LEVEL_6,
-            (Format::Delivery, true) => VERSION_LEVEL_6_TRANSFER,
-            (_, false) => VERSION_LEVEL_4,
-            (_, true) => VERSION_LEVEL_4_TRANSFER,
-        };
-        // Writing to memory has no way to fail; were there one, the empty batch is refused when read.
-        postcard::to_extend(self, vec![version]).unwrap_or_default()
+        let level = newest(self.commands.iter().map(Command::format)).level();
+        let version = VERSIONS[level as usize - 1][usize::from(transfers)];
+        postcard::to_extend(self, vec![version]).expect("a batch has no value that postcard rejects")
     }
 
     /// Whether an encoded batch has a [`Command::Transfer`].
     pub fn moves_data(encoded: &[u8]) -> bool {
-        matches!(
-            encoded.first(),
-            Some(
-                &(VERSION_TRANSFER
-                    | VERSION_LEVEL_4_TRANSFER
-                    | VERSION_LEVEL_5_TRANSFER
-                    | VERSION_LEVEL_6_TRANSFER)
-            )
-        )
+        VERSIONS.iter().any(|[ordinary, moving]| ordinary != moving && encoded.first() == Some(moving))
+    }
+
+    /// Whether every node that supports format level `level` accepts the version of an encoded batch.
+    pub fn is_readable_at(encoded: &[u8], level: u32) -> bool {
+        let newest = VERSIONS.iter().take(level as usize).next_back().map_or(0, |[_, newest]| *newest);
+        encoded.first().is_some_and(|version| (VERSION_MIN..=newest).contains(version))
     }
 
     /// Reads what [`Batch::encode`] wrote.

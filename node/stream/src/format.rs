@@ -3,7 +3,6 @@
 //! The matches are exhaustive, so a new variant does not compile until it is listed here. A node checks the result
 //! against the cluster's format level before it proposes or forwards anything.
 
-use crate::transfer::{Fragment, LoadStep, Transfer};
 use crate::{Command, Op, Query};
 
 /// The additions to the log format, oldest first.
@@ -28,6 +27,26 @@ pub enum Format {
     ColdStreams,
     /// Group policies, timers and RETAIN-UNACKED. Level 6.
     Delivery,
+    /// The corrected rules for queues and loads, and the commands that came with them. Level 7.
+    Corrections,
+}
+
+impl Format {
+    /// The format level that introduced it.
+    pub const fn level(self) -> u32 {
+        match self {
+            Format::First => 1,
+            Format::Transfers => 3,
+            Format::Bits
+            | Format::RecordExpiry
+            | Format::Databases
+            | Format::StreamSettings
+            | Format::Receipts => 4,
+            Format::ColdStreams => 5,
+            Format::Delivery => 6,
+            Format::Corrections => 7,
+        }
+    }
 }
 
 /// The newest of `formats`.
@@ -43,30 +62,17 @@ impl Command {
                 newest(ops.iter().map(Op::format))
             }
             Command::WithRefs { command, .. } => command.format(),
-            Command::Delivery(_) => Format::Delivery,
-            Command::Transfer(
-                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
-            ) if fragments.iter().any(Fragment::has_delivery_state) => Format::Delivery,
+            Command::Delivery(command) => command.format(),
             Command::RetainBytes { .. } => Format::ColdStreams,
-            Command::Transfer(
-                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
-            ) if fragments.iter().any(Fragment::retains_bytes) => Format::ColdStreams,
             Command::WithSettings { command, .. } => command.format().max(Format::StreamSettings),
-            Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
-                newest(commands.iter().map(|(_, command)| command.format())).max(Format::Transfers)
-            }
-            Command::Transfer(
-                Transfer::Stage { fragments, .. } | Transfer::Load { step: LoadStep::Stage(fragments), .. },
-            ) if fragments.iter().any(Fragment::names_database) => Format::Databases,
             Command::InDatabase { command, .. } | Command::Checked { command, .. } => {
                 command.format().max(Format::Databases)
             }
             Command::Move { .. }
             | Command::CopyTo { .. }
             | Command::SwapDatabases(..)
-            | Command::FlushAll
-            | Command::Transfer(Transfer::FlushAll) => Format::Databases,
-            Command::Transfer(_) => Format::Transfers,
+            | Command::FlushAll => Format::Databases,
+            Command::Transfer(transfer) => transfer.format(),
             Command::Receipts(_) => Format::Receipts,
             Command::EditBits { .. } => Format::Bits,
             Command::ExpireRecords { .. } => Format::RecordExpiry,
@@ -118,7 +124,7 @@ impl Query {
             Query::WithSlots(query) => query.format().max(Format::Transfers),
             Query::OwnedSlots => Format::Transfers,
             Query::DiskUsage { .. } => Format::ColdStreams,
-            Query::Delivery(_) => Format::Delivery,
+            Query::Delivery(query) => query.format(),
             Query::Bits { .. } => Format::Bits,
             Query::InDatabase { query, .. } => query.format().max(Format::Databases),
             Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => Format::Databases,

@@ -1,7 +1,7 @@
 //! The commands and queries of format level 6. The order of variants and fields is permanent.
 
 use crate::keys::Keys;
-use crate::{EntryId, ExpireWhen, Key};
+use crate::{EntryId, ExpireWhen, Format, Key};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,17 @@ pub enum DeliveryQuery {
 }
 
 impl DeliveryCommand {
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::SetPolicy { .. }
+            | Self::Schedule { .. }
+            | Self::Cancel { .. }
+            | Self::RetainUnacked { .. }
+            | Self::Sweep { .. }
+            | Self::DeadLetter { .. } => Format::Delivery,
+        }
+    }
+
     pub(crate) fn keys(&self) -> Keys<'_> {
         match self {
             Self::SetPolicy { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
@@ -115,6 +126,12 @@ impl DeliveryCommand {
 }
 
 impl DeliveryQuery {
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Policy { .. } | Self::Timers { .. } | Self::TimerCount { .. } => Format::Delivery,
+        }
+    }
+
     pub(crate) fn key(&self) -> &Key {
         let (Self::Policy { key, .. } | Self::Timers { key, .. } | Self::TimerCount { key }) = self;
         key

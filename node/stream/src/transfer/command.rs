@@ -1,7 +1,8 @@
 //! The log entries that move data. The order of fields and variants is part of format level 3.
 
 use super::Fragment;
-use crate::{Command, SlotRange};
+use crate::format::newest;
+use crate::{Command, Format, SlotRange};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -76,4 +77,29 @@ pub enum LoadStep {
     /// Applies writes to the visible keys, each at its own time in Unix milliseconds or else at the batch's. Returns
     /// the position and text of each error as a flat array.
     Run(Vec<(Option<u64>, Command)>),
+}
+
+impl Transfer {
+    pub(crate) fn format(&self) -> Format {
+        let contents = match self {
+            Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
+                newest(fragments.iter().map(Fragment::format))
+            }
+            Self::Load { step: LoadStep::Run(commands), .. } => {
+                newest(commands.iter().map(|(_, command)| command.format()))
+            }
+            Self::FlushAll => Format::Databases,
+            Self::Found
+            | Self::Offer { .. }
+            | Self::Freeze { .. }
+            | Self::Activate { .. }
+            | Self::Abort { .. }
+            | Self::Thaw { .. }
+            | Self::Close { .. }
+            | Self::Load { step: LoadStep::Open { .. } | LoadStep::Merge { .. }, .. }
+            | Self::EndLoad { .. }
+            | Self::Flush => Format::Transfers,
+        };
+        contents.max(Format::Transfers)
+    }
 }

@@ -5,7 +5,7 @@
 use crate::block::Block;
 use crate::delivery::{PolicyState, TimerRecord, UnackedScan};
 use crate::packed::Run;
-use crate::{Database, EntryId, Key, Slot};
+use crate::{Database, EntryId, Format, Key, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -265,6 +265,19 @@ pub struct PendingEntry {
 }
 
 impl Fragment {
+    /// The newest addition to the log format that it uses.
+    pub(crate) fn format(&self) -> Format {
+        if self.has_delivery_state() {
+            Format::Delivery
+        } else if self.retains_bytes() {
+            Format::ColdStreams
+        } else if self.names_database() {
+            Format::Databases
+        } else {
+            Format::Transfers
+        }
+    }
+
     /// The key's database.
     pub fn database(&self) -> Database {
         if let Some(Change::Database(database)) = self.changes.last() { *database } else { Database::ZERO }

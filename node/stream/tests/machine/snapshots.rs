@@ -200,9 +200,9 @@ fn a_batch_comes_back_as_it_was_and_an_unknown_version_is_named() {
         assert!(Batch::decode(&bytes[..cut]).is_err());
     }
     assert_eq!(Batch::decode(&[&bytes[..], b"x"].concat()), Err(DecodeError::Malformed));
-    let newer = [&[15], &bytes[1..]].concat();
-    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(15)));
-    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 15"));
+    let newer = [&[17], &bytes[1..]].concat();
+    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(17)));
+    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 17"));
 }
 
 /// The positions of variants and fields are permanent: logs of older nodes hold them.
