@@ -1,4 +1,4 @@
-//! Hash slots, database numbers and stream entry IDs, shared by the Weir server and client.
+//! Hash slots, database numbers, stream entry IDs and units, shared by the Weir server and client.
 //!
 //! The replicated state machine depends on this crate, so it is `no_std` and deterministic.
 //! [`Database`], [`EntryId`], [`Slot`] and [`SlotRange`] are stored on disk: their serialized form must not change.
@@ -7,6 +7,7 @@
 mod database;
 mod entry_id;
 mod slot;
+pub mod units;
 
 pub use database::Database;
 pub use entry_id::{EntryId, IdParseError, parse_u64};
