@@ -58,8 +58,12 @@ impl Format {
     }
 
     /// Versions before 5 (Redis 2.6) end without a checksum.
+    pub(crate) fn has_footer(self) -> bool {
+        self.version >= 5
+    }
+
     pub(crate) fn is_readable(self) -> bool {
-        if self.valkey { self.version == VALKEY_VERSION } else { (5..=VERSION_MAX).contains(&self.version) }
+        if self.valkey { self.version == VALKEY_VERSION } else { (1..=VERSION_MAX).contains(&self.version) }
     }
 
     pub(crate) fn parse(header: &[u8; 9]) -> Option<Format> {

@@ -418,3 +418,19 @@ fn expired_keys_and_fields_are_not_written() {
     ];
     assert_eq!(contents(&read(&write(&keys, 11).0)), [("kept".to_owned(), "b=v".to_owned())].into());
 }
+
+#[test]
+fn versions_before_5_end_without_a_checksum() {
+    // A string with a deadline in seconds, a zipmap, and a sorted set with its score as text.
+    let body =
+        b"\xfe\0\xfd\x10\0\0\0\0\x01k\x01v\x09\x01h\x07\x01\x01f\x01\0v\xff\x03\x01z\x01\x01m\x031.5\xff";
+    let expected = read(&[&b"REDIS0005"[..], body, &[0; 8]].concat());
+    assert_eq!(staged(&expected).len(), 3);
+    for version in 1..=4 {
+        let file = [format!("REDIS000{version}").as_bytes(), body].concat();
+        assert_eq!(read(&file), expected);
+        let truncated = read_with(&file[..file.len() - 1], &Options::default());
+        assert!(matches!(truncated, Err(Error::Truncated { .. })), "{truncated:?}");
+    }
+    assert!(matches!(read_with(b"REDIS0000\xff", &Options::default()), Err(Error::Version(_))));
+}

@@ -116,7 +116,7 @@ pub struct Summary {
     pub format: Format,
     /// Its size.
     pub bytes: u64,
-    /// False if the server ran with `rdbchecksum no`. Damage may then have gone unnoticed.
+    /// False before version 5, or if the server ran with `rdbchecksum no`. Damage may then have gone unnoticed.
     pub has_checksum: bool,
 }
 
@@ -131,7 +131,7 @@ pub enum Error {
     #[error("not an RDB file: {0}")]
     NotRdb(&'static str),
     #[error(
-        "{0} is not supported: this version of weir reads the files of Redis 2.6 to 8.10 and Valkey up to 9.1"
+        "{0} is not supported: this version of weir reads the files of Redis up to 8.10 and Valkey up to 9.1"
     )]
     Version(Format),
     #[error("the RDB data is truncated {place}: copy it again after the save has finished")]

@@ -66,7 +66,7 @@ pub fn read(
     }
     let dialect = Dialect { valkey: format.valkey, ..Dialect::default() };
     let mut reader = Reader::new(header[..].chain(input), dialect, options, emit);
-    let checksums = reader.file().map_err(|error| reader.explain(error))?;
+    let checksums = reader.file(format).map_err(|error| reader.explain(error))?;
     match checksums {
         Some((stored, computed)) if stored != computed => Err(Error::Checksum),
         _ => Ok(Summary { format, bytes: reader.source.offset, has_checksum: checksums.is_some() }),
@@ -141,7 +141,7 @@ impl<'a, R: Read, F: FnMut(Event) -> ControlFlow<()>> Reader<'a, R, F> {
     }
 
     /// Returns the stored and the computed checksum, if the file has one.
-    fn file(&mut self) -> Result<Option<(u64, u64)>, DumpError> {
+    fn file(&mut self, version: Format) -> Result<Option<(u64, u64)>, DumpError> {
         self.source.array::<9>()?;
         loop {
             match self.source.array()? {
@@ -152,6 +152,9 @@ impl<'a, R: Read, F: FnMut(Event) -> ControlFlow<()>> Reader<'a, R, F> {
             if self.source.oversized.get().is_some() {
                 return Err(DumpError::Value);
             }
+        }
+        if !version.has_footer() {
+            return Ok(None);
         }
         let computed = self.source.checksum();
         let stored = u64::from_le_bytes(self.source.array()?);
