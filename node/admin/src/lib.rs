@@ -16,7 +16,8 @@ pub use name::Name;
 pub use operation::{MoveOptions, NewShard, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};
 pub use status::{
-    GroupStatus, NodeState, NodeStatus, Progress, ReplicaStatus, Resources, Status, Task, Warning, group_name,
+    GroupStatus, ImportStatus, NodeState, NodeStatus, Progress, ReplicaStatus, Resources, Status, Task,
+    Warning, group_name,
 };
 pub use stream_query::{SplitAt, StreamOrder, StreamQuery};
 pub use streams::{GroupRow, Split, StreamList, StreamRow, StreamTotals};

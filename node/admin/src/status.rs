@@ -29,6 +29,31 @@ pub struct Status {
     pub warnings: Vec<Warning>,
     /// The continuous archive, if one is running.
     pub archive: Option<crate::ArchiveStatus>,
+    /// The imports that are following a source.
+    #[serde(default)]
+    pub imports: Vec<ImportStatus>,
+}
+
+/// A running `weir import --follow`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ImportStatus {
+    /// The address of its source. Unknown if it started below format level 7.
+    pub source: Option<String>,
+    /// The databases in which nothing expires until its cut-over.
+    pub expiry_paused_in: Vec<u8>,
+}
+
+impl ImportStatus {
+    /// Names the paused databases, as in "databases 1, 2".
+    pub fn databases(&self) -> String {
+        let numbers: Vec<_> = self.expiry_paused_in.iter().map(u8::to_string).collect();
+        match (&self.source, &numbers[..]) {
+            (None, _) => "all databases".to_owned(),
+            (_, []) => "no database".to_owned(),
+            (_, [one]) => format!("database {one}"),
+            _ => format!("databases {}", numbers.join(", ")),
+        }
+    }
 }
 
 impl Status {

@@ -14,6 +14,7 @@ use weir_stream::{Command, Database};
 pub fn step(step: Step) -> Result<LoadStep, String> {
     Ok(match step {
         Step::Open { pause_expiry } => LoadStep::Open { pause_expiry },
+        Step::Follow(following) => LoadStep::Follow(following),
         Step::Stage(bytes) => LoadStep::Stage(transfer::decode(&bytes).map_err(|why| format!("ERR {why}"))?),
         Step::Merge { replace } => LoadStep::Merge { replace },
         Step::Run(commands) => LoadStep::Run(parse_run(commands)?),

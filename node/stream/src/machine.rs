@@ -416,7 +416,7 @@ impl Machine {
 
     /// Keys that are due at `now_ms`, or a part of them, the earliest first, for [`Command::ExpireDue`].
     pub fn due_keys(&self, now_ms: u64, limit: usize) -> Vec<Key> {
-        if self.transfers.pauses_expiry() {
+        if self.transfers.pauses_expiry_in(self.keyspace.selected()) {
             return Vec::new();
         }
         let due = self.keyspace.due(now_ms.max(self.last_stamp_ms));
@@ -425,8 +425,9 @@ impl Machine {
 
     /// The earliest deadline of a key or a part of one in any database, Unix milliseconds.
     pub fn next_due_ms(&self) -> Option<u64> {
-        let deadlines = self.keyspace.in_use().filter_map(|(_, keys)| keys.next_deadline_ms());
-        deadlines.min().filter(|_| !self.transfers.pauses_expiry())
+        let expiring =
+            self.keyspace.in_use().filter(|(database, _)| !self.transfers.pauses_expiry_in(*database));
+        expiring.filter_map(|(_, keys)| keys.next_deadline_ms()).min()
     }
 
     /// Whether this shard serves the slot.
@@ -516,7 +517,7 @@ impl Machine {
         // Most shards have no deadline that has passed; that is one look.
         let passed = |keys: &&Keyspace| keys.next_deadline_ms().is_some_and(|next| next <= now_ms);
         self.keyspace.database(database).filter(passed).is_some_and(|keys| {
-            !self.transfers.pauses_expiry()
+            !self.transfers.pauses_expiry_in(database)
                 && keys.get(key).and_then(Item::next_end_ms).is_some_and(|end| end <= now_ms)
         })
     }

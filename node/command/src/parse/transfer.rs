@@ -6,9 +6,12 @@ use crate::request::transfer::{ExportCall, LoadCall, Step};
 use crate::request::weir::WeirCall;
 use bytes::Bytes;
 use weir_stream::Database;
+use weir_stream::transfer::Following;
 
-/// The most keys of one DIGEST.
+/// The most keys of one DIGEST or VERSIONS.
 const KEYS_MAX: usize = 16 << 10;
+/// The longest ID or name of a followed source.
+const LABEL_BYTES_MAX: usize = 512;
 
 pub(crate) fn load(args: &[Bytes]) -> Parsed {
     let (verb, shard) = (args[2].to_ascii_lowercase(), number(&args[3])?);
@@ -19,10 +22,13 @@ pub(crate) fn load(args: &[Bytes]) -> Parsed {
             LoadCall::Digest { horizon_ms: number(horizon_ms)?, keys: keys(names)? }
         }
         (b"digestdb", [database, horizon_ms, names @ ..]) => LoadCall::DigestIn {
-            database: Database::new(number(database)?).ok_or("ERR DB index is out of range")?,
+            database: database_number(database)?,
             horizon_ms: number(horizon_ms)?,
             keys: keys(names)?,
         },
+        (b"versions", [database, names @ ..]) => {
+            LoadCall::Versions { database: database_number(database)?, keys: keys(names)? }
+        }
         (b"end", [id]) => LoadCall::End { id: number(id)? },
         (_, [id, sequence, rest @ ..]) => {
             LoadCall::Step { id: number(id)?, sequence: number(sequence)?, step: step(&verb, rest)? }
@@ -52,6 +58,13 @@ fn step(verb: &[u8], args: &[Bytes]) -> Parsed<Step> {
     Ok(match (verb, args) {
         (b"open", []) => Step::Open { pause_expiry: false },
         (b"open", [option]) if is(option, "PAUSEEXPIRY") => Step::Open { pause_expiry: true },
+        (b"follow", [source, name, databases @ ..]) if databases.len() <= Database::COUNT.into() => {
+            Step::Follow(Following {
+                source: label(source)?,
+                name: label(name)?,
+                databases: databases.iter().map(|arg| database_number(arg)).collect::<Parsed<_>>()?,
+            })
+        }
         (b"stage", [fragments]) => Step::Stage(fragments.clone()),
         (b"merge", []) => Step::Merge { replace: false },
         (b"merge", [option]) if is(option, "REPLACE") => Step::Merge { replace: true },
@@ -73,6 +86,20 @@ fn commands(mut args: &[Bytes]) -> Parsed<Vec<(Option<u64>, Vec<Bytes>)>> {
         args = rest;
     }
     if args.is_empty() { Ok(commands) } else { Err(SYNTAX.into()) }
+}
+
+fn label(arg: &[u8]) -> Parsed<String> {
+    match str::from_utf8(arg) {
+        Ok(text) if text.len() <= LABEL_BYTES_MAX => Ok(text.to_owned()),
+        _ => {
+            Err(format!("ERR the ID and name of a source are UTF-8 of at most {LABEL_BYTES_MAX} bytes")
+                .into())
+        }
+    }
+}
+
+fn database_number(arg: &[u8]) -> Parsed<Database> {
+    Ok(Database::new(number(arg)?).ok_or("ERR DB index is out of range")?)
 }
 
 fn keys(args: &[Bytes]) -> Parsed<Vec<Bytes>> {

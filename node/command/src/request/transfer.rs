@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use weir_stream::Database;
+use weir_stream::transfer::Following;
 
 /// `WEIR LOAD`, for one shard.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub enum LoadCall {
     Digest { horizon_ms: u64, keys: Vec<Bytes> },
     /// DIGESTDB: the same for keys of `database`.
     DigestIn { database: Database, horizon_ms: u64, keys: Vec<Bytes> },
+    /// VERSIONS: the version of each key, or 0 if it does not exist.
+    Versions { database: Database, keys: Vec<Bytes> },
 }
 
 /// A step of a load, with its payload still encoded.
@@ -33,6 +36,8 @@ pub enum Step {
     Merge { replace: bool },
     /// RUN, with each command's time in Unix milliseconds and its arguments. A SELECT applies to the rest of the step.
     Run(Vec<(Option<u64>, Vec<Bytes>)>),
+    /// FOLLOW.
+    Follow(Following),
 }
 
 /// `WEIR EXPORT`.

@@ -4,12 +4,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use weir_admin::Resources;
+use weir_admin::{ImportStatus, Resources};
 use weir_cluster::level::Level;
 use weir_cluster::topology::Topology;
 use weir_env::BoxFuture;
 use weir_raft::{Group, Peers};
 use weir_shard::Shards;
+use weir_stream::Database;
+use weir_stream::transfer::Following;
 
 /// A follower is cut off when its leader has been silent for this long, plus allowances for slow settings and links.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -78,6 +80,8 @@ pub(super) struct Replica {
     /// Reported by the leader of a moving shard.
     pub(super) snapshot_bytes: Option<u64>,
     pub(super) incoming_snapshot_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) imports: Vec<ImportStatus>,
 }
 
 /// The local node, for the duration of one request.
@@ -113,6 +117,7 @@ impl<'a> Reporter<'a> {
                 keys: Some(stats.keys),
                 data_bytes: Some(stats.memory_bytes),
                 disk_bytes: Some(stats.cold_bytes),
+                imports: shard.machine(|machine| machine.followed().map(import_status).collect()),
                 ..self.replica(group)
             };
             if replica.leads && map.moving(group.id()).is_some() {
@@ -142,5 +147,14 @@ impl<'a> Reporter<'a> {
             incoming_snapshot_bytes: group.incoming_snapshot_bytes(),
             ..Replica::default()
         }
+    }
+}
+
+fn import_status(following: Option<&Following>) -> ImportStatus {
+    let paused =
+        Database::all().filter(|database| following.is_none_or(|one| one.databases.contains(database)));
+    ImportStatus {
+        source: following.map(|one| one.name.clone()),
+        expiry_paused_in: paused.map(Database::number).collect(),
     }
 }

@@ -2,7 +2,8 @@
 
 use super::survey::Survey;
 use super::{operations, warnings};
-use weir_admin::{GroupStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status};
+use std::collections::BTreeSet;
+use weir_admin::{GroupStatus, ImportStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
 use weir_cluster::level::Feature;
@@ -30,12 +31,20 @@ pub(super) fn summarize(survey: &Survey) -> Status {
         operations: operations::running(survey),
         warnings: Vec::new(),
         archive: None,
+        imports: imports(survey),
     };
     let replicated = status.groups().all(|group| group.healthy);
     let alarmed = survey.reports.values().flatten().any(|report| !report.vitals.alarms.is_empty());
     status.healthy = replicated && status.operations.is_empty() && !alarmed && !survey.is_map_stale();
     status.warnings = warnings::all(survey, &status);
     status
+}
+
+/// An import has a load in every shard.
+fn imports(survey: &Survey) -> Vec<ImportStatus> {
+    let leaders = survey.map.groups().filter_map(|group| survey.leader(group));
+    let imports: BTreeSet<_> = leaders.flat_map(|(_, replica)| &replica.imports).collect();
+    imports.into_iter().cloned().collect()
 }
 
 fn group(survey: &Survey, group: GroupId) -> GroupStatus {

@@ -31,6 +31,10 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
             let digests = node.exports.digests_in(shard, database, horizon_ms, keys).await?;
             return Ok(Reply::Bulk(export::encode(&digests)));
         }
+        LoadCall::Versions { database, keys } => {
+            node.topology.map().level().require(Feature::Corrections).map_err(|why| format!("ERR {why}"))?;
+            return read(Query::Versions { keys }.in_database(database)).await;
+        }
         LoadCall::End { id } => Transfer::EndLoad { id },
         LoadCall::Step { id, sequence, step } => {
             let bytes = if let Step::Stage(bytes) = &step { bytes.len() } else { 0 };

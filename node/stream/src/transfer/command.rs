@@ -2,7 +2,8 @@
 
 use super::Fragment;
 use crate::format::newest;
-use crate::{Command, Format, SlotRange};
+use crate::{Command, Database, Format, SlotRange};
+use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,20 @@ pub enum LoadStep {
     /// Applies writes to the visible keys, each at its own time in Unix milliseconds or else at the batch's. Returns
     /// the position and text of each error as a flat array.
     Run(Vec<(Option<u64>, Command)>),
+    /// As step 0, opens the load as `Open` does, but pauses expiry only in the followed databases. A later one
+    /// replaces their list. Needs format level 7.
+    Follow(Following),
+}
+
+/// An import that follows its source. The order of fields is part of format level 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Following {
+    /// Identifies the source, which only one load may follow into each database.
+    pub source: String,
+    /// The source's address, for operators.
+    pub name: String,
+    /// Nothing in them expires by itself until the load ends.
+    pub databases: Vec<Database>,
 }
 
 impl Transfer {
@@ -88,6 +103,7 @@ impl Transfer {
             Self::Load { step: LoadStep::Run(commands), .. } => {
                 newest(commands.iter().map(|(_, command)| command.format()))
             }
+            Self::Load { step: LoadStep::Follow(_), .. } => Format::Corrections,
             Self::FlushAll => Format::Databases,
             Self::Found
             | Self::Offer { .. }

@@ -1,7 +1,7 @@
 //! The steps of a restore or an import: numbered, so that a client can repeat them safely after a failover.
 
-use super::state::{Load, discard, refused};
-use super::{LoadStep, Slice};
+use super::state::{Load, Pause, discard, refused};
+use super::{Following, LoadStep, Slice};
 use crate::item::{Item, Value};
 use crate::keyspace::Keyspace;
 use crate::machine::{Machine, int};
@@ -36,7 +36,16 @@ pub struct LoadState {
 impl Machine {
     /// Whether a load is open, other than an import that follows its source for an unlimited time.
     pub(crate) fn is_restoring(&self) -> bool {
-        self.transfers.loads.values().any(|load| !load.pause_expiry)
+        self.transfers.loads.values().any(|load| load.pause == Pause::Nowhere)
+    }
+
+    /// The imports that follow a source. `None` is one from before format level 7, which pauses all databases.
+    pub fn followed(&self) -> impl Iterator<Item = Option<&Following>> {
+        self.transfers.loads.values().filter_map(|load| match &load.pause {
+            Pause::Nowhere => None,
+            Pause::Everywhere => Some(None),
+            Pause::In(following) => Some(Some(following)),
+        })
     }
 
     /// The loads of this shard.
@@ -68,18 +77,19 @@ impl Machine {
         sequence: u64,
         step: &LoadStep,
     ) -> Result<Reply, Refusal> {
-        let mut load = match (self.transfers.loads.get(&id), step) {
-            (Some(load), _) => load.clone(),
-            (None, LoadStep::Open { .. }) if self.is_migrating() => {
+        let opens = matches!(step, LoadStep::Open { .. } | LoadStep::Follow(_));
+        let mut load = match self.transfers.loads.get(&id) {
+            Some(load) => load.clone(),
+            None if opens && self.is_migrating() => {
                 return Err(refused(
                     "slots are being migrated: try again when `weir status` shows no migration",
                 ));
             }
-            (None, LoadStep::Open { .. }) if self.transfers.loads.len() >= LOADS_MAX => {
+            None if opens && self.transfers.loads.len() >= LOADS_MAX => {
                 return Err(refused("too many restores and imports are running: try again in a minute"));
             }
-            (None, LoadStep::Open { .. }) if !self.transfers.ended_loads.contains(&id) => Load::default(),
-            (None, _) => {
+            None if opens && !self.transfers.ended_loads.contains(&id) => Load::default(),
+            None => {
                 return Err(refused(
                     "the restore or import has ended, or stalled for a minute: run the command again",
                 ));
@@ -90,13 +100,13 @@ impl Machine {
         }
         if sequence == load.next {
             match step {
-                // Only a following import pauses expiry. Two of them would apply each write twice.
-                LoadStep::Open { pause_expiry: true } if self.transfers.pauses_expiry() => {
-                    return Err(refused(
-                        "another import is following a source: stop it, or wait a minute if it was killed",
-                    ));
+                LoadStep::Open { pause_expiry: false } => load.pause = Pause::Nowhere,
+                LoadStep::Open { pause_expiry: true } => {
+                    load.pause = self.admit_pause(Pause::Everywhere, None)?
                 }
-                LoadStep::Open { pause_expiry } => load.pause_expiry = *pause_expiry,
+                LoadStep::Follow(following) => {
+                    load.pause = self.admit_pause(Pause::In(following.clone()), Some(id))?
+                }
                 LoadStep::Stage(fragments) => load.keys.apply(fragments).map_err(refused)?,
                 LoadStep::Merge { replace } => {
                     self.merge(unit, &core::mem::take(&mut load.keys), *replace)?
@@ -111,7 +121,7 @@ impl Machine {
             load.next += 1;
         }
         let reply = match step {
-            LoadStep::Open { .. } => self.owned.to_reply(),
+            LoadStep::Open { .. } | LoadStep::Follow(_) => self.owned.to_reply(),
             LoadStep::Stage(_) | LoadStep::Merge { .. } => Reply::Ok,
             LoadStep::Run(_) => {
                 let errors = load.errors.1.iter().filter(|_| load.errors.0 == sequence);
@@ -124,6 +134,17 @@ impl Machine {
             discard(unit, before.keys);
         }
         Ok(reply)
+    }
+
+    /// Returns `pause`, unless it conflicts with a load other than `except`.
+    fn admit_pause(&self, pause: Pause, except: Option<u64>) -> Result<Pause, Refusal> {
+        let mut others = self.transfers.loads.iter().filter(|(id, _)| Some(**id) != except);
+        match others.any(|(_, other)| pause.conflicts_with(&other.pause)) {
+            true => Err(refused(
+                "another import is following a source: stop it, or wait a minute if it was killed",
+            )),
+            false => Ok(pause),
+        }
     }
 
     fn merge(&mut self, unit: &mut Unit, staged: &Slice, replace: bool) -> Result<(), Refusal> {

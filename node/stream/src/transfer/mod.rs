@@ -17,7 +17,7 @@ mod slice;
 mod state;
 
 pub use crate::slot_set::SlotSet;
-pub use command::{Attempt, Handover, LoadStep, Transfer};
+pub use command::{Attempt, Following, Handover, LoadStep, Transfer};
 pub use fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, Fragment, HashField, Header, Initial,
     ListRun, PendingEntry, StreamInfo, decode, encode,

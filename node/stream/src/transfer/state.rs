@@ -1,9 +1,9 @@
 //! A shard's replicated state of migrations and loads. The order of fields and variants is part of format level 3.
 
-use super::{Slice, Transfer};
+use super::{Following, Slice, Transfer};
 use crate::machine::Machine;
 use crate::unit::Unit;
-use crate::{Command, Refusal, Reply, SlotRange};
+use crate::{Command, Database, Refusal, Reply, SlotRange};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -57,12 +57,42 @@ pub(super) enum Stage {
 pub(super) struct Load {
     /// The sequence number of the next step.
     pub(super) next: u64,
-    pub(super) pause_expiry: bool,
+    pub(super) pause: Pause,
     pub(super) active_ms: u64,
     /// The latest `Run` step that had errors, and their positions and texts, for a repeat of that step.
     pub(super) errors: (u64, Vec<(u32, String)>),
     #[serde(skip)]
     pub(super) keys: Slice,
+}
+
+/// Where a load pauses expiry. The first two variants have the encoding of the flag that levels 3 to 6 store.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) enum Pause {
+    #[default]
+    Nowhere,
+    Everywhere,
+    In(Following),
+}
+
+impl Pause {
+    fn covers(&self, database: Database) -> bool {
+        match self {
+            Pause::Nowhere => false,
+            Pause::Everywhere => true,
+            Pause::In(following) => following.databases.contains(&database),
+        }
+    }
+
+    /// Whether two loads could apply each write of one source twice. Only a following import pauses expiry.
+    pub(super) fn conflicts_with(&self, other: &Pause) -> bool {
+        match (self, other) {
+            (Pause::Nowhere, _) | (_, Pause::Nowhere) => false,
+            (Pause::Everywhere, _) | (_, Pause::Everywhere) => true,
+            (Pause::In(ours), Pause::In(theirs)) => {
+                ours.source == theirs.source && ours.databases.iter().any(|database| other.covers(*database))
+            }
+        }
+    }
 }
 
 impl Transfers {
@@ -83,8 +113,8 @@ impl Transfers {
             .chain(self.loads.values_mut().map(|load| &mut load.keys))
     }
 
-    pub(crate) fn pauses_expiry(&self) -> bool {
-        self.loads.values().any(|load| load.pause_expiry)
+    pub(crate) fn pauses_expiry_in(&self, database: Database) -> bool {
+        self.loads.values().any(|load| load.pause.covers(database))
     }
 }
 
@@ -144,4 +174,17 @@ pub(super) fn discard(unit: &mut Unit, keys: Slice) {
 
 pub(super) fn refused(why: &str) -> Refusal {
     Refusal::Text(format!("ERR {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_a_pause_never_changes() {
+        let following =
+            Following { source: "s".into(), name: "n".into(), databases: [Database::ZERO].into() };
+        let pauses = [Pause::Nowhere, Pause::Everywhere, Pause::In(following)];
+        assert_eq!(postcard::to_allocvec(&pauses).unwrap(), [0, 1, 2, 1, b's', 1, b'n', 1, 0]);
+    }
 }

@@ -11,17 +11,17 @@ impl Machine {
     pub fn next_record_expiry_ms(&self) -> Option<u64> {
         self.keyspace
             .in_use()
+            .filter(|(database, _)| !self.transfers.pauses_expiry_in(*database))
             .filter_map(|(_, keys)| keys.next_ms(Agenda::Records))
             .min()
-            .filter(|_| !self.transfers.pauses_expiry())
     }
 
     /// Returns the number of records freed.
     pub(crate) fn expire_records(&mut self, unit: &Unit, limit: u32) -> Reply {
-        let limit = if self.transfers.pauses_expiry() { 0 } else { limit as usize };
+        let limit = limit as usize;
         let mut freed = 0;
         let in_use: Vec<_> = self.keyspace.in_use().map(|(database, _)| database).collect();
-        for database in in_use {
+        for database in in_use.into_iter().filter(|database| !self.transfers.pauses_expiry_in(*database)) {
             self.keyspace.change(database, |keys| {
                 while freed < limit
                     && let Some(more @ 1..) = keys.expire_records(unit.now_ms, limit - freed)

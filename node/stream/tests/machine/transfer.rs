@@ -275,6 +275,50 @@ fn nothing_expires_while_a_load_pauses_expiry() {
     assert_eq!(shard.machine.due_keys(shard.now_ms, 9), [key("k")]);
 }
 
+fn follow(source: &str, databases: &[u8]) -> LoadStep {
+    let databases = databases.iter().map(|number| Database::new(*number).unwrap()).collect();
+    LoadStep::Follow(Following { source: source.into(), name: "old:6379".into(), databases })
+}
+
+#[test]
+fn only_the_followed_databases_stop_expiring() {
+    let mut shard = Shard::new();
+    for database in Database::all().take(3) {
+        shard.run(set("k", "v").in_database(database));
+        shard.run(pexpire("k", 10).in_database(database));
+    }
+    shard.wait_ms(20);
+    for (sequence, followed, expected) in [(0, &[1][..], [true, false, true]), (1, &[0, 1, 2], [false; 3])] {
+        shard.load(sequence, follow("a", followed));
+        for (database, due) in Database::all().zip(expected) {
+            let read = shard.machine.query(shard.now_ms, &Query::Get { key: key("k") }.in_database(database));
+            assert_eq!(matches!(read, Answer::Due(_)), due);
+            assert_eq!(shard.machine.in_database(database).due_keys(shard.now_ms, 9).len(), usize::from(due));
+        }
+        assert_eq!(shard.machine.next_due_ms().is_some(), expected.contains(&true));
+    }
+    shard.step(Transfer::EndLoad { id: 7 });
+    assert_eq!(shard.machine.due_keys(shard.now_ms, 9), [key("k")]);
+}
+
+#[test]
+fn a_source_is_followed_into_each_database_only_once() {
+    let mut shard = Shard::new();
+    for (id, sequence, step, accepted) in [
+        (1, 0, follow("a", &[1]), true),
+        (2, 0, follow("b", &[1]), true),
+        (3, 0, follow("a", &[1, 2]), false),
+        (3, 0, follow("a", &[2]), true),
+        (1, 1, follow("a", &[1, 2]), false),
+        (1, 1, follow("a", &[1, 3]), true),
+        (4, 0, LoadStep::Open { pause_expiry: true }, false),
+    ] {
+        let reply = shard.step(Transfer::Load { id, sequence, step });
+        assert_eq!(!reply.starts_with('!'), accepted, "load {id}: {reply}");
+    }
+    assert_eq!(shard.machine.followed().count(), 3);
+}
+
 #[test]
 fn only_one_load_at_a_time_pauses_expiry() {
     let mut shard = Shard::new();

@@ -16,6 +16,13 @@ pub(super) fn page(status: &Status) -> String {
         let lag_s = archive.lag_ms() as f64 / 1000.0;
         sections.push(format!("Archiving to {}, {lag_s:.1} s behind", printable(archive.url.as_bytes())));
     }
+    for import in &status.imports {
+        let source = printable(import.source.as_deref().unwrap_or("its source").as_bytes());
+        sections.push(format!(
+            "An import is following {source}: expiry is paused in {} until its cut-over",
+            import.databases()
+        ));
+    }
     if !status.warnings.is_empty() {
         let lines =
             status.warnings.iter().map(|warning| format!("\n- {}", printable(warning.message.as_bytes())));
