@@ -6,7 +6,7 @@
 )]
 
 use crate::table::Table;
-use crate::terminal::{confirm, key_name, print, print_json, printable};
+use crate::terminal::{confirm, key_name, note, print, print_json, printable};
 use crate::transfer::{Cut, Exporter, Target, Throughput, starts_key};
 use crate::{endpoint, flags};
 use anyhow::{Result, anyhow, ensure};
@@ -83,6 +83,10 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
             .map_err(|error| anyhow!("{name} exists; {error}"))?;
     }
     let target = Target::connect(matches).await?;
+    note(
+        "An RDB file has no users, settings, cached scripts, retention, timers or group policies. The result lists the \
+         affected keys.",
+    );
     let (written, cut) = target.guard(export(&target, path, &name, format)).await?;
     let omissions = omissions(&written, &cut);
     if matches.get_flag("json") {

@@ -1,5 +1,6 @@
 //! `weir import redis://...`. The tests here import from Weir; those in `system` from Redis and Valkey.
 
+mod from_weir;
 mod system;
 
 use std::time::Duration;
@@ -29,7 +30,7 @@ async fn import(cluster: &Cluster, arguments: &str, code: i32, text: &str) -> Ou
 }
 
 #[tokio::test]
-async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
+async fn a_scanned_source_keeps_active_times() {
     let (source, target) = tokio::join!(start(3, PLAIN), start(1, PLAIN));
     let mut old = connect_to(source.plain_port(0)).await;
     let data = "
@@ -44,6 +45,7 @@ async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
     }
     let url = source.url(0);
     import(&target, &format!("{url} --follow"), 1, "--follow needs replication").await;
+    let url = format!("{url} --scan");
     import(&target, &url, 0, "Imported 32 keys").await;
     let mut new = connect_to(target.plain_port(0)).await;
     for command in ["XINFO STREAM s FULL", "PEXPIRETIME expiring", "LRANGE list:29 0 -1"] {
@@ -64,7 +66,7 @@ async fn a_source_without_replication_is_scanned_and_keeps_active_times() {
 
     script(&mut old, "SELECT 5 => OK\nSET s five => OK").await;
     import(&target, &url, 0, "to copy all databases, pass the source's plain port").await;
-    import(&target, &format!("redis://127.0.0.1:{}", source.plain_port(0)), 0, "Imported 1 key").await;
+    import(&target, &format!("redis://127.0.0.1:{} --scan", source.plain_port(0)), 0, "Imported 1 key").await;
     script(&mut new, "SELECT 5 => OK\nGET s => five").await;
     import(&target, "dump.rdb --follow", 1, "--follow needs a redis://").await;
 }

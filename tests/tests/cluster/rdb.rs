@@ -103,6 +103,14 @@ async fn all_files_are_checked_before_the_first_is_imported() {
         expect(&cluster, &format!("import {first} {second} --skip-unsupported"), 1, &[message]).await;
         assert_eq!(ask(&mut weir, "DBSIZE").await, "0", "{second}");
     }
+    let log = directory.path().join("appendonlydir");
+    fs::create_dir(&log).expect("writable");
+    let base = file("appendonlydir/appendonly.aof.1.base.rdb", &real);
+    file("appendonlydir/appendonly.aof.1.incr.aof", b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n");
+    for path in [&*log, directory.path()] {
+        expect(&cluster, &format!("import {}", path.display()), 1, &["--appendonly yes"]).await;
+    }
+    expect(&cluster, &format!("import {base} --dry-run"), 0, &["lacks the later writes"]).await;
     let unnamed = file("unnamed", &strings_file(&[("", None)]));
     expect(&cluster, &format!("import {unnamed} --database 7"), 1, &["pass --database 0"]).await;
     expect(&cluster, &format!("import {unnamed} --verify"), 1, &["missing: \"\""]).await;

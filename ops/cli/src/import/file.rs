@@ -5,9 +5,10 @@
     reason = "the CLI reads the operator's files"
 )]
 
+use super::append_only::{self, REMEDY};
 use super::databases::DatabaseMap;
 use super::report::Report;
-use crate::terminal::{key_name_in, printable};
+use crate::terminal::{key_name_in, note, printable};
 use crate::transfer::{Sink, Throughput, starts_key};
 use anyhow::{Result, anyhow, bail, ensure};
 use std::collections::HashMap;
@@ -151,6 +152,13 @@ impl RdbFile {
         );
         // Opening a pipe would wait for its writer.
         let kind = path.metadata().map_err(failed)?.file_type();
+        ensure!(
+            !append_only::is_in(path),
+            "{name} is a directory with an append-only log, whose latest writes are in no RDB file: {REMEDY}"
+        );
+        if append_only::has_later_writes(path) {
+            note(&format!("warning: {name} lacks the later writes of its append-only log: {REMEDY}"));
+        }
         ensure!(
             !kind.is_dir(),
             "{name} is a directory: pass the RDB file in it, or use `weir backup restore` for a backup of Weir"

@@ -43,6 +43,10 @@ impl Libraries {
         Ok(())
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.sources.keys().cloned()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.sources.len()
     }
@@ -79,14 +83,36 @@ impl Libraries {
     }
 }
 
+/// Runs a FUNCTION command that may have been run before.
+pub(super) async fn call(target: &Target, command: &[Bytes]) -> Result<()> {
+    match target.call(command).await {
+        Err(error) if !error.to_string().contains("Library not found") => Err(anyhow!(
+            "`FUNCTION {}` failed in the cluster ({error}); --no-functions ignores it",
+            printable(&command[1])
+        )),
+        _ => Ok(()),
+    }
+}
+
 impl Mismatches {
+    /// Only `replace` overwrites a library.
+    pub(super) fn decide(&self, replace: bool) -> Result<()> {
+        ensure!(
+            replace || self.different.is_empty(),
+            "nothing was changed: the cluster has other code for the function libraries {}; pass --replace to \
+             overwrite them, or --no-functions",
+            self.different.join(", ")
+        );
+        Ok(())
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.missing.is_empty() && self.different.is_empty()
     }
 }
 
 /// From a first line such as `#!lua name=mylib`.
-fn name_of(source: &[u8]) -> String {
+pub(super) fn name_of(source: &[u8]) -> String {
     let line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let name = line.split(u8::is_ascii_whitespace).find_map(|word| {
         word.split_at_checked(5)

@@ -1,11 +1,13 @@
 //! `weir import`.
 
+mod append_only;
 mod databases;
 mod file;
 mod functions;
 mod live;
 mod plan;
 mod report;
+mod streams;
 
 use crate::flags::{self, option, switch};
 use crate::terminal::printable;
@@ -15,8 +17,9 @@ use anyhow::Result;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use databases::{DatabaseMap, Mapping};
 use file::Files;
-use live::Live;
+use live::{Live, WeirSource};
 use std::path::PathBuf;
+use streams::Strictness;
 
 const HELP: &str = "Examples:
   weir import dump.rdb --dry-run
@@ -44,6 +47,7 @@ pub(crate) struct Request {
     pub(crate) follow: bool,
     /// What comparisons leave out.
     pub(crate) ignored: &'static [Aspect],
+    pub(crate) strictness: Strictness,
 }
 
 impl Request {
@@ -55,20 +59,21 @@ impl Request {
 enum Source {
     Files(Files),
     Live(Live),
+    Weir(WeirSource),
 }
 
 pub(crate) fn command() -> Command {
     let sources = Arg::new("source")
         .value_name("SOURCE")
         .help(
-            "A running Redis or Valkey as redis[s]://USER:PASSWORD@HOST:PORT (any node of a cluster),\n\
+            "A running Redis, Valkey or Weir as redis[s]://USER:PASSWORD@HOST:PORT (any node of a cluster),\n\
              or an RDB file (for a cluster, one file per primary)",
         )
         .value_parser(value_parser!(PathBuf))
         .num_args(1..)
         .required(true);
     Command::new("import")
-        .about("Copy the data of Redis or Valkey into the cluster")
+        .about("Copy the data of Redis, Valkey or another Weir into the cluster")
         .args([
             sources,
             switch("dry-run", "Show what would be imported and what cannot be, and change nothing"),
@@ -108,9 +113,10 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
         json: matches.get_flag("json"),
         follow: matches.get_flag("follow"),
         ignored: Aspect::VOLATILE,
+        strictness: Strictness::Digest,
     };
-    let source = match Live::connect(&sources, matches, &mut request).await? {
-        Some(live) => Source::Live(live),
+    let source = match live::connect(&sources, matches, &mut request).await? {
+        Some(source) => source,
         None => Source::Files(Files::open(&sources)?),
     };
     let target = Target::connect(matches).await;
@@ -120,15 +126,16 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
     // A download starts only when the cluster is known to be there.
     let fetch = async || match source {
         Source::Live(live) => live.download(&request).await,
+        Source::Weir(weir) => Ok((weir.download().await?, None)),
         Source::Files(files) => Ok((files, None)),
     };
     match target {
         Ok(target) => {
             let import = async {
-                let (files, follower) = fetch().await?;
-                plan::run(&request, files, follower, &target).await
+                let (files, replication) = fetch().await?;
+                plan::run(&request, files, replication, &target).await
             };
-            target.guard(import).await
+            target.guard(Box::pin(import)).await
         }
         // A file can be assessed before there is a cluster.
         Err(error) if request.dry_run && !endpoint::is_given(matches) => {

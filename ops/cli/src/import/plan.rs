@@ -3,11 +3,12 @@
 use super::Request;
 use super::file::Files;
 use super::functions::Mismatches;
-use super::live::Follower;
+use super::live::{Follower, Replication};
 use super::report::{Report, counted};
+use super::streams;
 use crate::terminal::{CheckFailed, note, print, print_json};
 use crate::transfer::{Check, Comparison, Existing, LoadOptions, Loader, Sink, Target};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use serde::Serialize;
 use serde_json::{Value, json};
 use weir_env::Env;
@@ -21,21 +22,25 @@ struct Plan {
     /// How the source's keys compare with the cluster's.
     comparison: Comparison,
     libraries: Mismatches,
+    /// The identical streams that differ in state that Redis does not replicate.
+    #[serde(skip)]
+    unreplicated: Comparison,
 }
 
 /// Imports or verifies, or shows the plan.
 pub(super) async fn run(
     request: &Request,
     files: Files,
-    follower: Option<Follower>,
+    replication: Option<Replication>,
     target: &Target,
 ) -> Result<()> {
     // A follower needs the expired keys too, because the source may have extended their TTLs since its snapshot.
     let now_ms = if request.follows() { 0 } else { Env::system().clock.wall_ms() };
-    let mut check = Check::open(target, request.ignored).await?;
+    let mut check = Check::deferring(target, request.ignored, request.strictness.defer()).await?;
     let report = scan(request, &files, now_ms, &mut check).await?;
-    let (comparison, libraries) = (check.finish().await?, report.functions.compare(target).await?);
-    let plan = Plan { report, comparison, libraries };
+    let (mut comparison, libraries) = (check.finish().await?, report.functions.compare(target).await?);
+    let unreplicated = streams::compare(request, &files, target, &mut comparison).await?;
+    let plan = Plan { report, comparison, libraries, unreplicated };
     if request.verify {
         return verify(request, &plan, target).await;
     }
@@ -49,18 +54,24 @@ pub(super) async fn run(
     if request.follows() {
         warn_of_other_keys(&plan.comparison, target).await?;
     }
-    let options = LoadOptions { existing, pause_expiry: request.follows(), ignored: request.ignored };
-    let mut loader = Loader::open(target, options).await?;
+    let following = replication.as_ref().map(|replication| replication.following(request, &plan.report));
+    let mut loader =
+        Loader::open(target, LoadOptions { existing, following, ignored: request.ignored }).await?;
     if !plan.libraries.is_empty() {
         plan.report.functions.load(target).await?;
     }
-    files.feed("importing", &request.databases, &mut Report::new(request, now_ms), &mut loader).await?;
-    drop(files);
-    let followed = match follower {
-        Some(follower) => Some(follower.run(request, target, &mut loader).await?),
-        None => None,
+    let (loaded, followed) = match replication {
+        Some(replication) => {
+            let mut follower = Follower::new(request, target, replication, loader);
+            (follower.load(files).await?, Some(Box::pin(follower.run()).await?))
+        }
+        None => {
+            files
+                .feed("importing", &request.databases, &mut Report::new(request, now_ms), &mut loader)
+                .await?;
+            (loader.finish().await?, None)
+        }
     };
-    let loaded = loader.finish().await?;
     let mut text = format!("Imported {}", counted(loaded.keys, "key", "keys"));
     if loaded.skipped > 0 {
         text += &format!("; {} there already", counted(loaded.skipped, "was", "were"));
@@ -79,10 +90,7 @@ pub(super) async fn run(
 async fn warn_of_other_keys(comparison: &Comparison, target: &Target) -> Result<()> {
     let others = target.key_count().await?.saturating_sub(comparison.identical + comparison.different);
     if others > 0 {
-        note(&format!(
-            "the cluster has {} that the source lacks; they stay, and do not expire until the cut-over",
-            counted(others, "key", "keys")
-        ));
+        note(&format!("the cluster has {} that the source lacks; they stay", counted(others, "key", "keys")));
     }
     Ok(())
 }
@@ -104,12 +112,7 @@ impl Plan {
     fn decide(&self, request: &Request) -> Result<Existing> {
         self.report.check(request)?;
         let existing = self.comparison.decide(request.replace)?;
-        ensure!(
-            request.replace || self.libraries.different.is_empty(),
-            "nothing was changed: the cluster has other code for the function libraries {}; pass --replace to \
-             overwrite them, or --no-functions",
-            self.libraries.different.join(", ")
-        );
+        self.libraries.decide(request.replace)?;
         Ok(existing)
     }
 
@@ -170,7 +173,7 @@ fn finish_dry_run(
 }
 
 async fn verify(request: &Request, plan: &Plan, target: &Target) -> Result<()> {
-    let Plan { report, comparison, libraries } = plan;
+    let Plan { report, comparison, libraries, unreplicated } = plan;
     let Comparison { missing, identical, different, .. } = *comparison;
     let only_in_cluster = target.key_count().await?.saturating_sub(identical + different);
     let failure = if missing + different > 0 || !libraries.is_empty() {
@@ -189,7 +192,18 @@ async fn verify(request: &Request, plan: &Plan, target: &Target) -> Result<()> {
     lines.extend(comparison.missing_examples.iter().map(|key| format!("  missing: {key}")));
     lines.extend(libraries.different.iter().map(|name| format!("  different: function library {name}")));
     lines.extend(libraries.missing.iter().map(|name| format!("  missing: function library {name}")));
-    let result = json!({ "verified": failure.is_none(), "only_in_cluster": only_in_cluster });
+    if unreplicated.different > 0 {
+        lines.push(format!(
+            "As on a replica, {} only in state that Redis does not replicate, such as delivery counts and unused consumers:",
+            counted(unreplicated.different, "stream differs", "streams differ")
+        ));
+        lines.extend(unreplicated.differences.iter().map(|difference| format!("  {difference}")));
+    }
+    let result = json!({
+        "verified": failure.is_none(),
+        "only_in_cluster": only_in_cluster,
+        "unreplicated": { "count": unreplicated.different, "differences": unreplicated.differences },
+    });
     show(request, plan, result, &lines.join("\n"))?;
     failure.map_or(Ok(()), |failure| Err(CheckFailed(failure).into()))
 }

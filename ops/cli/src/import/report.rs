@@ -11,8 +11,13 @@ use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use weir_rdb::{Event, KeyInfo, Reason, Skipped, Summary};
 use weir_stream::transfer::Change;
-use weir_stream::{Database, Slot};
+use weir_stream::{Database, Slot, key_slot};
 
+/// An [`Event::Aux`] that names the format of a source that is not an RDB file.
+pub(super) const AUX_FORMAT: &str = "weir-format";
+/// An [`Event::Aux`] that says what the copy of a source lacks.
+pub(super) const AUX_OMISSION: &str = "weir-omission";
+const DEAD_LETTERS_APART: &str = "its DEADLETTER key is in another slot of database 0: use --map-db with a numbered database, or change the policy";
 /// The most keys that each list names. The counts are always complete.
 const LISTED_MAX: usize = 1000;
 /// The most keys that the text names for each reason.
@@ -70,6 +75,8 @@ struct Counts {
     groups: u64,
     consumers: u64,
     pending: u64,
+    policies: u64,
+    timers: u64,
 }
 
 #[derive(Serialize)]
@@ -109,6 +116,8 @@ impl Report {
                 b"valkey-ver" => self.state.source.server = Some(format!("Valkey {}", key_name(value))),
                 b"weir-ver" => self.state.source.server = Some(format!("Weir {}", key_name(value))),
                 b"aof-base" | b"aof-preamble" => self.state.source.is_aof_base |= *value == "1",
+                _ if name == AUX_FORMAT => self.state.source.format = key_name(value),
+                _ if name == AUX_OMISSION => self.notes.add(&key_name(value), None),
                 _ => {}
             },
             Event::Function(_) if self.state.no_functions => {
@@ -126,7 +135,9 @@ impl Report {
                         Some(Counts { keys: 1, types: [(info.kind.name(), 1)].into(), ..Counts::default() });
                 }
             }
-            Event::Fragment(fragment) => fragment.changes.iter().for_each(|change| self.count(change)),
+            Event::Fragment(fragment) => {
+                fragment.changes.iter().for_each(|change| self.count(&fragment.key, change))
+            }
             Event::Note { key, note } if self.state.key.is_some() => {
                 self.notes.add(&note.to_string(), Some(key))
             }
@@ -152,15 +163,22 @@ impl Report {
     /// Ends the events of one file or server.
     pub(super) fn end_file(&mut self, name: &str, summary: Summary) {
         self.end_key();
-        let source = std::mem::take(&mut self.state.source);
+        let mut source = std::mem::take(&mut self.state.source);
         if !summary.has_checksum {
             self.notes.add("has no checksum, so damage may go unnoticed", Some(name.as_bytes()));
         }
         if source.is_aof_base {
             self.notes.add("the base of an append-only log, which lacks later writes", Some(name.as_bytes()));
         }
-        let (name, format) = (name.to_owned(), summary.format.to_string());
-        self.sources.push(Source { name, format, bytes: summary.bytes, ..source });
+        if source.format.is_empty() {
+            source.format = summary.format.to_string();
+        }
+        self.sources.push(Source { name: name.to_owned(), bytes: summary.bytes, ..source });
+    }
+
+    /// The databases of the cluster that get keys.
+    pub(super) fn destinations(&self) -> impl Iterator<Item = Database> {
+        self.databases.values().map(|database| database.destination)
     }
 
     pub(super) fn slots_by_file(&self) -> impl Iterator<Item = &BTreeSet<Slot>> {
@@ -195,7 +213,7 @@ impl Report {
             let server = server.clone().unwrap_or_else(|| "-".to_owned());
             sources.row([name.clone(), server, format.clone(), HumanBytes(*bytes).to_string()]);
         }
-        let Counts { keys, types, entries, groups, consumers, pending } = &self.totals;
+        let Counts { keys, types, entries, groups, consumers, pending, policies, timers } = &self.totals;
         let mut contents = Table::new(&["CONTENTS", ">COUNT"]);
         let mut row = |what: &str, count: u64| contents.row([what.to_owned(), HumanCount(count).to_string()]);
         row("keys", *keys);
@@ -205,6 +223,8 @@ impl Report {
             ("consumer groups", *groups),
             ("consumers", *consumers),
             ("pending entries", *pending),
+            ("group policies", *policies),
+            ("timers", *timers),
             ("function libraries", self.functions.len() as u64),
         ];
         others.into_iter().filter(|(_, count)| *count > 0).for_each(|(what, count)| row(what, count));
@@ -226,7 +246,7 @@ impl Report {
         numbered.then(|| table.to_string())
     }
 
-    fn count(&mut self, change: &Change) {
+    fn count(&mut self, name: &[u8], change: &Change) {
         let Some(key) = &mut self.state.key else { return };
         match change {
             Change::Delete => self.state.key = None,
@@ -234,6 +254,21 @@ impl Report {
             Change::Group { .. } => key.groups += 1,
             Change::Consumers { consumers, .. } => key.consumers += consumers.len() as u64,
             Change::Pending { entries, .. } => key.pending += entries.len() as u64,
+            Change::Timers(timers) => {
+                key.timers += timers.iter().filter(|timer| !timer.fields.is_empty()).count() as u64
+            }
+            Change::Policy { state: Some(state), .. } => {
+                key.policies += 1;
+                if self.state.database.1 == Database::ZERO
+                    && state
+                        .policy
+                        .dead_letter
+                        .as_ref()
+                        .is_some_and(|target| key_slot(target) != key_slot(name))
+                {
+                    self.notes.add(DEAD_LETTERS_APART, Some(name));
+                }
+            }
             _ => {}
         }
     }
@@ -250,6 +285,8 @@ impl Report {
         totals.groups += key.groups;
         totals.consumers += key.consumers;
         totals.pending += key.pending;
+        totals.policies += key.policies;
+        totals.timers += key.timers;
     }
 }
 

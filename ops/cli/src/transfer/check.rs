@@ -7,12 +7,13 @@ use crate::terminal::key_name_in;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt;
 use tokio::sync::{mpsc, oneshot};
 use weir_env::Env;
 use weir_migration::digest::{Aspect, Digest, Hasher, Lifetime};
 use weir_stream::Database;
-use weir_stream::transfer::Fragment;
+use weir_stream::transfer::{Change, Fragment, Initial};
 
 const EXAMPLES_MAX: usize = 20;
 /// What expires this soon is not compared: the cluster may remove it during the request.
@@ -34,7 +35,13 @@ pub(crate) struct Comparison {
     higher_last_ids: u64,
     pub(crate) missing_examples: Vec<String>,
     pub(crate) differences: Vec<Difference>,
+    /// The streams that are left for the caller to [count](Comparison::count), with the aspects in which they differ.
+    #[serde(skip)]
+    pub(crate) deferred: BTreeMap<(Database, Bytes), Vec<Aspect>>,
 }
+
+/// Decides from the differences of a stream whether it goes to [`Comparison::deferred`].
+pub(crate) type Defer = fn(&[Aspect]) -> bool;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Difference {
@@ -53,9 +60,14 @@ pub(crate) enum Existing {
 
 impl Check {
     pub(crate) async fn open(target: &Target, ignored: &[Aspect]) -> Result<Check> {
+        Check::deferring(target, ignored, |_| false).await
+    }
+
+    pub(crate) async fn deferring(target: &Target, ignored: &[Aspect], defer: Defer) -> Result<Check> {
         let (layout, mut workers) = (target.layout().await?, Vec::new());
         for &shard in target.shards() {
-            let matcher = Matcher::new(shard, target.keys_in(shard).await? == 0, ignored);
+            let matcher =
+                Matcher { defer, ..Matcher::new(shard, target.keys_in(shard).await? == 0, ignored) };
             workers.push((matcher, target.link(Prefer::LeaderOf(shard))));
         }
         Ok(Check(Lanes::new(layout, workers, compare)))
@@ -71,6 +83,7 @@ impl Check {
             total.higher_last_ids += part.higher_last_ids;
             total.missing_examples.extend(part.missing_examples);
             total.differences.extend(part.differences);
+            total.deferred.extend(part.deferred);
         }
         total.missing_examples.sort();
         total.missing_examples.truncate(EXAMPLES_MAX);
@@ -102,6 +115,18 @@ async fn compare(
 }
 
 impl Comparison {
+    /// Counts a key that both sides have, and that differs in `aspects`.
+    pub(crate) fn count(&mut self, database: Database, key: &[u8], aspects: Vec<Aspect>) {
+        if aspects.is_empty() {
+            self.identical += 1;
+            return;
+        }
+        self.different += 1;
+        if self.differences.len() < EXAMPLES_MAX {
+            self.differences.push(Difference { key: key_name_in(database, key), aspects });
+        }
+    }
+
     /// The rule that import and restore share: only `replace` overwrites a key, and identical keys are no conflict.
     pub(crate) fn decide(&self, replace: bool) -> Result<Existing> {
         if replace {
@@ -146,8 +171,11 @@ pub(super) struct Matcher {
     shard: u32,
     shard_is_empty: bool,
     ignored: Vec<Aspect>,
+    defer: Defer,
     env: Env,
     current: Option<(Database, Bytes, Found)>,
+    /// Whether `current` is a stream that outlives the comparison.
+    may_defer: bool,
     pub(super) comparison: Comparison,
 }
 
@@ -159,7 +187,16 @@ enum Found {
 impl Matcher {
     pub(super) fn new(shard: u32, shard_is_empty: bool, ignored: &[Aspect]) -> Matcher {
         let (ignored, comparison) = (ignored.to_vec(), Comparison::default());
-        Matcher { shard, shard_is_empty, ignored, env: Env::system(), current: None, comparison }
+        Matcher {
+            shard,
+            shard_is_empty,
+            ignored,
+            defer: |_| false,
+            env: Env::system(),
+            current: None,
+            may_defer: false,
+            comparison,
+        }
     }
 
     /// Compares a batch, and returns the fragments of the keys that the shard lacks.
@@ -179,6 +216,8 @@ impl Matcher {
                     Some(digest) => Found::Yes(Box::new((digest, Hasher::new(horizon_ms)))),
                     None => Found::No(Lifetime::new(horizon_ms)),
                 };
+                self.may_defer = matches!(fragment.changes[0], Change::Create(header, Initial::Stream)
+                    if header.deadline_ms.is_none_or(|deadline_ms| deadline_ms > horizon_ms));
                 self.current = Some((fragment.database(), fragment.key.clone(), found));
             }
             let withdrawn = withdraws_key(&fragment);
@@ -237,14 +276,10 @@ impl Matcher {
                 let ours = ours.finish();
                 let mut aspects = ours.differences(&theirs);
                 aspects.retain(|aspect| !self.ignored.contains(aspect));
-                if aspects.is_empty() {
-                    counts.identical += 1;
-                    return;
-                }
-                counts.different += 1;
-                counts.higher_last_ids += u64::from(theirs.has_higher_last_id(&ours));
-                if counts.differences.len() < EXAMPLES_MAX {
-                    counts.differences.push(Difference { key: key_name_in(database, &key), aspects });
+                counts.higher_last_ids += u64::from(!aspects.is_empty() && theirs.has_higher_last_id(&ours));
+                match self.may_defer && (self.defer)(&aspects) {
+                    true => drop(counts.deferred.insert((database, key), aspects)),
+                    false => counts.count(database, &key, aspects),
                 }
             }
         }

@@ -27,7 +27,7 @@ pub(crate) fn starts_key(fragment: &Fragment) -> bool {
     matches!(fragment.changes.first(), Some(Change::Create(..)))
 }
 
-pub(super) fn withdraws_key(fragment: &Fragment) -> bool {
+pub(crate) fn withdraws_key(fragment: &Fragment) -> bool {
     matches!(fragment.changes[..], [.., Change::Delete] | [.., Change::Delete, Change::Database(_)])
 }
 
@@ -137,6 +137,10 @@ impl<M> Lanes<M> {
             Ok(replies) => Ok(replies),
             Err(_) => Err(self.failure().await),
         }
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.tasks.abort_all();
     }
 
     /// Waits until a task fails.

@@ -12,29 +12,33 @@ use futures_util::future::{join_all, try_join_all};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use weir_admin::ImportStatus;
+use weir_cluster::level::Feature;
 use weir_env::time::{Instant, timeout};
 use weir_migration::digest::Aspect;
 use weir_resp::Value;
 use weir_stream::Database;
-use weir_stream::transfer::{self, Fragment, LOAD_IDLE_MS_MAX};
+use weir_stream::transfer::{self, Following, Fragment, LOAD_IDLE_MS_MAX};
 
 const KEEP_ALIVE: Duration = Duration::from_millis(LOAD_IDLE_MS_MAX / 6);
+/// The most keys that one request looks up.
+const LOOKUP_KEYS_MAX: usize = 4096;
 const RUN_AGAIN: &str = "some keys may have been written, and it is safe to run the command again";
 /// The remedy when a following import ends before its cut-over.
 pub(crate) const START_OVER: &str = "the cluster lacks the source's latest writes, so do not switch to it: to start \
-    over, delete the imported keys and run the command again";
+    over, check that the source still has its data, then delete the imported keys and run the command again";
 
 pub(crate) struct LoadOptions {
     pub(crate) existing: Existing,
-    /// Nothing in the cluster expires until the load ends. A shard accepts one such load at a time.
-    pub(crate) pause_expiry: bool,
+    /// Pauses expiry in its databases or, below format level 7, in all.
+    pub(crate) following: Option<Following>,
     /// What [`Existing::Keep`] does not compare.
     pub(crate) ignored: &'static [Aspect],
 }
 
 impl LoadOptions {
     pub(crate) fn new(existing: Existing) -> LoadOptions {
-        LoadOptions { existing, pause_expiry: false, ignored: Aspect::VOLATILE }
+        LoadOptions { existing, following: None, ignored: Aspect::VOLATILE }
     }
 }
 
@@ -46,6 +50,9 @@ pub(crate) struct Loaded {
     /// The size of the encoded fragments.
     pub(crate) bytes: u64,
 }
+
+/// A key and its database.
+pub(crate) type Name = (Database, Bytes);
 
 /// A Redis command for [`Loader::run`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,16 +68,22 @@ pub(crate) struct Loader {
     target: Target,
     id: u64,
     lanes: Lanes<Message>,
+    /// Set if expiry is paused by database.
+    following: Option<Following>,
 }
 
 enum Message {
     Totals(oneshot::Sender<Loaded>),
     Run(Vec<Write>, oneshot::Sender<Vec<(Write, String)>>),
+    Follow(Following, oneshot::Sender<()>),
+    Existing(Vec<Name>, oneshot::Sender<Vec<Name>>),
 }
 
 impl Loader {
     pub(crate) async fn open(target: &Target, options: LoadOptions) -> Result<Loader> {
         let id = weir_env::Env::system().rng.u64() >> 1;
+        let follows = options.following.is_some();
+        let following = options.following.clone().filter(|_| target.level().has(Feature::Corrections));
         let mut opening = target.shards().iter().map(async |&shard| {
             target.end_later(&end_command(shard, id));
             let mut worker = Worker {
@@ -84,18 +97,25 @@ impl Loader {
                 has_staged: false,
                 loaded: Loaded::default(),
             };
-            let slots = worker.step("OPEN", options.pause_expiry.then_some(&b"PAUSEEXPIRY"[..])).await?;
+            let slots = match &following {
+                Some(following) => worker.follow(following).await?,
+                None => worker.step("OPEN", follows.then_some(&b"PAUSEEXPIRY"[..])).await?,
+            };
             anyhow::Ok((worker, slots))
         });
         // The first shard decides between two following imports. Otherwise each could be refused by a different shard.
         let mut opened = try_join_all(opening.next()).await?;
         opened.extend(try_join_all(opening).await?);
         let (workers, slots) = opened.into_iter().unzip();
-        target.explain_interruption(if options.pause_expiry { START_OVER } else { RUN_AGAIN });
+        if follows {
+            announce_pause(following.as_ref());
+        }
+        target.explain_interruption(if follows { START_OVER } else { RUN_AGAIN });
         Ok(Loader {
             target: target.clone(),
             id,
             lanes: Lanes::new(Layout::of(slots, target.level())?, workers, Worker::run),
+            following,
         })
     }
 
@@ -109,10 +129,7 @@ impl Loader {
     /// Makes all pushed keys visible, and ends the load.
     pub(crate) async fn finish(mut self) -> Result<Loaded> {
         let loaded = self.flush().await?;
-        drop(self.lanes);
-        let commands: Vec<_> =
-            self.target.shards().iter().map(|shard| end_command(*shard, self.id)).collect();
-        if join_all(commands.iter().map(|command| self.target.end(command))).await.contains(&false) {
+        if !self.end().await {
             note(&format!(
                 "all data was written, but a shard did not confirm the end, so it may put off expiry and slot \
                  migrations for {} s",
@@ -120,6 +137,42 @@ impl Loader {
             ));
         }
         Ok(loaded)
+    }
+
+    /// Ends the load, and discards the keys that are not visible yet. Returns whether every shard confirmed it.
+    pub(crate) async fn end(&mut self) -> bool {
+        self.lanes.stop();
+        let commands: Vec<_> =
+            self.target.shards().iter().map(|shard| end_command(*shard, self.id)).collect();
+        !join_all(commands.iter().map(|command| self.target.end(command))).await.contains(&false)
+    }
+
+    /// Extends the pause of a following load to `database`.
+    pub(crate) async fn pause_expiry(&mut self, database: Database) -> Result<()> {
+        if let Some(following) = &mut self.following
+            && !following.databases.contains(&database)
+        {
+            following.databases.push(database);
+            following.databases.sort();
+            self.lanes.ask(|_, reply| Message::Follow(following.clone(), reply)).await?;
+            announce_pause(Some(following));
+        }
+        Ok(())
+    }
+
+    /// Those of `keys` that the cluster has. `None` below format level 7, which has no cheap way to ask.
+    pub(crate) async fn existing(
+        &mut self,
+        keys: impl IntoIterator<Item = &Name>,
+    ) -> Result<Option<Vec<Name>>> {
+        if !self.target.level().has(Feature::Corrections) {
+            return Ok(None);
+        }
+        let mut lists = vec![Vec::new(); self.lanes()];
+        keys.into_iter().for_each(|name| lists[self.lane_of(name.0, &name.1)].push(name.clone()));
+        let found =
+            self.lanes.ask(|lane, reply| Message::Existing(std::mem::take(&mut lists[lane]), reply)).await?;
+        Ok(Some(found.concat()))
     }
 
     /// The number of lists that [`Loader::run`] takes.
@@ -153,6 +206,15 @@ impl Sink for Loader {
     }
 }
 
+fn announce_pause(following: Option<&Following>) {
+    let import = ImportStatus {
+        source: following.map(|one| one.name.clone()),
+        expiry_paused_in: following.iter().flat_map(|one| &one.databases).map(|one| one.number()).collect(),
+    };
+    let cause = if following.is_some() { "" } else { ", because the cluster is below format level 7" };
+    note(&format!("expiry is paused in {} until the cut-over{cause}", import.databases()));
+}
+
 fn end_command(shard: u32, id: u64) -> String {
     format!("WEIR LOAD END {shard} {id}")
 }
@@ -182,6 +244,13 @@ impl Worker {
                 Some(None) => return Ok(()),
                 Some(Some(Job::Batch { fragments, complete })) => self.load(fragments, complete).await?,
                 Some(Some(Job::Other(Message::Totals(reply)))) => drop(reply.send(self.loaded)),
+                Some(Some(Job::Other(Message::Follow(following, reply)))) => {
+                    self.follow(&following).await?;
+                    let _ = reply.send(());
+                }
+                Some(Some(Job::Other(Message::Existing(keys, reply)))) => {
+                    drop(reply.send(self.existing(keys).await?))
+                }
                 Some(Some(Job::Other(Message::Run(writes, reply)))) => {
                     drop(reply.send(self.apply(writes).await?))
                 }
@@ -213,6 +282,29 @@ impl Worker {
             self.step("MERGE", self.replace.then_some(&b"REPLACE"[..])).await?;
         }
         Ok(())
+    }
+
+    async fn follow(&mut self, following: &Following) -> Result<Value> {
+        let numbers: Vec<_> = following.databases.iter().map(Database::to_string).collect();
+        let mut args = vec![following.source.as_bytes(), following.name.as_bytes()];
+        args.extend(numbers.iter().map(String::as_bytes));
+        self.step("FOLLOW", args).await
+    }
+
+    async fn existing(&mut self, mut keys: Vec<Name>) -> Result<Vec<Name>> {
+        keys.sort_by_key(|(database, _)| *database);
+        let parts: Vec<_> =
+            keys.chunk_by(|a, b| a.0 == b.0).flat_map(|keys| keys.chunks(LOOKUP_KEYS_MAX)).collect();
+        let mut found = Vec::new();
+        for keys in parts {
+            let words = format!("WEIR LOAD VERSIONS {} {}", self.shard, keys[0].0);
+            let request = Request::new(&words, keys.iter().map(|(_, key)| &key[..]));
+            let versions: Vec<u64> = typed(self.link.call(&request, REQUEST_TIMEOUT).await?)?;
+            found.extend(
+                keys.iter().zip(versions).filter(|(_, version)| *version > 0).map(|(name, _)| name.clone()),
+            );
+        }
+        Ok(found)
     }
 
     async fn apply(&mut self, writes: Vec<Write>) -> Result<Vec<(Write, String)>> {

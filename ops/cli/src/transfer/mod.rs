@@ -11,11 +11,11 @@ mod loader;
 mod target;
 mod throughput;
 
-pub(crate) use check::{Check, Comparison, Existing};
+pub(crate) use check::{Check, Comparison, Defer, Existing};
 pub(crate) use exporter::Exporter;
-pub(crate) use lanes::{Sink, starts_key};
+pub(crate) use lanes::{Sink, starts_key, withdraws_key};
 pub(crate) use link::address_of;
-pub(crate) use loader::{LoadOptions, Loader, START_OVER, Write};
+pub(crate) use loader::{LoadOptions, Loaded, Loader, Name, START_OVER, Write};
 pub(crate) use target::Target;
 pub(crate) use throughput::Throughput;
 pub(crate) use weir_migration::digest::Aspect;

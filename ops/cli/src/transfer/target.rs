@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+use weir_admin::Status;
 use weir_client::FromValue;
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::timeout;
@@ -51,8 +52,13 @@ pub(super) struct Layout {
 impl Target {
     pub(crate) async fn connect(matches: &ArgMatches) -> Result<Target> {
         let status = Session::new(matches)?.status().await?;
+        Target::new(Endpoint::from_flags(matches)?, status)
+    }
+
+    /// `status` is the reply of the node at `endpoint`.
+    pub(crate) fn new(endpoint: Endpoint, status: Status) -> Result<Target> {
         Level(status.level).require(Feature::DataMovement).map_err(anyhow::Error::msg)?;
-        let connector = Connector::new(Endpoint::from_flags(matches)?)?;
+        let connector = Connector::new(endpoint)?;
         let mut addresses = vec![connector.endpoint.address.clone()];
         addresses.extend(status.nodes.iter().map(|node| address_of(&connector, node).clone()));
         let route = Arc::new(Route { connector, cluster_id: status.cluster_id, addresses });

@@ -1,5 +1,7 @@
 //! Imports from real servers that the tests start.
 
+mod disruptions;
+
 use super::{PATIENCE, PLAIN, check, connect_to, import};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -48,19 +50,32 @@ const WRITES: &str = "
     ? MSETEX 2 c 5 e 6 EX 5000
     ? XADD once IDMP producer 1 * f v
     ? XADD once IDMPAUTO producer * f w
+    ? XADD once IDMP producer 1 * f v
+    ? XADD once IDMPAUTO producer MAXLEN 0 * f w
     ? XREADGROUP GROUP g erin COUNT 1 CLAIM 0 STREAMS fresh >
     ? XTRIM s MAXLEN = 190 ACKED";
 
 struct Redis {
     port: u16,
     connection: Connection,
-    _process: Process,
-    _directory: TempDir,
+    process: Process,
+    directory: TempDir,
 }
 
 impl Redis {
     async fn start(program: &Path, settings: &str) -> Redis {
-        let (port, directory) = (free_ports(1), tempfile::tempdir().expect("a directory"));
+        Redis::start_in(tempfile::tempdir().expect("a directory"), free_ports(1), program, settings).await
+    }
+
+    /// Kills the server, and starts it again with the data that it last saved.
+    async fn restart(self, program: &Path) -> Redis {
+        drop(self.process);
+        let address = format!("127.0.0.1:{}", self.port);
+        wait_for("Redis has exited", async || Connection::open(&address, PATIENCE).await.err()).await;
+        Redis::start_in(self.directory, self.port, program, "").await
+    }
+
+    async fn start_in(directory: TempDir, port: u16, program: &Path, settings: &str) -> Redis {
         let dir = directory.path().display();
         let arguments =
             format!("--bind 127.0.0.1 --port {port} --dir {dir} --repl-diskless-sync-delay 0 {settings}");
@@ -69,7 +84,7 @@ impl Redis {
         let address = format!("127.0.0.1:{port}");
         let connection =
             wait_for("Redis listens", async || Connection::open(&address, PATIENCE).await.ok()).await;
-        Redis { port, connection, _process: process, _directory: directory }
+        Redis { port, connection, process, directory }
     }
 
     fn url(&self) -> String {
@@ -132,7 +147,9 @@ async fn follows_every_kind_of_write(program: &Path, settings: &str) {
         .call(&[b"RESTORE", &b"restored"[..], b"5000000", &payload], PATIENCE)
         .await
         .expect("a reply");
-    check(&cut_over(running).await, 0, "The cluster has all writes");
+    let output = cut_over(running).await;
+    check(&output, 0, "The cluster has all writes");
+    assert!(!output.stderr.contains("full sync"), "{output}");
 
     import(
         &cluster,
@@ -351,4 +368,9 @@ async fn follows_every_primary_of_a_cluster() {
     script(&mut connect_to(cluster.plain_port(0)).await, "LRANGE b 0 -1 => [1, 2]\nLRANGE a 0 -1 => [3]")
         .await;
     import(&cluster, &format!("{} --verify --scan", high.url()), 0, "3 identical").await;
+
+    let running = follow(&cluster, &low.url()).await;
+    high.run("FLUSHALL").await;
+    check(&cut_over(running).await, 0, "deleted 2 imported keys");
+    script(&mut connect_to(cluster.plain_port(0)).await, "KEYS * => [b]").await;
 }

@@ -2,11 +2,11 @@
 //!
 //! The stream goes to disk as fast as it arrives, because Redis disconnects a replica that reads too slowly.
 
-use super::server::{SILENCE_MAX, Server, Wire};
+use super::server::{Primaries, SILENCE_MAX, Server, Wire};
 use super::spool::Spool;
-use super::sync::{self, Position};
+use super::sync::{self, Position, out_of_sync};
 use crate::terminal::note;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -15,18 +15,23 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use weir_env::Env;
 use weir_env::time::{Instant, sleep};
+use weir_stream::key_slot;
 
 /// How often the server's offset is sampled, which is the precision of the lag and of a command's time.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Beyond this many unapplied samples, every second one is dropped.
 const SAMPLES_MAX: usize = 1 << 16;
 const SPOOL_BYTES_MAX: u64 = 16 << 30;
+/// After this long without a connection, the stream is given up for a new full sync.
 const RECONNECT_FOR: Duration = Duration::from_secs(60);
+/// Likewise in a cluster, where another node may have taken over.
+const RECONNECT_IN_CLUSTER_FOR: Duration = Duration::from_secs(15);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Shared by the receiver, the sampler and the follower.
 pub(super) struct Feed {
     pub(super) server: Server,
+    pub(super) origin: Origin,
     state: Mutex<State>,
     /// The offset up to which the cluster has the stream. It is what the server is told.
     applied: watch::Sender<u64>,
@@ -44,6 +49,40 @@ struct State {
     samples: VecDeque<(u64, u64)>,
 }
 
+/// A server as it was at its full sync.
+pub(super) struct Origin {
+    /// `None` outside a cluster.
+    slots: Option<Vec<(u64, u64)>>,
+    /// Changes when it restarts.
+    pub(super) run_id: String,
+    /// It is known to have loaded no key from its disk or from another server.
+    pub(super) started_empty: bool,
+}
+
+impl Origin {
+    pub(super) async fn of(server: &Server, primaries: Option<&Primaries>) -> Result<Origin> {
+        let info = server.connect().await?.info("default").await?;
+        let empty = [
+            ("rdb_last_load_keys_loaded", "0"),
+            ("aof_enabled", "0"),
+            ("second_repl_offset", "-1"),
+            ("role", "master"),
+        ];
+        Ok(Origin {
+            slots: primaries.and_then(|primaries| primaries.get(&server.address).cloned()),
+            run_id: info.get("run_id").unwrap_or_default().to_owned(),
+            started_empty: empty.iter().all(|(name, value)| info.get(name) == Some(value)),
+        })
+    }
+
+    pub(super) fn serves(&self, key: &[u8]) -> bool {
+        self.slots.as_ref().is_none_or(|ranges| {
+            let slot = u64::from(key_slot(key).0);
+            ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
+        })
+    }
+}
+
 /// How far the cluster is behind.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Lag {
@@ -52,9 +91,9 @@ pub(super) struct Lag {
 }
 
 impl Feed {
-    pub(super) fn new(server: Server, arrivals: Arc<Notify>) -> Arc<Feed> {
+    pub(super) fn new(server: Server, origin: Origin, arrivals: Arc<Notify>) -> Arc<Feed> {
         let (state, applied) = (Mutex::default(), watch::Sender::new(0));
-        Arc::new(Feed { server, state, applied, arrivals, env: Env::system() })
+        Arc::new(Feed { server, origin, state, applied, arrivals, env: Env::system() })
     }
 
     /// Samples the server's offset until it is dropped.
@@ -83,7 +122,8 @@ impl Feed {
             loop {
                 let broken = self.keep_reading(&mut wire, &mut position).await?;
                 drop(wire);
-                wire = self.reconnect(&mut position, &broken).await?;
+                note(&format!("reconnecting: {broken}"));
+                wire = self.reconnect(&mut position).await?;
                 self.state.lock().received = Some(position.clone());
                 note(&format!("resumed the stream of {} after a broken connection", self.server.address));
             }
@@ -100,6 +140,10 @@ impl Feed {
         let samples = &self.state.lock().samples;
         let sample = samples.get(samples.partition_point(|(sampled, _)| *sampled < offset));
         sample.map_or_else(|| self.env.clock.wall_ms(), |(_, time_ms)| *time_ms)
+    }
+
+    pub(super) fn replication_id(&self) -> Option<String> {
+        self.state.lock().received.as_ref().map(|position| position.replication_id.clone())
     }
 
     pub(super) fn applied(&self) -> u64 {
@@ -186,16 +230,19 @@ impl Feed {
         Ok(())
     }
 
-    async fn reconnect(&self, position: &mut Position, broken: &anyhow::Error) -> Result<Wire> {
+    async fn reconnect(&self, position: &mut Position) -> Result<Wire> {
         let (address, since) = (&self.server.address, Instant::now());
+        let patience = if self.origin.slots.is_some() { RECONNECT_IN_CLUSTER_FOR } else { RECONNECT_FOR };
         loop {
             match sync::resume(&self.server, position).await {
                 Ok(Some(wire)) => return Ok(wire),
-                Ok(None) => bail!(
-                    "the source {address} cannot resume its stream, because it restarted or its repl-backlog-size is \
-                     too small (after: {broken})"
-                ),
-                Err(error) if since.elapsed() > RECONNECT_FOR => return Err(error),
+                Ok(None) => {
+                    return Err(out_of_sync(format!(
+                        "the source {address} cannot resume its stream, because it restarted or its repl-backlog-size is \
+                     too small"
+                    )));
+                }
+                Err(error) if since.elapsed() > patience => return Err(out_of_sync(error)),
                 Err(_) => sleep(RECONNECT_PAUSE).await,
             }
         }

@@ -1,34 +1,41 @@
 //! Decodes one server's replication stream into batches of writes.
 
 use super::feed::Feed;
+use super::parts::{self, ATOMIC_ARGS_MAX, ATOMIC_BYTES_MAX};
 use super::rewrite::{Router, describe, is, rewrite};
+use super::sync::out_of_sync;
 use crate::import::Request;
 use crate::transfer::Write;
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use weir_resp::{Decoder, Limits};
 use weir_stream::Database;
 
-/// A larger transaction is applied in parts, to stay within the limits of one request.
-const TRANSACTION_ARGS_MAX: usize = 256 << 10;
-const TRANSACTION_BYTES_MAX: u64 = 64 << 20;
+/// The bounds of a command that is held in memory. A new full sync carries the effect of a larger one.
+const COMMAND_ARGS_MAX: usize = 16 << 20;
+const COMMAND_BYTES_MAX: usize = 1 << 30;
 /// The most consumer groups whose `entries-read` is corrected at the end.
 const GROUPS_MAX: usize = 100_000;
 
 /// What one round applies.
+#[derive(Default)]
 pub(super) struct Batch {
     /// By lane.
     pub(super) writes: Vec<Vec<Write>>,
     /// FUNCTION commands that are safe to repeat.
     pub(super) functions: Vec<Vec<Bytes>>,
+    /// The servers that were flushed after their writes, each with the destination, or `None` for all databases.
+    pub(super) flushes: Vec<(Arc<Feed>, Option<Database>)>,
 }
 
 #[derive(Default, Serialize)]
 pub(super) struct Counts {
     pub(super) commands: u64,
+    /// The full syncs after the first.
+    pub(super) resyncs: u64,
     /// Those that expiry cannot have caused.
     #[serde(skip)]
     pub(super) client_writes: u64,
@@ -48,6 +55,8 @@ pub(super) struct Replay {
     in_transaction: bool,
     /// The writes after `batched`, and the number of their arguments.
     held: (Vec<(usize, Write)>, usize),
+    /// The rest of a large command, of which each batch gets one part.
+    parts: VecDeque<Vec<Bytes>>,
     /// The last delivered IDs that XCLAIM has set, by source database, key and group. Before 7.2, Redis replicates no
     /// `entries-read` then.
     pub(super) cursors: BTreeMap<(u64, Vec<u8>, Vec<u8>), Vec<u8>>,
@@ -55,8 +64,10 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn new(feed: Arc<Feed>, selected: u64) -> Replay {
-        let (decoder, offset) = (Decoder::new(Limits::default()), feed.applied());
-        let (input, held, cursors) = Default::default();
+        let limits =
+            Limits { args_max: COMMAND_ARGS_MAX, frame_bytes_max: COMMAND_BYTES_MAX, ..Limits::default() };
+        let (decoder, offset) = (Decoder::new(limits), feed.applied());
+        let (input, held, parts, cursors) = Default::default();
         Replay {
             feed,
             decoder,
@@ -66,12 +77,13 @@ impl Replay {
             selected,
             in_transaction: false,
             held,
+            parts,
             cursors,
         }
     }
 
-    /// Adds the complete commands and transactions in the next `bytes_max` bytes to `batch`. Returns whether there
-    /// were any bytes.
+    /// Adds the complete commands and transactions in the next `bytes_max` bytes to `batch`. A flush or a part of a
+    /// large command ends the batch. Returns whether there may be more.
     pub(super) fn read(
         &mut self,
         bytes_max: usize,
@@ -80,27 +92,61 @@ impl Replay {
         batch: &mut Batch,
         counts: &mut Counts,
     ) -> Result<bool> {
+        // Bytes that an earlier batch left are used up first, so that `input` stays bounded.
+        if self.decode(request, lane_of, batch, counts)? {
+            return Ok(true);
+        }
         let count = self.feed.take(&mut self.input, bytes_max)?;
         self.taken += count as u64;
-        let invalid = |error| anyhow!("cannot read the replication stream: {error}");
-        while let Some(args) = self.decoder.next(&mut self.input).map_err(invalid)? {
+        Ok(self.decode(request, lane_of, batch, counts)? || count > 0)
+    }
+
+    /// Returns whether the batch has to end before `input` does.
+    fn decode(
+        &mut self,
+        request: &Request,
+        lane_of: Router,
+        batch: &mut Batch,
+        counts: &mut Counts,
+    ) -> Result<bool> {
+        let flushes = batch.flushes.len();
+        loop {
+            let is_part = !self.parts.is_empty();
+            let Some(args) = self.next_command()? else { return Ok(false) };
+            if !is_part && parts::is_too_large(&args) {
+                self.parts = parts::divide(args)?;
+                continue;
+            }
             let offset = self.taken - self.input.len() as u64;
             if let Some((database, args)) = self.interpret(args, request, lane_of, batch, counts)? {
-                counts.commands += 1;
+                counts.commands += u64::from(self.parts.is_empty());
                 counts.client_writes +=
                     u64::from(!["DEL", "UNLINK", "HDEL"].iter().any(|name| is(&args[0], name)));
                 self.track_cursor(&args);
                 self.held.1 += args.len();
                 rewrite(database, args, self.feed.time_of(offset), lane_of, &mut self.held.0)?;
             }
-            let too_large =
-                self.held.1 > TRANSACTION_ARGS_MAX || offset - self.batched > TRANSACTION_BYTES_MAX;
-            if !self.in_transaction || too_large {
+            let too_large = self.held.1 > ATOMIC_ARGS_MAX || offset - self.batched > ATOMIC_BYTES_MAX as u64;
+            let ends_batch = is_part || too_large || batch.flushes.len() > flushes;
+            if !self.in_transaction || ends_batch {
                 self.held.0.drain(..).for_each(|(lane, write)| batch.writes[lane].push(write));
-                (self.batched, self.held.1) = (offset, 0);
+                self.held.1 = 0;
+                if self.parts.is_empty() {
+                    self.batched = offset;
+                }
+            }
+            if ends_batch {
+                return Ok(true);
             }
         }
-        Ok(count > 0)
+    }
+
+    fn next_command(&mut self) -> Result<Option<Vec<Bytes>>> {
+        if let Some(part) = self.parts.pop_front() {
+            return Ok(Some(part));
+        }
+        let decoded = self.decoder.next(&mut self.input);
+        decoded.map_err(|error| out_of_sync(format!("cannot read the replication stream: {error}")))
     }
 
     /// Returns the command and its destination, if it writes keys of an imported database.
@@ -142,18 +188,19 @@ impl Replay {
                 bail!("the source replicates scripts: set its lua-replicate-commands to yes")
             }
             (b"RESTORE-ASKING" | b"TRIMSLOTS" | b"CLUSTER", _) => {
-                bail!("the source is moving slots: let it finish")
+                return Err(out_of_sync("the source is moving slots"));
             }
             (name @ (b"FLUSHALL" | b"FLUSHDB"), _) if here.is_some() || name == b"FLUSHALL" => {
-                bail!(
-                    "the source was flushed, which is not repeated because it could delete other keys of the cluster"
-                )
+                batch.flushes.push((self.feed.clone(), here.filter(|_| name == b"FLUSHDB")));
+                counts.commands += 1;
+                counts.client_writes += 1;
+                return Ok(None);
             }
+            (b"FLUSHDB", _) => return Ok(None),
             (b"SWAPDB", [first, second]) if let Some(swapped) = number(first).zip(number(second)) => {
-                ensure!(
-                    [swapped.0, swapped.1].iter().all(|one| request.databases.destination(*one).is_none()),
-                    "the source swapped an imported database with another"
-                );
+                if [swapped.0, swapped.1].iter().any(|one| request.databases.destination(*one).is_some()) {
+                    return Err(out_of_sync("the source swapped an imported database with another"));
+                }
                 return left_behind(request, swapped.0, &mut leave).map(|()| None);
             }
             _ => {}
@@ -167,7 +214,10 @@ impl Replay {
                 return Ok(removes.map(|here| (here, vec!["DEL".into(), args[1].clone()])));
             };
             let Some(here) = here else {
-                bail!("{} takes a key from a database that is not imported", describe(&args))
+                return Err(out_of_sync(format!(
+                    "{} takes a key from a database that is not imported",
+                    describe(&args)
+                )));
             };
             let new_key = &args[if is(&args[0], "MOVE") { 1 } else { 2 }];
             ensure!(
@@ -207,7 +257,7 @@ impl Replay {
 }
 
 /// The position of the argument that names the destination database of MOVE or COPY.
-fn target_database_position(args: &[Bytes]) -> Option<usize> {
+pub(super) fn target_database_position(args: &[Bytes]) -> Option<usize> {
     match args {
         [name, _, _] if is(name, "MOVE") => Some(2),
         [name, _, _, options @ .., _] if is(name, "COPY") => {
@@ -239,9 +289,6 @@ fn repeatable_function(args: &[Bytes]) -> Result<Vec<Bytes>> {
         {
             command(&[b"RESTORE", payload, b"REPLACE"])
         }
-        _ => bail!(
-            "the source flushed its function libraries, which is not repeated because it could delete others of the \
-             cluster; --no-functions ignores such changes"
-        ),
+        _ => return Err(out_of_sync("the source flushed its function libraries")),
     })
 }

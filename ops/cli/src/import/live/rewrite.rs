@@ -1,5 +1,6 @@
 //! Turns a command of Redis' replication stream into writes that Weir accepts from a client, each for one shard.
 
+use super::sync::out_of_sync;
 use crate::terminal::key_name;
 use crate::transfer::Write;
 use anyhow::{Result, anyhow, bail};
@@ -24,7 +25,10 @@ pub(super) fn rewrite(
     out: &mut Vec<(usize, Write)>,
 ) -> Result<()> {
     let (args, record) = match is(&args[0], "XADD") || is(&args[0], "XTRIM") {
-        true => without_replica_options(database, args)?,
+        true => match without_replica_options(database, args)? {
+            Some(adapted) => adapted,
+            None => return Ok(()),
+        },
         false => (args, None),
     };
     let command = parse(database, &args)?;
@@ -52,11 +56,10 @@ pub(super) fn describe(args: &[Bytes]) -> String {
 }
 
 fn parse(database: Database, args: &[Bytes]) -> Result<Command> {
-    parse_write_in(database, args).map_err(|why| {
-        // The error for an unknown command repeats its arguments.
-        let why =
-            if why.starts_with("ERR unknown command") { "Weir does not have this command" } else { &why };
-        anyhow!("cannot apply {}: {}", describe(args), key_name(why.as_bytes()))
+    parse_write_in(database, args).map_err(|why| match weir_command::table::find(&args[0]) {
+        // The application could not run on Weir, however often its data is copied.
+        None => anyhow!("cannot apply {}: Weir does not have this command", describe(args)),
+        Some(_) => out_of_sync(format!("cannot apply {}: {}", describe(args), key_name(why.as_bytes()))),
     })
 }
 
@@ -75,8 +78,12 @@ fn time_for(command: &Command, args: &[Bytes], time_ms: u64) -> u64 {
 }
 
 /// Redis accepts from its primary what it refuses from a client: LIMIT with an exact trim, and IDMP with an explicit ID.
-/// Removes both, and returns the XIDMPRECORD that stands for the latter.
-fn without_replica_options(database: Database, mut args: Vec<Bytes>) -> Result<(Vec<Bytes>, Option<Write>)> {
+/// Removes both, and returns the XIDMPRECORD that stands for the latter. Returns `None` for a duplicate, which
+/// Redis replicates with `*` although it added and trimmed nothing.
+fn without_replica_options(
+    database: Database,
+    mut args: Vec<Bytes>,
+) -> Result<Option<(Vec<Bytes>, Option<Write>)>> {
     let (mut at, mut idempotent) = (2, Vec::new());
     while let [option, value, ..] = args.get(at..).unwrap_or_default() {
         match &option.to_ascii_uppercase()[..] {
@@ -89,18 +96,21 @@ fn without_replica_options(database: Database, mut args: Vec<Bytes>) -> Result<(
         }
     }
     let Some([id, fields @ ..]) = args.get(at..).filter(|_| !idempotent.is_empty()) else {
-        return Ok((args, None));
+        return Ok(Some((args, None)));
     };
+    if id == "*" {
+        return Ok(None);
+    }
     // Parsing computes IDMPAUTO's ID as it will when the producer retries at Weir.
     let retry = [&args[..2], &idempotent, &["*".into()], fields].concat();
     let (Command::Xadd(weir_stream::Xadd { id: AddId::Once(once), .. }), Ok(entry)) =
         (parse(Database::ZERO, &retry)?, EntryId::parse(id, 0))
     else {
-        bail!("cannot apply {}: its ID is invalid", describe(&args));
+        return Err(out_of_sync(format!("cannot apply {}: its ID is invalid", describe(&args))));
     };
     let record = vec!["XIDMPRECORD".into(), args[1].clone(), once.producer, once.iid, id.clone()];
     // In Redis, a record is as old as its entry.
-    Ok((args, Some(Write { database, time_ms: entry.ms, args: record })))
+    Ok(Some((args, Some(Write { database, time_ms: entry.ms, args: record }))))
 }
 
 /// Divides a command whose keys are in several shards. Redis replicates a conditional one only if it took effect.
@@ -158,6 +168,8 @@ mod tests {
             ("XTRIM a MAXLEN = 7 LIMIT 3", &["0 @500 XTRIM a MAXLEN = 7"]),
             ("XADD a MINID = 1-0 limit 3 5-1 LIMIT 4", &["0 @500 XADD a MINID = 1-0 5-1 LIMIT 4"]),
             ("XADD b IDMP p i 5-1 f v", &["1 @500 XADD b 5-1 f v", "1 @5 XIDMPRECORD b p i 5-1"]),
+            ("XADD b IDMP p i * f v", &[]),
+            ("XADD b IDMPAUTO p MAXLEN ~ 5 * f v", &[]),
             ("UNLINK b1 a b2", &["0 @0 DEL a", "1 @0 DEL b1 b2"]),
             ("MSETNX a b b a", &["0 @0 MSET a b", "1 @0 MSET b a"]),
             ("MSETEX 2 a 1 b 2 NX PXAT 9", &["0 @0 MSETEX 1 a 1 PXAT 9", "1 @0 MSETEX 1 b 2 PXAT 9"]),

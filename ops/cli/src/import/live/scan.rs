@@ -1,27 +1,23 @@
 //! Copies a server with SCAN and DUMP, where it does not allow replication.
-//!
-//! The copy goes to a temporary file, so that the check and the load see the same data.
 
+use super::records::{Activity, Record, Writer};
 use super::server::{Refusal, Server, Wire, field};
-use super::spool::{disk_error, temporary_file};
 use crate::import::databases::DatabaseMap;
-use crate::terminal::key_name;
+use crate::import::report::AUX_OMISSION;
 use crate::transfer::Throughput;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufReader, BufWriter, Read, Write};
-use std::ops::ControlFlow;
 use weir_env::Env;
-use weir_rdb::{Event, Format, Options, Reason, Skipped, Summary};
 use weir_resp::{Value, encode_command};
 use weir_stream::Database;
-use weir_stream::transfer::Change;
 
+/// The state of a Weir source that its DUMP lacks.
+pub(super) const WEIR_OMISSION: &str =
+    "DUMP omits retention, timers, group policies and retry times, so they are neither imported nor compared";
 const SCAN_COUNT: &str = "1000";
 /// The server buffers the replies to one pipeline, so its length adapts to keep them near this size.
 const PIPELINE_BYTES: usize = 4 << 20;
@@ -30,36 +26,10 @@ const PIPELINE_KEYS_MAX: usize = 500;
 const RECENT_KEYS: usize = 100_000;
 /// The types of stream payloads that lack the consumers' active times.
 const STREAMS_WITHOUT_ACTIVITY: [u8; 2] = [15, 19];
-/// Valkey numbers its own RDB versions from here.
-const VALKEY_VERSIONS: u16 = 80;
-
-/// The file is a sequence of these, each after its length.
-#[derive(Serialize, Deserialize)]
-enum Record {
-    Aux(String, String),
-    Function(Bytes),
-    /// The database of the following keys.
-    Select(u64),
-    OtherDatabase(u64, Bytes),
-    Key {
-        key: Bytes,
-        deadline_ms: Option<u64>,
-        payload: Bytes,
-        activity: Vec<Activity>,
-    },
-    End,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Activity {
-    group: Bytes,
-    consumer: Bytes,
-    active_ms: Option<u64>,
-}
 
 struct Scanner<'a> {
     wire: Wire,
-    file: BufWriter<File>,
+    file: Writer,
     meter: &'a Mutex<Throughput>,
     env: Env,
     /// Redis 6.2 has only PTTL.
@@ -76,13 +46,16 @@ pub(super) async fn download(
     let mut wire = server.connect().await?;
     let (info, keyspace) = (wire.info("server").await?, wire.info("keyspace").await?);
     let since_7 = !info.get("redis_version").is_some_and(|version| version.starts_with("6."));
-    let file = BufWriter::new(temporary_file()?);
+    let file = Writer::new()?;
     let mut scanner =
         Scanner { wire, file, meter, env: Env::system(), has_expiretime: since_7, pipeline_keys: 1 };
     for product in ["redis", "valkey", "weir"] {
         if let Some(version) = info.get(&format!("{product}_version")) {
-            scanner.put(&Record::Aux(format!("{product}-ver"), version.to_owned()))?;
+            scanner.file.put(&Record::Aux(format!("{product}-ver"), version.to_owned()))?;
         }
+    }
+    if info.get("weir_version").is_some() {
+        scanner.file.put(&Record::Aux(AUX_OMISSION.to_owned(), WEIR_OMISSION.to_owned()))?;
     }
     if functions && since_7 {
         scanner
@@ -101,18 +74,18 @@ pub(super) async fn download(
         if number != 0 {
             scanner.wire.call::<()>(&["SELECT", &number.to_string()]).await?;
         }
-        scanner.put(&Record::Select(number))?;
+        scanner.file.put(&Record::Select(number))?;
         scanner.database(number, databases.destination(number).is_some()).await?;
     }
-    scanner.put(&Record::End)?;
-    scanner.file.into_inner().map_err(|error| disk_error(error.into_error()))
+    scanner.file.finish()
 }
 
 impl Scanner<'_> {
     async fn functions(&mut self) -> Result<()> {
         for library in self.wire.call::<Vec<Value>>(&["FUNCTION", "LIST", "WITHCODE"]).await? {
             let code = field(&library, "library_code").and_then(Value::bytes);
-            self.put(&Record::Function(code.ok_or_else(|| self.wire.unexpected("FUNCTION LIST"))?.clone()))?;
+            self.file
+                .put(&Record::Function(code.ok_or_else(|| self.wire.unexpected("FUNCTION LIST"))?.clone()))?;
         }
         Ok(())
     }
@@ -134,7 +107,7 @@ impl Scanner<'_> {
                 let rest = keys.split_off(self.pipeline_keys.min(keys.len()));
                 self.dump(std::mem::replace(&mut keys, rest)).await?;
             }
-            keys.into_iter().try_for_each(|key| self.put(&Record::OtherDatabase(number, key)))?;
+            keys.into_iter().try_for_each(|key| self.file.put(&Record::OtherDatabase(number, key)))?;
             if cursor == "0" {
                 return Ok(());
             }
@@ -161,12 +134,12 @@ impl Scanner<'_> {
             self.meter.lock().advance(payload.len() as u64, 1);
             match payload.first().is_some_and(|kind| STREAMS_WITHOUT_ACTIVITY.contains(kind)) {
                 true => streams.push((key, deadline_ms, payload)),
-                false => self.put(&Record::Key { key, deadline_ms, payload, activity: Vec::new() })?,
+                false => self.file.put(&Record::Key { key, deadline_ms, payload, activity: Vec::new() })?,
             }
         }
         for (key, deadline_ms, payload) in streams {
             let activity = self.activity(&key).await?;
-            self.put(&Record::Key { key, deadline_ms, payload, activity })?;
+            self.file.put(&Record::Key { key, deadline_ms, payload, activity })?;
         }
         self.pipeline_keys =
             (PIPELINE_BYTES * count / bytes.max(1)).clamp(1, (2 * count).min(PIPELINE_KEYS_MAX));
@@ -198,73 +171,4 @@ impl Scanner<'_> {
         let of_group = |group| list(group, "consumers").iter().filter_map(move |one| activity(group, one));
         Ok(list(&info, "groups").iter().flat_map(of_group).collect())
     }
-
-    fn put(&mut self, record: &Record) -> Result<()> {
-        let bytes = postcard::to_allocvec(record)?;
-        self.file
-            .write_all(&(bytes.len() as u64).to_le_bytes())
-            .and_then(|()| self.file.write_all(&bytes))
-            .map_err(disk_error)
-    }
-}
-
-/// Reads the result of [`download`] as [`weir_rdb::read`] reads an RDB file.
-pub(super) fn read(
-    input: &mut BufReader<&File>,
-    options: &Options,
-    emit: &mut dyn FnMut(Event) -> ControlFlow<()>,
-) -> Result<Summary> {
-    let mut summary = Summary { format: Format { valkey: false, version: 9 }, bytes: 0, has_checksum: true };
-    let mut options = options.clone();
-    loop {
-        let mut length = [0; 8];
-        input.read_exact(&mut length)?;
-        let mut bytes = vec![0; usize::try_from(u64::from_le_bytes(length))?];
-        input.read_exact(&mut bytes)?;
-        summary.bytes += bytes.len() as u64;
-        let record = postcard::from_bytes(&bytes)?;
-        drop(bytes);
-        let event = match record {
-            Record::End => return Ok(summary),
-            Record::Aux(name, value) => Event::Aux { name: name.into(), value: value.into() },
-            Record::Function(code) => Event::Function(code),
-            Record::Select(database) => {
-                options.database = database;
-                continue;
-            }
-            Record::OtherDatabase(database, key) => {
-                Event::Skipped(Skipped { database, key: Some(key), reason: Reason::OtherDatabase })
-            }
-            Record::Key { key, deadline_ms, payload, mut activity } => {
-                activity.sort_by(|a, b| (&a.group, &a.consumer).cmp(&(&b.group, &b.consumer)));
-                let amended = |event| emit(with_activity(event, &activity));
-                weir_rdb::read_dump(&key, deadline_ms, &payload, &options, amended)
-                    .map_err(|error| anyhow!("the DUMP of {}: {error}", key_name(&key)))?;
-                // A payload ends with its version and a checksum of 8 bytes.
-                let footer: &[u8; 10] = payload.last_chunk().context("a DUMP is too short")?;
-                let version = u16::from_le_bytes([footer[0], footer[1]]).max(summary.format.version);
-                summary.format = Format { valkey: version >= VALKEY_VERSIONS, version };
-                continue;
-            }
-        };
-        if emit(event).is_break() {
-            return Err(weir_rdb::Error::Stopped.into());
-        }
-    }
-}
-
-/// `activity` is sorted by group and consumer.
-fn with_activity(mut event: Event, activity: &[Activity]) -> Event {
-    let Event::Fragment(fragment) = &mut event else { return event };
-    for change in &mut fragment.changes {
-        let Change::Consumers { group, consumers } = change else { continue };
-        for consumer in consumers {
-            if let Ok(at) =
-                activity.binary_search_by(|a| (&a.group, &a.consumer).cmp(&(&*group, &consumer.name)))
-            {
-                consumer.active_ms = activity[at].active_ms;
-            }
-        }
-    }
-    event
 }

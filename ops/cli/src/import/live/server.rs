@@ -1,8 +1,7 @@
 //! Connections to the source, and the discovery of a cluster's primaries.
 
-use crate::endpoint::{TlsOptions, bracket_ipv6};
+use crate::endpoint::{Endpoint, TlsOptions, bracket_ipv6};
 use crate::terminal::printable;
-use crate::url::Url;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -59,17 +58,17 @@ pub(super) struct Wire {
 pub(super) struct Info(String);
 
 impl Server {
-    pub(super) fn new(url: Url, tls: Option<TlsOptions>) -> Result<Server> {
+    pub(super) fn new(endpoint: &Endpoint) -> Result<Server> {
         let env = Env::system();
-        let dialer = |tls: TlsOptions| {
+        let dialer = |tls: &TlsOptions| {
             anyhow::Ok((
                 Dialer::new(env.clock.clone(), &tls.files.read(&*env.disk)?, tls.trust)?,
-                tls.server_name,
+                tls.server_name.clone(),
             ))
         };
-        let tls = tls.map(dialer).transpose()?;
-        let password = url.password.or_else(|| std::env::var(PASSWORD).ok().filter(|text| !text.is_empty()));
-        Ok(Server { address: url.address, access: Arc::new(Access { env, user: url.user, password, tls }) })
+        let tls = endpoint.tls.as_ref().map(dialer).transpose()?;
+        let access = Access { env, user: endpoint.user.clone(), password: endpoint.password.clone(), tls };
+        Ok(Server { address: endpoint.address.clone(), access: Arc::new(access) })
     }
 
     /// Another server of the same cluster.

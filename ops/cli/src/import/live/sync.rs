@@ -6,6 +6,7 @@ use crate::transfer::Throughput;
 use anyhow::Result;
 use bytes::Buf;
 use parking_lot::Mutex;
+use std::fmt;
 use std::fs::File;
 use std::io::{BufReader, Seek, Write};
 use std::ops::ControlFlow;
@@ -14,6 +15,22 @@ use weir_rdb::Event;
 /// The length of the random mark around a diskless transfer.
 const MARK_BYTES: usize = 40;
 const HEADER_BYTES_MAX: usize = 1024;
+
+/// A failure that a new full sync overcomes.
+#[derive(Debug)]
+pub(super) struct OutOfSync(String);
+
+impl fmt::Display for OutOfSync {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for OutOfSync {}
+
+pub(super) fn out_of_sync(cause: impl fmt::Display) -> anyhow::Error {
+    OutOfSync(cause.to_string()).into()
+}
 
 /// A place in a server's replication stream.
 #[derive(Clone)]
