@@ -1,5 +1,5 @@
--- Replays the letters of one group. Returns the name of each letter's `Outcome`.
--- KEYS: the dead-letter stream, the source stream. ARGV: group, dry run (0 or 1), all groups (0 or 1), letter IDs.
+-- Replays the letters of one group. Returns the saved plan (see retention.lua), then the name of each letter's `Outcome`.
+-- KEYS: the dead-letter stream, the source stream. ARGV: group, dry run (0 or 1), all groups (0 or 1), saved plan, letter IDs.
 local dead, source, group = KEYS[1], KEYS[2], ARGV[1]
 local dry_run, all_groups = ARGV[2] == '1', ARGV[3] == '1'
 -- The names and values of the five dead-* fields.
@@ -9,20 +9,14 @@ local VALUES_MAX = 7900
 -- The server's reasons. A Rust worker deduplicates its letters by the source ID, so its entries must get a new one.
 local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
 
-local function as_map(flat)
-    local map = {}
-    for i = 1, #flat, 2 do map[flat[i]] = flat[i + 1] end
-    return map
-end
-
 local function fields_of(key, id)
     local entry = redis.call('XRANGE', key, id, id)[1]
     return entry and entry[2]
 end
 
-local function read_policy()
+local function has_policy()
     local reply = redis.pcall('XINFO', 'POLICY', source, group)
-    if not (reply and reply.err) then return reply and as_map(reply) end
+    if not (reply and reply.err) then return reply and as_map(reply).ackwait ~= nil end
     -- The cluster is not upgraded yet. Any other error, such as a missing permission, stops the replay.
     if reply.err:find('^ERR [Uu]nknown') or reply.err:find(' needs format level ', 1, true) then return false end
     error(reply)
@@ -37,28 +31,35 @@ local function is_original(entry, letter, length)
     return true
 end
 
-local is_stream = redis.call('TYPE', source).ok == 'stream'
-local groups, info = is_stream and redis.call('XINFO', 'GROUPS', source) or {}, nil
-for _, row in ipairs(groups) do
-    if row[2] == group then info = as_map(row) end
-end
-local policy = info and read_policy()
-
--- The number of appends before RETAIN-MAXLEN would trim entries that the group has not finished.
-local room, limit
-local function take_room()
-    if not room then
-        local stream = as_map(redis.call('XINFO', 'STREAM', source))
-        limit = stream['retain-maxlen'] or 0
-        room = limit > 0 and limit - (info.lag or stream.length) - info.pending or math.huge
+-- For a user who may not call TIME, the newest dead letter gives a lower bound.
+local function read_now_ms()
+    if not redis.acl_check_cmd('TIME') then
+        local newest = redis.call('XREVRANGE', dead, '+', '-', 'COUNT', 1)[1]
+        return newest and ms_of(newest[1]) or 0
     end
-    -- Entries that wait for a retry may be the oldest, so nothing may be trimmed then.
-    if limit > 0 and policy and policy.waiting > 0 and redis.call('XLEN', source) >= limit then return false end
-    room = room - 1
-    return room >= 0
+    local time = redis.call('TIME')
+    return time[1] * 1000 + math.floor(time[2] / 1000)
 end
 
-local function replay(id)
+local is_stream = redis.call('TYPE', source).ok == 'stream'
+local groups, info = {}, nil
+for i, row in ipairs(is_stream and redis.call('XINFO', 'GROUPS', source) or {}) do
+    groups[i] = as_map(row)
+    if groups[i].name == group then info = groups[i] end
+end
+local policy, retention, skips_appends
+if info then
+    local stream, now_ms, cursor = as_map(redis.call('XINFO', 'STREAM', source)), read_now_ms(), info['last-delivered-id']
+    policy, retention = has_policy(), open_retention(source, stream, groups, now_ms, ARGV[4])
+    skips_appends = is_before(stream['last-generated-id'], cursor) and ms_of(cursor) >= now_ms
+    -- Letters are unfinished work too.
+    if source == dead then retention.protect('0-1') end
+end
+
+local retried = {}
+
+-- Returns a letter's outcome and, if it can be replayed, the command that delivers it.
+local function decide(id)
     local letter = fields_of(dead, id) or {}
     local length = #letter - TRAILER
     if length < 2 or letter[length + 2] ~= source or letter[length + 4] ~= group then return 'gone' end
@@ -67,32 +68,31 @@ local function replay(id)
     if not is_stream then return 'no-stream' end
     if not info then return 'no-group' end
     -- The Rust worker acknowledges after it has written the letter, and would acknowledge a replayed entry too.
-    if redis.call('XPENDING', source, group, source_id, source_id, 1)[1] then return 'pending' end
+    if retried[source_id] or redis.call('XPENDING', source, group, source_id, source_id, 1)[1] then return 'pending' end
 
-    local outcome = #groups == 1 and 'appended' or 'all-groups'
     local may_retry = policy and BY_SERVER[letter[#letter]]
-    if may_retry and is_original(fields_of(source, source_id), letter, length) then
-        outcome, policy.waiting = 'retried', policy.waiting + 1
-    elseif #groups > 1 and not all_groups then
-        return may_retry and 'entry-gone' or 'no-policy'
-    elseif length > VALUES_MAX then
-        return 'too-many-fields'
-    elseif not take_room() then
-        return 'stream-full'
+    local has_original = may_retry and is_original(fields_of(source, source_id), letter, length)
+    if has_original and retention.keeps(source_id) then
+        retried[source_id] = true
+        retention.protect(source_id)
+        return 'retried', { 'XNACK', source, group, 'SILENT', 'IDS', 1, source_id, 'RETRYCOUNT', 0, 'FORCE' }
     end
-    if dry_run then return outcome end
-
-    if outcome ~= 'retried' then
-        redis.call('XADD', source, '*', unpack(letter, 1, length))
-    elseif redis.call('XNACK', source, group, 'SILENT', 'IDS', 1, source_id, 'RETRYCOUNT', 0, 'FORCE') ~= 1 then
-        return 'entry-gone'
-    end
-    redis.call('XDEL', dead, id)
-    return outcome
+    if #groups > 1 and not all_groups then return has_original and 'entry-expiring' or may_retry and 'entry-gone' or 'no-policy' end
+    if length > VALUES_MAX then return 'too-many-fields' end
+    if skips_appends then return 'group-ahead' end
+    if not retention.reserve(letter, length) then return 'stream-full' end
+    return #groups == 1 and 'appended' or 'all-groups', { 'XADD', source, '*', unpack(letter, 1, length) }
 end
 
 -- A script that fails keeps its earlier writes, so the deletion must not be refused after the delivery.
 if not redis.acl_check_cmd('XDEL', dead, '0-0') then redis.call('XDEL', dead, '0-0') end
-local outcomes = {}
-for i = 4, #ARGV do outcomes[i - 3] = replay(ARGV[i]) end
-return outcomes
+-- All decisions come first, because `retention` reads the stream as it was before the appends.
+local ids, outcomes, deliveries = {}, {}, {}
+for i = 5, #ARGV do ids[i - 4] = ARGV[i] end
+for i, id in ipairs(ids) do outcomes[i], deliveries[i] = decide(id) end
+for i, id in ipairs(ids) do
+    if deliveries[i] and not dry_run then
+        if redis.call(unpack(deliveries[i])) == 0 then outcomes[i] = 'entry-gone' else redis.call('XDEL', dead, id) end
+    end
+end
+return { retention and retention.save(dry_run) or '', outcomes }

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use weir_resp::Value;
 use weir_types::key_slot;
 
-const SCRIPT: &str = include_str!("replay.lua");
+const SCRIPT: &str = concat!(include_str!("retention.lua"), include_str!("replay.lua"));
 
 /// Gives letters back to the groups that failed, and deletes them.
 ///
 /// A script checks that a letter still exists, delivers it and deletes it, all in one log entry. A replay can therefore be
-/// interrupted, repeated, or run twice at once.
+/// interrupted, repeated, or run twice at once. A letter stays if its append could trim an entry that any group still needs.
 #[derive(Debug, Clone)]
 pub struct Replay {
     /// The dead-letter stream.
@@ -27,7 +27,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Replays a page of a [`Scan`](crate::Scan), and adds the outcomes to `report`.
+    /// Replays a page of a [`Scan`](crate::Scan), and adds the outcomes to `report`. Use one report per scan.
     ///
     /// # Errors
     /// A command failed. Some letters may have been replayed without being reported.
@@ -48,16 +48,19 @@ impl Replay {
             }
             let flags = [self.dry_run, self.all_groups].map(|flag| text(u8::from(flag)));
             let ids = letters.iter().map(|letter| text(letter.id));
+            let plan = report.plan(stream);
             let script = Command {
                 name: "EVAL",
                 before: vec![SCRIPT.into(), text(2)],
                 keys: vec![self.key.clone(), stream.clone()],
-                after: [group.clone()].into_iter().chain(flags).chain(ids).collect(),
+                after: [group.clone()].into_iter().chain(flags).chain([plan]).chain(ids).collect(),
                 writes: !self.dry_run,
             };
             let reply = connection.call(script).await?;
+            let [plan, outcomes] = array(&reply)? else { return Err(UnexpectedReply.into()) };
+            report.save_plan(stream, string(plan)?);
             let outcomes =
-                array(&reply).ok().filter(|all| all.len() == letters.len()).ok_or(UnexpectedReply)?;
+                array(outcomes).ok().filter(|all| all.len() == letters.len()).ok_or(UnexpectedReply)?;
             for (letter, outcome) in letters.iter().zip(outcomes) {
                 report.add(letter, Outcome::named(string(outcome)?).ok_or(UnexpectedReply)?);
             }

@@ -1,6 +1,7 @@
 //! The outcomes of a replay.
 
 use crate::letter::{Letter, short_name};
+use bytes::Bytes;
 use serde::de::IntoDeserializer;
 use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,8 @@ use weir_admin::Name;
 
 /// Further combinations of stream, group and outcome are only counted.
 const ROWS_MAX: usize = 100;
+/// For further streams, a replay judges each page of letters by itself.
+const PLANS_MAX: usize = 10_000;
 
 /// What happens to a letter. The serialized names are those of `replay.lua`, and are stable for scripts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,6 +30,8 @@ pub enum Outcome {
     NoGroup,
     OtherSlot,
     TooManyFields,
+    GroupAhead,
+    EntryExpiring,
 }
 
 impl Outcome {
@@ -42,7 +47,7 @@ impl Outcome {
 
     /// Whether the letter stays only because other groups would receive it too.
     pub fn needs_all_groups(self) -> bool {
-        matches!(self, Outcome::NoPolicy | Outcome::EntryGone)
+        matches!(self, Outcome::NoPolicy | Outcome::EntryGone | Outcome::EntryExpiring)
     }
 
     /// A phrase that fits both a plan and a result.
@@ -56,8 +61,16 @@ impl Outcome {
                 "kept: the group has no policy or a client wrote it, so all groups would see it"
             }
             Outcome::EntryGone => "kept: the source entry is gone, so all groups would see it",
+            Outcome::EntryExpiring => {
+                "kept: the source entry will soon be trimmed, and all groups would see a new one"
+            }
             Outcome::Pending => "kept: still pending in the group; repeat once it is acknowledged",
-            Outcome::StreamFull => "kept: RETAIN-MAXLEN would trim it; repeat once the group has caught up",
+            Outcome::StreamFull => {
+                "kept: RETAIN-MAXLEN or RETAIN-BYTES leaves no room; repeat once all groups have caught up"
+            }
+            Outcome::GroupAhead => {
+                "kept: the group's position is past new IDs; move it back with XGROUP SETID"
+            }
             Outcome::NoStream => "kept: the source stream does not exist; create it and the group",
             Outcome::NoGroup => "kept: the group does not exist; create it",
             Outcome::OtherSlot => "kept: the source is in another slot; copy it with XADD",
@@ -71,6 +84,8 @@ impl Outcome {
 pub struct Report {
     totals: BTreeMap<Outcome, u64>,
     rows: BTreeMap<(Name, Name, Outcome), u64>,
+    /// For each bounded source stream, the script's record of whether it is full, and of a dry run's appends.
+    plans: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// The letters of one group that have one outcome.
@@ -92,6 +107,16 @@ impl Report {
         let key = (short_name(&letter.stream), short_name(&letter.group), outcome);
         if self.rows.len() < ROWS_MAX || self.rows.contains_key(&key) {
             *self.rows.entry(key).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn plan(&self, stream: &[u8]) -> Bytes {
+        self.plans.get(stream).cloned().unwrap_or_default().into()
+    }
+
+    pub(crate) fn save_plan(&mut self, stream: &[u8], plan: &[u8]) {
+        if !plan.is_empty() && (self.plans.len() < PLANS_MAX || self.plans.contains_key(stream)) {
+            self.plans.insert(stream.to_vec(), plan.to_vec());
         }
     }
 

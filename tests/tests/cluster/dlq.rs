@@ -1,5 +1,7 @@
 //! `weir dlq`, on letters from the server and from the Rust worker.
 
+mod retention;
+
 use crate::listing::{PLAIN, plain, write};
 use anyhow::Result;
 use serde_json::{Value, json};

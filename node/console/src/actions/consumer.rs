@@ -8,6 +8,7 @@ use crate::groups::all_consumers;
 use crate::link::{command, number};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
+use weir_dlq::Policy;
 
 /// Deletes the consumer unless it has more than `ARGV[3]` pending entries, and returns their number.
 const DELETE_ATOMICALLY: &str = "
@@ -42,7 +43,7 @@ pub(crate) async fn delete(caller: Caller, Body(request): Body<Delete>) -> Reply
     if !request.confirm {
         let held = entries(found.pending, "pending ");
         let policy = link.call(&command!["XINFO", "POLICY", key, group]).await;
-        let warning = match policy.is_ok_and(|policy| !policy.is_nil()) {
+        let warning = match policy.is_ok_and(|policy| matches!(Policy::parse(&policy), Ok(Some(_)))) {
             true => format!("The group's policy takes back its {held}, which counts as a failed attempt."),
             false => format!("Its {held} will never be delivered again. To keep them, claim them first."),
         };

@@ -15,6 +15,8 @@ use weir_env::time::Instant;
 
 /// The time limit of one command, with its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit of a script. One that is sent again reports the letters of its first run as gone.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter work shows no progress.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 /// The most groups whose policies are read for a hint.
@@ -30,8 +32,10 @@ pub(super) struct DeadLetters {
 impl DeadLetters {
     pub(super) async fn connect(matches: &ArgMatches) -> anyhow::Result<DeadLetters> {
         let (endpoint, database) = Endpoint::with_database(matches)?;
-        let (options, database) =
-            (endpoint.client_options().name("weir-dlq").timeout(TIMEOUT), database.unwrap_or(0));
+        let (options, database) = (
+            endpoint.client_options().name("weir-dlq").timeout(TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT),
+            database.unwrap_or(0),
+        );
         let name = |flag| matches.get_one::<Name>(flag).map(|name| Bytes::from(name.0.clone()));
         let filter = Filter {
             ids: matches.get_many("id").map(|ids| ids.copied().collect()),
