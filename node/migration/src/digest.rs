@@ -15,6 +15,7 @@ use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
 const DEADLINE_TOLERANCE_MS: u64 = 1000;
+const REMOVES: &str = "a key's fragments remove something";
 
 /// A part of a key that is compared separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -30,7 +31,7 @@ pub enum Aspect {
     Counters,
     /// Consumer groups, their last delivered IDs, their policies and the names of their consumers.
     Groups,
-    /// Pending entries, with their owners and delivery counts.
+    /// Pending entries, with their owners and delivery counts, and the finished and skipped entries of RETAIN-UNACKED.
     Pending,
     /// When consumers were last seen and active, and when pending entries were delivered.
     Times,
@@ -141,6 +142,7 @@ pub struct Hasher {
     digest: Digest,
     lifetime: Lifetime,
     list_length: u64,
+    retains_unacked: bool,
     stream: Option<StreamInfo>,
     deduplication: Option<Deduplication>,
     /// By group and number.
@@ -247,7 +249,28 @@ impl Hasher {
                 let names = std::iter::once(&group[..]).chain(policy.dead_letter.as_deref());
                 self.put(Aspect::Groups, names, &[&bounds[..], &policy.backoff_ms].concat());
             }
-            Change::RetainUnacked(Some(_)) => self.put(Aspect::Value, [], &[]),
+            Change::RetainUnacked(Some(_)) => {
+                self.retains_unacked = true;
+                self.put(Aspect::Value, [], &[]);
+            }
+            Change::Ledger(true) => {}
+            // Any stream with groups can have these, and must still equal its original in Redis.
+            Change::Skipped(_) if !self.retains_unacked => {}
+            Change::Finished(ranges) | Change::Skipped(ranges) => {
+                let finished = matches!(change, Change::Finished(_)).into();
+                for (first, last) in ranges {
+                    let last = last.ok_or(REMOVES)?;
+                    self.put(Aspect::Pending, [], &[finished, first.ms, first.seq, last.ms, last.seq]);
+                }
+            }
+            Change::TimedOut { group, rows } => {
+                for (id, number) in rows {
+                    if let Some(name) = self.consumers.get(&(group.clone(), number.ok_or(REMOVES)?)).cloned()
+                    {
+                        self.put(Aspect::Pending, [&group[..], &name], &[id.ms, id.seq]);
+                    }
+                }
+            }
             Change::Timers(timers) => {
                 for timer in timers {
                     let aspect = if timer.fields.is_empty() { Aspect::Idempotence } else { Aspect::Value };
@@ -297,7 +320,7 @@ impl Hasher {
                     }
                 }
             }
-            _ => return Err("a key's fragments remove something"),
+            _ => return Err(REMOVES),
         }
         Ok(())
     }
@@ -363,6 +386,21 @@ mod tests {
         let original = stream(&[&[1, 2, 3]], 0, 1);
         assert_eq!(original, stream(&[&[1], &[2, 3]], 7, 1));
         assert_eq!(original.differences(&stream(&[&[1, 3]], 0, 2)), [Aspect::Value, Aspect::Pending]);
+    }
+
+    #[test]
+    fn finished_and_skipped_entries_count_under_retain_unacked() {
+        let range = vec![(EntryId::new(1, 0), Some(EntryId::new(2, 0)))];
+        let queue = |change| {
+            digest(Initial::Stream, None, &[Change::RetainUnacked(Some(Default::default())), change])
+        };
+        let [finished, skipped] = [Change::Finished, Change::Skipped].map(|kind| queue(kind(range.clone())));
+        assert_eq!(finished.differences(&skipped), [Aspect::Pending]);
+        assert_eq!(skipped.differences(&queue(Change::Ledger(true))), [Aspect::Pending]);
+        assert_eq!(
+            digest(Initial::Stream, None, &[Change::Skipped(range)]),
+            digest(Initial::Stream, None, &[])
+        );
     }
 
     #[test]

@@ -164,6 +164,15 @@ impl Block {
         marks.len() as u32
     }
 
+    /// Marks the entries up to `last` that `wanted` selects as deleted.
+    pub(crate) fn delete_up_to(&mut self, last: EntryId, mut wanted: impl FnMut(EntryId) -> bool) {
+        let entries = self.iter().take_while(|entry| entry.id <= last);
+        let marks: Vec<_> =
+            entries.filter(|one| !one.deleted && wanted(one.id)).map(|one| one.flags_at).collect();
+        marks.iter().for_each(|at| self.bytes[*at] |= DELETED);
+        self.live -= marks.len() as u32;
+    }
+
     /// Id of the first entry that is not deleted.
     pub(crate) fn first_live(&self) -> Option<EntryId> {
         self.iter().find(|entry| !entry.deleted).map(|entry| entry.id)

@@ -6,6 +6,7 @@ use crate::cow_map::{CowMap, Start};
 use crate::{EntryId, Settings};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::ops::ControlFlow;
 
 /// The sealed pieces of a stream, by [`PieceRef::first`].
@@ -139,6 +140,35 @@ impl EntryStore {
             self.find_first();
         }
         true
+    }
+
+    /// [`EntryStore::take_out`] for ascending IDs, with one pass over each block.
+    pub(crate) fn take_out_all(&mut self, mut ids: &[EntryId]) {
+        let before = self.len;
+        while let Some(&first) = ids.first() {
+            let block = self.blocks_from(first).next().filter(|block| block.first() <= first);
+            let last = block.map_or(first, |block| block.last().max(first));
+            let (inside, rest) = ids.split_at(ids.partition_point(|id| *id <= last));
+            ids = rest;
+            let Some(key) = block.and(self.piece_of(first)).map(PieceRef::first) else { continue };
+            let removed = Cell::new(0);
+            let wanted = |id: EntryId| {
+                let goes = inside.binary_search(&id).is_ok();
+                removed.set(removed.get() + u64::from(goes));
+                goes
+            };
+            let end = inside[inside.len() - 1];
+            self.change_piece(
+                key,
+                |block| block.delete_up_to(end, wanted),
+                |all| _ = all.delete_in_block(first, wanted),
+            );
+            self.len -= removed.get();
+        }
+        if self.len < before {
+            self.edits = self.edits.wrapping_add(1);
+            self.find_first();
+        }
     }
 
     /// Adds a sealed piece that overlaps no other. Does not change `len`.

@@ -25,6 +25,8 @@ pub(crate) struct Group {
     pub(crate) next_number: u32,
     pub(crate) pending: PendingList,
     pub(crate) policy: Option<Box<PolicyState>>,
+    /// For each entry that waits for a retry after a timeout, the number of the consumer that had it.
+    pub(crate) timed_out: CowMap<EntryId, u32>,
 }
 
 /// A member of a group.
@@ -43,6 +45,11 @@ pub(crate) struct Consumer {
 impl Group {
     pub(crate) fn new(last_delivered_id: EntryId, entries_read: Option<u64>) -> Group {
         Group { last_delivered_id, entries_read, ..Group::default() }
+    }
+
+    /// Whether it has the entry pending or has yet to read it.
+    pub(crate) fn needs(&self, id: EntryId) -> bool {
+        self.last_delivered_id < id || self.pending.get(id).is_some()
     }
 
     /// The number of a consumer seen now, created if absent.
@@ -98,6 +105,7 @@ impl Group {
     /// Like [`Group::set_pending`], but leaves it to the caller to count the row for its owner: answers
     /// whether the owner gained it.
     pub(crate) fn hand_over(&mut self, id: EntryId, nack: Nack) -> bool {
+        self.timed_out.remove(&id);
         match self.pending.set(id, nack) {
             Some(old) if old.owner == nack.owner => false,
             Some(old) => {
@@ -119,6 +127,7 @@ impl Group {
     /// Takes a PEL row out.
     pub(crate) fn remove_pending(&mut self, id: EntryId) -> Option<Nack> {
         let nack = self.pending.remove(id)?;
+        self.timed_out.remove(&id);
         self.count_pending(nack.owner, -1);
         Some(nack)
     }

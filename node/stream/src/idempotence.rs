@@ -4,9 +4,11 @@
 //! stream's maximum, or when the settings change. An expired record is never found. Each add frees a few of them, and
 //! the leader frees the rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
 
-use crate::cow_map::CowMap;
+use crate::cow_map::{CowMap, Start};
+use crate::stream::Stream;
 use crate::{EntryId, Idempotent, Refusal};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Seconds that a record is kept, unless XCFGSET says otherwise.
@@ -180,15 +182,36 @@ impl Idempotence {
 
     /// Remembers that `add` became the entry `id`; forgets the producer's oldest record for it if there are too
     /// many. Nothing of that name may be found.
-    pub(crate) fn remember(&mut self, add: &Idempotent, id: EntryId, now_ms: u64) {
+    ///
+    /// A producer's records are ordered by time, and restored ones may be ahead of the clock. They are moved back to
+    /// `ceiling_ms`. Without it, as under the original rules, the new record is lost instead.
+    pub(crate) fn remember(&mut self, add: &Idempotent, id: EntryId, now_ms: u64, ceiling_ms: Option<u64>) {
+        let at_ms = ceiling_ms.map_or(0, |ceiling_ms| self.clamp(&add.producer, ceiling_ms)).max(now_ms);
         // One that is too old may still be there.
         self.remove(&add.producer, &add.iid);
         let full = |known: &Arc<Producer>| known.records.len() >= self.maxsize as usize;
         if self.producers.get(&add.producer[..]).is_some_and(full) {
             self.forget_oldest(&add.producer);
         }
-        self.insert(&add.producer, Record { iid: Bytes::copy_from_slice(&add.iid), id, at_ms: now_ms });
+        self.insert(&add.producer, Record { iid: Bytes::copy_from_slice(&add.iid), id, at_ms });
         self.added = self.added.saturating_add(1);
+    }
+
+    /// Moves a producer's later records back to `ceiling_ms`. Returns the time of its newest record, or 0.
+    fn clamp(&mut self, name: &[u8], ceiling_ms: u64) -> u64 {
+        let Some(records) = self.producers.get(name).map(|producer| &producer.records) else { return 0 };
+        let newest_ms = records.last().map_or(0, |(_, record)| record.at_ms);
+        if newest_ms > ceiling_ms {
+            let newest_first = records.iter_back_from::<u64>(Start::Edge).map(|(_, record)| record);
+            let ahead: Vec<_> =
+                newest_first.take_while(|record| record.at_ms > ceiling_ms).cloned().collect();
+            ahead.iter().for_each(|record| self.remove(name, &record.iid));
+            ahead
+                .into_iter()
+                .rev()
+                .for_each(|record| _ = self.insert(name, Record { at_ms: ceiling_ms, ..record }));
+        }
+        newest_ms.min(ceiling_ms)
     }
 
     /// Removes one record, if it exists.
@@ -235,6 +258,15 @@ impl Idempotence {
             Idempotence { added, duplicates, ..Idempotence::new(duration_s, maxsize) },
         );
         Some(before.producers)
+    }
+}
+
+impl Stream {
+    /// Moves the records that are ahead of the clock back to it, so that they expire on time.
+    pub(crate) fn clamp_records(&mut self, now_ms: u64) {
+        if let Some(known) = self.idempotence.as_mut().map(Arc::make_mut) {
+            known.producers.clone().iter().for_each(|(name, _)| _ = known.clamp(name, now_ms));
+        }
     }
 }
 

@@ -208,6 +208,15 @@ impl Keyspace {
         answer
     }
 
+    /// Gives a stream the version that a load leaves. Its key gets a new one, so that scripts still see the change.
+    pub(crate) fn mark_as_loaded(&mut self, key: &[u8]) {
+        self.change_item(key, |item, next| {
+            item.change_stream(next, |stream| {
+                (stream.version, stream.entries.edits) = (0, stream.entries.edits.wrapping_add(1));
+            })
+        });
+    }
+
     /// Changes where the blocks of the stream at `key` are stored. No version changes.
     pub(crate) fn rearrange_stream<R>(
         &mut self,

@@ -3,6 +3,7 @@
 use crate::collection::Collection;
 use crate::cow_map::Start;
 use crate::databases::Databases;
+use crate::delivery::Rules;
 use crate::group::Group;
 use crate::hash::Hash;
 use crate::item::Item;
@@ -14,8 +15,8 @@ use crate::stream::Stream;
 use crate::transfer::Transfers;
 use crate::unit::Unit;
 use crate::{
-    Command, Database, EntryId, EventClass, Key, Outcome, Query, ReadId, ReadLimits, ReadyAnswer, Refs,
-    Refusal, Reply, ReplyLimit, ReplyMeter, Settings, Slot, SlotRange, Stamp,
+    Command, Database, EntryId, EventClass, Format, Key, Outcome, Query, ReadId, ReadLimits, ReadyAnswer,
+    Refs, Refusal, Reply, ReplyLimit, ReplyMeter, Settings, Slot, SlotRange, Stamp,
 };
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -34,6 +35,7 @@ pub struct Machine {
     pub(crate) settings: Settings,
     pub(crate) last_stamp_ms: u64,
     pub(crate) transfers: Arc<Transfers>,
+    pub(crate) rules: Rules,
 }
 
 /// Answer to a query.
@@ -258,7 +260,13 @@ impl Machine {
             Command::XreadgroupWithin { read, claim_min_idle_ms, limits } => {
                 self.xreadgroup(unit, read, *claim_min_idle_ms, *limits)
             }
-            Command::Transfer(transfer) => self.transfer(unit, transfer),
+            Command::Transfer(transfer) => {
+                // Data of a shard that has switched must never be served under the original rules.
+                if !self.rules.is_corrected() && command.format() >= Format::Corrections {
+                    self.correct_rules(unit);
+                }
+                self.transfer(unit, transfer)
+            }
             Command::InDatabase { database, command } => {
                 self.with_database(unit, *database, |machine, unit| machine.execute(unit, command))
             }
@@ -563,9 +571,13 @@ impl Machine {
             }
             return;
         }
-        if item.stream().is_some() {
-            let settings = self.settings;
+        if let Some(stream) = item.stream() {
+            let (settings, awaits_restore) = (self.settings, self.awaits_restore(stream));
             self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings));
+            self.settle_removal(unit, key, &[]);
+            if awaits_restore && self.rules.is_corrected() {
+                self.keyspace.mark_as_loaded(key);
+            }
             return unit.event(EventClass::Stream, "xtrim", key);
         }
         unit.event(EventClass::Hash, "hexpired", key);

@@ -14,7 +14,7 @@ const LOOKS_MAX: usize = 16_384;
 impl Stream {
     /// Whether a group has the entry pending or has yet to come to it.
     pub(crate) fn is_held(&self, id: EntryId) -> bool {
-        self.groups.iter().any(|(_, group)| group.last_delivered_id < id || group.pending.get(id).is_some())
+        self.groups.iter().any(|(_, group)| group.needs(id))
     }
 
     /// Takes the entry out of all pending lists.
@@ -84,6 +84,9 @@ impl Stream {
         free.iter().for_each(|id| {
             self.entries.take_out(*id);
         });
+        if self.ledger().is_some() {
+            self.prune_ledger(&free);
+        }
         free.len() as u64
     }
 

@@ -27,7 +27,10 @@
 //! | 16 | extent | first id, address of the payload, index (layout in `cold/outline.rs`); in place of cold blocks |
 //! | 17 | policy | `PolicyState` in postcard; after its group's record |
 //! | 18 | unacked | `UnackedScan` in postcard, if RETAIN-UNACKED is on; after the stream's groups |
-//! | 19 | timers | a list of `TimerRecord` in postcard, by token; last of the stream's records |
+//! | 19 | timers | a list of `TimerRecord` in postcard, by token; after record 18 |
+//! | 20 | finished | a list of first and last IDs in postcard; after the timers, at least once if the stream has a ledger |
+//! | 21 | skipped | likewise; last of the stream's records |
+//! | 22 | timed out | a list of IDs and consumer numbers in postcard; after its group's rows |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
@@ -36,6 +39,7 @@
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 //! Version 10 adds the records 17 to 19, likewise (format level 6).
+//! Version 11 adds the records 20 to 22. It is written exactly if the shard follows the corrected rules (format level 7).
 
 mod restore;
 
@@ -44,7 +48,7 @@ pub use restore::{Resolve, Restore, RestoreError};
 use crate::block::Block;
 use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
 use crate::collection::Collection;
-use crate::cow_map::Start;
+use crate::cow_map::{CowMap, Start};
 use crate::databases::Databases;
 use crate::delivery::TimerRecord;
 use crate::group::{Consumer, Group};
@@ -65,6 +69,7 @@ const VERSION_TRANSFER: u8 = 7;
 const VERSION_DATABASES: u8 = 8;
 const VERSION_COLD: u8 = 9;
 const VERSION_DELIVERY: u8 = 10;
+const VERSION_CORRECTIONS: u8 = 11;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
@@ -91,6 +96,9 @@ const EXTENT: u8 = 16;
 const POLICY: u8 = 17;
 const UNACKED: u8 = 18;
 const TIMERS: u8 = 19;
+const FINISHED: u8 = 20;
+const SKIPPED: u8 = 21;
+const TIMED_OUT: u8 = 22;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -159,6 +167,17 @@ enum At {
         key: Key,
         after: Option<Bytes>,
     },
+    TimedOut {
+        key: Key,
+        group: Bytes,
+        from: EntryId,
+    },
+    /// `tag` is that of the finished or of the skipped ranges.
+    Ledger {
+        key: Key,
+        tag: u8,
+        from: EntryId,
+    },
     /// The next database with keys, if there is one.
     Database,
     End,
@@ -223,8 +242,7 @@ impl Snapshot {
             }
             At::Transfers if machine.transfers.is_unused() => (None, At::Key { after: None }),
             At::Transfers => {
-                payload.extend(postcard::to_allocvec(&*machine.transfers).unwrap_or_default());
-                (Some(TRANSFERS), At::Key { after: None })
+                (Some(put_postcard(payload, TRANSFERS, &*machine.transfers)), At::Key { after: None })
             }
             At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
                 None => (None, At::Database),
@@ -342,7 +360,7 @@ impl Snapshot {
             At::Timers { key, after } => {
                 let timers = timers_after(machine, &key, after.as_deref());
                 match timers.last() {
-                    None => (None, At::Key { after: Some(key) }),
+                    None => (None, At::Ledger { key, tag: FINISHED, from: EntryId::MIN }),
                     Some(last) => {
                         let after = Some(last.token.clone());
                         (Some(put_postcard(payload, TIMERS, &timers)), At::Timers { key, after })
@@ -361,15 +379,34 @@ impl Snapshot {
             }
             At::Rows { key, group, from } => match put_rows(payload, find_group(machine, &key, &group), from)
             {
-                None => (None, At::Group { key, after: Some(group) }),
+                None => (None, At::TimedOut { key, group, from: EntryId::MIN }),
                 Some(last) => {
                     let next = match last.next() {
                         Some(from) => At::Rows { key, group, from },
-                        None => At::Group { key, after: Some(group) },
+                        None => At::TimedOut { key, group, from: EntryId::MIN },
                     };
                     (Some(ROWS), next)
                 }
             },
+            At::TimedOut { key, group, from } => {
+                let rows = find_group(machine, &key, &group).map(|group| &group.timed_out);
+                match rows.filter(|rows| !rows.is_empty()).map(|rows| put_by_id(payload, rows, from)) {
+                    Some(Some(from)) => (Some(TIMED_OUT), At::TimedOut { key, group, from }),
+                    last => (last.map(|_| TIMED_OUT), At::Group { key, after: Some(group) }),
+                }
+            }
+            At::Ledger { key, tag, from } => {
+                let ledger = machine.keyspace.get(&key).and_then(|item| item.stream()?.ledger());
+                let set =
+                    ledger.map(|ledger| if tag == FINISHED { &ledger.finished } else { &ledger.skipped });
+                match set.map(|set| put_by_id(payload, &set.0, from)) {
+                    Some(Some(from)) => (Some(tag), At::Ledger { key, tag, from }),
+                    Some(None) if tag == FINISHED => {
+                        (Some(tag), At::Ledger { key, tag: SKIPPED, from: EntryId::MIN })
+                    }
+                    last => (last.map(|_| tag), At::Key { after: Some(key) }),
+                }
+            }
             At::Database => {
                 let written = machine.keyspace.selected();
                 let next =
@@ -424,6 +461,9 @@ impl Snapshot {
 
 /// The oldest version that can hold the state.
 fn version_of(machine: &Machine, form: Form) -> u8 {
+    if machine.rules.is_corrected() {
+        return VERSION_CORRECTIONS;
+    }
     let keyspaces = machine.sections().flat_map(Databases::in_use);
     let mut retains_bytes = false;
     for stream in keyspaces.flat_map(|(_, keys)| keys.items_near_streams()).filter_map(Item::stream) {
@@ -467,8 +507,24 @@ fn timers_after(machine: &Machine, key: &[u8], after: Option<&[u8]>) -> Vec<Time
 
 /// Returns `tag`.
 fn put_postcard(out: &mut Vec<u8>, tag: u8, value: &impl serde::Serialize) -> u8 {
-    *out = postcard::to_extend(value, core::mem::take(out)).unwrap_or_default();
+    encode(out, value);
     tag
+}
+
+fn encode(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+    *out = postcard::to_extend(value, core::mem::take(out))
+        .expect("the state has no value that postcard rejects");
+}
+
+/// Writes the pairs of one record. Returns the ID at which the next record starts, if one is needed.
+fn put_by_id<V: Clone + serde::Serialize>(
+    out: &mut Vec<u8>,
+    map: &CowMap<EntryId, V>,
+    from: EntryId,
+) -> Option<EntryId> {
+    let mut pairs = map.iter_from(Start::At(&from));
+    encode(out, &pairs.by_ref().take(ROWS_MAX).collect::<Vec<_>>());
+    pairs.next().map(|(id, _)| *id)
 }
 
 /// The first block that starts above `after`, and whether it is the open one.

@@ -41,7 +41,9 @@ impl StreamSettings {
         let is_affected = match &command {
             Command::Xadd(_) | Command::Xtrim { .. } | Command::WithRefs { .. } => true,
             Command::Xgroup { change, .. } => matches!(change, GroupChange::Create { .. }),
-            Command::Delivery(command) => matches!(**command, DeliveryCommand::Schedule { .. }),
+            Command::Delivery(command) => {
+                matches!(**command, DeliveryCommand::Schedule { .. } | DeliveryCommand::Reschedule { .. })
+            }
             _ => false,
         };
         match is_affected && !self.is_empty() {

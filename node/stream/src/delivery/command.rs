@@ -1,4 +1,4 @@
-//! The commands and queries of format level 6. The order of variants and fields is permanent.
+//! The commands and queries of format levels 6 and 7. The order of variants and fields is permanent.
 
 use crate::keys::Keys;
 use crate::{EntryId, ExpireWhen, Format, Key};
@@ -32,6 +32,10 @@ pub enum DeliveryCommand {
     Sweep { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>> },
     /// Proposed by the leader: moves the entries that are still exhausted to `target`. Replies with their number.
     DeadLetter { key: Key, group: Bytes, target: Key, letters: Vec<Letter> },
+    /// Proposed by the leader: switches the shard to [`Rules::Corrected`](super::Rules::Corrected). Needs format level 7.
+    CorrectRules,
+    /// XSCHEDULE ADD with REPLACE. Replies 1. Needs format level 7.
+    Reschedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -85,6 +89,7 @@ impl DeliveryCommand {
             | Self::RetainUnacked { .. }
             | Self::Sweep { .. }
             | Self::DeadLetter { .. } => Format::Delivery,
+            Self::CorrectRules | Self::Reschedule { .. } => Format::Corrections,
         }
     }
 
@@ -94,15 +99,17 @@ impl DeliveryCommand {
             | Self::DeadLetter { key, target, .. } => Keys::two(key, target),
             Self::SetPolicy { key, .. }
             | Self::Schedule { key, .. }
+            | Self::Reschedule { key, .. }
             | Self::Cancel { key, .. }
             | Self::RetainUnacked { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
+            Self::CorrectRules => Keys::many(&[]),
         }
     }
 
     /// Whether it adds data, and so is refused on a full disk. A timer that fires only moves its data.
     pub fn grows(&self) -> bool {
-        matches!(self, Self::Schedule { .. } | Self::DeadLetter { .. })
+        matches!(self, Self::Schedule { .. } | Self::Reschedule { .. } | Self::DeadLetter { .. })
     }
 
     /// The approximate size of its arguments other than keys.
@@ -112,9 +119,11 @@ impl DeliveryCommand {
             Self::SetPolicy { group, change, .. } => {
                 group.len() + change.backoff_ms.as_ref().map_or(0, |steps| steps.len() * 8)
             }
-            Self::Schedule { token, fields, .. } => token.len() + all(fields),
+            Self::Schedule { token, fields, .. } | Self::Reschedule { token, fields, .. } => {
+                token.len() + all(fields)
+            }
             Self::Cancel { token, .. } => token.len(),
-            Self::RetainUnacked { .. } => 0,
+            Self::RetainUnacked { .. } | Self::CorrectRules => 0,
             Self::Sweep { blocked, .. } => {
                 blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
             }

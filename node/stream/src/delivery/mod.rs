@@ -1,4 +1,4 @@
-//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format level 6.
+//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 and 7.
 //!
 //! Apply never acts on time alone. Each stream reports when it next has work, the keyspace indexes those times, and the
 //! leader proposes a [`DeliveryCommand::Sweep`] or [`DeliveryCommand::DeadLetter`]. See ADR 0040.
@@ -6,8 +6,13 @@
 mod command;
 mod dead_letter;
 mod index;
+mod ledger;
 mod policy;
+mod preference;
+mod ranges;
 mod retry;
+mod rules;
+mod settle;
 mod sweep;
 mod timers;
 mod unacked;
@@ -15,11 +20,14 @@ mod unacked;
 pub use command::{DeliveryCommand, DeliveryQuery, Letter, PolicyChange};
 pub use dead_letter::DueLetters;
 pub use policy::{BACKOFF_STEPS_MAX, DEAD_LETTER_CROSS_SLOT, Policy, PolicyState, PolicyStats};
+pub use rules::Rules;
 pub use sweep::DueSweep;
 pub use timers::{TOKEN_BYTES_MAX, TimerRecord};
 pub use unacked::UnackedScan;
 
 pub(crate) use index::{GroupFacts, GroupIndex};
+pub(crate) use ledger::Ledger;
+pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
 pub(crate) use retry::{Cause, Claim, EXHAUSTED};
 pub(crate) use timers::{TimerDebris, Timers};
 
@@ -35,21 +43,24 @@ pub(crate) struct Delivery {
     pub(crate) timers: Timers,
     /// `Some` while `RETAIN-UNACKED` is on.
     pub(crate) unacked: Option<UnackedScan>,
+    pub(crate) ledger: Option<Ledger>,
     /// Derived from the groups, and not stored.
     pub(crate) groups: GroupIndex,
 }
 
 impl Delivery {
     pub(crate) fn is_empty(&self) -> bool {
-        self.timers.is_empty() && self.unacked.is_none() && self.groups.policies == 0
+        self.timers.is_empty() && self.unacked.is_none() && self.ledger.is_none() && self.groups.policies == 0
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         const POLICY: u64 = 256;
         /// What a released row takes beyond a row in flight.
         const RELEASED_ROW: u64 = 48;
+        const RANGE: u64 = 40;
+        let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;
         let released = self.groups.waiting + self.groups.exhausted;
-        self.timers.memory_bytes() + self.groups.policies * POLICY + released * RELEASED_ROW
+        self.timers.memory_bytes() + self.groups.policies * POLICY + released * RELEASED_ROW + ranges * RANGE
     }
 }
 
@@ -76,7 +87,14 @@ impl Machine {
         match command {
             DeliveryCommand::SetPolicy { key, group, change } => self.set_policy(unit, key, group, change),
             DeliveryCommand::Schedule { key, token, when, fields } => {
-                self.schedule(unit, key, token, *when, fields)
+                self.schedule(unit, key, token, *when, fields, false)
+            }
+            DeliveryCommand::Reschedule { key, token, when, fields } => {
+                self.schedule(unit, key, token, *when, fields, true)
+            }
+            DeliveryCommand::CorrectRules => {
+                self.correct_rules(unit);
+                Ok(Reply::Ok)
             }
             DeliveryCommand::Cancel { key, token } => self.cancel_timer(unit, key, token),
             DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes } => {

@@ -1,6 +1,7 @@
 //! A group's policy: its settings, and XGROUP POLICY.
 
 use super::PolicyChange;
+use super::settle::released_without_entries;
 use crate::group::Group;
 use crate::machine::{Machine, int};
 use crate::stream::Stream;
@@ -167,7 +168,7 @@ impl Machine {
         group: &Bytes,
         change: &PolicyChange,
     ) -> Result<Reply, Refusal> {
-        self.group(key, group)?;
+        let is_new = self.group(key, group)?.1.policy.is_none();
         if let Some(target) = &change.dead_letter {
             if target == key {
                 return Err(Refusal::Text(OWN_TARGET.into()));
@@ -177,16 +178,30 @@ impl Machine {
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
-        self.change_group(key, group, |_, group| group.change_policy(change, unit.now_ms));
+        let is_corrected = self.rules.is_corrected();
+        self.change_group(key, group, |entries, group| {
+            group.change_policy(change, unit.now_ms);
+            if is_corrected && is_new && group.policy.is_some() {
+                for id in released_without_entries(entries, group) {
+                    group.drop_if_gone(entries, id);
+                }
+            }
+        });
+        if is_corrected {
+            self.settle_groups(unit, key, &[]);
+        }
         unit.wake(key);
         unit.event(EventClass::Stream, "xgroup-policy", key);
         Ok(Reply::Ok)
     }
 
     pub(super) fn show_policy(&self, key: &Key, group: &Bytes, with_stats: bool) -> Result<Reply, Refusal> {
-        let (_, group) = self.group(key, group)?;
+        let (stream, group) = self.group(key, group)?;
+        let skipped = (with_stats && self.rules.is_corrected()).then(|| stream.count_skipped());
         let (Some(policy), Some(stats)) = (group.policy(), group.policy_stats()) else {
-            return Ok(Reply::NilArray);
+            // No settings are shown, because clients take them as proof that the server retries entries.
+            let only = |count| Reply::Map(vec![(Reply::Bulk("skipped".into()), int(count))]);
+            return Ok(skipped.filter(|count| *count > 0).map_or(Reply::NilArray, only));
         };
         let steps = if policy.backoff_ms.is_empty() { &[0] } else { &policy.backoff_ms[..] };
         let mut fields = vec![
@@ -206,6 +221,7 @@ impl Machine {
                 ("dropped", int(stats.dropped)),
             ]);
         }
+        fields.extend(skipped.map(|count| ("skipped", int(count))));
         Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::Bulk(name.into()), value)).collect()))
     }
 }

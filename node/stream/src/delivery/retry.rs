@@ -12,6 +12,7 @@
 //!
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
+use super::Rules;
 use crate::group::Group;
 use crate::pending::{DELIVERIES_MAX, NOBODY, Nack};
 use crate::stream::EntryStore;
@@ -66,23 +67,17 @@ fn after(from_ms: u64, delay_ms: u64) -> u64 {
     from_ms.saturating_add(delay_ms).saturating_add((delay_ms > 0).into())
 }
 
-fn is_due(place: u64, now_ms: u64) -> bool {
-    place < EXHAUSTED && place >> TIME_SHIFT <= now_ms
+/// When the row at `place` is due. `None` if it is exhausted.
+pub(super) fn due_ms(place: u64) -> Option<u64> {
+    (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
 }
 
 impl Group {
-    /// The retries that are due and have room, the earliest first. Their entries may be gone.
-    pub(crate) fn due_retries(&self, now_ms: u64) -> impl Iterator<Item = EntryId> + '_ {
-        let rows = self.policy.iter().flat_map(|_| self.pending.released_from(0));
-        let rows = rows.take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX));
-        rows.take_while(move |(place, _)| is_due(*place, now_ms)).map(|(_, id)| id)
-    }
-
     /// When the first retry is due, if there is room for it.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
         let (place, _) = self.pending.released_from(0).next()?;
-        (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
+        due_ms(place)
     }
 
     /// When the oldest delivery times out.
@@ -103,7 +98,7 @@ impl Group {
         let Some(policy) = self.policy() else { return is_idle };
         match row.is_released() {
             true if row.delivered_ms >= EXHAUSTED => claim == Claim::SetsCount,
-            true => min_idle_ms == 0 || is_due(row.delivered_ms, now_ms),
+            true => min_idle_ms == 0 || due_ms(row.delivered_ms).is_some_and(|due_ms| due_ms <= now_ms),
             false if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
                 self.requeue(id, row.deliveries, Cause::Timeout, now_ms, now_ms);
                 false
@@ -113,7 +108,13 @@ impl Group {
     }
 
     /// Releases up to `limit` deliveries that have timed out, and returns their number.
-    pub(crate) fn release_overdue(&mut self, entries: &EntryStore, now_ms: u64, limit: usize) -> usize {
+    pub(crate) fn release_overdue(
+        &mut self,
+        entries: &EntryStore,
+        now_ms: u64,
+        limit: usize,
+        rules: Rules,
+    ) -> usize {
         let Some(wait_ms) = self.policy().map(|policy| policy.ack_wait_ms).filter(|ms| *ms > 0) else {
             return 0;
         };
@@ -121,6 +122,9 @@ impl Group {
         let rows: Vec<_> = self.pending.oldest_owned_first(latest_ms).take(limit).collect();
         for (id, row) in &rows {
             self.fail(entries, *id, row.deliveries, row.delivered_ms.saturating_add(wait_ms), Cause::Timeout);
+            if rules.is_corrected() && self.pending.get(*id).is_some_and(|row| row.delivered_ms < EXHAUSTED) {
+                self.timed_out.insert(*id, row.owner);
+            }
         }
         rows.len()
     }
@@ -141,7 +145,14 @@ impl Group {
     }
 
     /// XNACK of one entry. Returns whether it was pending, or is now.
-    pub(crate) fn nack(&mut self, entries: &EntryStore, nack: &Xnack, id: EntryId, now_ms: u64) -> bool {
+    pub(crate) fn nack(
+        &mut self,
+        entries: &EntryStore,
+        nack: &Xnack,
+        id: EntryId,
+        now_ms: u64,
+        rules: Rules,
+    ) -> bool {
         let row = self.pending.get(id);
         if row.is_none() && !(nack.force && entries.has(id)) {
             return false;
@@ -154,7 +165,8 @@ impl Group {
             return true;
         }
         let attempt = nack.retry_count.unwrap_or_else(|| row.map_or(0, |row| row.deliveries));
-        let due_ms = self.retry_ms(attempt, now_ms);
+        let at_once = nack.mode == NackMode::Silent && rules.is_corrected();
+        let due_ms = if at_once { now_ms } else { self.retry_ms(attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
             (None, NackMode::Silent) => (attempt.saturating_sub(1), Cause::Nack),
             (None, NackMode::Fatal) => (attempt, Cause::Fatal),
@@ -185,6 +197,7 @@ impl Group {
 
     /// Turns exhausted rows into ordinary released rows, once the policy is gone.
     pub(super) fn leave_policy(&mut self) {
+        self.timed_out = Default::default();
         for (id, deliveries, cause) in self.take_released(|place, _| place >= EXHAUSTED) {
             let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
             let delivered_ms = self.pending.next_release();

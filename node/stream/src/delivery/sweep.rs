@@ -1,11 +1,12 @@
 //! The work that comes due with time: timers, acknowledgement timeouts and idle consumers.
 
+use super::Rules;
 use crate::group::Group;
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, int};
 use crate::stream::{EntryStore, Stream};
 use crate::unit::Unit;
-use crate::{Database, EventClass, Key, Reply};
+use crate::{Database, EventClass, Key, Reply, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -38,7 +39,13 @@ impl Stream {
     }
 
     /// Returns the number of consumers that were removed.
-    fn sweep_groups(&mut self, now_ms: u64, mut limit: usize, blocked: Option<&[(Bytes, Bytes)]>) -> u64 {
+    fn sweep_groups(
+        &mut self,
+        now_ms: u64,
+        mut limit: usize,
+        blocked: Option<&[(Bytes, Bytes)]>,
+        rules: Rules,
+    ) -> u64 {
         for (group, consumer) in blocked.unwrap_or_default() {
             if self.groups.get(group).is_some_and(|group| group.next_consumer_check_ms().is_some()) {
                 self.change_group(group, |_, group| {
@@ -49,7 +56,7 @@ impl Stream {
         let consumers = self.consumers;
         for name in self.due_groups(now_ms).take(limit).cloned().collect::<Vec<_>>() {
             self.change_group(&name, |entries, group| {
-                limit -= group.release_overdue(entries, now_ms, limit);
+                limit -= group.release_overdue(entries, now_ms, limit, rules);
                 if blocked.is_some() && group.checks_consumers(now_ms) {
                     group.remove_idle_consumers(entries, now_ms, &mut limit);
                 }
@@ -102,13 +109,28 @@ impl Machine {
     /// Up to `limit` streams of each database that need a sweep. A restore that is still running finds the streams that
     /// it has loaded unchanged, unless clients use them.
     pub fn due_sweeps(&self, now_ms: u64, limit: usize) -> Vec<DueSweep> {
-        let is_restoring = self.is_restoring();
+        self.due_sweeps_in(now_ms, limit, &|_, _| true)
+    }
+
+    /// Whether a restore that is still running may have loaded the stream, and no client has changed it since.
+    pub(crate) fn awaits_restore(&self, stream: &Stream) -> bool {
+        // A load leaves version 0.
+        stream.version == 0 && self.is_restoring()
+    }
+
+    /// As [`Machine::due_sweeps`], for the streams that `accepts` selects.
+    pub fn due_sweeps_in(
+        &self,
+        now_ms: u64,
+        limit: usize,
+        accepts: &dyn Fn(Slot, &Key) -> bool,
+    ) -> Vec<DueSweep> {
+        let is_served = |slot, key: &Key| self.owns(slot) && accepts(slot, key);
         let due = self.keyspace.in_use().flat_map(|(database, keys)| {
             let served =
-                keys.due_on(Agenda::Sweeps, now_ms).filter(move |key| self.owns(database.slot_of(key)));
+                keys.due_on(Agenda::Sweeps, now_ms).filter(move |key| is_served(database.slot_of(key), key));
             let sweeps = served.filter_map(move |key| {
-                // A load leaves version 0.
-                let stream = keys.get(key)?.stream().filter(|stream| !is_restoring || stream.version > 0)?;
+                let stream = keys.get(key)?.stream().filter(|stream| !self.awaits_restore(stream))?;
                 let mut groups = stream.due_groups(now_ms).filter_map(|name| stream.groups.get(name));
                 let checks_consumers = groups.any(|group| group.checks_consumers(now_ms));
                 Some(DueSweep { database, key: key.clone(), checks_consumers })
@@ -136,14 +158,14 @@ impl Machine {
             let fired = stream.fire_timers(now_ms, limit, &settings);
             let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings) } else { 0 };
             stream.forget_tokens(now_ms, limit);
-            (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked))
+            (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked, self.rules))
         });
         let (fired, trimmed, removed) = swept.unwrap_or_default();
         for (name, count) in [("xadd", fired), ("xtrim", trimmed.min(1)), ("xgroup-delconsumer", removed)] {
             (0..count).for_each(|_| unit.event(EventClass::Stream, name, key));
         }
         unit.wake(key);
-        self.settle_groups(unit, key, &[]);
+        self.settle(unit, key, &[], if trimmed > 0 { Some(&[]) } else { None });
         int(fired)
     }
 }

@@ -229,6 +229,7 @@ impl Machine {
         token: &Bytes,
         when: ExpireWhen,
         fields: &[Bytes],
+        replace: bool,
     ) -> Result<Reply, Refusal> {
         if fields.is_empty() || !fields.len().is_multiple_of(2) {
             return Err(Refusal::wrong_arity("xschedule|add"));
@@ -239,7 +240,8 @@ impl Machine {
         };
         match self.keyspace.stream(key)? {
             Some(stream)
-                if stream.timers().is_some_and(|timers| timers.by_token.contains_key(&token[..])) =>
+                if !replace
+                    && stream.timers().is_some_and(|timers| timers.by_token.contains_key(&token[..])) =>
             {
                 return Ok(Reply::Int(0));
             }
@@ -248,6 +250,7 @@ impl Machine {
             None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
         }
         self.change_timers(key, |timers| {
+            timers.remove(token);
             timers.insert(token[..].into(), Timer::new((due_ms, timers.next_sequence(due_ms)), fields));
         });
         unit.event(EventClass::Stream, "xschedule-add", key);
@@ -262,6 +265,10 @@ impl Machine {
     ) -> Result<Reply, Refusal> {
         let timer = self.timers_at(key)?.and_then(|timers| timers.by_token.get(&token[..]));
         if timer.is_none_or(|timer| timer.fields.is_none()) {
+            // The token of a fired timer is freed too, so that an ADD after a CANCEL always takes effect.
+            if timer.is_some() && self.rules.is_corrected() {
+                self.change_timers(key, |timers| timers.remove(token));
+            }
             return Ok(Reply::Int(0));
         }
         self.change_timers(key, |timers| timers.remove(token));

@@ -1,9 +1,11 @@
-//! RETAIN-UNACKED: drops the entries that every group has finished with.
+//! RETAIN-UNACKED: drops the entries that some group has finished and no group needs.
 
+use super::Rules;
+use super::ranges::{IdRange, ids_after};
 use crate::machine::Machine;
 use crate::stream::Stream;
 use crate::unit::Unit;
-use crate::{EntryId, EventClass, Key, Refs, Reply, Settings, Trim, TrimTo};
+use crate::{EntryId, Key, Refs, Reply, Settings, Trim, TrimTo};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
@@ -13,7 +15,7 @@ const LOOKS_MAX: usize = 2048;
 
 /// How far a stream was searched for entries to drop. The order of fields is part of format level 6.
 ///
-/// An entry up to `checked` that is still there is pending in some group, and its acknowledgement drops it.
+/// A finished entry up to `checked` that is still there is pending in some group, and its acknowledgement drops it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnackedScan {
     /// The last entry that was examined.
@@ -23,18 +25,71 @@ pub struct UnackedScan {
 }
 
 impl Stream {
-    /// Starts the search again, after entries have left a pending list without being named.
-    pub(crate) fn rescan_unacked(&mut self) {
-        if self.unacked().is_some() {
+    /// Under the original rules, starts the search again, after entries have left a pending list without being named.
+    pub(crate) fn rescan_unacked(&mut self, rules: Rules) {
+        if !rules.is_corrected() && self.unacked().is_some() {
             self.delivery_mut().unacked = Some(UnackedScan::default());
         }
     }
 
-    /// Continues the search, and drops those of `acked` that no group holds. Returns the number of entries dropped.
+    /// Records `acked` as finished, and continues the search. Returns the number of entries dropped.
+    ///
+    /// The search visits only finished entries, so its cost does not depend on how many are stuck or skipped.
     pub(super) fn drop_finished(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
+        let Some(scan) = self.unacked() else {
+            acked.iter().for_each(|id| self.finish((*id, *id)));
+            return 0;
+        };
+        let (before, reached) = (self.entries.len, self.slowest_cursor().min(self.entries.last_id));
+        let (held, mut free): (Vec<_>, Vec<_>) = acked.iter().partition(|id| self.is_held(**id));
+        held.into_iter().for_each(|id| self.finish((id, id)));
+        if let Some(last) = self.free_front(reached) {
+            self.trim_through(unit, last, settings);
+        }
+        let next = self.find_finished(ids_after(scan.checked, reached), &mut free);
+        self.delivery_mut().unacked =
+            Some(next.map_or(UnackedScan { checked: reached, behind: false }, |checked| UnackedScan {
+                checked,
+                behind: true,
+            }));
+        free.sort_unstable();
+        self.entries.take_out_all(&free);
+        self.prune_ledger(&free);
+        before - self.entries.len
+    }
+
+    /// The last ID up to which all entries can go, if the first one can.
+    fn free_front(&self, reached: EntryId) -> Option<EntryId> {
+        let first = self.entries.first_id;
+        let (_, last) =
+            self.ledger()?.finished.within((first, reached)).next().filter(|run| run.0 == first)?;
+        let last = self.next_pending(first).map_or(Some(last), EntryId::prev)?.min(last);
+        (first <= last).then_some(last)
+    }
+
+    fn trim_through(&mut self, unit: &mut Unit, last: EntryId, settings: &Settings) {
+        let to = last.next().map_or(TrimTo::MaxLen(0), TrimTo::MinId);
+        self.trim(unit, &Trim { to, approximate: false, limit: None }, Refs::Keep, settings);
+    }
+
+    /// Adds the finished entries of `range` that no group needs to `free`. Returns where it stopped, if early.
+    fn find_finished(&self, range: IdRange, free: &mut Vec<EntryId>) -> Option<EntryId> {
+        let (mut looks, mut stop) = (0, None);
+        self.ledger()?.finished.within(range).find_map(|(first, last)| {
+            self.entries.walk(first, last, |entry| {
+                free.extend(Some(entry.id()).filter(|id| !self.is_held(*id)));
+                looks += 1;
+                stop = (looks == LOOKS_MAX).then(|| entry.id());
+                if stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            stop
+        })
+    }
+
+    /// [`Stream::drop_finished`] under the original rules, by which every entry that no group needs is finished.
+    pub(super) fn drop_unneeded(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
         let Some(scan) = self.unacked() else { return 0 };
-        let cursors = self.groups.iter().map(|(_, group)| group.last_delivered_id);
-        let reached = cursors.min().unwrap_or(EntryId::MIN).min(self.entries.last_id);
+        let reached = self.slowest_cursor().min(self.entries.last_id);
         let pending = self.groups.iter().filter_map(|(_, group)| group.pending.first());
         let first_held = pending.chain(reached.next()).min().unwrap_or(EntryId::MAX);
         let before = self.entries.len;
@@ -63,26 +118,12 @@ impl Stream {
 impl Machine {
     pub(super) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
         self.keyspace.change_stream(key, |stream| {
+            if self.rules.is_corrected() {
+                stream.switch_ledger(enabled);
+            }
             stream.delivery_mut().unacked = enabled.then(UnackedScan::default);
         });
         self.settle_groups(unit, key, &[]);
         Reply::Ok
-    }
-
-    /// Ends a command that may have moved a cursor or shortened a pending list: wakes readers that wait for room under
-    /// MAXPENDING, and applies RETAIN-UNACKED. `acked` has left a pending list.
-    pub(crate) fn settle_groups(&mut self, unit: &mut Unit, key: &Key, acked: &[EntryId]) {
-        let stream = self.keyspace.stream(key).ok().flatten();
-        let Some(delivery) = stream.and_then(|stream| stream.delivery.as_deref()) else { return };
-        if delivery.groups.bounded > 0 {
-            unit.wake(key);
-        }
-        let settings = self.settings;
-        if delivery.unacked.is_some()
-            && self.keyspace.change_stream(key, |stream| stream.drop_finished(unit, acked, &settings))
-                > Some(0)
-        {
-            unit.event(EventClass::Stream, "xtrim", key);
-        }
     }
 }

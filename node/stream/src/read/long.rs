@@ -45,6 +45,9 @@ impl Machine {
                 let Some(timers) = stream.timers().filter(|timers| timers.waiting() > 0) else { return 0 };
                 timers.waiting().min(*count) * (1 + timers.memory_bytes() / timers.waiting() / STEP_BYTES)
             }),
+            Query::Delivery(DeliveryQuery::Policy { key, .. }) => {
+                self.stream_steps(key, Stream::skipped_steps)
+            }
             Query::Delivery(_) => 1,
             Query::Scan { cursor, count } => self.scan_steps(*cursor, *count),
             Query::GetKeysInSlot { count, .. } => *count,

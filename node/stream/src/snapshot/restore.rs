@@ -1,13 +1,14 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, GROUP, IDEMPOTENCE, IIDS, MAGIC, POLICY, ROWS, RUN,
-    SECTION, SHARD, STREAM, STRING, TIMERS, TRANSFERS, UNACKED, VERSION_DELIVERY, VERSION_MIN,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, GROUP, IDEMPOTENCE, IIDS, MAGIC, POLICY,
+    ROWS, RUN, SECTION, SHARD, SKIPPED, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED,
+    VERSION_CORRECTIONS, VERSION_MIN,
 };
 use crate::block::Block;
 use crate::cold::{self, Extent, Piece, Store};
 use crate::databases::Databases;
-use crate::delivery::TimerRecord;
+use crate::delivery::{IdRange, Rules, TimerRecord};
 use crate::group::{Consumer, Group};
 use crate::idempotence::{Idempotence, Record};
 use crate::item::{Head, Item, Value};
@@ -42,7 +43,10 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION_DELIVERY}")
+                write!(
+                    f,
+                    "snapshot of format version {version}, this node reads version {VERSION_CORRECTIONS}"
+                )
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -179,9 +183,11 @@ impl Restore {
                     self.rest = bytes;
                     return Ok(());
                 }
-                Some(VERSION_MIN..=VERSION_DELIVERY) => left = &left[MAGIC.len() + 1..],
+                Some(VERSION_MIN..VERSION_CORRECTIONS) => {}
+                Some(&VERSION_CORRECTIONS) => self.machine.rules = Rules::Corrected,
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
+            left = &left[MAGIC.len() + 1..];
             self.progress = Progress::Records;
         }
         while let Some((&tag, mut tail)) = left.split_first() {
@@ -237,6 +243,8 @@ impl Restore {
             POLICY => self.policy(payload).ok_or(RestoreError::Damaged("policy")),
             UNACKED => self.unacked(payload).ok_or(RestoreError::Damaged("retention")),
             TIMERS => self.timers(payload).ok_or(RestoreError::Damaged("timers")),
+            FINISHED | SKIPPED => self.ranges(tag, payload).ok_or(RestoreError::Damaged("ledger")),
+            TIMED_OUT => self.timed_out(payload).ok_or(RestoreError::Damaged("timeouts")),
             _ => Err(RestoreError::Damaged("record of unknown kind")),
         }
     }
@@ -384,6 +392,22 @@ impl Restore {
         let records: Vec<TimerRecord> = postcard::from_bytes(payload).ok()?;
         let timers = &mut self.stream.as_mut()?.delivery_mut().timers;
         records.iter().all(|record| timers.restore(record)).then_some(())
+    }
+
+    fn ranges(&mut self, tag: u8, payload: &[u8]) -> Option<()> {
+        let ranges: Vec<IdRange> = postcard::from_bytes(payload).ok()?;
+        let (_, ledger) = self.stream.as_mut()?.ledger_mut();
+        let set = if tag == FINISHED { &mut ledger.finished } else { &mut ledger.skipped };
+        ranges
+            .into_iter()
+            .all(|(first, last)| first <= last && set.0.insert(first, last).is_none())
+            .then_some(())
+    }
+
+    fn timed_out(&mut self, payload: &[u8]) -> Option<()> {
+        let rows: Vec<(EntryId, u32)> = postcard::from_bytes(payload).ok()?;
+        let (_, group) = self.group.as_mut()?;
+        rows.into_iter().all(|(id, consumer)| group.timed_out.insert(id, consumer).is_none()).then_some(())
     }
 
     fn consumer(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::EntryId;
 use crate::cold::{BlockRef, Piece, Scanner};
-use crate::cow_map::{Pair, differences};
-use crate::delivery::{TimerRecord, Timers};
+use crate::cow_map::{CowMap, Pair, differences};
+use crate::delivery::{Ledger, TimerRecord, Timers};
 use crate::group::Group;
 use crate::idempotence::{Idempotence, Producer, Record};
 use crate::item::{Item, Value};
@@ -145,7 +145,7 @@ fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let blocks = blocks(old.map(|old| &old.entries), &new.entries);
     let retain_bytes = (new.retention.bytes > 0).then_some(Change::RetainBytes(new.retention.bytes));
     let changes = blocks.chain([Change::Stream(info)]).chain(retain_bytes).chain(deduplication).chain(groups);
-    Box::new(changes.chain(delivery(old, new)))
+    Box::new(changes.chain(delivery(old, new)).chain(ledger(old.and_then(Stream::ledger), new.ledger())))
 }
 
 fn delivery<'a>(old: Option<&'a Stream>, new: &'a Stream) -> impl Iterator<Item = Change> + Send + 'a {
@@ -156,6 +156,24 @@ fn delivery<'a>(old: Option<&'a Stream>, new: &'a Stream) -> impl Iterator<Item 
         timer.map_or_else(|token| Edit::Remove(token, bytes), |timer| Edit::Put(timer, bytes))
     });
     unacked.into_iter().chain(batched(edits, Change::RemoveTimers, Change::Timers))
+}
+
+fn ledger<'a>(old: Option<&'a Ledger>, new: Option<&'a Ledger>) -> impl Iterator<Item = Change> + Send + 'a {
+    let presence = (old.is_some() != new.is_some()).then_some(Change::Ledger(new.is_some()));
+    presence.into_iter().chain(new.into_iter().flat_map(move |new| {
+        let finished = edits_by_id(old.map(|old| &old.finished.0), &new.finished.0);
+        let skipped = edits_by_id(old.map(|old| &old.skipped.0), &new.skipped.0);
+        grouped(finished, |_| 0, Change::Finished).chain(grouped(skipped, |_| 0, Change::Skipped))
+    }))
+}
+
+/// The values that differ, and `None` for those that are gone.
+fn edits_by_id<'a, V: Copy + PartialEq + Send + Sync>(
+    old: Option<&'a CowMap<EntryId, V>>,
+    new: &'a CowMap<EntryId, V>,
+) -> impl Iterator<Item = (EntryId, Option<V>)> + Send + 'a {
+    let changed = new.diff(old).filter(|(old, new)| old != new);
+    changed.filter_map(|(old, new)| Some((old.or(new)?.0, new.map(|(_, value)| *value))))
 }
 
 fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator<Item = Change> + Send + 'a {
@@ -272,7 +290,9 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes
         ));
     let policy = (old.and_then(|old| old.policy.as_ref()) != new.policy.as_ref())
         .then(|| Change::Policy { group: name.clone(), state: new.policy.as_deref().cloned() });
-    Box::new(changes.chain(policy))
+    let timed_out = edits_by_id(old.map(|old| &old.timed_out), &new.timed_out);
+    let timed_out = grouped(timed_out, |_| 0, |rows| Change::TimedOut { group: name.clone(), rows });
+    Box::new(changes.chain(policy).chain(timed_out))
 }
 
 fn is_changed<K, V>(pair: &Pair<&(K, Arc<V>)>) -> bool {

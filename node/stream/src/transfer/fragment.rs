@@ -25,7 +25,8 @@ pub struct Fragment {
 /// One step in building or updating a key. The key is valid after every step.
 ///
 /// A whole stream is `Create`, its blocks in ascending order, `Stream`, `Deduplication` and `Remember` if it has any,
-/// then for each group `Group`, `Consumers`, `Pending` and `Policy`, and last `RetainUnacked` and `Timers`.
+/// then for each group `Group`, `Consumers`, `Pending`, `Policy` and `TimedOut`, and last `RetainUnacked`, `Timers`,
+/// `Ledger`, `Finished` and `Skipped`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum Change {
@@ -77,7 +78,7 @@ pub enum Change {
     Database(Database),
     /// Sets the retention by size of a stream, which [`Change::Stream`] clears. Needs format level 5.
     RetainBytes(u64),
-    /// Sets or removes the policy of a group. This and all later variants need format level 6.
+    /// Sets or removes the policy of a group. This and the next three variants need format level 6.
     Policy { group: Bytes, state: Option<PolicyState> },
     /// Adds or replaces timers.
     Timers(Vec<TimerRecord>),
@@ -85,6 +86,15 @@ pub enum Change {
     RemoveTimers(Vec<Bytes>),
     /// Turns RETAIN-UNACKED on or off.
     RetainUnacked(Option<UnackedScan>),
+    /// Creates or removes a stream's record of finished and skipped entries. This and all later variants need format
+    /// level 7.
+    Ledger(bool),
+    /// Sets ranges of finished entries by their first and last ID. `None` removes the range.
+    Finished(Vec<(EntryId, Option<EntryId>)>),
+    /// Likewise for skipped entries.
+    Skipped(Vec<(EntryId, Option<EntryId>)>),
+    /// Sets or clears the number of the consumer at which each waiting entry timed out.
+    TimedOut { group: Bytes, rows: Vec<(EntryId, Option<u32>)> },
 }
 
 /// What every key has besides its value.
@@ -266,8 +276,10 @@ pub struct PendingEntry {
 
 impl Fragment {
     /// The newest addition to the log format that it uses.
-    pub(crate) fn format(&self) -> Format {
-        if self.has_delivery_state() {
+    pub fn format(&self) -> Format {
+        if self.has_corrected_state() {
+            Format::Corrections
+        } else if self.has_delivery_state() {
             Format::Delivery
         } else if self.retains_bytes() {
             Format::ColdStreams
@@ -313,6 +325,14 @@ impl Fragment {
             .any(|change| matches!(change, Policy { .. } | Timers(_) | RemoveTimers(_) | RetainUnacked(_)))
     }
 
+    /// Whether it needs format level 7.
+    pub fn has_corrected_state(&self) -> bool {
+        use Change::{Finished, Ledger, Skipped, TimedOut};
+        self.changes
+            .iter()
+            .any(|change| matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. }))
+    }
+
     /// Its approximate size in bytes, plus an allowance for the work of applying each element.
     pub fn weight(&self) -> usize {
         self.key.len() + self.changes.iter().map(Change::weight).sum::<usize>()
@@ -352,7 +372,10 @@ impl Change {
             | Change::Stream(_)
             | Change::RetainBytes(_)
             | Change::RetainUnacked(_)
+            | Change::Ledger(_)
             | Change::Deduplication(_) => (0, 0),
+            Change::Finished(ranges) | Change::Skipped(ranges) => sum(ranges, |_| 0),
+            Change::TimedOut { group, rows } => (rows.len(), group.len()),
             Change::Policy { group, state } => {
                 let target = state.as_ref().and_then(|state| state.policy.dead_letter.as_ref());
                 (1, group.len() + target.map_or(0, Bytes::len))
@@ -380,7 +403,9 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::has_delivery_state) {
+    let version = if fragments.iter().any(Fragment::has_corrected_state) {
+        VERSION_CORRECTIONS
+    } else if fragments.iter().any(Fragment::has_delivery_state) {
         VERSION_DELIVERY
     } else if fragments.iter().any(Fragment::retains_bytes) {
         VERSION_RETAIN_BYTES
@@ -389,7 +414,8 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
     } else {
         VERSION
     };
-    postcard::to_extend(fragments, alloc::vec![version]).unwrap_or_default()
+    postcard::to_extend(fragments, alloc::vec![version])
+        .expect("fragments have no value that postcard rejects")
 }
 
 /// Reads the result of [`encode`]. The contents are checked when they are applied.
@@ -398,7 +424,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION..=VERSION_DELIVERY), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_CORRECTIONS), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -411,3 +437,4 @@ const VERSION: u8 = 1;
 const VERSION_DATABASES: u8 = 2;
 const VERSION_RETAIN_BYTES: u8 = 3;
 const VERSION_DELIVERY: u8 = 4;
+const VERSION_CORRECTIONS: u8 = 5;

@@ -186,6 +186,9 @@ impl Machine {
                     entries.entries_added = entries.entries_added.clamp(entries.len, i64::MAX as u64);
                     // A version from another shard could hide later changes from scripts.
                     stream.version = 0;
+                    if self.rules.is_corrected() {
+                        stream.clamp_records(unit.now_ms);
+                    }
                 }
                 Value::List(list) => Arc::make_mut(list).elements.settle(),
                 _ => {}

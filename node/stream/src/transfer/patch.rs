@@ -3,6 +3,7 @@
 use super::{Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
 use crate::EntryId;
 use crate::cold::{BlockRef, Extent, Piece, PieceRef};
+use crate::cow_map::CowMap;
 use crate::delivery::BACKOFF_STEPS_MAX;
 use crate::group::{Consumer, Group};
 use crate::hash::END_MS_MAX;
@@ -117,6 +118,16 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         Change::Stream(info) => return set_info(stream, info),
         Change::RetainBytes(bytes) => stream.retention.bytes = *bytes,
         Change::RetainUnacked(scan) => stream.delivery_mut().unacked = *scan,
+        Change::Ledger(true) => _ = stream.ledger_mut(),
+        Change::Ledger(false) => stream.delivery_mut().ledger = None,
+        Change::Finished(ranges) => return edit_ranges(&mut stream.ledger_mut().1.finished.0, ranges),
+        Change::Skipped(ranges) => return edit_ranges(&mut stream.ledger_mut().1.skipped.0, ranges),
+        Change::TimedOut { group, rows } => {
+            return in_group(stream, group, &|group| {
+                edit_by_id(&mut group.timed_out, rows);
+                Ok(())
+            });
+        }
         Change::Timers(timers) => {
             let restored = timers.iter().all(|timer| stream.delivery_mut().timers.restore(timer));
             return check(restored, "a timer has a field without a value");
@@ -172,7 +183,11 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         }
         Change::Pending { group, entries } => {
             return in_group(stream, group, &|group| {
-                entries.iter().try_for_each(|one| put_pending(group, one))
+                // Replacing a row would clear its part of this, which a diff sends only if it differs.
+                let timed_out = core::mem::take(&mut group.timed_out);
+                let applied = entries.iter().try_for_each(|one| put_pending(group, one));
+                group.timed_out = timed_out;
+                applied
             });
         }
         Change::RemovePending { group, ids } => {
@@ -181,6 +196,20 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         _ => return Err(WRONG_TYPE),
     }
     Ok(())
+}
+
+fn edit_ranges(ranges: &mut CowMap<EntryId, EntryId>, edits: &[(EntryId, Option<EntryId>)]) -> Applied {
+    let ascend = edits.iter().all(|(first, last)| last.is_none_or(|last| *first <= last));
+    check(ascend, "a range of entries ends before it starts").map(|()| edit_by_id(ranges, edits))
+}
+
+fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V>)]) {
+    for (id, value) in edits {
+        match value {
+            Some(value) => map.insert(*id, *value),
+            None => map.remove(id),
+        };
+    }
 }
 
 fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Applied {

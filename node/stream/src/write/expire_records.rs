@@ -14,11 +14,14 @@ impl Machine {
             .filter(|(database, _)| !self.transfers.pauses_expiry_in(*database))
             .filter_map(|(_, keys)| keys.next_ms(Agenda::Records))
             .min()
+            .filter(|_| !self.is_restoring())
     }
 
     /// Returns the number of records freed.
     pub(crate) fn expire_records(&mut self, unit: &Unit, limit: u32) -> Reply {
-        let limit = limit as usize;
+        // Freeing records counts as a change of the stream, which would end the hold on its timers.
+        let waits = self.rules.is_corrected() && self.is_restoring();
+        let limit = if waits { 0 } else { limit as usize };
         let mut freed = 0;
         let in_use: Vec<_> = self.keyspace.in_use().map(|(database, _)| database).collect();
         for database in in_use.into_iter().filter(|database| !self.transfers.pauses_expiry_in(*database)) {

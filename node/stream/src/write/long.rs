@@ -53,8 +53,8 @@ impl Machine {
                 self.write_steps(command).saturating_add(conditions.len() as u64)
             }
             Command::Delivery(command) => match &**command {
-                DeliveryCommand::SetPolicy { .. } => whole(),
-                DeliveryCommand::RetainUnacked { .. } => whole() / BLOCK,
+                DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => whole(),
+                DeliveryCommand::CorrectRules => self.stats().keys + self.stats().pending,
                 _ => 1,
             },
             Command::Xtrim { .. } => whole() / BLOCK,

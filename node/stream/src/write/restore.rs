@@ -5,6 +5,7 @@ use crate::item::Value;
 use crate::machine::Machine;
 use crate::unit::Unit;
 use crate::{EventClass, ExpireWhen, Key, Refusal, Reply};
+use alloc::sync::Arc;
 
 impl Machine {
     pub(crate) fn restore_value(
@@ -31,6 +32,11 @@ impl Machine {
         }
         if let Some(value) = value.collection_mut() {
             value.remove_due(unit.now_ms);
+        }
+        if let Value::Stream(stream) = &mut value
+            && self.rules.is_corrected()
+        {
+            Arc::make_mut(stream).clamp_records(unit.now_ms);
         }
         if let Some(overwritten) = self.keyspace.put(key, value, deadline_ms) {
             unit.removed(key, overwritten);

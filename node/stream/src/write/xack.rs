@@ -21,9 +21,13 @@ impl Machine {
         };
         let settles = stream.delivery.is_some();
         let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
-        let ids = ids.map_err(|_| Refusal::bad_id())?;
+        let mut ids = ids.map_err(|_| Refusal::bad_id())?;
+        // The original rules also examine the IDs that were not pending.
+        let keeps_all = !self.rules.is_corrected();
         let acked = self.change_group(key, group, |_, group| {
-            ids.iter().filter(|id| group.remove_pending(**id).is_some()).count() as u64
+            let before = group.pending.len();
+            ids.retain(|id| group.remove_pending(*id).is_some() || keeps_all);
+            before - group.pending.len()
         });
         if settles {
             self.settle_groups(unit, key, &ids);

@@ -37,6 +37,7 @@ impl Machine {
         unit.event(EventClass::Stream, "xadd", &add.key);
         if trimmed > 0 {
             unit.event(EventClass::Stream, "xtrim", &add.key);
+            self.settle_removal(unit, &add.key, &[]);
         }
         unit.entry_added(&add.key, id, add.trim.is_some());
         Ok(Reply::Id(id))
@@ -44,16 +45,21 @@ impl Machine {
 
     /// Adds the entry to its stream; answers its id and how many entries went. `None` if there is no stream.
     fn append(&mut self, unit: &mut Unit, add: &Xadd, refs: Refs) -> Option<Result<(EntryId, u64), Refusal>> {
-        let settings = self.settings;
+        let (settings, ceiling_ms) = (self.settings, self.record_ceiling_ms(unit));
         self.keyspace.try_change_stream(&add.key, |stream| {
             let id = choose_id(&add.id, stream.entries.last_id, unit.now_ms)?;
             stream.entries.append(id, &add.fields, &settings);
             if let AddId::Once(once) = &add.id {
-                stream.idempotence_mut().remember(once, id, unit.now_ms);
+                stream.idempotence_mut().remember(once, id, unit.now_ms, ceiling_ms);
             }
             let trimmed = add.trim.as_ref().map_or(0, |trim| stream.trim(unit, trim, refs, &settings));
             Ok((id, trimmed + stream.keep_bounds(unit, &settings)))
         })
+    }
+
+    /// The latest time that a deduplication record may have. The original rules have no limit.
+    pub(super) fn record_ceiling_ms(&self, unit: &Unit) -> Option<u64> {
+        self.rules.is_corrected().then(|| self.last_stamp_ms.max(unit.now_ms))
     }
 
     /// The id of this add if it is a repetition; else makes sure that it can be remembered.

@@ -45,6 +45,7 @@ impl Machine {
         });
         if trimmed.is_some_and(|trimmed| trimmed > 0) {
             unit.event(EventClass::Stream, "xtrim", key);
+            self.settle_removal(unit, key, &[]);
         }
         Reply::Ok
     }
@@ -67,10 +68,11 @@ impl Machine {
             Some(_) => return Err(Refusal::xidmprecord_of_another()),
             None => {}
         }
+        let ceiling_ms = self.record_ceiling_ms(unit);
         let recorded = self.keyspace.change_stream(key, |stream| {
             let idempotence = stream.idempotence_mut();
             idempotence.make_room(add, unit.now_ms)?;
-            idempotence.remember(add, id, unit.now_ms);
+            idempotence.remember(add, id, unit.now_ms, ceiling_ms);
             Ok(Reply::Ok)
         });
         recorded.unwrap_or(Ok(Reply::Ok))

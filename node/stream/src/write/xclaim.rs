@@ -1,6 +1,6 @@
 //! XCLAIM: take over named pending entries.
 
-use crate::delivery::Claim;
+use crate::delivery::{Claim, ids_after};
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::pending::{Nack, one_more};
@@ -39,19 +39,22 @@ impl Claimed {
 
 impl Machine {
     pub(crate) fn xclaim(&mut self, unit: &mut Unit, claim: &Xclaim) -> Result<Reply, Refusal> {
-        self.group(&claim.key, &claim.group)?;
+        let cursor = self.group(&claim.key, &claim.group)?.1.last_delivered_id;
         self.tell_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
-        let claimed = self
-            .change_group(&claim.key, &claim.group, |entries, group| claim_ids(entries, group, unit, claim));
+        let claimed = self.keyspace.change_stream(&claim.key, |stream| {
+            if let Some(last_id) = claim.last_id.filter(|last_id| *last_id > cursor) {
+                stream.skipping(self.rules, ids_after(cursor, last_id), |stream| {
+                    stream.change_group(&claim.group, |_, group| group.last_delivered_id = last_id)
+                });
+            }
+            stream.change_group(&claim.group, |entries, group| claim_ids(entries, group, unit, claim))
+        });
         self.settle_groups(unit, &claim.key, &[]);
-        Ok(claimed.map_or(Reply::NilArray, Claimed::reply))
+        Ok(claimed.flatten().map_or(Reply::NilArray, Claimed::reply))
     }
 }
 
 fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclaim) -> Claimed {
-    if let Some(last_id) = claim.last_id {
-        group.last_delivered_id = group.last_delivered_id.max(last_id);
-    }
     let now_ms = unit.now_ms;
     let delivered_ms = delivery_time(claim.delivery_time, now_ms);
     let owner = group.see(&claim.consumer, now_ms);

@@ -1,4 +1,4 @@
-//! XDEL: mark entries as deleted. Pending rows stay.
+//! XDEL: mark entries as deleted. Pending rows stay, except those that a policy holds.
 
 use crate::machine::{Machine, int};
 use crate::unit::Unit;
@@ -15,6 +15,7 @@ impl Machine {
         let deleted = deleted.unwrap_or(0);
         if deleted > 0 {
             unit.event(EventClass::Stream, "xdel", key);
+            self.settle_removal(unit, key, ids);
         }
         Ok(int(deleted))
     }

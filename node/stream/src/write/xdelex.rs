@@ -18,7 +18,7 @@ impl Machine {
         let answers = self.keyspace.change_stream(key, |stream| {
             ids.iter().map(|id| stream.delete_with_refs(*id, refs)).collect::<Vec<_>>()
         });
-        self.settle_groups(unit, key, &[]);
+        self.settle(unit, key, &[], Some(ids));
         Ok(each(unit, key, ids.len(), answers))
     }
 
@@ -47,7 +47,10 @@ impl Machine {
             };
             ids.iter().map(ack_and_delete).collect::<Vec<_>>()
         });
-        self.settle_groups(unit, key, &[]);
+        // 2: acknowledged, but kept for another group.
+        let kept = ids.iter().zip(answers.iter().flatten()).filter(|(_, answer)| **answer == 2);
+        let acked: Vec<_> = kept.filter(|_| self.rules.is_corrected()).map(|(id, _)| *id).collect();
+        self.settle(unit, key, &acked, Some(&ids[..]));
         Ok(each(unit, key, ids.len(), answers))
     }
 }

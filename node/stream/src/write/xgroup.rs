@@ -1,10 +1,11 @@
 //! XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.
 
+use crate::delivery::{IdRange, NO_IDS, ids_after};
 use crate::garbage::Garbage;
 use crate::group::{Consumer, Group};
 use crate::item::Value;
 use crate::machine::{Machine, int};
-use crate::stream::EntryStore;
+use crate::stream::{EntryStore, Stream};
 use crate::unit::Unit;
 use crate::{EntryId, EventClass, GroupChange, GroupStart, Key, Refusal, Reply};
 use bytes::Bytes;
@@ -23,6 +24,8 @@ impl Machine {
         if stream.is_none() && !may_create {
             return Err(Refusal::xgroup_without_key());
         }
+        let rules = self.rules;
+        let skipped = |stream: &Stream| skipped_by(change, stream, group).unwrap_or(NO_IDS);
         match change {
             GroupChange::Create { at, entries_read, .. } => {
                 if has_group {
@@ -35,15 +38,17 @@ impl Machine {
                 self.keyspace.change_stream(key, |stream| {
                     let new =
                         Group::new(start(*at, &stream.entries), counter(*entries_read, &stream.entries));
-                    stream.add_group(Bytes::copy_from_slice(group), new);
+                    stream.skipping(rules, skipped(stream), |stream| {
+                        stream.add_group(Bytes::copy_from_slice(group), new)
+                    });
                 });
                 unit.event(EventClass::Stream, "xgroup-create", key);
                 Ok(Reply::Ok)
             }
             GroupChange::Destroy => {
                 let removed = self.keyspace.change_stream(key, |stream| {
-                    stream.rescan_unacked();
-                    stream.remove_group(group)
+                    stream.rescan_unacked(rules);
+                    stream.skipping(rules, skipped(stream), |stream| stream.remove_group(group))
                 });
                 Ok(Reply::Int(match removed.flatten() {
                     Some(removed) => {
@@ -57,9 +62,12 @@ impl Machine {
             }
             _ if !has_group => Err(Refusal::no_group_for_key(key, group)),
             GroupChange::SetId { at, entries_read } => {
-                self.change_group(key, group, |entries, group| {
+                let set_id = |entries: &EntryStore, group: &mut Group| {
                     group.last_delivered_id = start(*at, entries);
                     group.entries_read = counter(*entries_read, entries);
+                };
+                self.keyspace.change_stream(key, |stream| {
+                    stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id))
                 });
                 unit.event(EventClass::Stream, "xgroup-setid", key);
                 Ok(Reply::Ok)
@@ -77,9 +85,11 @@ impl Machine {
             }
             GroupChange::DelConsumer { consumer } => {
                 let pending = self.keyspace.change_stream(key, |stream| {
-                    stream.rescan_unacked();
-                    stream.change_group(group, |entries, group| {
-                        delete_consumer(entries, group, unit, key, consumer)
+                    stream.rescan_unacked(rules);
+                    stream.skipping(rules, skipped(stream), |stream| {
+                        stream.change_group(group, |entries, group| {
+                            delete_consumer(entries, group, unit, key, consumer)
+                        })
                     })?
                 });
                 if pending.flatten().is_some() {
@@ -113,6 +123,33 @@ impl Machine {
     /// Keeps a waiting reader's consumer in view: created if absent, seen now. Nothing without the group.
     pub(crate) fn touch_consumer(&mut self, unit: &Unit, key: &[u8], group: &[u8], consumer: &[u8]) {
         self.change_group(key, group, |_, group| group.see(consumer, unit.now_ms));
+    }
+}
+
+/// A range with all entries that `change` makes a group pass over, as far as the stream's ledger needs to know.
+fn skipped_by(change: &GroupChange, stream: &Stream, name: &[u8]) -> Option<IdRange> {
+    let (group, retains) = (stream.groups.get(name), stream.unacked().is_some());
+    match change {
+        // The other groups still need what they needed before.
+        GroupChange::Create { .. } if retains && !stream.groups.is_empty() => None,
+        GroupChange::Create { at, .. } => Some(ids_after(EntryId::MIN, start(*at, &stream.entries))),
+        GroupChange::SetId { at, .. } => {
+            Some(ids_after(group?.last_delivered_id, start(*at, &stream.entries)))
+        }
+        GroupChange::Destroy => {
+            let group = group.filter(|_| retains)?;
+            Some((
+                group.pending.first().into_iter().chain(group.last_delivered_id.next()).min()?,
+                EntryId::MAX,
+            ))
+        }
+        GroupChange::DelConsumer { consumer } => {
+            let group = group.filter(|group| group.policy.is_none())?;
+            let mut rows = group.pending.iter_owned_from(group.consumers.get(consumer)?.number, EntryId::MIN);
+            let (first, _) = rows.next()?;
+            Some((first, rows.last().map_or(first, |(last, _)| last)))
+        }
+        GroupChange::CreateConsumer { .. } => None,
     }
 }
 

@@ -10,9 +10,10 @@ use crate::{EntryId, NackMode, Refusal, Reply, Xnack};
 impl Machine {
     pub(crate) fn xnack(&mut self, unit: &mut Unit, nack: &Xnack) -> Result<Reply, Refusal> {
         self.group(&nack.key, &nack.group)?;
+        let rules = self.rules;
         let released = self.change_group(&nack.key, &nack.group, |entries, group| {
             let is_released = |id: &&EntryId| match group.policy {
-                Some(_) => group.nack(entries, nack, **id, unit.now_ms),
+                Some(_) => group.nack(entries, nack, **id, unit.now_ms, rules),
                 None => release(entries, group, nack, **id),
             };
             nack.ids.iter().filter(is_released).count() as u64

@@ -1,7 +1,7 @@
 //! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
 
 use crate::budget::Budget;
-use crate::delivery::Claim;
+use crate::delivery::{Claim, ids_after};
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::pending::{Nack, one_more};
@@ -38,13 +38,23 @@ impl Machine {
             // A key whose history is asked for ends the claiming, also of the keys behind it.
             claim = claim.filter(|_| history_after(*from).is_none());
             let settles = self.release_overdue(unit, key, &read.group);
-            if read.woken && self.has_nothing(unit.now_ms, key, &read.group, *from, claim) {
+            if read.woken && self.has_nothing(unit.now_ms, key, read, *from, claim) {
                 continue;
             }
             self.tell_new_consumer(unit, key, &read.group, &read.consumer);
-            let shown = self.change_group(key, &read.group, |entries, group| match history_after(*from) {
-                None => deliver(entries, group, unit, read, claim, &mut budget, &mut acked),
-                Some(id) => Some(show_history(entries, group, unit, read, id, &mut budget)),
+            let shown = self.keyspace.change_stream(key, |stream| {
+                let (shown, passed) = stream.change_group(&read.group, |entries, group| {
+                    let cursor = group.last_delivered_id;
+                    let shown = match history_after(*from) {
+                        None => deliver(entries, group, unit, read, claim, &mut budget, &mut acked),
+                        Some(id) => Some(show_history(entries, group, unit, read, id, &mut budget)),
+                    };
+                    (shown, ids_after(cursor, group.last_delivered_id))
+                })?;
+                if read.noack && stream.ledger().is_some() {
+                    stream.finish(passed);
+                }
+                shown
             });
             streams.extend(shown.flatten().map(|entries| (key.clone(), entries)));
             if settles {
@@ -60,9 +70,13 @@ impl Machine {
         let stream = self.keyspace.stream(key).ok().flatten();
         let Some(stream) = stream.filter(|stream| stream.delivery.is_some()) else { return false };
         let timeout_ms = stream.groups.get(name).and_then(|group| group.next_timeout_ms());
+        let rules = self.rules;
+        if rules.is_corrected() && stream.needs_conversion() {
+            self.settle_groups(unit, key, &[]);
+        }
         if timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
             self.change_group(key, name, |entries, group| {
-                group.release_overdue(entries, unit.now_ms, RELEASED_MAX)
+                group.release_overdue(entries, unit.now_ms, RELEASED_MAX, rules)
             });
             unit.wake(key);
         }
@@ -88,12 +102,14 @@ impl Machine {
         &self,
         now_ms: u64,
         key: &[u8],
-        group: &[u8],
+        read: &Xreadgroup,
         from: GroupReadId,
         claim: Option<u64>,
     ) -> bool {
-        let Ok((stream, group)) = self.group(key, group) else { return false };
-        history_after(from).is_none() && group.deliverable(&stream.entries, now_ms, claim, 1) == 0
+        let Ok((stream, group)) = self.group(key, &read.group) else { return false };
+        let consumer = group.consumers.get(&read.consumer).map(|consumer| consumer.number);
+        history_after(from).is_none()
+            && group.deliverable_to(consumer, &stream.entries, now_ms, claim, 1) == 0
     }
 }
 
@@ -128,9 +144,22 @@ impl Group {
         claim: Option<u64>,
         enough: u64,
     ) -> u64 {
+        self.deliverable_to(None, entries, now_ms, claim, enough)
+    }
+
+    /// As [`Group::deliverable`], without the retries that prefer another consumer than this one.
+    pub(crate) fn deliverable_to(
+        &self,
+        consumer: Option<u32>,
+        entries: &EntryStore,
+        now_ms: u64,
+        claim: Option<u64>,
+        enough: u64,
+    ) -> u64 {
         let claimable =
             claim.into_iter().flat_map(|min_idle_ms| self.claimable(entries, now_ms, min_idle_ms));
-        let pending = self.due_retries(now_ms).chain(claimable.map(|(id, _)| id)).take(enough as usize);
+        let pending =
+            self.due_retries(now_ms, consumer).chain(claimable.map(|(id, _)| id)).take(enough as usize);
         pending.count() as u64 + entries.count_after(self.last_delivered_id, enough).min(self.room())
     }
 }
@@ -243,7 +272,7 @@ impl Delivery<'_> {
     ) {
         let now_ms = self.unit.now_ms;
         let (mut due, mut gone) = (Vec::new(), Vec::new());
-        for id in group.due_retries(now_ms) {
+        for id in group.due_retries(now_ms, Some(self.owner)) {
             if self.left == 0 || budget.is_spent() || gone.len() == VANISHED_MAX {
                 break;
             }

@@ -34,6 +34,9 @@ impl Machine {
                 None | Some(EntryId::MIN) => {}
                 Some(max_deleted) => entries.max_deleted_id = max_deleted,
             }
+            if self.rules.is_corrected() {
+                stream.note_unused_ids();
+            }
         });
         unit.event(EventClass::Stream, "xsetid", key);
         Ok(Reply::Ok)

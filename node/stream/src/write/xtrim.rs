@@ -20,6 +20,7 @@ impl Machine {
         let removed = removed.unwrap_or(0);
         if removed > 0 {
             unit.event(EventClass::Stream, "xtrim", key);
+            self.settle_removal(unit, key, &[]);
         }
         Ok(int(removed))
     }

@@ -1,5 +1,5 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
-//! the variants after it, level 5 `RetainBytes` and `DiskUsage`, and level 6 `Delivery`.
+//! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, and level 7 `CorrectRules`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -25,7 +25,7 @@ frozen! {
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery;
-    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter;
+    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule;
     DeliveryQuery: Policy Timers TimerCount;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
@@ -77,7 +77,8 @@ frozen! {
     LoadStep: Open Stage Merge Run;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
-        RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked;
+        RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
+        TimedOut;
     Initial: String Stream Hash Set SortedSet List;
 }
 

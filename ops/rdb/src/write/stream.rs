@@ -78,6 +78,8 @@ impl Stream {
             Change::Stream(info) => self.info = *info,
             Change::RetainBytes(_) => self.retains_bytes = true,
             Change::RetainUnacked(scan) => self.retains_unacked = scan.is_some(),
+            // These only have a meaning under RETAIN-UNACKED or a policy, whose loss is reported.
+            Change::Ledger(_) | Change::Finished(_) | Change::Skipped(_) | Change::TimedOut { .. } => {}
             Change::Policy { state, .. } => self.has_policies |= state.is_some(),
             // A timer without fields has fired, and only its token is remembered.
             Change::Timers(timers) => self.has_timers |= timers.iter().any(|timer| !timer.fields.is_empty()),

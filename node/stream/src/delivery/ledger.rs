@@ -1,0 +1,229 @@
+//! Tells the entries that a group has finished from those that it has only passed over. Format level 7.
+//!
+//! A group finishes an entry by acknowledging it, dead-lettering it or reading it with NOACK. It skips an entry when its
+//! cursor jumps, or when the entry's pending row is discarded with its consumer or group.
+
+use super::Rules;
+use super::ranges::{ALL_IDS, IdRange, IdSet, ids_after};
+use crate::EntryId;
+use crate::stream::{EntryStore, Stream};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// With more pending entries and RETAIN-UNACKED off, a skip counts all entries among them as unfinished instead of
+/// visiting each. That only ever keeps more.
+const ROWS_EXAMINED_MAX: u64 = 16_384;
+
+/// A queue has a ledger once it is under the corrected rules. Any other stream has one while it has skipped entries.
+#[derive(Clone, Default)]
+pub(crate) struct Ledger {
+    /// With RETAIN-UNACKED: all finished entries that are still there. Without it this is empty, and an entry counts as
+    /// finished if some group no longer needs it and it is not in `skipped`.
+    pub(crate) finished: IdSet,
+    /// Unfinished entries. They include all that no group needs or, without RETAIN-UNACKED, that any group has skipped.
+    pub(crate) skipped: IdSet,
+}
+
+impl Stream {
+    pub(crate) fn ledger(&self) -> Option<&Ledger> {
+        self.delivery.as_ref()?.ledger.as_ref()
+    }
+
+    /// Creates the ledger if there is none.
+    pub(crate) fn ledger_mut(&mut self) -> (&EntryStore, &mut Ledger) {
+        (&self.entries, Arc::make_mut(self.delivery.get_or_insert_default()).ledger.get_or_insert_default())
+    }
+
+    /// Whether it has a policy or RETAIN-UNACKED.
+    pub(crate) fn is_queue(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|one| one.unacked.is_some() || one.groups.policies > 0)
+    }
+
+    /// Whether it is a queue that was last changed under the original rules.
+    pub(crate) fn needs_conversion(&self) -> bool {
+        self.is_queue() && self.ledger().is_none()
+    }
+
+    /// Brings a queue under the corrected rules. The entries that no group needs count as finished.
+    pub(super) fn convert(&mut self) {
+        if !self.needs_conversion() {
+            return;
+        }
+        self.ledger_mut();
+        self.drop_rows_without_entries();
+        if let Some(scan) = self.unacked() {
+            let unchecked = ids_after(scan.checked, self.slowest_cursor().min(self.entries.last_id));
+            let finished = IdSet::of(&self.entries, unchecked, self.held_runs(unchecked));
+            self.ledger_mut().1.finished = finished;
+        }
+        self.note_unused_ids();
+    }
+
+    /// Runs `change`, after which one group may no longer need the entries in `range` without having finished them.
+    pub(crate) fn skipping<R>(
+        &mut self,
+        rules: Rules,
+        range: IdRange,
+        change: impl FnOnce(&mut Stream) -> R,
+    ) -> R {
+        if !rules.is_corrected() {
+            return change(self);
+        }
+        self.convert();
+        if range.0 > range.1 {
+            return change(self);
+        }
+        if self.unacked().is_none() {
+            self.add_skipped(self.unfinished_runs(range, ROWS_EXAMINED_MAX));
+            return change(self);
+        }
+        let result = change(self);
+        self.note_unneeded(range);
+        if let Some(scan) = &mut self.delivery_mut().unacked {
+            scan.checked = scan.checked.min(range.0.prev().unwrap_or(EntryId::MIN));
+        }
+        result
+    }
+
+    /// Records that a group has finished the entries in `range`.
+    pub(crate) fn finish(&mut self, (first, last): IdRange) {
+        let (retains, range) = (self.unacked().is_some(), (first, last.min(self.entries.last_id)));
+        let (entries, ledger) = self.ledger_mut();
+        ledger.skipped.remove(entries, range);
+        if retains {
+            ledger.finished.insert(entries, range);
+        }
+    }
+
+    /// Records that entries after the last ID will be unfinished, even if a cursor has passed their IDs.
+    pub(crate) fn note_unused_ids(&mut self) {
+        self.convert();
+        if self.ledger().is_some() {
+            let (entries, ledger) = self.ledger_mut();
+            ledger.finished.remove(entries, ids_after(entries.last_id, EntryId::MAX));
+        }
+        self.add_skipped([ids_after(self.entries.last_id, self.fastest_cursor())]);
+    }
+
+    /// Rewrites the ledger before RETAIN-UNACKED is turned on or off.
+    pub(super) fn switch_ledger(&mut self, retains: bool) {
+        self.convert();
+        if retains == self.unacked().is_some() {
+            return;
+        }
+        let before = core::mem::take(self.ledger_mut().1);
+        if retains {
+            let all = (EntryId::MIN, self.entries.last_id);
+            let unfinished =
+                self.unfinished_runs(all, u64::MAX).into_iter().chain(before.skipped.within(all));
+            self.ledger_mut().1.finished = IdSet::of(&self.entries, all, unfinished);
+            self.note_unneeded(ALL_IDS);
+        } else {
+            let passed = ids_after(EntryId::MIN, self.fastest_cursor());
+            self.ledger_mut().1.skipped = IdSet::of(&self.entries, passed, before.finished.within(passed));
+        }
+    }
+
+    /// Forgets entries that were trimmed or are among `deleted`.
+    pub(crate) fn prune_ledger(&mut self, deleted: &[EntryId]) {
+        let is_queue = self.is_queue();
+        let (entries, ledger) = self.ledger_mut();
+        ledger.finished.prune(entries, deleted);
+        ledger.skipped.prune(entries, deleted);
+        if !is_queue && ledger.skipped.0.is_empty() {
+            self.delivery_mut().ledger = None;
+        }
+    }
+
+    /// The number of entries that RETAIN-UNACKED keeps although no group will deliver them.
+    pub(crate) fn count_skipped(&self) -> u64 {
+        let Some(ledger) = self.ledger().filter(|_| self.unacked().is_some()) else { return 0 };
+        let count = |range| self.entries.count_within(range);
+        let ranges = ledger.skipped.within((EntryId::MIN, self.slowest_cursor()));
+        ranges.map(|range| count(range) - self.held_runs(range).map(count).sum::<u64>()).sum()
+    }
+
+    /// About how many entries and blocks [`Stream::count_skipped`] visits at most.
+    pub(crate) fn skipped_steps(&self) -> u64 {
+        let ranges = self.ledger().map_or(0, |ledger| ledger.skipped.0.len() as u64);
+        if ranges == 0 { 1 } else { ranges + self.entries.blocks() + self.pending }
+    }
+
+    pub(super) fn slowest_cursor(&self) -> EntryId {
+        self.groups.iter().map(|(_, group)| group.last_delivered_id).min().unwrap_or(EntryId::MIN)
+    }
+
+    fn fastest_cursor(&self) -> EntryId {
+        self.groups.iter().map(|(_, group)| group.last_delivered_id).max().unwrap_or(EntryId::MIN)
+    }
+
+    fn add_skipped(&mut self, ranges: impl IntoIterator<Item = IdRange>) {
+        for range in ranges.into_iter().filter(|(first, last)| first <= last) {
+            let (entries, ledger) = self.ledger_mut();
+            ledger.skipped.insert(entries, range);
+        }
+    }
+
+    /// With RETAIN-UNACKED: records the unfinished entries of a range that no group needs.
+    fn note_unneeded(&mut self, (first, last): IdRange) {
+        let range = (first, last.min(self.slowest_cursor()));
+        let finished = self.ledger().into_iter().flat_map(|ledger| ledger.finished.within(range));
+        let skipped = IdSet::of(&self.entries, range, self.held_runs(range).chain(finished));
+        self.add_skipped(skipped.within(range));
+    }
+
+    /// The parts of a range that every group needs. Beyond `rows_max` pending entries, they may include others.
+    fn unfinished_runs(&self, (first, last): IdRange, rows_max: u64) -> Vec<IdRange> {
+        // Up to its cursor, only the pending entries of this group are candidates.
+        let groups = || self.groups.iter().map(|(_, group)| group);
+        let ahead = groups().find(|group| group.last_delivered_id >= last);
+        let Some(ahead) = ahead.or_else(|| groups().max_by_key(|group| group.last_delivered_id)) else {
+            return alloc::vec![(first, last)];
+        };
+        let cursor = ahead.last_delivered_id;
+        let (passed, unread) = ((first, last.min(cursor)), ids_after(cursor, last));
+        let next_pending = |from: EntryId| ahead.pending.iter_from(from).next().map(|(id, _)| id);
+        let all_need = |id: EntryId| groups().all(|group| group.needs(id));
+        let mut runs: Vec<IdRange> = match ahead.pending.len() <= rows_max {
+            true => self.runs(passed, next_pending, all_need).collect(),
+            false => Vec::from_iter(next_pending(first).map(|from| (from, passed.1))),
+        };
+        runs.push((unread.0.max(first), unread.1));
+        runs
+    }
+
+    /// The runs of pending entries in a range that all cursors have passed.
+    fn held_runs(&self, range: IdRange) -> impl Iterator<Item = IdRange> + '_ {
+        self.runs(range, |from| self.next_pending(from), |id| self.is_held(id))
+    }
+
+    /// The runs of consecutive entries that match. `seek` returns the next ID that may match.
+    fn runs<'a>(
+        &'a self,
+        (first, last): IdRange,
+        seek: impl Fn(EntryId) -> Option<EntryId> + 'a,
+        matches: impl Fn(EntryId) -> bool + 'a,
+    ) -> impl Iterator<Item = IdRange> + 'a {
+        let mut next = Some(first);
+        core::iter::from_fn(move || {
+            let mut run: Option<IdRange> = None;
+            while run.is_none() {
+                self.entries.walk(seek(next.take()?)?, last, |entry| {
+                    let id = entry.id();
+                    if !matches(id) {
+                        next = id.next();
+                        return ControlFlow::Break(());
+                    }
+                    run.get_or_insert((id, id)).1 = id;
+                    ControlFlow::Continue(())
+                });
+            }
+            run
+        })
+    }
+
+    pub(super) fn next_pending(&self, from: EntryId) -> Option<EntryId> {
+        self.groups.iter().filter_map(|(_, group)| Some(group.pending.iter_from(from).next()?.0)).min()
+    }
+}

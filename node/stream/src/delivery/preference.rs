@@ -1,0 +1,86 @@
+//! A retry prefers a consumer other than the one at which it timed out. Format level 7.
+//!
+//! That consumer gets the retry only after a grace period, so that one broken worker cannot use up all attempts.
+
+use super::retry::due_ms;
+use crate::group::Group;
+use crate::machine::Machine;
+use crate::{Awaited, Database, EntryId, Key};
+use bytes::Bytes;
+
+/// The grace period if no other consumer was seen lately. One that is blocked in a read needs no longer.
+const SHORT_GRACE_MS: u64 = 250;
+/// The most retries that a read passes over before it stops looking for more.
+const PASSED_OVER_MAX: usize = 4096;
+
+impl Group {
+    /// The retries that `consumer` can get now, the earliest first. `None` stands for a new consumer. Under the original
+    /// rules their entries may be gone.
+    pub(crate) fn due_retries(
+        &self,
+        now_ms: u64,
+        consumer: Option<u32>,
+    ) -> impl Iterator<Item = EntryId> + '_ {
+        let mut passed_over = 0;
+        let due = self.retries_for(consumer).take_while(move |retry| {
+            passed_over += usize::from(retry.offered_ms > now_ms);
+            retry.due_ms <= now_ms && passed_over <= PASSED_OVER_MAX
+        });
+        let offered = due.filter(move |retry| retry.offered_ms <= now_ms).map(|retry| retry.id);
+        offered.take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
+    }
+
+    /// The waiting entries, in the order in which they are due.
+    fn retries_for(&self, consumer: Option<u32>) -> impl Iterator<Item = Retry> + '_ {
+        let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
+        let mut others_seen_ms = None;
+        self.policy.iter().flat_map(|_| self.pending.released_from(0)).map_while(move |(place, id)| {
+            let due_ms = due_ms(place)?;
+            let failed = consumer.filter(|number| self.timed_out.get(&id) == Some(number));
+            let seen_ms =
+                failed.and_then(|one| *others_seen_ms.get_or_insert_with(|| self.others_seen_ms(one)));
+            let grace_ms = match seen_ms {
+                None => 0,
+                // A healthy worker that is busy reads again within ACKWAIT.
+                Some(seen_ms) if seen_ms.saturating_add(wait_ms.saturating_mul(2)) >= due_ms => wait_ms,
+                Some(_) => wait_ms.min(SHORT_GRACE_MS),
+            };
+            Some(Retry { id, due_ms, offered_ms: due_ms.saturating_add(grace_ms) })
+        })
+    }
+
+    /// When any consumer but this one was last seen.
+    fn others_seen_ms(&self, number: u32) -> Option<u64> {
+        self.consumers.iter().filter(|(_, one)| one.number != number).map(|(_, one)| one.seen_ms).max()
+    }
+}
+
+struct Retry {
+    id: EntryId,
+    due_ms: u64,
+    /// When the consumer in question can get it.
+    offered_ms: u64,
+}
+
+impl Machine {
+    /// The consumer that would read nothing although [`Machine::ready`] counts entries, because all of them are retries
+    /// that timed out there. Also returns when that changes, in Unix milliseconds.
+    pub fn passed_over(
+        &self,
+        now_ms: u64,
+        database: Database,
+        key: &Key,
+        awaited: &Awaited,
+    ) -> Option<(&Bytes, u64)> {
+        let Awaited::Entries { group, claim_min_idle_ms } = awaited else { return None };
+        let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
+        let stream = keys.get(key)?.stream()?;
+        let group = stream.groups.get(group)?;
+        let number = *group.timed_out.get(&group.due_retries(now_ms, None).next()?)?;
+        if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, 1) > 0 {
+            return None;
+        }
+        let times = group.retries_for(Some(number)).take(PASSED_OVER_MAX).map(|retry| retry.offered_ms);
+        group.names.get(&number).zip(times.min())
+    }
+}
