@@ -1,6 +1,8 @@
 //! Policies, timers and RETAIN-UNACKED, with the test in the role of the leader.
 
 mod policies;
+mod reference;
+mod rules;
 mod timers;
 mod unacked;
 
@@ -38,6 +40,17 @@ impl Shard {
 
     fn read(&mut self, consumer: &str) -> String {
         self.run(xreadgroup("g", consumer, "s", ">"))
+    }
+
+    /// Looks up the counters that XINFO POLICY shows for a group of `s`. One that it does not show is 0.
+    fn counters(&self, group: &str) -> impl Fn(&str) -> u64 + use<> {
+        let query = DeliveryQuery::Policy { key: key("s"), group: key(group), with_stats: true };
+        let reply = self.machine.query_as_logged(self.now_ms, &Query::Delivery(query));
+        let fields = if let Reply::Map(fields) = reply { fields } else { Vec::new() };
+        move |name| {
+            let name = Reply::Bulk(key(name));
+            fields.iter().find(|field| field.0 == name).map_or(0, |field| show(&field.1).parse().unwrap())
+        }
     }
 
     /// The moves that the leader would propose now.
@@ -94,6 +107,7 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
         }),
         1 => (any_key(), token()).prop_map(|(key, token)| command(DeliveryCommand::Cancel { key, token })),
         1 => (any_key(), any::<bool>()).prop_map(|(key, enabled)| retain_unacked(key, enabled)),
+        2 => Just(Command::correct_rules()),
         4 => (any_key(), 1..9u32).prop_map(|(key, limit)| sweep(key, limit)),
     ]
 }

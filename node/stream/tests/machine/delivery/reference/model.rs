@@ -1,0 +1,494 @@
+//! What `docs/retries.md` promises for one stream, written without indexes and without any code of the server.
+
+use std::collections::BTreeMap;
+
+pub(super) type Id = (u64, u64);
+pub(super) type Name = &'static str;
+
+/// The delivery count of an entry that failed with FATAL in a group without a policy.
+const FATAL: u64 = i64::MAX as u64;
+/// The stream's IDMP-DURATION.
+const TOKEN_LIFETIME_MS: u64 = 1000;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Policy {
+    pub(super) ack_wait: u64,
+    pub(super) backoff: Vec<u64>,
+    pub(super) max_deliver: u64,
+    pub(super) dead_letter: bool,
+    pub(super) max_pending: u64,
+    pub(super) consumer_ttl: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Step {
+    Wait(u64),
+    Add,
+    Delete(Id),
+    Trim(u64),
+    SetLastId(Id),
+    RetainUnacked(bool),
+    Retain {
+        length: u64,
+        seconds: u64,
+    },
+    Schedule {
+        token: Name,
+        delay: u64,
+        replace: bool,
+    },
+    Cancel(Name),
+    Create(Name, Id),
+    Destroy(Name),
+    In(Name, GroupStep),
+    /// XADD IDMP to a second stream, whose IDs are far ahead of the clock.
+    AddOnce(u64),
+    /// DUMP and RESTORE of that stream.
+    Restore,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum GroupStep {
+    SetPolicy(Option<Policy>),
+    SetId(Id),
+    RemoveConsumer(Name),
+    Read {
+        consumer: Name,
+        count: u64,
+        noack: bool,
+    },
+    Ack(Vec<Id>),
+    /// XACKDEL ACKED.
+    AckAndDelete(Id),
+    Nack(Id, Name),
+    /// XNACK SILENT RETRYCOUNT 0 FORCE.
+    Replay(Id),
+    /// XCLAIM JUSTID FORCE LASTID.
+    Claim {
+        consumer: Name,
+        id: Id,
+        last: Id,
+    },
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Row {
+    owner: Option<Name>,
+    deliveries: u64,
+    exhausted: bool,
+    /// When it was delivered, is due, or was exhausted.
+    at: u64,
+    /// Orders the rows without an owner that have the same time.
+    turn: u64,
+    reason: Name,
+    timed_out_at: Option<Name>,
+}
+
+#[derive(Default)]
+pub(super) struct Group {
+    cursor: Id,
+    pub(super) pending: BTreeMap<Id, Row>,
+    seen: BTreeMap<Name, u64>,
+    policy: Option<Policy>,
+    turns: u64,
+    redelivered: u64,
+    dead_lettered: u64,
+    dropped: u64,
+}
+
+pub(super) struct Entry {
+    value: u64,
+    finished: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Model {
+    pub(super) now: u64,
+    /// The number of the current step, which is also the value of the entry that it adds or schedules.
+    pub(super) steps: u64,
+    pub(super) entries: BTreeMap<Id, Entry>,
+    pub(super) last_id: Id,
+    pub(super) groups: BTreeMap<Name, Group>,
+    /// The dead letters of the last step.
+    pub(super) letters: Vec<String>,
+    last_deleted: Id,
+    retain_unacked: bool,
+    retain_length: u64,
+    retain_ms: u64,
+    /// (due time, value) to token.
+    timers: BTreeMap<(u64, u64), Name>,
+    fired: BTreeMap<Name, u64>,
+    added_once: BTreeMap<u64, usize>,
+}
+
+pub(super) fn text((ms, sequence): Id) -> String {
+    format!("{ms}-{sequence}")
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    format!("[{}]", items.collect::<Vec<_>>().join(" "))
+}
+
+fn flag(value: bool) -> String {
+    u8::from(value).to_string()
+}
+
+impl Group {
+    fn needs(&self, id: Id) -> bool {
+        id > self.cursor || self.pending.contains_key(&id)
+    }
+
+    /// The rows that match, oldest first, and the exhausted ones last.
+    fn rows(&self, matches: impl Fn(&Row) -> bool) -> Vec<(Id, Row)> {
+        let mut rows: Vec<_> = self.pending.clone().into_iter().filter(|(_, row)| matches(row)).collect();
+        rows.sort_by_key(|(_, row)| (row.exhausted, row.at, row.turn));
+        rows
+    }
+
+    fn deliver(&mut self, id: Id, consumer: Name, deliveries: u64, now: u64) {
+        self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
+    }
+
+    fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
+        self.policy
+            .as_ref()
+            .is_some_and(|policy| reason == "fatal" || (1..=deliveries).contains(&policy.max_deliver))
+    }
+
+    /// Takes a row from its owner, and makes it due at once.
+    fn release(&mut self, id: Id, deliveries: u64, reason: Name, at: u64) -> &mut Row {
+        self.turns += 1;
+        let exhausted = self.is_exhausted(deliveries, reason);
+        let at = if self.policy.is_some() { at } else { u64::MAX };
+        let row = Row { deliveries, exhausted, at, turn: self.turns, reason, ..Row::default() };
+        self.pending.entry(id).insert_entry(row).into_mut()
+    }
+
+    /// Releases a row with the back-off of its attempt.
+    fn fail(&mut self, id: Id, reason: Name, at: u64) -> &mut Row {
+        let (deliveries, steps) = (self.pending[&id].deliveries, &self.policy.as_ref().unwrap().backoff);
+        let delay = if deliveries == 0 { 0 } else { steps[steps.len().min(deliveries as usize) - 1] };
+        let row = self.release(id, deliveries, reason, at);
+        if !row.exhausted && delay > 0 {
+            row.at += delay + 1;
+        }
+        row
+    }
+
+    fn nack(&mut self, id: Id, mode: Name, now: u64) -> bool {
+        let Some(row) = self.pending.get(&id).cloned() else { return false };
+        let deliveries = match mode {
+            "silent" => row.deliveries.saturating_sub(1),
+            "fatal" if self.policy.is_none() => FATAL,
+            _ => row.deliveries,
+        };
+        match (&self.policy, row.owner, mode) {
+            (None, None, _) => _ = self.pending.insert(id, Row { deliveries, ..row }),
+            (Some(_), _, "fatal") => _ = self.release(id, deliveries, "fatal", now),
+            (Some(_), None, _) => {}
+            (Some(_), Some(_), "fail") => _ = self.fail(id, "nack", now),
+            _ => _ = self.release(id, deliveries, "nack", now),
+        }
+        true
+    }
+
+    fn remove_consumer(&mut self, name: Name, now: u64) -> usize {
+        let owned: Vec<Id> =
+            self.pending.keys().copied().filter(|id| self.pending[id].owner == Some(name)).collect();
+        for id in &owned {
+            match self.policy {
+                Some(_) => _ = self.fail(*id, "consumer-removed", now),
+                None => _ = self.pending.remove(id),
+            }
+        }
+        self.pending.values_mut().for_each(|row| _ = row.timed_out_at.take_if(|at| *at == name));
+        self.seen.remove(name);
+        owned.len()
+    }
+
+    fn set_policy(&mut self, policy: Option<Policy>, now: u64) {
+        let had_one = std::mem::replace(&mut self.policy, policy).is_some();
+        if !had_one {
+            (self.redelivered, self.dead_lettered, self.dropped) = (0, 0, 0);
+        }
+        for (id, Row { deliveries, reason, exhausted, .. }) in self.rows(|row| row.owner.is_none()) {
+            if self.policy.is_none() {
+                self.release(id, if reason == "fatal" { FATAL } else { deliveries }, "nack", 0);
+            } else if !had_one {
+                self.release(id, deliveries, if deliveries == FATAL { "fatal" } else { "nack" }, 0);
+            } else if exhausted != self.is_exhausted(deliveries, reason) {
+                self.release(id, deliveries, reason, now);
+            }
+        }
+    }
+
+    /// How many more entries MAXPENDING allows.
+    fn room(&self, taken: usize) -> usize {
+        match self.policy.as_ref().map_or(0, |policy| policy.max_pending) {
+            0 => usize::MAX,
+            limit => (limit as usize).saturating_sub(taken),
+        }
+    }
+
+    fn retries(&self, consumer: Name, count: usize, now: u64) -> Vec<Id> {
+        let Some(policy) = &self.policy else { return Vec::new() };
+        let others = self.seen.iter().filter(|(name, _)| **name != consumer).map(|(_, at)| *at).max();
+        let grace = |row: &Row| match others.filter(|_| row.timed_out_at == Some(consumer)) {
+            None => 0,
+            Some(seen) if seen + 2 * policy.ack_wait >= row.at => policy.ack_wait,
+            Some(_) => policy.ack_wait.min(250),
+        };
+        let due = self.rows(|row| row.owner.is_none() && !row.exhausted && row.at + grace(row) <= now);
+        let room = self.room(self.rows(|row| row.owner.is_some()).len());
+        due.into_iter().take(count.min(room)).map(|(id, _)| id).collect()
+    }
+
+    fn read(&mut self, stream: &[Id], consumer: Name, count: usize, noack: bool, now: u64) -> Vec<Id> {
+        self.seen.insert(consumer, now);
+        let mut ids = self.retries(consumer, count, now);
+        ids.sort();
+        for id in &ids {
+            self.redelivered += 1;
+            let row = self.pending.remove(id).unwrap();
+            if !noack {
+                self.deliver(*id, consumer, FATAL.min(row.deliveries + 1), now);
+            }
+        }
+        let cursor = self.cursor;
+        // No reply has an entry twice.
+        let left = if ids.last() > Some(&cursor) { 0 } else { count - ids.len() };
+        for id in stream.iter().filter(|id| **id > cursor).take(left.min(self.room(self.pending.len()))) {
+            self.cursor = *id;
+            ids.push(*id);
+            if !noack {
+                self.deliver(*id, consumer, 1, now);
+            }
+        }
+        ids
+    }
+
+    fn time_out(&mut self, now: u64) {
+        let Policy { ack_wait, consumer_ttl, .. } = self.policy.clone().unwrap_or_default();
+        for (id, row) in self.rows(|row| row.owner.is_some() && ack_wait > 0 && now > row.at + ack_wait) {
+            self.fail(id, "ack-timeout", row.at + ack_wait).timed_out_at = row.owner;
+        }
+        for (name, seen) in self.seen.clone() {
+            if consumer_ttl > 0 && now > seen + consumer_ttl {
+                self.remove_consumer(name, now);
+            }
+        }
+    }
+}
+
+impl Model {
+    /// Runs a step and all work that is then due. Returns the step's reply, or `!` for any error.
+    pub(super) fn run(&mut self, step: &Step) -> String {
+        self.steps += 1;
+        let reply = self.command(step);
+        self.settle();
+        self.fire_timers();
+        self.groups.values_mut().for_each(|group| group.time_out(self.now));
+        self.settle();
+        self.move_dead_letters();
+        self.settle();
+        reply
+    }
+
+    fn command(&mut self, step: &Step) -> String {
+        match *step {
+            Step::Wait(ms) => self.now += ms,
+            Step::Add => return text(self.append(self.steps)),
+            Step::Delete(id) => return flag(self.delete(id)),
+            Step::Trim(length) => return self.trim(length).to_string(),
+            Step::SetLastId(id) if id < self.last_deleted || self.entries.keys().any(|one| *one > id) => {
+                return "!".into();
+            }
+            Step::SetLastId(id) => self.last_id = id,
+            Step::RetainUnacked(enabled) => self.retain_unacked = enabled,
+            Step::Retain { length, seconds } => {
+                (self.retain_length, self.retain_ms) = (length, seconds * 1000)
+            }
+            Step::Schedule { token, delay, replace } => {
+                let known = self.fired.contains_key(token) || self.timers.values().any(|one| *one == token);
+                if replace || !known {
+                    self.cancel(token);
+                    self.timers.insert((self.now + delay, self.steps), token);
+                }
+                return flag(replace || !known);
+            }
+            Step::Cancel(token) => return flag(self.cancel(token)),
+            Step::Create(name, _) if self.groups.contains_key(name) => return "!".into(),
+            Step::Create(name, cursor) => _ = self.groups.insert(name, Group { cursor, ..Group::default() }),
+            Step::Destroy(name) => return flag(self.groups.remove(name).is_some()),
+            Step::In(name, ref step) => return self.group_command(name, step),
+            Step::AddOnce(name) => {
+                let next = self.added_once.len() + 1;
+                return text((u64::MAX, *self.added_once.entry(name).or_insert(next) as u64));
+            }
+            Step::Restore => {}
+        }
+        "OK".into()
+    }
+
+    fn group_command(&mut self, name: Name, step: &GroupStep) -> String {
+        let (group, now) = (self.groups.get_mut(name).unwrap(), self.now);
+        let stream: Vec<Id> = self.entries.keys().copied().collect();
+        match *step {
+            GroupStep::SetPolicy(ref policy) => group.set_policy(policy.clone(), now),
+            GroupStep::SetId(id) => group.cursor = id,
+            GroupStep::RemoveConsumer(consumer) => return group.remove_consumer(consumer, now).to_string(),
+            GroupStep::Read { consumer, count, noack } => {
+                let ids = group.read(&stream, consumer, count as usize, noack, now);
+                ids.iter().for_each(|id| self.entries.get_mut(id).unwrap().finished |= noack);
+                return if ids.is_empty() {
+                    "nil-array".into()
+                } else {
+                    format!("s: {}", self.show(ids.iter()))
+                };
+            }
+            GroupStep::Ack(ref ids) => {
+                return ids.iter().filter(|id| self.ack(name, **id)).count().to_string();
+            }
+            GroupStep::AckAndDelete(id) => {
+                if !self.ack(name, id) {
+                    return "[-1]".into();
+                } else if self.is_needed(id) {
+                    return "[2]".into();
+                }
+                self.delete(id);
+                return "[1]".into();
+            }
+            GroupStep::Nack(id, mode) => return flag(group.nack(id, mode, now)),
+            GroupStep::Replay(id) => {
+                match group.pending.get_mut(&id) {
+                    None if !stream.contains(&id) => return flag(false),
+                    Some(row) if row.owner.is_none() && group.policy.is_none() => row.deliveries = 0,
+                    _ => _ = group.release(id, 0, "nack", now),
+                }
+                return flag(true);
+            }
+            GroupStep::Claim { consumer, id, last } => {
+                group.cursor = group.cursor.max(last);
+                group.seen.insert(consumer, now);
+                let row = group.pending.get(&id);
+                if !stream.contains(&id) {
+                    group.dropped += u64::from(group.pending.remove(&id).is_some());
+                } else if row.is_none_or(|row| !row.exhausted) {
+                    group.deliver(id, consumer, row.map_or(1, |row| row.deliveries), now);
+                    return format!("[{}]", text(id));
+                }
+                return "[]".into();
+            }
+        }
+        "OK".into()
+    }
+
+    fn append(&mut self, value: u64) -> Id {
+        self.last_id = (self.now, 0).max((self.last_id.0, self.last_id.1 + 1));
+        self.entries.insert(self.last_id, Entry { value, finished: false });
+        self.last_id
+    }
+
+    fn delete(&mut self, id: Id) -> bool {
+        self.entries.remove(&id).inspect(|_| self.last_deleted = self.last_deleted.max(id)).is_some()
+    }
+
+    fn trim(&mut self, length: u64) -> usize {
+        (length as usize..self.entries.len()).filter_map(|_| self.entries.pop_first()).count()
+    }
+
+    fn ack(&mut self, group: Name, id: Id) -> bool {
+        let was_pending = self.groups.get_mut(group).unwrap().pending.remove(&id).is_some();
+        self.entries.entry(id).and_modify(|entry| entry.finished |= was_pending);
+        was_pending
+    }
+
+    fn cancel(&mut self, token: Name) -> bool {
+        self.fired.remove(token);
+        self.timers.extract_if(.., |_, one| *one == token).count() > 0
+    }
+
+    fn fire_timers(&mut self) {
+        let later = self.timers.split_off(&(self.now, 0));
+        for ((_, value), token) in std::mem::replace(&mut self.timers, later) {
+            self.append(value);
+            self.fired.insert(token, self.now);
+        }
+        self.fired.retain(|_, at| *at + TOKEN_LIFETIME_MS >= self.now);
+    }
+
+    fn move_dead_letters(&mut self) {
+        self.letters.clear();
+        for (name, group) in &mut self.groups {
+            let moves = group.policy.as_ref().is_some_and(|policy| policy.dead_letter);
+            for (id, Row { deliveries, reason, .. }) in group.rows(|row| moves && row.exhausted) {
+                let entry = self.entries.get_mut(&id).unwrap();
+                let origin =
+                    format!("n {} dead-stream s dead-group {name} dead-id {}", entry.value, text(id));
+                self.letters.push(format!("{origin} dead-deliveries {deliveries} dead-reason {reason}"));
+                entry.finished = true;
+                group.pending.remove(&id);
+                group.dead_lettered += 1;
+            }
+        }
+    }
+
+    /// A stream without groups needs all its entries.
+    fn is_needed(&self, id: Id) -> bool {
+        self.groups.is_empty() || self.groups.values().any(|group| group.needs(id))
+    }
+
+    /// Applies the retention, and drops the rows that wait for an entry that is gone.
+    fn settle(&mut self) {
+        if self.retain_length > 0 {
+            self.trim(self.retain_length);
+        }
+        let age = self.retain_ms;
+        if age > 0 && self.entries.keys().any(|id| id.0 + age + age / 16 <= self.now) {
+            self.entries.retain(|id, _| id.0 + age >= self.now);
+        }
+        for group in self.groups.values_mut().filter(|group| group.policy.is_some()) {
+            let is_gone = |id: &Id, row: &mut Row| row.owner.is_none() && !self.entries.contains_key(id);
+            group.dropped += group.pending.extract_if(.., is_gone).count() as u64;
+        }
+        for id in Vec::from_iter(self.entries.keys().copied()) {
+            if self.retain_unacked && self.entries[&id].finished && !self.is_needed(id) {
+                self.entries.remove(&id);
+            } else if !self.retain_unacked && self.groups.values().all(|group| group.needs(id)) {
+                self.entries.get_mut(&id).unwrap().finished = false;
+            }
+        }
+    }
+
+    pub(super) fn show<'a>(&self, ids: impl Iterator<Item = &'a Id>) -> String {
+        ids.map(|id| format!("{} n {}", text(*id), self.entries[id].value)).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn show_timers(&self) -> String {
+        list(self.timers.iter().map(|((due, value), token)| format!("[{token} {due} [n {value}]]")))
+    }
+
+    pub(super) fn show_pending(&self, group: Name) -> String {
+        list(self.groups[group].pending.iter().map(|(id, row)| match row.owner {
+            Some(owner) => format!("[{} {owner} {} {}]", text(*id), self.now - row.at, row.deliveries),
+            None => format!("[{}  -1 {}]", text(*id), row.deliveries),
+        }))
+    }
+
+    /// The counters of XINFO POLICY.
+    pub(super) fn counters(&self, group: Name) -> [(Name, u64); 6] {
+        let none = Group::default();
+        let group = self.groups.get(group).filter(|group| group.policy.is_some()).unwrap_or(&none);
+        let count =
+            |exhausted| group.rows(|row| row.owner.is_none() && row.exhausted == exhausted).len() as u64;
+        let skipped = self.entries.keys().filter(|id| self.retain_unacked && !self.is_needed(**id)).count();
+        [
+            ("waiting", count(false)),
+            ("exhausted", count(true)),
+            ("redelivered", group.redelivered),
+            ("dead-lettered", group.dead_lettered),
+            ("dropped", group.dropped),
+            ("skipped", skipped as u64),
+        ]
+    }
+}

@@ -1,0 +1,184 @@
+//! Random steps for the model, and the commands that they stand for.
+
+use super::model::{GroupStep, Id, Model, Name, Policy, Step, text};
+use crate::delivery::{command, retain_unacked};
+use crate::dump::{dump, restore};
+use crate::support::*;
+use weir_stream::delivery::{DeliveryCommand, PolicyChange};
+use weir_stream::*;
+
+/// A linear congruential generator, so that a seed means the same steps with any version of any library.
+pub(super) struct Random(pub(super) u64);
+
+impl Random {
+    pub(super) fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % end
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize]
+    }
+
+    /// An entry, an end of the stream, or an ID in the future.
+    fn id(&mut self, model: &Model) -> Id {
+        let edges = [(0, 0), model.last_id, model.last_id, (model.now + 50, 0)];
+        let entries = model.entries.keys().copied().filter(|_| self.below(3) == 0);
+        let ids = Vec::from_iter(entries.chain(edges));
+        self.pick(&ids)
+    }
+
+    fn pending(&mut self, model: &Model, group: Name) -> Id {
+        let ids = Vec::from_iter(model.groups[group].pending.keys().copied().chain([self.id(model)]));
+        self.pick(&ids)
+    }
+
+    /// Time passes in multiples of 10 ms, which is how often the server checks these values of CONSUMERTTL at most.
+    pub(super) fn step(&mut self, model: &Model) -> Step {
+        let (group, token) = (self.pick(&["g", "g", "h", "i"]), self.pick(&["x", "y", "z"]));
+        match self.below(100) {
+            0..12 => Step::Wait(self.pick(&[10, 10, 10, 20, 20, 30, 50, 100, 250, 310])),
+            12..26 => Step::Add,
+            26 | 27 => Step::Delete(self.id(model)),
+            28 => Step::Trim(self.below(12)),
+            29 => Step::SetLastId(self.id(model)),
+            30 | 31 => Step::RetainUnacked(self.below(3) > 0),
+            32 => Step::Retain { length: self.pick(&[0, 0, 8]), seconds: self.below(2) },
+            33..37 => {
+                Step::Schedule { token, delay: self.pick(&[0, 9, 10, 200]), replace: self.below(3) == 0 }
+            }
+            37 => Step::Cancel(token),
+            38 => Step::Destroy(group),
+            39 if self.below(3) == 0 => Step::Restore,
+            39 => Step::AddOnce(self.below(4)),
+            40 | 41 => Step::Create(group, self.id(model)),
+            _ if model.groups.contains_key(group) => Step::In(group, self.group_step(model, group)),
+            _ => self.step(model),
+        }
+    }
+
+    fn group_step(&mut self, model: &Model, group: Name) -> GroupStep {
+        let consumer = self.pick(&["a", "a", "b", "c"]);
+        match self.below(50) {
+            0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy())),
+            3 | 4 => GroupStep::SetId(self.id(model)),
+            5 | 6 => GroupStep::RemoveConsumer(consumer),
+            7..28 => GroupStep::Read { consumer, count: 1 + self.below(5), noack: self.below(8) == 0 },
+            28..38 => GroupStep::Ack((0..=self.below(3)).map(|_| self.pending(model, group)).collect()),
+            38 | 39 => GroupStep::AckAndDelete(self.pending(model, group)),
+            40..47 => {
+                GroupStep::Nack(self.pending(model, group), self.pick(&["fail", "fail", "silent", "fatal"]))
+            }
+            47 => GroupStep::Replay(self.id(model)),
+            _ => GroupStep::Claim { consumer, id: self.pending(model, group), last: self.id(model) },
+        }
+    }
+
+    fn policy(&mut self) -> Policy {
+        Policy {
+            ack_wait: self.pick(&[0, 19, 20, 50, 300]),
+            backoff: (0..=self.below(3)).map(|_| self.pick(&[0, 0, 9, 10, 40, 400])).collect(),
+            max_deliver: self.below(5),
+            dead_letter: self.below(3) > 0,
+            max_pending: self.pick(&[0, 0, 1, 4]),
+            consumer_ttl: self.pick(&[0, 0, 0, 59, 150]),
+        }
+    }
+}
+
+fn entry_id((ms, sequence): Id) -> EntryId {
+    EntryId::new(ms, sequence)
+}
+
+/// `value` is that of an entry that the step adds.
+pub(super) fn command_of(step: &Step, value: u64, machine: &Machine) -> Command {
+    let (s, fields) = (key("s"), format!("n {value}"));
+    match *step {
+        Step::Wait(_) => Command::ExpireDue { keys: vec![s] },
+        Step::Add => xadd("s", "*", &fields),
+        Step::Delete(id) => xdel("s", &text(id)),
+        Step::Trim(length) => xtrim("s", maxlen(length)),
+        Step::SetLastId(id) => {
+            Command::Xsetid { key: s, last_id: entry_id(id), entries_added: None, max_deleted_id: None }
+        }
+        Step::RetainUnacked(enabled) => retain_unacked(s, enabled),
+        Step::Retain { length, seconds } => Command::Retain {
+            key: s,
+            idmp: (None, None),
+            maxlen: Some(length),
+            retain_s: Some(seconds as u32),
+        },
+        Step::Schedule { token, delay, replace } => {
+            let (token, when, fields) = (key(token), ExpireWhen::In(delay as i64), words(&fields));
+            command(match replace {
+                true => DeliveryCommand::Reschedule { key: s, token, when, fields },
+                false => DeliveryCommand::Schedule { key: s, token, when, fields },
+            })
+        }
+        Step::Cancel(token) => command(DeliveryCommand::Cancel { key: s, token: key(token) }),
+        Step::Create(group, id) => xgroup_create("s", group, &text(id)),
+        Step::Destroy(group) => xgroup("s", group, GroupChange::Destroy),
+        Step::In(group, ref step) => group_command(group, step),
+        Step::AddOnce(name) => {
+            let id = AddId::Once(Box::new(Idempotent { producer: key("p"), iid: key(&name.to_string()) }));
+            Command::Xadd(Xadd {
+                key: key("ahead"),
+                no_mkstream: false,
+                trim: None,
+                id,
+                fields: words(&fields),
+            })
+        }
+        Step::Restore => restore("ahead", &dump(machine, &key("ahead")).unwrap()),
+    }
+}
+
+fn group_command(group: Name, step: &GroupStep) -> Command {
+    match *step {
+        GroupStep::SetPolicy(ref policy) => {
+            let policy = policy.as_ref();
+            let change = PolicyChange {
+                reset: true,
+                ack_wait_ms: policy.map(|one| one.ack_wait),
+                backoff_ms: policy.map(|one| one.backoff.clone()),
+                max_deliver: policy.map(|one| one.max_deliver),
+                dead_letter: policy.filter(|one| one.dead_letter).map(|_| key("{s}dead")),
+                max_pending: policy.map(|one| one.max_pending),
+                consumer_ttl_ms: policy.map(|one| one.consumer_ttl),
+            };
+            command(DeliveryCommand::SetPolicy { key: key("s"), group: key(group), change })
+        }
+        GroupStep::SetId(id) => {
+            xgroup("s", group, GroupChange::SetId { at: GroupStart::Id(entry_id(id)), entries_read: None })
+        }
+        GroupStep::RemoveConsumer(name) => {
+            xgroup("s", group, GroupChange::DelConsumer { consumer: key(name) })
+        }
+        GroupStep::Read { consumer, count, noack } => Command::Xreadgroup(Xreadgroup {
+            count: Some(count),
+            noack,
+            ..xreadgroup_call(group, consumer, "s", ">")
+        }),
+        GroupStep::Ack(ref ids) => xack("s", group, &Vec::from_iter(ids.iter().copied().map(text)).join(" ")),
+        GroupStep::AckAndDelete(id) => {
+            Command::Xackdel { key: key("s"), group: key(group), refs: Refs::Acked, ids: words(&text(id)) }
+        }
+        GroupStep::Nack(id, mode) => {
+            let mode = match mode {
+                "silent" => NackMode::Silent,
+                "fail" => NackMode::Fail,
+                _ => NackMode::Fatal,
+            };
+            Command::Xnack(xnack("s", group, mode, &text(id)))
+        }
+        GroupStep::Replay(id) => Command::Xnack(Xnack {
+            retry_count: Some(0),
+            force: true,
+            ..xnack("s", group, NackMode::Silent, &text(id))
+        }),
+        GroupStep::Claim { consumer, id, last } => {
+            let claim = xclaim("s", group, consumer, 0, &text(id));
+            Command::Xclaim(Xclaim { justid: true, force: true, last_id: Some(entry_id(last)), ..claim })
+        }
+    }
+}
