@@ -75,7 +75,8 @@ fn due_sources(core: &Core, failed: &BTreeMap<Source, Instant>) -> Option<Vec<So
         let all = machine
             .groups_with_letters()
             .map(|(database, key, group)| (database, key.clone(), group.clone()));
-        all.filter(|source| !failed.contains_key(source)).collect()
+        let is_held = |(database, key, _): &Source| core.holds.stops_stream(database.slot_of(key), key);
+        all.filter(|source| !failed.contains_key(source) && !is_held(source)).collect()
     };
     Some(if many { in_place(scan) } else { scan() })
 }
@@ -103,13 +104,13 @@ async fn move_letters(
         Some(Answer::Reply { reply: Reply::Entries(entries), .. }) => letters.into_command(&entries),
         _ => return Err("the entries cannot be read from disk".into()),
     };
-    match submit(writes, command).await {
+    match core.holds.unless_stopped(command, |command| submit(writes, command)).await.flatten() {
         Some(Answer::Reply { reply: Reply::Int(moved), .. }) => {
             core.metrics.dead_letters.add(moved.unsigned_abs())
         }
         Some(Answer::OutOfSpace) => return Err("the disk is full".into()),
         Some(Answer::TooLarge) => return Err("an entry is too large for one log entry".into()),
-        // The state or the leader has changed, and the next round shows how.
+        // The state or the leader has changed, or a script holds a stream. The next round shows which.
         _ => sleep(CHECK_EVERY).await,
     }
     Ok(())

@@ -7,6 +7,7 @@ use crate::types::Answer;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use weir_cluster::level::Feature;
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
 use weir_stream::receipt::Receipt;
@@ -28,10 +29,18 @@ pub(crate) struct Draft {
     bytes_max: usize,
 }
 
+impl Core {
+    /// Whether the cluster's level allows the corrected rules, and the shard has not applied the switch yet.
+    pub(crate) fn must_correct_rules(&self) -> bool {
+        let rules = self.lock().machine.rules();
+        !rules.is_corrected() && self.level().has(Feature::Corrections)
+    }
+}
+
 impl Draft {
-    /// No submission is added once it holds `bytes_max`.
+    /// No submission is added once it holds `bytes_max`. It starts with the switch to the corrected rules, if that is due.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
-        Draft {
+        let mut draft = Draft {
             nonce,
             term,
             stamp: Stamp { now_ms: core.clock.stamp_ms() },
@@ -43,7 +52,12 @@ impl Draft {
             receipts: Vec::new(),
             bytes: 0,
             bytes_max,
+        };
+        if core.must_correct_rules() && !core.holds.keeps_rules() {
+            draft.commands.push(Command::correct_rules());
+            draft.waiting.push(Waiting::observer().0);
         }
+        draft
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -2,16 +2,30 @@
 
 use crate::request::Submission;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::Notify;
 use weir_script::Reach;
-use weir_stream::Command;
+use weir_stream::delivery::DeliveryCommand;
+use weir_stream::{Command, Key, Slot};
+
+/// What one script holds.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Scope {
+    pub(crate) reach: Reach,
+    /// The keys that it is expected to use, in any database. Sweeps and dead letters of other streams need not wait.
+    pub(crate) keys: Option<Arc<BTreeSet<Key>>>,
+}
 
 /// What is held now. The batcher looks here at each command that it takes.
 #[derive(Default)]
 pub(crate) struct Holds {
     count: AtomicUsize,
-    held: Mutex<Vec<Reach>>,
+    held: Mutex<Vec<Scope>>,
+    began: Notify,
+    /// Scripts that ran under the original rules and are on their way into the log.
+    rule_keepers: AtomicUsize,
     /// Holds that ended.
     ended: AtomicUsize,
     /// Scripts that depend on every key of a database and are running again.
@@ -53,15 +67,16 @@ impl Held {
 
 impl Holds {
     /// Lets later writes to these keys wait.
-    pub(crate) fn hold(&self, reach: Reach) {
-        self.held.lock().push(reach);
+    pub(crate) fn hold(&self, scope: Scope) {
+        self.held.lock().push(scope);
         self.count.fetch_add(1, Ordering::Release);
+        self.began.notify_waiters();
     }
 
     /// Ends one hold on these keys.
-    pub(crate) fn release(&self, reach: Reach) {
+    pub(crate) fn release(&self, scope: &Scope) {
         let mut held = self.held.lock();
-        if let Some(at) = held.iter().position(|other| *other == reach) {
+        if let Some(at) = held.iter().position(|other| other == scope) {
             held.swap_remove(at);
         }
         drop(held);
@@ -74,9 +89,56 @@ impl Holds {
         self.over_all_keys.load(Ordering::Acquire) > 0
     }
 
+    /// Delays the switch to the corrected rules until the result is dropped.
+    pub(crate) fn keep_rules(&self) -> KeptRules<'_> {
+        self.rule_keepers.fetch_add(1, Ordering::SeqCst);
+        KeptRules(self)
+    }
+
+    pub(crate) fn keeps_rules(&self) -> bool {
+        self.rule_keepers.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        self.count.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether the sweeps and dead letters of a stream have to wait.
+    pub(crate) fn stops_stream(&self, slot: Slot, key: &Key) -> bool {
+        let covers = |one: &Scope| {
+            one.reach.meets(slot.into()) && one.keys.as_ref().is_none_or(|keys| keys.contains(key))
+        };
+        self.any() && self.held.lock().iter().any(covers)
+    }
+
+    /// Submits a sweep or a dead letter with `submit`, but returns `None` instead of waiting for a script. The command
+    /// may then still be applied after the script.
+    pub(crate) async fn unless_stopped<F: Future>(
+        &self,
+        command: Command,
+        submit: impl FnOnce(Command) -> F,
+    ) -> Option<F::Output> {
+        let streams: Vec<_> =
+            command.keys().map(|key| (command.database().slot_of(key), key.clone())).collect();
+        let stopped = async {
+            loop {
+                let began = self.began.notified();
+                if streams.iter().any(|(slot, key)| self.stops_stream(*slot, key)) {
+                    return;
+                }
+                began.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped => None,
+            output = submit(command) => Some(output),
+        }
+    }
+
     /// Whether the command has to wait. Scripts take turns among themselves, and a key that ends does so once.
     pub(crate) fn stops(&self, command: &Command) -> bool {
-        if self.count.load(Ordering::Acquire) == 0 || command.is_script() {
+        if !self.any() || command.is_script() {
             return false;
         }
         if let Command::ExpireDue { keys } = command.inner()
@@ -88,8 +150,22 @@ impl Holds {
         if matches!(command, Command::ExpireRecords { .. }) {
             return true;
         }
+        if let Command::Delivery(work) = command.inner()
+            && matches!(**work, DeliveryCommand::Sweep { .. } | DeliveryCommand::DeadLetter { .. })
+        {
+            return command.keys().any(|key| self.stops_stream(command.database().slot_of(key), key));
+        }
         let held = self.held.lock();
-        let touches = |reach: &Reach| command.find_slot(|slot| reach.meets(slot.into())).is_some();
+        let touches = |one: &Scope| command.find_slot(|slot| one.reach.meets(slot.into())).is_some();
         held.iter().any(touches)
+    }
+}
+
+/// See [`Holds::keep_rules`].
+pub(crate) struct KeptRules<'a>(&'a Holds);
+
+impl Drop for KeptRules<'_> {
+    fn drop(&mut self) {
+        self.0.rule_keepers.fetch_sub(1, Ordering::SeqCst);
     }
 }

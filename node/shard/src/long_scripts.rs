@@ -4,6 +4,7 @@
 //! keys wait.
 
 use crate::follower::Freshness;
+use crate::holds::Scope;
 use crate::request::{Submission, submit, submit_marked};
 use crate::script_request::ScriptRequest;
 use crate::settlement::Settlement;
@@ -11,18 +12,22 @@ use crate::speculation::{Group, Trials};
 use crate::state::Core;
 use crate::tag::Mark;
 use crate::types::{Answer, ReadMode};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{Semaphore, mpsc};
-use weir_script::Reach;
 use weir_script::progress::{Progress, STEPS_PER_SECOND};
 use weir_stream::cold::Access;
-use weir_stream::{Command, Reply};
+use weir_stream::delivery::Rules;
+use weir_stream::{Command, Condition, Key, Reply};
 
 /// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
 const MEDIUM_STEPS: u64 = STEPS_PER_SECOND / 4;
 /// Long scripts of one shard that run at the same time, and likewise medium ones.
 const RUNNING_MAX: usize = 4;
+
+/// The keys of a script's previous attempt, if the next one is likely to use the same.
+type UsedKeys = Option<Arc<BTreeSet<Key>>>;
 
 pub(crate) struct LongScripts {
     trials: Arc<Trials>,
@@ -47,26 +52,32 @@ impl LongScripts {
     /// Returns once the script has its answer.
     pub(crate) async fn run(&self, request: ScriptRequest, progress: Arc<Progress>) {
         let (mut next, mut permit) = (Some(request), self.long_permits.try_acquire().ok());
+        let mut used = None;
         if let Some(request) = next.take_if(|_| permit.is_none()) {
             let _permit = self.medium_permits.acquire().await;
             let medium = Progress::up_to(MEDIUM_STEPS);
             self.trials.host.show(&medium);
-            next = self.attempt(request, medium).await;
+            next = self.attempt(request, medium, &mut used).await;
         }
         self.trials.host.show(&progress);
         while let Some(request) = next {
             if permit.is_none() {
                 permit = self.long_permits.acquire().await.ok();
             }
-            next = self.attempt(request, progress.clone()).await;
+            next = self.attempt(request, progress.clone(), &mut used).await;
         }
     }
 
     /// Returns the script if it was overtaken or did not finish.
-    async fn attempt(&self, request: ScriptRequest, progress: Arc<Progress>) -> Option<ScriptRequest> {
+    async fn attempt(
+        &self,
+        request: ScriptRequest,
+        progress: Arc<Progress>,
+        used: &mut UsedKeys,
+    ) -> Option<ScriptRequest> {
         let (core, reach) = (&self.trials.core, request.reach);
-        let _hold = match request.overtaken {
-            true => Some(self.hold(reach, request.over_all_keys).await),
+        let hold = match request.overtaken {
+            true => Some(self.hold(Scope { reach, keys: used.take() }, request.over_all_keys).await),
             false => None,
         };
         let term = Some(core.term()).filter(|_| core.serving());
@@ -82,7 +93,7 @@ impl LongScripts {
                 return None;
             }
         };
-        let trials = self.trials.clone();
+        let (trials, rules) = (self.trials.clone(), machine.rules());
         let run = move || {
             trials.run_group(
                 reach,
@@ -95,7 +106,8 @@ impl LongScripts {
         let mut group = self.trials.elsewhere(run).await.ok()?;
         match term {
             _ if group.len() == 0 => group.left.pop_front(),
-            Some(term) => self.settle(group, term).await,
+            // A script that is overtaken despite a hold chooses its keys as it goes.
+            Some(term) => self.settle(group, term, rules, hold.is_none().then_some(used)).await,
             None => {
                 self.settlement.on_follower(group);
                 None
@@ -104,18 +116,24 @@ impl LongScripts {
     }
 
     /// Lets writes to these keys wait, and returns once all that were before them are applied.
-    async fn hold(&self, reach: Reach, over_all_keys: bool) -> Hold {
+    async fn hold(&self, scope: Scope, over_all_keys: bool) -> Hold {
         let core = &self.trials.core;
-        core.holds.hold(reach);
+        core.holds.hold(scope.clone());
         core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
-        let hold = Hold { reach, over_all_keys, core: core.clone() };
+        let hold = Hold { scope, over_all_keys, core: core.clone() };
         // It does nothing but come after them. If it fails this node does not lead, and that is seen next.
         submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
         hold
     }
 
     /// Logs what the script did, or proves that it read the newest state, and answers. Returns it if it was overtaken.
-    async fn settle(&self, mut group: Group, term: u64) -> Option<ScriptRequest> {
+    async fn settle(
+        &self,
+        mut group: Group,
+        term: u64,
+        rules: Rules,
+        used: Option<&mut UsedKeys>,
+    ) -> Option<ScriptRequest> {
         let (over_all_keys, due) = (group.tried.depends_on_all_keys(), group.tried.due_keys().to_vec());
         // It could be waiting for the hold of this very script.
         let expiry_would_wait = !due.is_empty() && self.trials.core.holds.pauses_expiry();
@@ -123,7 +141,10 @@ impl LongScripts {
             Some(refusal)
         } else if group.needs_log_entry() || expiry_would_wait {
             let (command, marks) = group.take_command();
-            self.log(command, marks).await
+            if let Some(used) = used.filter(|_| !over_all_keys) {
+                *used = Some(Arc::new(keys_used_by(&command)));
+            }
+            self.log(command, marks, rules).await
         } else if due.is_empty() {
             self.settlement.in_term(self.settlement.confirm_leadership().await.ok(), term)
         } else {
@@ -137,7 +158,13 @@ impl LongScripts {
         None
     }
 
-    async fn log(&self, command: Command, marks: Vec<Mark>) -> Option<Answer> {
+    /// Writes that were tried under other rules could have another outcome, so a switch overtakes the script.
+    async fn log(&self, command: Command, marks: Vec<Mark>, rules: Rules) -> Option<Answer> {
+        let core = &self.trials.core;
+        let _kept = (!rules.is_corrected()).then(|| core.holds.keep_rules());
+        if core.must_correct_rules() || core.lock().machine.rules() != rules {
+            return Some(Answer::Reply { reply: Reply::NilArray, index: 0 });
+        }
         #[cfg(debug_assertions)]
         if let Some((first, rest)) = crate::planted::halves(&command) {
             return match submit_marked(&self.writes, first, marks).await {
@@ -149,9 +176,18 @@ impl LongScripts {
     }
 }
 
+fn keys_used_by(script: &Command) -> BTreeSet<Key> {
+    let conditions = if let Command::Checked { conditions, .. } = script { &conditions[..] } else { &[] };
+    let checked = conditions.iter().filter_map(|condition| match condition {
+        Condition::Version(_, key, _) | Condition::State(_, key, _) => Some(key),
+        Condition::Fingerprint(..) => None,
+    });
+    script.keys().chain(checked).cloned().collect()
+}
+
 /// Ends with its drop; what waited goes on in its order.
 struct Hold {
-    reach: Reach,
+    scope: Scope,
     over_all_keys: bool,
     core: Arc<Core>,
 }
@@ -159,7 +195,7 @@ struct Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
-        self.core.holds.release(self.reach);
+        self.core.holds.release(&self.scope);
         // The batcher looks again.
         self.core.proposal_ended();
     }

@@ -17,21 +17,28 @@ const STEPS_PER_ROUND: usize = 4096;
 const STEPS_PER_STREAM_MAX: usize = 1024;
 /// The pause after a round that achieved nothing.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The same while a script holds streams, which then stay due. It bounds the delay of all others.
+const RETRY_HELD_AFTER: Duration = Duration::from_millis(5);
 
 pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
     while writes.upgrade().is_some() {
+        if core.serving() && core.must_correct_rules() {
+            // Any log entry carries the switch, but an idle shard has none.
+            submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
+        }
         match core.serving().then(|| due_commands(&core)).flatten() {
             None => core.sweep_alarm.wait(core.clock.now_ms()).await,
             Some(commands) => {
                 let mut applied = false;
-                for answer in join_all(commands.into_iter().map(|command| submit(&writes, command))).await {
-                    if let Some(Answer::Reply { reply: Reply::Int(fired), .. }) = answer {
+                let sweep = |command| core.holds.unless_stopped(command, |command| submit(&writes, command));
+                for answer in join_all(commands.into_iter().map(sweep)).await {
+                    if let Some(Answer::Reply { reply: Reply::Int(fired), .. }) = answer.flatten() {
                         core.metrics.timers_fired.add(fired.unsigned_abs());
                         applied = true;
                     }
                 }
                 if !applied {
-                    sleep(RETRY_AFTER).await;
+                    sleep(if core.holds.any() { RETRY_HELD_AFTER } else { RETRY_AFTER }).await;
                 }
             }
         }
@@ -47,7 +54,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
         core.sweep_alarm.set(next_ms);
         return None;
     }
-    let due = machine.due_sweeps(now_ms, STREAMS_MAX);
+    let due = machine.due_sweeps_in(now_ms, STREAMS_MAX, &|slot, key| !core.holds.stops_stream(slot, key));
     let limit = (STEPS_PER_ROUND / due.len().max(1)).clamp(1, STEPS_PER_STREAM_MAX) as u32;
     let command = |DueSweep { database, key, checks_consumers }| {
         let blocked = checks_consumers.then(|| waiters.group_readers(&(database, key.clone())));

@@ -3,7 +3,7 @@
 use super::{AwaitedKey, WaiterKind, Waiters};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use weir_stream::{Awaited, Machine};
+use weir_stream::{Awaited, Machine, Xreadgroup};
 
 /// For each key with blocked readers, when the first retry of their groups is due, in Unix milliseconds.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl RetryTimes {
     }
 
     /// Keeps an earlier time of the key.
-    fn insert(&mut self, key: &AwaitedKey, at_ms: u64) {
+    pub(super) fn insert(&mut self, key: &AwaitedKey, at_ms: u64) {
         if self.by_key.get(key).is_none_or(|known_ms| at_ms < *known_ms) {
             self.remove(key);
             self.by_key.insert(key.clone(), at_ms);
@@ -55,12 +55,15 @@ impl Waiters {
     /// The group and consumer of each XREADGROUP that is blocked on `key`.
     pub(crate) fn group_readers(&self, key: &AwaitedKey) -> Vec<(Bytes, Bytes)> {
         let tickets = self.by_key.get(key).into_iter().flat_map(|queue| queue.values().flatten());
-        let reader = |ticket| match &self.by_ticket.get(ticket)?.kind {
-            WaiterKind::Taker(command) => {
-                command.group_read().map(|(read, _)| (read.group.clone(), read.consumer.clone()))
-            }
+        let reads = tickets.filter_map(|ticket| self.group_read(*ticket));
+        reads.map(|read| (read.group.clone(), read.consumer.clone())).collect()
+    }
+
+    /// The XREADGROUP that is blocked with this ticket.
+    pub(super) fn group_read(&self, ticket: u64) -> Option<&Xreadgroup> {
+        match &self.by_ticket.get(&ticket)?.kind {
+            WaiterKind::Taker(command) => command.group_read().map(|(read, _)| read),
             WaiterKind::Plain { .. } => None,
-        };
-        tickets.filter_map(reader).collect()
+        }
     }
 }

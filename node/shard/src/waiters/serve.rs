@@ -2,6 +2,7 @@
 
 use super::{AwaitedKey, WaiterKind, Waiters, end};
 use crate::request::Submission;
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use weir_env::planted::{Bug, planted};
@@ -97,8 +98,12 @@ impl Waiters {
                 match machine.in_database(key.0).ready(now_ms, &key.1, &awaited) {
                     Ready::Nothing => self.watch_retries(machine, key, &awaited),
                     Ready::For(count) => {
-                        let woken = self.take_first(key, awaited, count, |_| 1);
+                        let (except, until_ms) = machine.passed_over(now_ms, key.0, &key.1, &awaited).unzip();
+                        let woken = self.take_first(key, awaited, count, |_| 1, except);
                         self.ready.extend(woken);
+                        if let Some(until_ms) = until_ms.filter(|_| self.by_key.contains_key(key)) {
+                            self.retries.insert(key, until_ms);
+                        }
                     }
                     Ready::Gone(reply) => self.end_each(key, awaited, &reply),
                 }
@@ -110,20 +115,24 @@ impl Waiters {
     /// Takes the clients that `count` additions to `key` will serve. Each group has its own share of a stream.
     pub(crate) fn take_for(&mut self, key: &AwaitedKey, kind: Added, count: u64) -> Vec<Submission> {
         let served = self.awaited_at(key).into_iter().filter(|awaited| awaited.is_served_by(kind));
-        served.flat_map(|awaited| self.take_first(key, awaited, count, Command::demand)).collect()
+        served.flat_map(|awaited| self.take_first(key, awaited, count, Command::demand, None)).collect()
     }
 
-    /// Takes the longest-waiting clients until their total `demand` reaches `supply`.
+    /// Takes the longest-waiting clients until their total `demand` reaches `supply`, but not the consumer `except`.
     fn take_first(
         &mut self,
         key: &AwaitedKey,
         awaited: Awaited,
         mut supply: u64,
         demand: fn(&Command) -> u64,
+        except: Option<&Bytes>,
     ) -> Vec<Submission> {
         let (awaited, mut taken) = (Some(awaited), Vec::new());
         while supply > 0 {
-            let Some(ticket) = self.tickets(key, &awaited).next() else { break };
+            let is_wanted = |ticket: &u64| {
+                except.is_none() || self.group_read(*ticket).map(|read| &read.consumer) != except
+            };
+            let Some(ticket) = self.tickets(key, &awaited).find(is_wanted) else { break };
             if let Some(submission) = self.resubmit(ticket) {
                 supply = supply.saturating_sub(demand(&submission.command));
                 if planted(Bug::PopTwice) {
