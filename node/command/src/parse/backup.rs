@@ -1,7 +1,8 @@
 //! `WEIR BACKUP`.
 
+use super::policy::{Bare, quantity};
 use super::weir::call;
-use super::{Parsed, SYNTAX, int, is};
+use super::{Parsed, SYNTAX, is};
 use crate::request::weir::{BackupCall, WeirCall};
 use bytes::Bytes;
 
@@ -17,7 +18,8 @@ pub(crate) fn backup(args: &[Bytes]) -> Parsed {
         [word] if is(word, "STOP") => BackupCall::Stop,
         [word, url] if is(word, "START") => start(url, None)?,
         [word, url, option, ms] if is(word, "START") && is(option, "BASEINTERVAL") => {
-            let ms = u64::try_from(int(ms)?).ok().filter(|ms| *ms >= BASE_INTERVAL_MS_MIN);
+            let ms = Some(quantity("BASEINTERVAL", ms, Bare::Milliseconds, i64::MAX as u64)?)
+                .filter(|ms| *ms >= BASE_INTERVAL_MS_MIN);
             start(url, Some(ms.ok_or("ERR the base interval must be at least 1000 ms")?))?
         }
         _ => return Err(SYNTAX.into()),

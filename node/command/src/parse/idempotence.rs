@@ -1,5 +1,6 @@
 //! IDMP and IDMPAUTO of XADD, XCFGSET with the bounds of a stream, and XIDMPRECORD.
 
+use super::policy::{Bare, quantity};
 use super::*;
 use core::ops::RangeInclusive;
 use sha2::{Digest, Sha256};
@@ -96,7 +97,11 @@ pub(crate) fn xcfgset(args: &[Bytes]) -> Parsed {
         if given[at].is_some() {
             return Err(Refused::from(format!("ERR {name} specified multiple times")));
         }
-        let value = u64::try_from(int(value)?).ok().filter(|value| allowed.contains(value));
+        let value = match *name {
+            "RETAIN-DURATION" => Some(quantity(name, value, Bare::Seconds, *allowed.end())?),
+            "RETAIN-BYTES" => Some(quantity(name, value, Bare::Bytes, *allowed.end())?),
+            _ => u64::try_from(int(value)?).ok().filter(|value| allowed.contains(value)),
+        };
         let (min, max) = (allowed.start(), allowed.end());
         given[at] = Some(value.ok_or_else(|| format!("ERR {name} must be between {min} and {max} {unit}"))?);
     }

@@ -1,9 +1,13 @@
 //! XGROUP POLICY and XINFO POLICY.
 
 use super::*;
+use core::time::Duration;
 use weir_stream::delivery::{BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, PolicyChange};
 use weir_stream::{Command, Query};
+use weir_types::units::{parse_duration_in, parse_size};
 
+/// The longest number with a unit.
+const QUANTITY_BYTES_MAX: usize = 64;
 /// 365 days.
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
 const OPTIONS: [&str; 7] =
@@ -18,7 +22,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
             match seen.last() {
-                Some(&"BACKOFF") if unsigned(&args[at]).is_some() => {
+                Some(&"BACKOFF") if args[at].first().is_some_and(u8::is_ascii_digit) => {
                     "ERR BACKOFF takes one argument: separate the delays by commas, such as 1000,5000".into()
                 }
                 _ => format!("ERR unknown option '{shown}': XGROUP POLICY takes {}", OPTIONS.join(", ")),
@@ -62,29 +66,60 @@ pub(super) fn unsigned(arg: &[u8]) -> Option<u64> {
     u64::try_from(weir_resp::parse_i64(arg)?).ok()
 }
 
-fn milliseconds(arg: &[u8]) -> Option<u64> {
-    unsigned(arg).filter(|ms| *ms <= DURATION_MS_MAX)
+/// What a number without a unit counts.
+#[derive(Clone, Copy)]
+pub(super) enum Bare {
+    Milliseconds,
+    Seconds,
+    Bytes,
+}
+
+/// Parses the value of the option `name`, an integer or a number with a unit, to at most `max` of `bare`.
+pub(super) fn quantity(name: &str, arg: &[u8], bare: Bare, max: u64) -> Result<u64, String> {
+    let with_unit = arg.len() <= QUANTITY_BYTES_MAX && arg.last().is_some_and(u8::is_ascii_alphabetic);
+    let parsed = with_unit.then(|| match bare {
+        Bare::Milliseconds => parse_duration_in(&text(arg), Duration::from_millis(1)),
+        Bare::Seconds => parse_duration_in(&text(arg), Duration::from_secs(1)),
+        Bare::Bytes => parse_size(&text(arg)),
+    });
+    parsed.map_or_else(|| unsigned(arg), Result::ok).filter(|value| *value <= max).ok_or_else(|| {
+        let (unit, example) = match bare {
+            Bare::Milliseconds => ("milliseconds", "30s"),
+            Bare::Seconds => ("seconds", "7d"),
+            Bare::Bytes => ("bytes", "1gb"),
+        };
+        let remedy = match parsed {
+            Some(Err(error)) => format!(": {error}"),
+            None if unsigned(arg).is_none() => format!(": write an integer, or add a unit as in {example}"),
+            _ => String::new(),
+        };
+        format!("ERR {name} must be between 0 and {max} {unit}{remedy}")
+    })
 }
 
 fn count(name: &str, arg: &[u8]) -> Parsed<u64> {
     unsigned(arg).ok_or_else(|| format!("ERR {name} must be a positive integer, or 0 for no limit").into())
 }
 
-fn duration(name: &str, arg: &[u8]) -> Parsed<u64> {
-    milliseconds(arg).ok_or_else(|| {
-        format!("ERR {name} must be an integer number of milliseconds, from 0 to {DURATION_MS_MAX}").into()
-    })
+fn duration(name: &str, arg: &[u8]) -> Result<u64, String> {
+    quantity(name, arg, Bare::Milliseconds, DURATION_MS_MAX)
 }
 
-fn backoff(arg: &[u8]) -> Parsed<Vec<u64>> {
-    let steps = arg
-        .split(|byte| *byte == b',')
-        .take(BACKOFF_STEPS_MAX + 1)
-        .map(|step| milliseconds(step.trim_ascii()));
-    steps.collect::<Option<Vec<_>>>().filter(|steps| steps.len() <= BACKOFF_STEPS_MAX).ok_or_else(|| {
-        Refused::from(format!(
-            "ERR BACKOFF must be 1 to {BACKOFF_STEPS_MAX} delays between 0 and {DURATION_MS_MAX} milliseconds, \
-             separated by commas, such as 1000,5000,30000"
-        ))
-    })
+fn backoff(arg: &[u8]) -> Result<Vec<u64>, String> {
+    let steps = || arg.split(|byte| *byte == b',');
+    if steps().nth(BACKOFF_STEPS_MAX).is_some() {
+        return Err(format!("ERR BACKOFF takes at most {BACKOFF_STEPS_MAX} delays: the last one repeats"));
+    }
+    // As one duration, `1s 5s` would be six seconds.
+    if steps()
+        .any(|step| step.trim_ascii().windows(2).any(|pair| pair[0] == b' ' && pair[1].is_ascii_digit()))
+    {
+        return Err(
+            "ERR BACKOFF needs commas between its delays, such as 1s,5s or, in milliseconds, 1000,5000"
+                .into(),
+        );
+    }
+    steps()
+        .map(|step| duration("BACKOFF takes delays separated by commas, and each", step.trim_ascii()))
+        .collect()
 }

@@ -1,6 +1,6 @@
 //! XSCHEDULE.
 
-use super::policy::unsigned;
+use super::policy::{Bare, quantity, unsigned};
 use super::*;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, TOKEN_BYTES_MAX};
 use weir_stream::{Command, ExpireWhen, Query};
@@ -13,24 +13,36 @@ fn write(command: DeliveryCommand) -> Parsed {
 }
 
 pub(crate) fn add(args: &[Bytes]) -> Parsed {
-    let [_, _, key, token, word, time, fields @ ..] = args else { return Err(SYNTAX.into()) };
+    let [_, _, key, token, rest @ ..] = args else { return Err(SYNTAX.into()) };
     if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) {
         return Err(format!("ERR the token must have 1 to {TOKEN_BYTES_MAX} bytes").into());
     }
-    let when = match word {
-        word if is(word, "IN") => ExpireWhen::In,
-        word if is(word, "AT") => ExpireWhen::At,
-        _ => return Err("ERR syntax error, the token must be followed by IN ms or AT unix-time-ms".into()),
+    let replace = rest.first().is_some_and(|word| is(word, "REPLACE"));
+    let (when, fields) = match &rest[usize::from(replace)..] {
+        [word, delay, fields @ ..] if is(word, "IN") => (
+            ExpireWhen::In(quantity("the time after IN", delay, Bare::Milliseconds, TIME_MS_MAX)? as i64),
+            fields,
+        ),
+        [word, time, fields @ ..] if is(word, "AT") => {
+            let at_ms = unsigned(time).filter(|ms| *ms <= TIME_MS_MAX).ok_or_else(|| {
+                format!("ERR the time must be an integer number of milliseconds, from 0 to {TIME_MS_MAX}")
+            })?;
+            (ExpireWhen::At(at_ms as i64), fields)
+        }
+        _ => {
+            return Err(
+                "ERR syntax error, the token must be followed by [REPLACE] IN ms or AT unix-time-ms".into()
+            );
+        }
     };
-    let ms = unsigned(time).filter(|ms| *ms <= TIME_MS_MAX);
-    let ms = ms.ok_or_else(|| {
-        format!("ERR the time must be an integer number of milliseconds, from 0 to {TIME_MS_MAX}")
-    })?;
-    if !fields.len().is_multiple_of(2) {
+    if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(wrong_arity("xschedule|add"));
     }
-    let (key, token) = (key.clone(), token.clone());
-    write(DeliveryCommand::Schedule { key, token, when: when(ms as i64), fields: fields.to_vec() })
+    let (key, token, fields) = (key.clone(), token.clone(), fields.to_vec());
+    write(match replace {
+        true => DeliveryCommand::Reschedule { key, token, when, fields },
+        false => DeliveryCommand::Schedule { key, token, when, fields },
+    })
 }
 
 pub(crate) fn cancel(args: &[Bytes]) -> Parsed {
@@ -58,10 +70,11 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
     super::help(
         "XSCHEDULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         &[
-            "ADD <key> <token> <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
+            "ADD <key> <token> [REPLACE] <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
             "    Append an entry when the time comes. Returns 1, or 0 if the token is already known.",
+            "    REPLACE moves or re-arms the timer of a known token. IN also takes a unit, as in 30s.",
             "CANCEL <key> <token>",
-            "    Remove a timer that has not fired. Returns 1 or 0.",
+            "    Remove a timer that has not fired, and free the token. Returns 1 or 0.",
             "LIST <key> [FROM <unix-time-ms>] [COUNT <count>]",
             "    Show the token, due time and fields of each timer, the earliest first.",
             "LEN <key>",

@@ -1,5 +1,6 @@
 //! The `WEIR` container.
 
+use super::policy::{Bare, quantity};
 use super::{NOT_AN_INTEGER, Parsed, SYNTAX, int, is};
 use crate::request::weir::WeirCall;
 use crate::request::{Control, Request};
@@ -70,7 +71,9 @@ impl Keywords {
                     given.replicas = Some(unsigned(value()?)?)
                 }
                 _ if is(word, "SHARDS") && given.shards.is_none() => given.shards = Some(unsigned(value()?)?),
-                _ if is(word, "RATE") && rate.is_none() => rate = Some(unsigned(value()?)?),
+                _ if is(word, "RATE") && rate.is_none() => {
+                    rate = Some(quantity("the RATE per second", value()?, Bare::Bytes, i64::MAX as u64)?)
+                }
                 _ if is(word, "ID") && given.task.is_none() => {
                     given.task = Some(name(value()?).or(Err(SYNTAX))?)
                 }

@@ -155,13 +155,13 @@ const XSCHEDULE: &[Row] = &[
         REDIS_VERSION,
         "O(log N), N being the timers of the stream",
         "Schedules an entry to be appended exactly once; creates the stream if it is missing.",
-        "key token IN|AT milliseconds field value [field value ...]",
+        "key token [REPLACE] IN|AT milliseconds field value [field value ...]",
     ),
     row("xschedule|cancel", 4, WRITE | FAST, SECOND, Delete, timers::cancel).doc(
         STREAM,
         REDIS_VERSION,
         "O(log N), N being the timers of the stream",
-        "Removes a timer that has not fired.",
+        "Removes a timer that has not fired, and frees its token.",
         "key token",
     ),
     row("xschedule|list", -3, READONLY, SECOND, Read, timers::list).doc(
@@ -265,7 +265,7 @@ const XINFO: &[Row] = &[
     row("xinfo|policy", 4, READONLY, SECOND, Read, policy::xinfo).doc(
         STREAM,
         REDIS_VERSION,
-        "O(1)",
+        "O(1); O(N) with N skipped entries",
         "Returns the policy of a group and its counters.",
         "key group",
     ),
