@@ -111,9 +111,20 @@ pub struct PolicyInfo {
     pub dead_lettered: u64,
     /// The total number of pending entries that were given up because they were trimmed or deleted.
     pub dropped: u64,
+    /// The number of entries that `RETAIN-UNACKED` keeps because every group passed over them unfinished.
+    pub skipped: u64,
 }
 
 impl FromValue for PolicyInfo {
+    /// A group without a policy still reports the skipped entries of its stream, as the only field.
+    fn is_absent(value: &Value) -> bool {
+        match value {
+            Value::Map(pairs) => pairs.len() == 1,
+            Value::Array(items) => items.len() == 2,
+            other => other.is_nil(),
+        }
+    }
+
     fn from_value(value: Value) -> Result<Self, Value> {
         let mut fields = Fields::read(value)?;
         Ok(PolicyInfo {
@@ -123,6 +134,7 @@ impl FromValue for PolicyInfo {
             redelivered: fields.get("redelivered")?,
             dead_lettered: fields.get("dead-lettered")?,
             dropped: fields.get("dropped")?,
+            skipped: fields.get::<Option<u64>>("skipped")?.unwrap_or(0),
         })
     }
 }

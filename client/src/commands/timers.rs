@@ -167,6 +167,15 @@ impl XScheduleList {
 
 awaits!(XScheduleList => Vec<Timer>);
 
+fn with_timer(cmd: Cmd, due: Due, entry: Add) -> Cmd {
+    let mut cmd = match due {
+        Due::In(delay) => cmd.arg("IN").int(millis(delay)),
+        Due::AtMs(unix_ms) => cmd.arg("AT").int(unix_ms),
+    };
+    cmd.args.append(&entry.fields);
+    cmd
+}
+
 impl Client {
     /// Schedules an entry, which the server appends once when it is due. Creates the stream if necessary.
     ///
@@ -197,15 +206,35 @@ impl Client {
         due: Due,
         entry: impl Into<Add>,
     ) -> XSchedule {
-        let cmd = Cmd::write("XSCHEDULE ADD").key(&key).arg(token);
-        let (mut cmd, delay) = match due {
-            Due::In(delay) => (cmd.arg("IN").int(millis(delay)), delay),
+        let cmd = with_timer(Cmd::write("XSCHEDULE ADD").key(&key).arg(token), due, entry.into());
+        let delay = match due {
+            Due::In(delay) => delay,
             // This machine's clock says nothing certain about the cluster's.
-            Due::AtMs(unix_ms) => (cmd.arg("AT").int(unix_ms), Duration::ZERO),
+            Due::AtMs(_) => Duration::ZERO,
         };
-        cmd.args.append(&entry.into().fields);
         let (key, timeout) = (key.as_ref().to_vec(), self.options().timeout);
         XSchedule { client: self.clone(), key, cmd, delay, timeout }
+    }
+
+    /// Like [`Client::xschedule`], but atomically replaces the timer of `token`, whether it is waiting, has fired or is
+    /// unknown. Always returns `true`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the reply was lost. The call is not retried, because the timer may have fired in
+    /// the meantime and would fire again. See [`Client::xschedule`] for other errors.
+    pub fn xschedule_replace(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<[u8]>,
+        due: Due,
+        entry: impl Into<Add>,
+    ) -> Call<bool> {
+        self.call(with_timer(
+            Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE"),
+            due,
+            entry.into(),
+        ))
     }
 
     /// Cancels a timer and frees its token. Returns `false` if it is unknown or has already fired.

@@ -80,6 +80,20 @@ async fn until_nothing_is_pending(client: &Client) {
 }
 
 #[tokio::test]
+async fn a_timer_is_replaced_and_skipped_entries_are_not_taken_for_a_policy() -> Outcome {
+    let (_cluster, client) = setup(None).await;
+    client.set_retention("s").unacked(true).await?;
+    client.xschedule("s", "t", Due::In(HOUR), [("n", "1")]).await?;
+    assert!(client.xschedule_replace("s", "t", Due::AtMs(1), [("n", "2")]).await?);
+    wait_for("the timer fires", async || client.xlen("s").await.ok().filter(|length| *length == 1)).await;
+    client.raw("XGROUP SETID").key("s").arg("g").arg("$").query::<()>().await?;
+    assert_eq!(client.xinfo_policy("s", "g").await?, None);
+    client.xgroup_set_policy("s", "g", &Policy::default()).await?;
+    assert_eq!(client.xinfo_policy("s", "g").await?.map(|info| info.skipped), Some(1));
+    Ok(())
+}
+
+#[tokio::test]
 async fn policies_retention_and_timers_are_set_and_read_back() -> Outcome {
     let (_cluster, client) = setup(None).await;
     assert_eq!(client.xgroup_policy("s", "g").await?, None);

@@ -7,6 +7,7 @@ mod dead_letters;
 mod durability;
 pub(crate) mod fixture;
 mod protocol;
+mod stranded;
 
 use std::time::Duration;
 use weir_harness::connection::Connection;

@@ -136,6 +136,8 @@ pub(super) struct TagUse {
 pub(super) struct Stream {
     pub(super) row: StreamRow,
     pub(super) details: Fact<StreamDetails>,
+    /// The entries that RETAIN-UNACKED keeps although no group will deliver them.
+    pub(super) skipped: Fact<u64>,
 }
 
 /// From XINFO STREAM.

@@ -50,8 +50,8 @@ async fn retention_by_bytes_bounds_a_stream_and_its_files() -> Result<()> {
     append(&mut client, &["s"], 1..=3000).await;
     for (options, reason) in [
         ("RETAIN-BYTES -1", "RETAIN-BYTES must be between 0 and"),
-        ("RETAIN-BYTES 1mb", "not an integer"),
-        ("RETAIN-BYTES 9223372036854775808", "not an integer"),
+        ("RETAIN-BYTES 1xb", "expected a size"),
+        ("RETAIN-BYTES 9223372036854775808", "RETAIN-BYTES must be between 0 and"),
         ("RETAIN-BYTES 1 RETAIN-BYTES 2", "multiple times"),
         ("RETAIN-BYTES 1 RETAIN-MAXLEN -1", "RETAIN-MAXLEN must be between"),
         ("RETAIN-BYTES", "ERR"),

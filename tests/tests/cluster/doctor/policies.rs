@@ -28,23 +28,25 @@ async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
         ["waiting", "exhausted", "blocked"].map(|key| format!("XNACK {key} g FAIL IDS 1 {first}")),
     )
     .await;
-    ask_until(plain, "XINFO POLICY dropped g", |policy| policy.ends_with("dropped, 1]")).await;
+    ask_until(plain, "XINFO POLICY dropped g", |policy| policy.contains("dropped, 1,")).await;
     // The second group starts after the first one's entry was dropped.
     create(plain, "queue", 1, 1).await;
     run_all(plain, ["XCFGSET queue RETAIN-UNACKED yes", &format!("XACK queue g {first}")]).await;
     run_all(plain, ["XGROUP CREATE queue late 0", "XADD queue * a 1"]).await;
+    run_all(plain, ["XADD skipped * a 1", "XCFGSET skipped RETAIN-UNACKED yes", "XGROUP CREATE skipped g $"])
+        .await;
 
     let report = doctor(&cluster, "").await;
     let lasting = ["pending-limit ordered", "dropped-entries dropped"];
-    let exhausted = ["exhausted-entries exhausted", "exhausted-entries blocked"];
-    assert_eq!(found_on(&report, "stream"), set(&[lasting, exhausted].concat()), "{report:#}");
+    let resolved = ["skipped-entries skipped", "exhausted-entries exhausted", "exhausted-entries blocked"];
+    assert_eq!(found_on(&report, "stream"), set(&[&lasting[..], &resolved].concat()), "{report:#}");
     let impatient = found_on(&doctor(&cluster, "--stale-after 1ms").await, "stream");
     assert!(
         !impatient.iter().any(|found| found.starts_with("dead-") || found.starts_with("stuck-")),
         "{impatient:?}"
     );
 
-    run_all(plain, ["DEL {blocked}:dead"]).await;
+    run_all(plain, ["DEL {blocked}:dead", "XTRIM skipped MAXLEN 0 ACKED"]).await;
     for case in cases(&report, "exhausted-entries") {
         assert_eq!(case["severity"], if case["stream"] == "blocked" { "critical" } else { "warning" });
         follow_remedy(plain, case).await;

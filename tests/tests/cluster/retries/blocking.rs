@@ -79,6 +79,8 @@ async fn room_wakes(clients: &mut Clients, key: &str) {
     for (name, make_room) in [
         ("ack", "XACK % g 1-1 => 1"),
         ("dead", "XNACK % g FATAL IDS 1 1-1 => 1"),
+        ("xdel", "XGROUP POLICY % g BACKOFF 1h => OK\nXNACK % g FAIL IDS 1 1-1 => 1\nXDEL % 1-1 => 1"),
+        ("trim", "XGROUP POLICY % g BACKOFF 1h => OK\nXNACK % g FAIL IDS 1 1-1 => 1\nXTRIM % MINID 2 => 1"),
         ("raise", "XGROUP POLICY % g MAXPENDING 2 => OK"),
     ] {
         let key = &format!("{key}-{name}");

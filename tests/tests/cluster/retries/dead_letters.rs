@@ -114,5 +114,8 @@ async fn wait_moved(cluster: &Cluster, client: &mut Connection, key: &str) {
     let letter = dead_letter(key, 1, "fatal");
     script(client, &format!("XRANGE {{{key}}}:dead - + => {letter}\nXPENDING {key} g - + 9 => []")).await;
     let policy = ask(client, &format!("XINFO POLICY {key} g")).await;
-    assert!(policy.ends_with("exhausted, 0, redelivered, 0, dead-lettered, 1, dropped, 0]"), "{policy}");
+    assert!(
+        policy.ends_with("exhausted, 0, redelivered, 0, dead-lettered, 1, dropped, 0, skipped, 0]"),
+        "{policy}"
+    );
 }

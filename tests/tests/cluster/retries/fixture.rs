@@ -32,7 +32,8 @@ pub(crate) async fn write(client: &mut Connection) {
 /// Checks the state of [`write`], and changes nothing.
 pub(crate) async fn check(client: &mut Connection) {
     let policy = "ackwait, 3600000, backoff, [3600000, 7200000], maxdeliver, 3, deadletter, {q}dead, maxpending, 9, \
-                  consumerttl, 86400000, waiting, 1, exhausted, 0, redelivered, 0, dead-lettered, 1, dropped, 0";
+                  consumerttl, 86400000, waiting, 1, exhausted, 0, redelivered, 0, dead-lettered, 1, dropped, 0, \
+                  skipped, 0";
     let letter = dead_letter("{q}jobs", 1, "fatal");
     script(client, &format!("XINFO POLICY {{q}}jobs g => [{policy}]\nXRANGE {{q}}dead - + => {letter}"))
         .await;

@@ -94,7 +94,15 @@ async fn bad_input(client: &mut Connection) {
          XGROUP POLICY s g MAXDELIVER 1 ACKWAIT => ERR
          XGROUP POLICY s g MAXDELIVER 1 JITTER 5 => ERR
          XGROUP POLICY s g ACKWAIT -1 => ACKWAIT
-         XGROUP POLICY s g ACKWAIT 30s => ACKWAIT
+         XGROUP POLICY s g ACKWAIT soon => milliseconds
+         XGROUP POLICY s g ACKWAIT 30M => minutes or months
+         XGROUP POLICY s g ACKWAIT 1us => multiple of 1ms
+         XGROUP POLICY s g ACKWAIT 366d => milliseconds
+         XGROUP POLICY s g BACKOFF 1s 5s => commas
+         XCFGSET s RETAIN-DURATION 500ms => seconds
+         XCFGSET s RETAIN-BYTES 7d => bytes
+         XSCHEDULE ADD s t AT 30s a 1 => milliseconds
+         XSCHEDULE ADD s t REPLACE IN 1 a => wrong number of arguments
          XGROUP POLICY s g ACKWAIT 31536000001 => ACKWAIT
          XGROUP POLICY s g CONSUMERTTL 18446744073709551615 => CONSUMERTTL
          XGROUP POLICY s g MAXDELIVER -1 => MAXDELIVER
@@ -126,10 +134,23 @@ async fn bad_input(client: &mut Connection) {
     script(client, &format!("XINFO POLICY s g => {before}\nXSCHEDULE LEN s => 0\nXLEN s => 1")).await;
 }
 
+#[tokio::test]
+async fn durations_and_sizes_take_units() {
+    let cluster = start(1, "").await;
+    let client = &mut connect(&cluster, 0).await;
+    deliver_one(client, "s", "ACKWAIT 30s BACKOFF 250,1.5s,2min CONSUMERTTL 1h").await;
+    let policy =
+        "ackwait, 30000, backoff, [250, 1500, 120000], maxdeliver, 0, deadletter, nil, maxpending, 0";
+    script(client, &format!("XGROUP POLICY s g => [{policy}, consumerttl, 3600000]")).await;
+    script(client, "XCFGSET s RETAIN-DURATION 7d RETAIN-BYTES 1gb => OK").await;
+    let info = ask(client, "XINFO STREAM s").await;
+    assert!(info.contains("retain-duration, 604800") && info.contains("retain-bytes, 1073741824"), "{info}");
+}
+
 async fn resp3(client: &mut Connection) {
     ask(client, "HELLO 3").await;
     let policy = "ackwait: 0, backoff: [0], maxdeliver: 3, deadletter: nil, maxpending: 0, consumerttl: 0";
-    let counts = "waiting: 0, exhausted: 0, redelivered: 1, dead-lettered: 0, dropped: 0";
+    let counts = "waiting: 0, exhausted: 0, redelivered: 1, dead-lettered: 0, dropped: 0, skipped: 0";
     let commands = format!(
         "XGROUP CREATE r g 0 MKSTREAM => OK
          XGROUP POLICY r g => nil

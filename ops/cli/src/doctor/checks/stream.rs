@@ -23,6 +23,11 @@ pub(super) const CHECKS: &[Check<Stream>] = &[
     check("unbounded-stream", "A stream grows and is never trimmed", unbounded_stream),
     check("huge-stream", "A stream takes over half of a node's memory or volume", huge_stream),
     check("large-entries", "Large entries delay the other writes of their shard", large_entries),
+    check(
+        "skipped-entries",
+        "No group has finished some entries, and none will deliver them",
+        skipped_entries,
+    ),
 ];
 
 /// Whether at most a hundredth of the entries were ever removed.
@@ -81,5 +86,21 @@ fn large_entries(stream: &Stream, _: &Context) -> Verdict {
         let evidence = format!("its first or last entry has {}", HumanBytes(bytes));
         let remedy = "keep the payload in an object store, and its address in the entry";
         Case::new(if bytes >= HUGE_ENTRY_BYTES { Warning } else { Note }, evidence, remedy)
+    }))
+}
+
+fn skipped_entries(stream: &Stream, _: &Context) -> Verdict {
+    let count = *stream.skipped.as_ref()?;
+    Ok((count > 0).then(|| {
+        let key = argument(&stream.row.key, "KEY");
+        let evidence = format!(
+            "RETAIN-UNACKED keeps {} that XGROUP CREATE, SETID, DELCONSUMER or DESTROY passed over",
+            HumanCount(count)
+        );
+        let remedy = format!(
+            "deliver the stream again with `XGROUP SETID {key} GROUP 0`. If nobody needs them, delete them with XDEL or \
+             `XTRIM {key} MAXLEN 0 ACKED`"
+        );
+        Case::new(Warning, evidence, in_database(stream.row.db, remedy))
     }))
 }

@@ -2,6 +2,7 @@
 
 use super::Inspector;
 use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use weir_admin::{GroupRow, StreamRow};
@@ -38,7 +39,12 @@ impl Inspector {
             1..=LIST_MAX => self.call_on(&row, "XINFO GROUPS", &[]).await,
             _ => Err(Gap("the stream has too many groups to list".to_owned())),
         };
-        let (stream, mut groups) = (Rc::new(Stream { row, details }), Vec::new());
+        let skipped = match rows.first().filter(|_| details.as_ref().is_ok_and(|one| one.drops_acknowledged))
+        {
+            Some(group) => self.call_on(&row, "XINFO POLICY", &[&group.name.0[..]]).await.map(skipped),
+            None => Ok(0),
+        };
+        let (stream, mut groups) = (Rc::new(Stream { row, details, skipped }), Vec::new());
         for row in rows {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
@@ -113,6 +119,10 @@ impl Inspector {
 
 fn is_gone<T>(reply: &Fact<T>) -> bool {
     reply.as_ref().is_err_and(|why| why.0 == "no such key" || why.0.starts_with("WRONGTYPE"))
+}
+
+fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {
+    policy.remove("skipped").and_then(|count| u64::from_value(count).ok()).unwrap_or(0)
 }
 
 fn details(reply: Value) -> Fact<StreamDetails> {
