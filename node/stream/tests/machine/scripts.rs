@@ -131,7 +131,9 @@ proptest! {
             (told, trial.take().into_command(trial.now_ms()))
         };
         let (told, script) = run(&shard.machine);
-        for command in meanwhile.into_iter().filter(|command| !matches!(command, Command::Configure(_))) {
+        // The leader runs a script again after a switch of the rules.
+        let keeps_rules = |command: &Command| !format!("{command:?}").contains("CorrectRules");
+        for command in meanwhile.into_iter().filter(keeps_rules).filter(|command| !matches!(command, Command::Configure(_))) {
             shard.run(command);
         }
         let mut twin = Shard { machine: shard.machine.clone(), now_ms: 100, effects: Vec::new() };
