@@ -1,7 +1,7 @@
 //! Error replies that several layers produce.
 
 use std::borrow::Cow;
-use weir_stream::{Refusal, Reply};
+use weir_stream::{Cause, Refusal, Reply};
 
 /// The arguments make no sense: the full error text, prefix included.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub const UNKNOWN: &str = "UNKNOWN the command may or may not have been applied"
 pub const DISK_FULL: &str = "OOM disk full";
 
 /// The reply to a write that adds data while the node is over `maxmemory`.
-pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+pub const OUT_OF_MEMORY: &str = Cause::OutOfMemory.text();
 
 /// Follows an error on the plain port that comes from database 0 being sharded.
 pub const SHARDED_REMEDIES: &str = "Select a database from 1 to 15 (end the URL in /1), give the keys a common {hash tag}, \

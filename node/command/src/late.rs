@@ -6,9 +6,11 @@
 use crate::errors::Refused;
 use crate::parse::dump::restore_options;
 use crate::parse::groups::are_too_many;
-use crate::parse::{BAD_CURSOR, BAD_ID, SYNTAX, is};
+use crate::parse::is;
 use bytes::Bytes;
-use weir_stream::{CommonPart, EntryId, HashQuery, ListQuery, Query, ReadId, Refusal, Reply, SortedSetQuery};
+use weir_stream::{
+    Cause, CommonPart, EntryId, HashQuery, ListQuery, Query, ReadId, Refusal, Reply, SortedSetQuery,
+};
 
 /// A command that makes no sense, and what to look at before that is said.
 #[derive(Debug)]
@@ -42,23 +44,45 @@ enum Look {
     Refusal,
 }
 
-/// Whether XREAD or XREADGROUP is refused for one of its ids.
-fn is_of_an_id(refused: &Refused) -> bool {
-    refused.0 == BAD_ID || (refused.0.starts_with("ERR The ") && refused.0.contains(" ID "))
+/// Whether the only fault of a call lies in the ids or numbers at `positions`: it parses with valid ones there.
+fn is_valid_but_for(args: &[Bytes], positions: impl IntoIterator<Item = usize>) -> bool {
+    let mut args = args.to_vec();
+    for at in positions {
+        let Some(arg) = args.get_mut(at) else { return false };
+        *arg = Bytes::from_static(b"1");
+    }
+    crate::table::parse(&args).is_ok()
+}
+
+/// The keys and ids of an XREAD or XREADGROUP whose only fault is an id.
+fn streams_with_bad_id(args: &[Bytes]) -> Option<(&[Bytes], &[Bytes])> {
+    let mut at = 1;
+    while !is(args.get(at)?, "STREAMS") {
+        // A group or consumer may have that name.
+        at += if is(&args[at], "GROUP") { 3 } else { 1 };
+    }
+    let (keys, ids) = args[at + 1..].split_at((args.len() - at - 1) / 2);
+    is_valid_but_for(args, args.len() - ids.len()..args.len()).then_some((keys, ids))
+}
+
+/// The number of ids of an XDELEX whose only fault is an id.
+fn count_with_bad_id(args: &[Bytes]) -> Option<usize> {
+    let at = args.iter().skip(2).position(|arg| is(arg, "IDS"))? + 3;
+    let count = usize::try_from(weir_resp::parse_i64(args.get(at)?)?).ok()?;
+    is_valid_but_for(args, (at + 1..).take(count)).then_some(count)
 }
 
 impl Late {
     /// What has to be looked at before `args` are refused; `None`: nothing.
     pub fn of(name: &str, args: &[Bytes], refused: &Refused) -> Option<Late> {
-        let no_such_key = || Reply::Error(Refusal::Text("ERR no such key".to_owned()));
+        let no_such_key = || Reply::from(Cause::NoSuchKey);
+        let has_cursor = || weir_stream::parse_u64(&args[2]).is_ok();
         let type_of = |at: usize| Query::Type { key: args[at].clone() };
-        let late_create = || refused.0 == BAD_ID || are_too_many(args, true);
+        let late_create = || is_valid_but_for(args, [4]) || are_too_many(args, true);
         let (query, look) = match name {
             "xdel" => (type_of(1), Look::Stream(Reply::Int(0))),
             // The ids of a key that is not there are never read.
-            "xdelex" if refused.0 == BAD_ID => {
-                let count = args.get(args.iter().skip(2).position(|arg| is(arg, "IDS"))? + 3)?;
-                let count: usize = std::str::from_utf8(count).ok()?.parse().ok()?;
+            "xdelex" if let Some(count) = count_with_bad_id(args) => {
                 (type_of(1), Look::Stream(Reply::Array(vec![Reply::Int(-1); count])))
             }
             "xdelex" | "xackdel" => (type_of(1), Look::Type),
@@ -85,19 +109,21 @@ impl Late {
             "xgroup|create" if late_create() => {
                 (type_of(2), Look::Stream(Reply::Error(Refusal::Text(XGROUP_WITHOUT_KEY.to_owned()))))
             }
-            "xgroup|setid" if refused.0 == BAD_ID || are_too_many(args, false) => {
+            "xgroup|setid" if is_valid_but_for(args, [4]) || are_too_many(args, false) => {
                 (Query::XinfoConsumers { key: args[2].clone(), group: args[3].clone() }, Look::Group)
             }
-            "sscan" if refused.0 != BAD_CURSOR => (type_of(1), Look::Scan("set")),
-            "zscan" if refused.0 != BAD_CURSOR => (type_of(1), Look::Scan("zset")),
-            "hscan" if refused.0 != BAD_CURSOR => (type_of(1), Look::Scan("hash")),
+            "sscan" if has_cursor() => (type_of(1), Look::Scan("set")),
+            "zscan" if has_cursor() => (type_of(1), Look::Scan("zset")),
+            "hscan" if has_cursor() => (type_of(1), Look::Scan("hash")),
             // HSETEX alone reads its arguments first.
             "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "httl" | "hpttl"
             | "hexpiretime" | "hpexpiretime" | "hgetdel" | "hgetex" => {
                 (Query::Hash { key: args[1].clone(), query: HashQuery::Count }, Look::Refusal)
             }
             "himport|set" => (Query::Hash { key: args[2].clone(), query: HashQuery::Count }, Look::Refusal),
-            "getex" if refused.0 != SYNTAX => (Query::Get { key: args[1].clone() }, Look::Key),
+            "getex" if is_valid_but_for(args, (3..args.len()).step_by(2)) => {
+                (Query::Get { key: args[1].clone() }, Look::Key)
+            }
             // What keys hold comes before the options behind them.
             "zunion" | "zinter" | "zdiff" | "zintercard" => of_sorted_sets(counted_keys(&args[1..])?),
             "zunionstore" | "zinterstore" | "zdiffstore" => of_sorted_sets(counted_keys(&args[2..])?),
@@ -106,19 +132,17 @@ impl Late {
                 (Query::Xpending { key, group, range: None }, Look::Refusal)
             }
             // Keys are looked at one after another, each before its id is read.
-            "xread" if is_of_an_id(refused) => {
-                let streams = &args[args.iter().position(|arg| is(arg, "STREAMS"))? + 1..];
-                let (keys, ids) = streams.split_at(streams.len() / 2);
+            "xread" => {
+                let (keys, ids) = streams_with_bad_id(args)?;
                 let fits = |id: &Bytes| matches!(&id[..], b"$" | b"+") || crate::parse::id(id).is_ok();
                 let bad = ids.iter().position(|id| !fits(id))?;
                 let behind_all = ReadId::After(EntryId::MAX);
                 let keys = keys[..=bad].iter().map(|key| (key.clone(), behind_all)).collect();
                 (Query::Xread { keys, count: None }, Look::Refusal)
             }
-            "xreadgroup" if is_of_an_id(refused) => {
+            "xreadgroup" => {
                 let group = args.get(args.iter().position(|arg| is(arg, "GROUP"))? + 1)?;
-                let streams = &args[args.iter().position(|arg| is(arg, "STREAMS"))? + 1..];
-                let (keys, ids) = streams.split_at(streams.len() / 2);
+                let (keys, ids) = streams_with_bad_id(args)?;
                 let bad = ids.iter().position(|id| id != ">" && crate::parse::id(id).is_err())?;
                 let (keys, group) = (keys[..=bad].to_vec(), group.clone());
                 (Query::HaveGroup { keys, group }, Look::Refusal)
@@ -139,18 +163,16 @@ impl Late {
             (Look::Scan(_), Reply::Simple("none")) => {
                 Reply::Array(vec![Reply::Bulk(Bytes::from_static(b"0")), Reply::Array(Vec::new())])
             }
-            (Look::Scan(wanted), Reply::Simple(kind)) if kind != wanted => {
-                Reply::Error(Refusal::Text(WRONG_TYPE.to_owned()))
-            }
+            (Look::Scan(wanted), Reply::Simple(kind)) if kind != wanted => Cause::WrongType.into(),
             (Look::Key, Reply::NilBulk) => Reply::NilBulk,
             (Look::Condition, Reply::NilBulk) => Reply::Int(0),
             (Look::Condition, Reply::Error(_)) => Reply::Error(Refusal::Text(
                 "ERR Key should be of string type if conditions are specified".to_owned(),
             )),
             (Look::Stream(_) | Look::Type, Reply::Simple(kind)) if !matches!(kind, "none" | "stream") => {
-                Reply::Error(Refusal::Text(WRONG_TYPE.to_owned()))
+                Cause::WrongType.into()
             }
-            (Look::Group, Reply::Error(Refusal::Text(text))) if text == "ERR no such key" => {
+            (Look::Group, Reply::Error(Refusal::Known(Cause::NoSuchKey))) => {
                 Reply::Error(Refusal::Text(XGROUP_WITHOUT_KEY.to_owned()))
             }
             (_, Reply::Error(other)) => Reply::Error(other),
@@ -173,4 +195,3 @@ fn of_sorted_sets(keys: Vec<Bytes>) -> (Query, Look) {
 
 const XGROUP_WITHOUT_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may \
                                   want to use the MKSTREAM option to create an empty stream automatically.";
-const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

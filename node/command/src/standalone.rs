@@ -41,7 +41,7 @@ impl Standalone<'_> {
             }
             "sort" | "sort_ro" => {
                 return parse_as(row, args).map_err(|refused| {
-                    match refused.0.ends_with("in different slots.") {
+                    match sort::in_whole_database(args, row.name == "sort", database).is_ok() {
                         true => Refused::from(format!("{} {SHARDED_REMEDIES}", refused.0)),
                         false => refused,
                     }
@@ -67,6 +67,12 @@ impl Standalone<'_> {
             },
             request => request,
         })
+    }
+
+    /// Whether a call that was refused in `database` would be valid if one shard held all databases.
+    pub fn needs_other_database(database: Database, row: &'static Row, args: &[Bytes]) -> bool {
+        let unsharded = Standalone { database, one_shard: true, atomic: false, together: &|_, _| true };
+        matches!(row.name, "select" | "move" | "copy" | "swapdb") && unsharded.parse(row, args).is_ok()
     }
 
     fn move_key(&self, args: &[Bytes]) -> Parsed {

@@ -6,7 +6,7 @@ use weir_cluster::map::migration::End;
 use weir_env::BoxFuture;
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::transfer::Transfer;
-use weir_stream::{Command, Refusal, Reply};
+use weir_stream::{Cause, Command, Refusal, Reply};
 
 /// The services of the node that a migration uses.
 pub trait Link: Send + Sync {
@@ -41,7 +41,7 @@ impl From<&str> for Failure {
 
 pub(crate) fn reply(ShardId(shard): ShardId, answer: Answer) -> Result<Reply, Failure> {
     let (problem, transient) = match answer {
-        Answer::Reply { reply: Reply::Error(Refusal::Text(text)), .. } if text.starts_with("OOM") => {
+        Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::OutOfMemory)), .. } => {
             ("has reached maxmemory: raise it, or cancel the migration".to_owned(), false)
         }
         Answer::Reply { reply: Reply::Error(refusal), .. } => {

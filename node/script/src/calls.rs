@@ -110,7 +110,10 @@ impl Calls {
     fn dispatch(&mut self, args: &[Bytes]) -> Called {
         let row = match row_of(args) {
             Ok(row) => row,
-            Err(why) => return error(why).into(),
+            Err(BadCall::Unknown) => return error("ERR Unknown Redis command called from script").into(),
+            Err(BadCall::Arity) => {
+                return error("ERR Wrong number of args calling Redis command from script").into();
+            }
         };
         if row.is(NOSCRIPT) {
             return error(NOT_ALLOWED).into();
@@ -122,7 +125,8 @@ impl Calls {
         if row.is(WRITE) && (self.job.read_only || self.job.source.no_writes) {
             return error("ERR Write commands are not allowed from read-only scripts.").into();
         }
-        if row.is(DENYOOM) && self.job.out_of_memory && !self.job.source.has_flag(ALLOW_OOM) {
+        let out_of_memory = self.job.out_of_memory || self.trial.is_out_of_memory();
+        if row.is(DENYOOM) && out_of_memory && !self.job.source.has_flag(ALLOW_OOM) {
             return self.refuse(OUT_OF_MEMORY).into();
         }
         match self.reaches(row, args) {
@@ -201,8 +205,11 @@ impl Calls {
             // Nothing waits inside a script.
             Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
             Request::Write(command, _) => {
-                let command = self.trial.stream_settings().attach(command);
-                self.trial.write(command.in_database(self.database))
+                let command = self.trial.stream_settings().attach(command).in_database(self.database);
+                match self.trial.is_overdrawn_by(&command) && !self.job.source.has_flag(ALLOW_OOM) {
+                    true => self.refuse(OUT_OF_MEMORY),
+                    false => self.trial.write(command),
+                }
             }
             Request::Read(query, _) => {
                 self.reads += 1;
@@ -254,16 +261,22 @@ impl Calls {
     }
 }
 
+/// Why a script's call has no row.
+pub(crate) enum BadCall {
+    Unknown,
+    Arity,
+}
+
 /// The row that a script's call means.
-pub(crate) fn row_of(args: &[Bytes]) -> Result<&'static Row, &'static str> {
+pub(crate) fn row_of(args: &[Bytes]) -> Result<&'static Row, BadCall> {
     let found = args.first().and_then(|name| table::find(name));
     let row = match (found, args.get(1)) {
         (Some(row), Some(sub)) if !row.subs.is_empty() => table::find_sub(row, sub),
         (row, _) => row,
     };
-    let row = row.ok_or("ERR Unknown Redis command called from script")?;
+    let row = row.ok_or(BadCall::Unknown)?;
     match row.arity_fits(args.len()) {
         true => Ok(row),
-        false => Err("ERR Wrong number of args calling Redis command from script"),
+        false => Err(BadCall::Arity),
     }
 }

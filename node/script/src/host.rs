@@ -16,7 +16,7 @@ use weir_cluster::scripts::Library;
 use weir_command::error;
 use weir_command::request::pubsub::Message;
 use weir_env::{Clock, in_place};
-use weir_stream::{Query, Reply, Trial};
+use weir_stream::{Cause, Op, Query, Reply, Trial};
 
 /// Luas that are kept for the next script.
 const IDLE_MAX: usize = 4;
@@ -123,6 +123,11 @@ impl Host {
         usage: &mut Usage,
     ) -> Ran {
         let (before, mut messages) = (trial.mark(), Vec::new());
+        let needs_memory =
+            |step: &Step| matches!(step, Step::Op(Op::Command(command)) if command.cost().needs_memory);
+        if trial.is_out_of_memory() && exec.steps.iter().any(needs_memory) {
+            return (Ok(Cause::OutOfMemory.into()), messages);
+        }
         let keys = exec.watched.iter().map(|(key, _)| key.clone()).collect();
         let versions = exec.watched.iter().map(|(_, version)| Reply::Int(*version as i64)).collect();
         if trial.read(&Query::Versions { keys }) != Reply::Array(versions) {
@@ -133,6 +138,9 @@ impl Host {
             let reply = match step {
                 Step::Check(conditions) if trial.check(conditions) => continue,
                 Step::Check(_) => return (Ok(Reply::NilArray), messages),
+                Step::Op(Op::Command(command)) if trial.is_overdrawn_by(command) => {
+                    Err((End::Memory, Cause::OutOfMemory.into()))
+                }
                 Step::Op(op) => within_limit(trial.op(op), usage),
                 Step::Script(job) => {
                     // The time limit applies to each script, but a short attempt has to be short as a whole.
@@ -174,6 +182,9 @@ impl Host {
         progress: &Arc<Progress>,
         usage: &mut Usage,
     ) -> Ran {
+        if trial.is_out_of_memory() && job.source.needs_memory() {
+            return (Ok(Cause::OutOfMemory.into()), Vec::new());
+        }
         let ran = self.with_vm(|vm| vm.run_metered(job, trial, disk_full, progress, usage));
         ran.unwrap_or_else(|why| (Err((End::Memory, error(why))), Vec::new()))
     }

@@ -16,7 +16,7 @@ use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, StateMachine};
 use weir_stream::receipt::Receipt;
-use weir_stream::{Batch, Command, Database, Effect, Machine, Ready, Refusal, Reply};
+use weir_stream::{Batch, Cause, Command, Database, Effect, Machine, Ready, Refusal, Reply};
 
 /// Apply hands its thread's other tasks over once it has run for this long.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
@@ -195,7 +195,7 @@ impl Applier {
                 if futile_reads < FUTILE_READS_MAX {
                     futile_reads += waiters.serve_readers(machine, stamp.now_ms, &key);
                 }
-                if !matches!(command.inner(), Command::Xadd(_)) {
+                if !matches!(command.bare(), Command::Xadd(_)) {
                     waiters.fail_orphans(machine, stamp.now_ms, &key);
                 }
                 wake.insert(key);
@@ -218,6 +218,10 @@ impl Applier {
         if !wake.is_empty() {
             self.core.wake_locked(&mut state, &wake);
         }
+        if self.core.payloads.cache.maxmemory().is_some() {
+            // Under the lock, so that a client's next write to another shard is checked against this batch.
+            self.core.payloads.observe(state.machine.stats());
+        }
         self.core.check_alarms(&state.machine);
         self.core.capture.advance(index);
         if *batch == MARKER && !self.core.is_stopped() {
@@ -238,10 +242,8 @@ impl Applier {
         let park = match (&reply, client.park) {
             (Reply::NilArray | Reply::NilBulk, Some(park)) => park,
             // A client that is already blocked is not woken by a value of another type.
-            (Reply::Error(Refusal::Text(text)), Some(park))
-                if client.woken
-                    && text.starts_with("WRONGTYPE")
-                    && finds_nothing(&state.machine, command) =>
+            (Reply::Error(Refusal::Known(Cause::WrongType)), Some(park))
+                if client.woken && finds_nothing(&state.machine, command) =>
             {
                 park
             }

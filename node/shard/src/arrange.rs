@@ -4,6 +4,7 @@
 //! Usually it *rides*: it is placed directly after the command that feeds its key. If that is not enough, the key is
 //! marked until the entry is applied, and a conflicting command ends the batch. See ADR 0034.
 
+use crate::growth::GrowthInFlight;
 use crate::holds::Held;
 use crate::request::Submission;
 use crate::script_request::ScriptRequest;
@@ -45,6 +46,7 @@ pub(crate) struct Arranger {
     marks: BTreeMap<Option<AwaitedKey>, (Mark, Nonce)>,
     /// Batches in a row that a mark has ended since a client was last woken.
     futile_ends: u32,
+    growth: GrowthInFlight,
 }
 
 /// The entry that is being filled.
@@ -66,6 +68,13 @@ impl Arranger {
         gathered: &mut Vec<Submission>,
         entry: Entry<'_>,
     ) -> Vec<Submission> {
+        let later = self.growth.admit(core, gathered, entry.nonce);
+        let arranged = self.order(core, gathered, entry);
+        gathered.extend(later);
+        arranged
+    }
+
+    fn order(&mut self, core: &Core, gathered: &mut Vec<Submission>, entry: Entry<'_>) -> Vec<Submission> {
         let mut locked = core.lock();
         if entry.is_start {
             self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));

@@ -2,7 +2,8 @@
 //!
 //! A small command can have a large answer, and many may be submitted before the first is sent. Above
 //! [`DEFER_BYTES`] reads are no longer done but handed back, to be done when it is their turn. What a write answers
-//! cannot be put off: above `client-output-buffer-limit` it is dropped, and the connection closes.
+//! cannot be put off: above `client-output-buffer-limit` it is dropped, and the connection closes. The replies to
+//! destructive reads are exempt, and their connection stays open.
 
 use crate::memory::reply_limit;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,15 +14,22 @@ pub const DEFER_BYTES: usize = 8 << 20;
 /// Smaller answers are not counted: there are at most `pipeline-commands-max` of them.
 const COUNTED_BYTES_MIN: usize = 1024;
 
+/// The most that the replies to one forwarded call may hold. With their framing they fit one message between nodes.
+pub const FORWARDED_BYTES_MAX: usize = 960 << 20;
+
 /// One connection's finished answers.
 #[derive(Debug)]
 pub struct Backlog {
     bytes: AtomicUsize,
+    /// The part of `bytes` in replies that have yet to be read from disk.
+    cold_bytes: AtomicUsize,
     /// `client-output-buffer-limit`.
     max: usize,
     /// A read was put off: those after it are too, or they would show an older state than it.
     defers: AtomicBool,
     overflowed: AtomicBool,
+    /// The connection has sent a destructive read. Closing it could discard that reply.
+    stays_open: AtomicBool,
     /// The replies are sent together, so taking one frees nothing.
     batched: bool,
 }
@@ -31,9 +39,11 @@ impl Backlog {
     pub fn new(max: usize) -> Self {
         Self {
             bytes: AtomicUsize::new(0),
+            cold_bytes: AtomicUsize::new(0),
             max,
             defers: false.into(),
             overflowed: false.into(),
+            stays_open: false.into(),
             batched: false,
         }
     }
@@ -50,22 +60,39 @@ impl Backlog {
 
     /// Whether an answer was dropped because too many bytes waited before it: the connection must close.
     pub fn overflowed(&self) -> bool {
-        self.overflowed.load(Ordering::Relaxed)
+        self.overflowed.load(Ordering::Relaxed) && !self.stays_open.load(Ordering::Relaxed)
     }
 
-    /// Counts a finished reply. Returns false if it exceeds the limit and must be dropped.
-    pub(crate) fn admit(&self, reply: &Reply) -> bool {
+    pub(crate) fn keep_open(&self) {
+        self.stays_open.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts a finished reply. Returns false if it exceeds the limit by more than `excess_bytes_max`, and must be dropped.
+    pub(crate) fn admit(&self, reply: &Reply, excess_bytes_max: usize) -> bool {
         let bytes = counted(reply);
         if bytes > 0 {
             let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let cold = self.bytes_on_disk(reply, bytes);
+            let all_cold = self.cold_bytes.fetch_add(cold, Ordering::Relaxed) + cold;
+            let max = match excess_bytes_max {
+                0 => self.max,
+                excess => self.max.saturating_add(excess).saturating_add(all_cold),
+            };
+            let max = if self.batched { max.min(FORWARDED_BYTES_MAX) } else { max };
             // One large value after a few small replies is no backlog.
-            if before > DEFER_BYTES.min(self.max / 2) && before + bytes > self.max {
+            if before > DEFER_BYTES.min(self.max / 2) && before + bytes > max {
                 self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+                self.cold_bytes.fetch_sub(cold, Ordering::Relaxed);
                 self.overflowed.store(true, Ordering::Relaxed);
                 return false;
             }
         }
         true
+    }
+
+    /// Entries on disk take no memory until it is their turn to be sent, unless all replies are sent together.
+    fn bytes_on_disk(&self, reply: &Reply, bytes: usize) -> usize {
+        if !self.batched && reply.is_cold() { bytes } else { 0 }
     }
 
     pub(crate) fn reply_limit(&self) -> ReplyLimit {
@@ -89,6 +116,7 @@ impl Backlog {
         let bytes = counted(reply);
         if bytes > 0 && !self.batched {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.cold_bytes.fetch_sub(self.bytes_on_disk(reply, bytes), Ordering::Relaxed);
         }
     }
 

@@ -4,38 +4,7 @@ use crate::types::Answer;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;
-use weir_stream::{
-    Command, Database, Entries, EntryId, GroupReadId, Key, Machine, Op, ReadLimits, Reply, Xreadgroup,
-};
-
-/// Adds a MAXSIZE to the reads of new entries that may find many but cannot be split: those with options, and those in
-/// a transaction. Otherwise they could deliver a backlog that no reply can hold.
-pub(crate) fn bound_deliveries(command: &mut Command, part_max: usize, bytes_max: &dyn Fn() -> Option<u64>) {
-    let bound = |read: &Xreadgroup| {
-        let many = read.count.is_none_or(|count| count == 0 || count > part_max as u64);
-        (many && read.keys.iter().all(|(_, from)| takes_new(*from))).then(bytes_max).flatten()
-    };
-    match command {
-        Command::InDatabase { command, .. } => bound_deliveries(command, part_max, bytes_max),
-        Command::XreadgroupWithin { read, limits, .. } if limits.max_size.is_none() => {
-            limits.max_size = bound(read);
-        }
-        Command::Exec(ops) | Command::ExecWatched { ops, .. } => {
-            for op in ops {
-                let Op::Command(command) = op else { continue };
-                if let Command::Xreadgroup(read) = command
-                    && let max_size @ Some(_) = bound(read)
-                {
-                    let limits = ReadLimits { max_count: None, max_size };
-                    *command =
-                        Command::XreadgroupWithin { read: read.clone(), claim_min_idle_ms: None, limits };
-                }
-                bound_deliveries(command, part_max, bytes_max);
-            }
-        }
-        _ => {}
-    }
-}
+use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Machine, Reply, Xreadgroup};
 
 /// An XREADGROUP that may find more than one part delivers.
 #[derive(Debug)]
@@ -48,20 +17,27 @@ pub(crate) struct Reading {
     pub(crate) delivers_new: bool,
     /// Most entries that a part delivers from each stream.
     part_max: usize,
+    /// The MAXSIZE of all parts together.
+    max_size: Option<u64>,
     /// Log index of the last part.
     pub(crate) index: u64,
 }
 
 impl Reading {
-    pub(crate) fn of(command: &Command, part_max: usize) -> Option<Reading> {
+    pub(crate) fn of(
+        command: &Command,
+        part_max: usize,
+        max_size: impl FnOnce(&Xreadgroup) -> Option<u64>,
+    ) -> Option<Reading> {
         let read = Reading::begins_with(command, part_max)?;
-        let delivers_new = read.keys.iter().any(|(_, from)| takes_new(*from));
+        let delivers_new = read.delivers_new();
         Some(Reading {
             delivers_new,
             rest: read.clone(),
             database: command.database(),
             found: Vec::new(),
             part_max,
+            max_size: max_size(read),
             index: 0,
         })
     }
@@ -70,7 +46,7 @@ impl Reading {
     /// to the first, so such reads stay whole.
     pub(crate) fn begins_with(command: &Command, part_max: usize) -> Option<&Xreadgroup> {
         let Command::Xreadgroup(read) = command.inner() else { return None };
-        let many = read.count.is_none_or(|count| count == 0 || count > part_max as u64);
+        let many = read.may_exceed(part_max);
         let names_twice = || {
             let mut seen = BTreeSet::new();
             read.keys.len() > 1 && !read.keys.iter().all(|(key, _)| seen.insert(key))
@@ -81,7 +57,9 @@ impl Reading {
     /// What is to be proposed next.
     pub(crate) fn part(&self) -> Command {
         let left = self.rest.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
-        Command::Xreadgroup(Xreadgroup { count: Some(left.min(self.part_max as u64)), ..self.rest.clone() })
+        let max_size = self.max_size.map(|max| max.saturating_sub(self.bytes() as u64).max(1));
+        Xreadgroup { count: Some(left.min(self.part_max as u64)), ..self.rest.clone() }
+            .within(max_size)
             .in_database(self.database)
     }
 
@@ -96,8 +74,10 @@ impl Reading {
             answer if is_first => return ControlFlow::Break(answer),
             Answer::Reply { reply: Reply::NilArray, .. } => Vec::new(),
             // Whoever reads new entries gets those that were delivered; a history with an end missing would look complete.
-            Answer::Reply { .. } | Answer::Moved | Answer::Busy
-                if self.rest.keys.iter().all(|(_, from)| takes_new(*from)) =>
+            // After NOACK there is no other way to get them.
+            Answer::Reply { .. } | Answer::Moved | Answer::Busy | Answer::OutOfSpace
+                if self.delivers_new && self.rest.noack
+                    || self.rest.keys.iter().all(|(_, from)| from.is_new()) =>
             {
                 Vec::new()
             }
@@ -105,7 +85,7 @@ impl Reading {
         };
         self.rest.keys.retain_mut(|(key, from)| {
             let more = streams.iter().find(|(one, entries)| one == key && entries.len() >= self.part_max);
-            if let (Some((_, entries)), false) = (more, takes_new(*from)) {
+            if let (Some((_, entries)), false) = (more, from.is_new()) {
                 *from = GroupReadId::After(entries.last_id().unwrap_or(EntryId::MAX));
             }
             more.is_some()
@@ -128,7 +108,7 @@ impl Reading {
 
     /// Stops reading new entries. Breaks with the answer unless some history is left to read.
     pub(crate) fn without_new(mut self) -> ControlFlow<Answer, Reading> {
-        self.rest.keys.retain(|(_, from)| !takes_new(*from));
+        self.rest.keys.retain(|(_, from)| !from.is_new());
         self.next()
     }
 
@@ -153,9 +133,4 @@ impl Reading {
     pub(crate) fn bytes(&self) -> usize {
         self.found.iter().map(|(_, entries)| entries.packed_len()).sum()
     }
-}
-
-/// The last possible id means the same as `>`.
-fn takes_new(from: GroupReadId) -> bool {
-    matches!(from, GroupReadId::New | GroupReadId::After(EntryId::MAX))
 }

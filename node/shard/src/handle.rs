@@ -1,7 +1,7 @@
 //! What the rest of the server holds of a shard.
 
 use crate::backlog::Backlog;
-use crate::chunked_read::{Reading, bound_deliveries};
+use crate::chunked_read::Reading;
 use crate::limits::{Limits, Load, Unanswered};
 use crate::reader::ReadRequest;
 use crate::request::{AnswerSender, Long, Submission, Work};
@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
-use weir_command::cost::command_grows;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::{Call, Reach};
@@ -125,16 +124,20 @@ impl ShardHandle {
             .core
             .gate
             .pass(|slots| park.is_none() && command.find_slot(|slot| slots.contains(slot)).is_some());
-        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let mut sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let parked = park.is_some().then(|| (self.0.clone(), ticket));
-        let bytes = weir_command::cost::weight(&command);
+        let (cost, payloads) = (command.cost(), &self.0.core.payloads);
+        let bytes = cost.weight;
+        if cost.consumes {
+            sender.keep_reply(payloads.cache.consumed_bytes_max());
+        }
         let queues = self.0.queues.read();
         let Some(queues) = queues.as_ref().filter(|_| self.serves(tag)) else {
             sender.send(Answer::Moved);
             return Pending { receiver, parked, backlog };
         };
-        if command_grows(&command) && self.0.core.space_low() {
+        if cost.grows() && self.0.core.space_low() {
             sender.send(Answer::OutOfSpace);
         } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let part_max = self.0.limits.command_part_max;
@@ -144,13 +147,19 @@ impl ShardHandle {
                 let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
                 return Pending { receiver, parked, backlog };
             }
-            bound_deliveries(&mut command, part_max, &|| self.0.core.payloads.delivery_bound());
-            let (command, sender) = match Reading::of(&command, part_max) {
+            let (limits, stats) = (|| payloads.cache.delivery_limits(part_max), || *payloads.stats.lock());
+            let reading = Reading::of(&command, part_max, |read| limits().max_size(read, &stats()));
+            let (command, sender) = match reading {
                 Some(reading) => {
                     let sender = sender.with_marks(mark(ReplySource::FirstPart(part_max as u64)));
                     (reading.part(), sender.reading(reading, queues.long.downgrade()))
                 }
-                None => (command, sender.with_marks(mark(ReplySource::Command))),
+                None => {
+                    if cost.deliveries > 0 {
+                        limits().impose(&mut command, &stats());
+                    }
+                    (command, sender.with_marks(mark(ReplySource::Command)))
+                }
             };
             let submission = Submission {
                 bytes,

@@ -28,6 +28,7 @@ mod expectation;
 mod follower;
 mod gate;
 mod gate_control;
+mod growth;
 mod handle;
 mod holds;
 mod in_flight;

@@ -21,6 +21,9 @@ use weir_stream::cold::Access;
 use weir_stream::delivery::Rules;
 use weir_stream::{Command, Condition, Key, Reply};
 
+/// A script that adds more than this runs again if `maxmemory` was reached in the meantime.
+const UNCHECKED_GROWTH_BYTES_MAX: u64 = 64 << 10;
+
 /// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
 const MEDIUM_STEPS: u64 = STEPS_PER_SECOND / 4;
 /// Long scripts of one shard that run at the same time, and likewise medium ones.
@@ -104,10 +107,20 @@ impl LongScripts {
             )
         };
         let mut group = self.trials.elsewhere(run).await.ok()?;
+        // A script that is overtaken despite a hold chooses its keys as it goes.
+        let used = hold.is_none().then_some(used);
         match term {
             _ if group.len() == 0 => group.left.pop_front(),
-            // A script that is overtaken despite a hold chooses its keys as it goes.
-            Some(term) => self.settle(group, term, rules, hold.is_none().then_some(used)).await,
+            // Long scripts run side by side, and each has seen the same room below `maxmemory`.
+            Some(term) if group.room_taken > UNCHECKED_GROWTH_BYTES_MAX => {
+                let _turn = self.trials.growing.lock().await;
+                let is_full = {
+                    let state = core.lock();
+                    core.payloads.memory_limit().is_some_and(|limit| limit.room(&state.machine).is_none())
+                };
+                if is_full { group.discard().pop_front() } else { self.settle(group, term, rules, used).await }
+            }
+            Some(term) => self.settle(group, term, rules, used).await,
             None => {
                 self.settlement.on_follower(group);
                 None

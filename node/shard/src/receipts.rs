@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use weir_env::planted::{Bug, planted};
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
-use weir_stream::{Batch, Command, Refusal, Reply};
+use weir_stream::{Batch, Cause, Command, Refusal, Reply};
 
 /// The writes that this node has forwarded to the shard's leader and still waits for. The limits on connections and
 /// pipelines bound their number.
@@ -98,7 +98,7 @@ impl Expected {
             (ReplySource::Script(_), Reply::NilArray) => return None,
             (_, Reply::NilArray | Reply::NilBulk) if self.blocks => return None,
             // A woken client stays blocked if its key has another type.
-            (_, Reply::Error(Refusal::Text(text))) if self.blocks && text.starts_with("WRONGTYPE") => {
+            (_, Reply::Error(Refusal::Known(Cause::WrongType))) if self.blocks => {
                 return None;
             }
             (ReplySource::Script(logged), Reply::Ok) => logged.as_deref().and_then(self.tag.codec.decode),
@@ -155,7 +155,7 @@ mod tests {
         let (nil, popped) = ((ReplySource::Command, Reply::NilArray), (ReplySource::Command, Reply::Int(1)));
         assert_eq!(replied(outcome(false, std::slice::from_ref(&nil))), Reply::NilArray);
         assert!(matches!(outcome(true, std::slice::from_ref(&nil)), Answer::Moved));
-        let wrong_type = (ReplySource::Command, Reply::Error(Refusal::Text("WRONGTYPE".into())));
+        let wrong_type = (ReplySource::Command, Reply::from(Cause::WrongType));
         assert_eq!(replied(outcome(true, &[nil, wrong_type, popped])), Reply::Int(1));
     }
 

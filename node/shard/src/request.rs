@@ -145,11 +145,21 @@ pub(crate) struct AnswerSender {
     _pass: Option<Pass>,
     /// The forwarded writes that get a receipt when the command is logged.
     pub(crate) marks: Vec<Mark>,
+    /// How far the reply may exceed the backlog's limit.
+    excess_bytes_max: usize,
 }
 
 impl AnswerSender {
     pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
-        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new() }
+        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new(), excess_bytes_max: 0 }
+    }
+
+    /// Marks the reply as the only copy of its values. It is kept up to `excess_bytes_max` beyond the backlog's limit.
+    pub(crate) fn keep_reply(&mut self, excess_bytes_max: usize) {
+        self.excess_bytes_max = excess_bytes_max;
+        if let Some(backlog) = &self.backlog {
+            backlog.keep_open();
+        }
     }
 
     pub(crate) fn with_pass(self, pass: Option<Pass>) -> Self {
@@ -183,7 +193,7 @@ impl AnswerSender {
         if let Some(backlog) = &self.backlog
             && let Answer::Reply { reply, .. } = &answer
             && !self.sender.is_closed()
-            && !backlog.admit(reply)
+            && !backlog.admit(reply, self.excess_bytes_max)
         {
             answer = Answer::Unknown;
         }

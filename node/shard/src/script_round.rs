@@ -82,6 +82,7 @@ impl ScriptRounds {
             for mut group in
                 self.run(round, Replay::new(machine, ahead), placing.draft.stamp.now_ms, is_light).await
             {
+                all_placed &= !group.has_outgrown;
                 if let Some(refusal) = group.not_owned() {
                     self.queue.put_back(std::mem::take(&mut group.left));
                     // The slot may be another request's.

@@ -1,6 +1,7 @@
 //! Runs scripts and pipelined commands on a copy of the state.
 
 use crate::arrange::FedKeys;
+use crate::growth::unapplied_bytes_max;
 use crate::script_request::ScriptRequest;
 use crate::state::Core;
 use crate::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
@@ -17,7 +18,7 @@ use weir_env::time::{Duration, Instant};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Host, Reach, Usage};
 use weir_stream::cold::{Access, Unreadable};
-use weir_stream::{Command, Lookups, Machine, Refusal, Reply, Trial, Tried};
+use weir_stream::{Cause, Command, Lookups, Machine, Refusal, Reply, Trial, Tried};
 
 /// A script that takes more instructions than this is run again, alone, so that others do not wait for it.
 const SHORT_STEPS: u64 = STEPS_PER_SECOND / 500;
@@ -33,6 +34,28 @@ pub(crate) struct Trials {
     pub(crate) core: Arc<Core>,
     pub(crate) host: Arc<Host>,
     pub(crate) spawn: Arc<dyn Spawn>,
+    /// `command-part-max`.
+    pub(crate) part_max: usize,
+    /// Held while a long script that adds much data is being committed.
+    pub(crate) growing: tokio::sync::Mutex<()>,
+}
+
+/// When a round starts no further request.
+#[derive(Clone, Copy)]
+pub(crate) struct RoundEnd {
+    at: Instant,
+    /// Once less than this is left of `maxmemory`.
+    room_min: u64,
+}
+
+impl RoundEnd {
+    fn has_outgrown(self, trial: &Trial) -> bool {
+        trial.memory_room().is_some_and(|room| room < self.room_min)
+    }
+
+    fn is_reached(self, trial: &Trial) -> bool {
+        Instant::now() > self.at || self.has_outgrown(trial)
+    }
 }
 
 /// Requests for the same keys that ran one after another on one copy of the state.
@@ -51,6 +74,10 @@ pub(crate) struct Group {
     pub(crate) declined: bool,
     /// Its scripts hold more output on average than an ordinary command may.
     pub(crate) has_large_output: bool,
+    /// The round has added so much data that the next one must wait for apply.
+    pub(crate) has_outgrown: bool,
+    /// How much it took of the room below `maxmemory`. `u64::MAX` if it took all that was left.
+    pub(crate) room_taken: u64,
 }
 
 /// The bytes that a group has produced.
@@ -81,7 +108,10 @@ impl Trials {
         let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
         let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
         let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
-        trial.with_cold_reads(access, self.core.payloads.cache.delivery_bytes_max())
+        let payloads = &self.core.payloads;
+        trial
+            .with_cold_reads(access, payloads.cache.delivery_bytes_max())
+            .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
     }
 
     /// Starts work that may take long where it holds up no task. The receiver fails if it panics.
@@ -100,8 +130,10 @@ impl Trials {
         requests: impl IntoIterator<Item = (Reach, VecDeque<ScriptRequest>)>,
         mut trial: Trial,
     ) -> Vec<Group> {
-        let (progress, until) = (Progress::up_to(SHORT_STEPS), Instant::now() + ROUND_TIME_MAX);
-        let run = |(at, (reach, left))| match at > 0 && Instant::now() > until {
+        let room_min = trial.memory_room().map_or(0, |room| room.saturating_sub(unapplied_bytes_max(room)));
+        let until = RoundEnd { at: Instant::now() + ROUND_TIME_MAX, room_min };
+        let progress = Progress::up_to(SHORT_STEPS);
+        let run = |(at, (reach, left))| match at > 0 && until.is_reached(&trial) {
             true => Group::new(reach, left, trial.now_ms()),
             false => self.run_group(reach, left, &mut trial, &progress, Some(until)),
         };
@@ -116,11 +148,12 @@ impl Trials {
         left: VecDeque<ScriptRequest>,
         trial: &mut Trial,
         progress: &Arc<Progress>,
-        until: Option<Instant>,
+        until: Option<RoundEnd>,
     ) -> Group {
         let mut fed = (left.len() > 1 && self.core.lock().waiters.any()).then(FedKeys::default);
         let (mut group, mut output) = (Group::new(reach, left, trial.now_ms()), Output::default());
-        while let Some(request) = group.left.pop_front() {
+        let room_before = trial.memory_room().unwrap_or(0);
+        while let Some(mut request) = group.left.pop_front() {
             if until.is_some() && request.must_return() || is_abandoned(&request) {
                 request.give_back();
                 continue;
@@ -149,6 +182,10 @@ impl Trials {
             match result {
                 Err(Unfinished::Unsuitable) => request.give_back(),
                 Ok((reply, published)) if !group.declined && may_follow() => {
+                    // A script can return the values that it has deleted or overwritten.
+                    if trial.mark() > mark {
+                        request.sender.keep_reply(self.core.payloads.cache.consumed_bytes_max());
+                    }
                     group.ran.push((request, reply));
                     group.messages.extend(published);
                     group.lookups += looked_up;
@@ -162,12 +199,17 @@ impl Trials {
                 }
             }
             let is_full = output.scripts > GROUP_BYTES_MAX || output.commands > COMMAND_REPLY_BYTES_MAX;
-            if is_full || until.is_some_and(|until| Instant::now() > until) {
+            if is_full || until.is_some_and(|until| until.is_reached(trial)) {
                 break;
             }
         }
         let has_large_output = output.scripts > group.len() * SCRIPT_REPLY_BYTES_MAX;
-        Group { tried: trial.take(), has_large_output, ..group }
+        let has_outgrown = until.is_some_and(|until| until.has_outgrown(trial));
+        let room_taken = match trial.memory_room().unwrap_or(0) {
+            0 if room_before > 0 => u64::MAX,
+            room => room_before.saturating_sub(room),
+        };
+        Group { tried: trial.take(), has_large_output, has_outgrown, room_taken, ..group }
     }
 
     fn run_one(
@@ -178,6 +220,7 @@ impl Trials {
         output: &mut Output,
     ) -> Result<(Reply, Vec<Message>), Unfinished> {
         let mark = trial.mark();
+        trial.begin_request();
         let reply = match &request.task {
             Task::Script(call) => {
                 let mut usage = Usage::default();
@@ -191,6 +234,9 @@ impl Trials {
                 };
             }
             Task::Read(query) if !trial.machine().is_long(query) => trial.read(query),
+            Task::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
+                Cause::OutOfMemory.into()
+            }
             Task::Write(command) if self.is_suitable(command, trial.machine()) => {
                 trial.write(command.clone())
             }
@@ -240,6 +286,8 @@ impl Group {
             met_long: false,
             declined: false,
             has_large_output: false,
+            has_outgrown: false,
+            room_taken: 0,
         }
     }
 

@@ -127,7 +127,14 @@ pub async fn start_above(
     let freshness = Freshness { core: core.clone(), group: group.clone(), staleness_max };
     let (scripts, script_requests) = mpsc::unbounded_channel();
     let (placed, rounds) = mpsc::unbounded_channel();
-    let trials = Arc::new(Trials { core: core.clone(), host: options.scripts, spawn: spawn.clone() });
+    let part_max = options.limits.command_part_max;
+    let trials = Arc::new(Trials {
+        core: core.clone(),
+        host: options.scripts,
+        spawn: spawn.clone(),
+        part_max,
+        growing: Default::default(),
+    });
     let settlement = Settlement::new(trials.clone(), reads.downgrade());
     spawn.spawn("shard-scripts", Box::pin(settlement.clone().run(rounds)));
     let long_scripts =

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 use weir_cluster::level::Feature;
 use weir_cluster::topology::Topology;
 use weir_config::settings::Settings;
-use weir_stream::Stats;
+use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
 use crate::memory::REPLY_BYTES_MIN;
 
@@ -148,14 +148,18 @@ impl StreamCache {
         self.0.enabled.load(Relaxed)
     }
 
-    fn maxmemory(&self) -> Option<u64> {
+    pub(crate) fn maxmemory(&self) -> Option<u64> {
         self.0.node.as_ref().map(|(settings, _)| settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0)
     }
 
     /// Whether the data that cannot be evicted exceeds `maxmemory`, as of each replica's last change.
     pub(crate) fn exceeds_maxmemory(&self, can_evict: bool) -> bool {
-        let pinned = self.0.pinned_bytes.load(Relaxed) + if can_evict { 0 } else { self.sealed_bytes() };
-        self.maxmemory().is_some_and(|maxmemory| pinned > maxmemory)
+        self.maxmemory().is_some_and(|maxmemory| self.pinned_bytes(can_evict) > maxmemory)
+    }
+
+    /// The data of all replicas that cannot be evicted.
+    pub(crate) fn pinned_bytes(&self, can_evict: bool) -> u64 {
+        self.0.pinned_bytes.load(Relaxed) + if can_evict { 0 } else { self.sealed_bytes() }
     }
 
     /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
@@ -198,9 +202,28 @@ impl StreamCache {
 
     /// The largest reply that is read from disk.
     pub(crate) fn reply_bytes_max(&self) -> usize {
-        let output =
-            self.0.node.as_ref().map_or(0, |(settings, _)| settings.client_output_buffer_limit.size());
-        self.delivery_bytes_max().saturating_add(output)
+        self.delivery_bytes_max().saturating_add(self.output_bytes_max())
+    }
+
+    fn output_bytes_max(&self) -> usize {
+        self.0.node.as_ref().map_or(0, |(settings, _)| settings.client_output_buffer_limit.size())
+    }
+
+    /// The limits on group reads, for a `command-part-max` of `entries_max`.
+    pub(crate) fn delivery_limits(&self, entries_max: usize) -> DeliveryLimits {
+        DeliveryLimits {
+            entries_max,
+            open_bytes_max: self.delivery_bytes_max() as u64,
+            total_bytes_max: self.reply_bytes_max().min(DELIVERY_BYTES_MAX) as u64,
+            reply_bytes_max: self.output_bytes_max().max(REPLY_BYTES_MIN) as u64,
+        }
+    }
+
+    /// How far the replies to destructive reads may exceed a connection's output limit: by the data in memory, and
+    /// one delivery from disk.
+    pub(crate) fn consumed_bytes_max(&self) -> usize {
+        let in_memory = self.maxmemory().unwrap_or(self.0.machine_bytes / 2);
+        usize::try_from(in_memory).unwrap_or(usize::MAX).saturating_add(DELIVERY_BYTES_MAX)
     }
 
     /// Replaces one replica's share of the totals.

@@ -194,9 +194,7 @@ impl Waiters {
         };
         let reply = match how {
             Unblock::Timeout => Reply::NilArray,
-            Unblock::Error => {
-                Reply::Error(Refusal::Text("UNBLOCKED client unblocked via CLIENT UNBLOCK".to_owned()))
-            }
+            Unblock::Error => Reply::Error(Refusal::Known(weir_stream::Cause::Unblocked)),
         };
         end(waiter, reply);
         true

@@ -223,28 +223,6 @@ pub struct Bounded<T> {
     pub upper: T,
 }
 
-impl StringEdit {
-    /// Whether it may add data: refused on a full disk.
-    pub fn grows(&self) -> bool {
-        !matches!(
-            self,
-            StringEdit::GetDelete
-                | StringEdit::GetExpire(_)
-                | StringEdit::Increment(_)
-                | StringEdit::IncrementFloat(_)
-                | StringEdit::IncrementWithin(_)
-        )
-    }
-
-    /// Bytes of its arguments, roughly.
-    pub fn weight(&self) -> usize {
-        match self {
-            StringEdit::Append(value) | StringEdit::SetRange { value, .. } => value.len(),
-            _ => 0,
-        }
-    }
-}
-
 /// What GETEX makes of the end of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeepUntil {
@@ -457,6 +435,25 @@ pub enum GroupReadId {
     New,
     /// The consumer's own pending entries after this id.
     After(EntryId),
+}
+
+impl GroupReadId {
+    /// Whether it asks for new entries. The last possible id means the same as `>`.
+    pub fn is_new(self) -> bool {
+        matches!(self, GroupReadId::New | GroupReadId::After(EntryId::MAX))
+    }
+}
+
+impl Xreadgroup {
+    /// Whether it asks for the new entries of any stream.
+    pub fn delivers_new(&self) -> bool {
+        self.keys.iter().any(|(_, from)| from.is_new())
+    }
+
+    /// Whether it may deliver more than `entries` from a stream.
+    pub fn may_exceed(&self, entries: usize) -> bool {
+        self.count.is_none_or(|count| count == 0 || count > entries as u64)
+    }
 }
 
 /// XCLAIM.

@@ -1,6 +1,6 @@
 //! The texts of refusals, spelled once. They are Redis' own, since clients match on them.
 
-use crate::Refusal;
+use crate::{Cause, Refusal};
 use alloc::format;
 use alloc::string::{String, ToString};
 
@@ -10,7 +10,7 @@ impl Refusal {
     }
 
     pub(crate) fn wrong_type() -> Refusal {
-        Self::fixed("WRONGTYPE Operation against a key holding the wrong kind of value")
+        Refusal::Known(Cause::WrongType)
     }
 
     pub(crate) fn unsortable() -> Refusal {
@@ -26,7 +26,7 @@ impl Refusal {
     }
 
     pub(crate) fn no_such_key() -> Refusal {
-        Self::fixed("ERR no such key")
+        Refusal::Known(Cause::NoSuchKey)
     }
 
     pub(crate) fn index_out_of_range() -> Refusal {

@@ -2,7 +2,7 @@
 
 use crate::cold::{Deferred, Found};
 use crate::reply_buffer::ReplyBuffer;
-use crate::{Dump, EntryId, Lcs, Slot};
+use crate::{Cause, Dump, EntryId, Lcs, Slot};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -90,6 +90,8 @@ pub enum Refusal {
     NotOwned(Slot),
     /// Any other refusal, with its full text. Constructors in `refusal.rs` of the engine spell the texts once.
     Text(String),
+    /// An error that the server acts on.
+    Known(Cause),
 }
 
 impl core::fmt::Display for Refusal {
@@ -97,6 +99,7 @@ impl core::fmt::Display for Refusal {
         match self {
             Refusal::NotOwned(slot) => write!(f, "MOVED {} ", slot.0),
             Refusal::Text(text) => f.write_str(text),
+            Refusal::Known(cause) => f.write_str(cause.text()),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! it never influences what a command does to the state.
 
 use crate::cold::Found;
-use crate::{Entries, Refusal, Reply};
+use crate::{Cause, Entries, Refusal, Reply};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
@@ -16,11 +16,6 @@ pub(crate) const ELEMENT_BYTES: usize = 32;
 
 /// A read that grows past this is measured before any more of it is built.
 pub(crate) const UNMEASURED_BYTES_MAX: usize = 16 << 20;
-
-const TOO_LARGE: &str =
-    "ERR reply too large: request less data per command, or raise client-output-buffer-limit";
-const DROPPED: &str = "UNKNOWN reply too large, but the command may have been applied: request less data per \
-                       command, or raise client-output-buffer-limit";
 
 /// Upper bound on the size of one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,17 +155,17 @@ impl ReplySize {
 impl Reply {
     /// The error for a command that wrote nothing and whose reply exceeds the limit.
     pub fn too_large() -> Reply {
-        Reply::Error(Refusal::Text(TOO_LARGE.into()))
+        Cause::ReplyTooLarge.into()
     }
 
     /// The `UNKNOWN` error for a write whose reply exceeds the limit.
     pub fn too_large_after_write() -> Reply {
-        Reply::Error(Refusal::Text(DROPPED.into()))
+        Cause::ReplyDropped.into()
     }
 
     /// Whether this is [`Reply::too_large`] or [`Reply::too_large_after_write`].
     pub fn is_too_large(&self) -> bool {
-        matches!(self, Reply::Error(Refusal::Text(text)) if text == TOO_LARGE || text == DROPPED)
+        matches!(self, Reply::Error(Refusal::Known(Cause::ReplyTooLarge | Cause::ReplyDropped)))
     }
 
     /// Measures the reply, in time proportional to its number of elements.
@@ -208,6 +203,7 @@ impl Reply {
                 bytes.len()
             }
             Reply::Number(text) | Reply::Error(Refusal::Text(text)) => text.len(),
+            Reply::Error(Refusal::Known(cause)) => cause.text().len(),
             Reply::Dump(dump) => dump.size_hint(),
             Reply::Lcs(lcs) => lcs.len_max(),
             Reply::Entries(list) => list.packed_len(),

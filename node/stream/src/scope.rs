@@ -64,41 +64,6 @@ impl Command {
     pub fn find_slot(&self, mut wanted: impl FnMut(Slot) -> bool) -> Option<Slot> {
         self.visit(Database::ZERO, &mut |touch| touch.find_slot(&mut wanted)).break_value()
     }
-
-    /// Visits everything that it touches if `selected` is the selected database.
-    pub(crate) fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
-        match self {
-            Command::InDatabase { database, command } => {
-                visit(Touch::Whole(*database))?;
-                command.visit(*database, visit)
-            }
-            Command::Checked { conditions, command } => {
-                conditions.iter().try_for_each(|condition| visit(condition.touch()))?;
-                command.visit(selected, visit)
-            }
-            Command::Exec(ops) => ops.iter().try_for_each(|op| op.visit(selected, visit)),
-            Command::ExecWatched { watched, ops } | Command::Script { seen: watched, ops, .. } => {
-                watched.iter().try_for_each(|(key, _)| visit(Touch::Key(selected, key)))?;
-                ops.iter().try_for_each(|op| op.visit(selected, visit))
-            }
-            Command::Move { key: from @ to, database } | Command::CopyTo { from, to, database, .. } => {
-                visit(Touch::Key(selected, from))?;
-                visit(Touch::Key(*database, to))
-            }
-            Command::SwapDatabases(first, second) => [*first, *second].into_iter().try_for_each(|database| {
-                visit(Touch::Whole(database))?;
-                visit(Touch::AnyKey(database))
-            }),
-            Command::Flush => visit(Touch::AnyKey(selected)),
-            Command::FlushAll => Database::all().try_for_each(|database| visit(Touch::AnyKey(database))),
-            command => {
-                if matches!(command, Command::Sort { sort, .. } if sort.has_patterns()) {
-                    visit(Touch::AnyKey(selected))?;
-                }
-                command.keys().try_for_each(|key| visit(Touch::Key(selected, key)))
-            }
-        }
-    }
 }
 
 impl Query {
@@ -133,25 +98,6 @@ impl Query {
     pub fn find_slot(&self, mut wanted: impl FnMut(Slot) -> bool) -> Option<Slot> {
         self.visit(Database::ZERO, &mut |touch| touch.find_slot(&mut wanted)).break_value()
     }
-
-    pub(crate) fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
-        match self {
-            Query::InDatabase { database, query } => {
-                visit(Touch::Whole(*database))?;
-                query.visit(*database, visit)
-            }
-            Query::Draw { query, .. } => query.visit(selected, visit),
-            Query::KeyCount | Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => {
-                visit(Touch::AnyKey(selected))
-            }
-            query => {
-                if matches!(query, Query::Sort { sort, .. } if sort.has_patterns()) {
-                    visit(Touch::AnyKey(selected))?;
-                }
-                query.keys().try_for_each(|key| visit(Touch::Key(selected, key)))
-            }
-        }
-    }
 }
 
 impl Op {
@@ -167,14 +113,6 @@ impl Op {
     /// The first slot that it needs and for which `wanted` is true.
     pub fn find_slot(&self, mut wanted: impl FnMut(Slot) -> bool) -> Option<Slot> {
         self.visit(Database::ZERO, &mut |touch| touch.find_slot(&mut wanted)).break_value()
-    }
-
-    pub(crate) fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
-        match self {
-            Op::Command(command) => command.visit(selected, visit),
-            Op::Query(query) => query.visit(selected, visit),
-            Op::Answer(_) => Continue(()),
-        }
     }
 }
 

@@ -8,7 +8,10 @@ use crate::machine::{Machine, ready};
 use crate::scope::{Touch, Visitor};
 use crate::stream_settings::StreamSettings;
 use crate::unit::Unit;
-use crate::{Command, Condition, Database, Key, Lookups, Op, Query, Refusal, Reply, SetEdit, Slot, Stamp};
+use crate::{
+    Command, Condition, Database, DeliveryLimits, Key, Lookups, MemoryLimit, Op, Query, Refusal, Reply,
+    SetEdit, Slot, Stamp,
+};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -31,6 +34,9 @@ pub struct Trial {
     access: Access,
     cold_bytes_max: usize,
     missed: bool,
+    deliveries: Option<DeliveryLimits>,
+    memory: Option<MemoryLimit>,
+    out_of_memory: bool,
 }
 
 /// What was tried for some keys.
@@ -67,6 +73,9 @@ impl Trial {
             access: Access::Load,
             cold_bytes_max: usize::MAX,
             missed: false,
+            deliveries: None,
+            memory: None,
+            out_of_memory: false,
         }
     }
 
@@ -100,11 +109,39 @@ impl Trial {
         core::mem::take(&mut self.missed)
     }
 
-    fn filled(&mut self, mut reply: Reply) -> Reply {
+    /// Sets the limits that commands have outside a trial. By default there are none.
+    pub fn with_limits(self, deliveries: DeliveryLimits, memory: Option<MemoryLimit>) -> Trial {
+        Trial { deliveries: Some(deliveries), memory, ..self }
+    }
+
+    /// The bytes left of `maxmemory`, if that is set.
+    pub fn memory_room(&self) -> Option<u64> {
+        self.memory.map(|limit| limit.room(&self.machine).unwrap_or(0))
+    }
+
+    /// Starts the next script, transaction or command. As in Redis, `maxmemory` is checked once for all of it.
+    pub fn begin_request(&mut self) {
+        self.out_of_memory = self.memory.is_some_and(|limit| limit.room(&self.machine).is_none());
+    }
+
+    /// Whether `maxmemory` was exceeded when the request began.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.out_of_memory
+    }
+
+    /// As [`MemoryLimit::is_overdrawn_by`], for the next write of the request.
+    pub fn is_overdrawn_by(&self, command: &Command) -> bool {
+        self.memory.is_some_and(|limit| {
+            !(self.declines_long && self.machine.is_long_write(command))
+                && limit.refuses(command.database(), command.bare(), &self.machine)
+        })
+    }
+
+    fn filled(&mut self, mut reply: Reply, bytes_max: usize) -> Reply {
         if !reply.is_cold() {
             return reply;
         }
-        if reply.size().payload_bytes > self.cold_bytes_max {
+        if reply.size().payload_bytes > bytes_max {
             return Reply::too_large();
         }
         match reply.fill(&mut |extent| extent.read(self.access)) {
@@ -142,15 +179,22 @@ impl Trial {
     }
 
     /// What the command answers after all that was tried before.
-    pub fn write(&mut self, command: Command) -> Reply {
+    pub fn write(&mut self, mut command: Command) -> Reply {
         if self.declines_long && self.machine.is_long_write(&command) {
             return self.decline();
+        }
+        let mut bytes_max = self.cold_bytes_max;
+        if let Some(limits) = self.deliveries
+            && command.cost().deliveries > 0
+        {
+            limits.impose(&mut command, &self.machine.stats());
+            bytes_max = usize::MAX;
         }
         self.see(|visit| command.visit(Database::ZERO, visit));
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
-        self.filled(reply)
+        self.filled(reply, bytes_max)
     }
 
     /// What the query answers after all that was tried before.
@@ -161,7 +205,7 @@ impl Trial {
         self.see(|visit| query.visit(Database::ZERO, visit));
         let reply = self.machine.query_as_logged(self.now_ms, query);
         self.tried.lookups += self.machine.lookups(query, &reply);
-        self.filled(reply)
+        self.filled(reply, self.cold_bytes_max)
     }
 
     /// The state after all that was tried.

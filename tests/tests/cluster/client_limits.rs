@@ -1,5 +1,7 @@
 //! Oversized replies, long pipelines and mass disconnects.
 
+mod wrappers;
+
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_harness::connection::{Connection, show};

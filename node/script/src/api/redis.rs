@@ -4,7 +4,7 @@ use super::context::Now;
 use super::declare::declare;
 use super::random::random;
 use crate::budget::{self, Reason};
-use crate::calls::row_of;
+use crate::calls::{BadCall, row_of};
 use crate::convert::{argument, arguments, failure, to_lua};
 use crate::native;
 use crate::source::{FUNCTION, SCRIPT, sha1_hex};
@@ -209,10 +209,10 @@ fn others(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
         };
         let row = match row_of(&args) {
             Ok(row) => row,
-            Err(why) if why.starts_with("ERR Unknown") => {
+            Err(BadCall::Unknown) => {
                 return refuse("ERR Invalid command passed to redis.acl_check_cmd()");
             }
-            Err(_) => return refuse("ERR Wrong number of args for redis.acl_check_cmd()"),
+            Err(BadCall::Arity) => return refuse("ERR Wrong number of args for redis.acl_check_cmd()"),
         };
         let may =
             running.lock().as_ref().is_some_and(|running| running.calls.job.user.check(row, &args).is_ok());

@@ -8,13 +8,11 @@ use weir_cluster::ShardId;
 use weir_cluster::map::migration::End;
 use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_command::cost::command_grows;
-use weir_command::error;
-use weir_command::errors::OUT_OF_MEMORY;
 use weir_env::BoxFuture;
 use weir_env::time::Instant;
 use weir_shard::Answer;
-use weir_stream::Command;
 use weir_stream::transfer::Transfer;
+use weir_stream::{Cause, Command};
 
 pub(crate) struct MigrationLink {
     pub(crate) forwarder: Arc<Forwarder>,
@@ -33,7 +31,7 @@ impl weir_migration::Link for MigrationLink {
             {
                 return commands
                     .iter()
-                    .map(|_| Answer::Reply { reply: error(OUT_OF_MEMORY), index: 0 })
+                    .map(|_| Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 })
                     .collect();
             }
             let work = commands.into_iter().map(|command| Work::Write(command, None)).collect();

@@ -31,11 +31,19 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
         if index > 0 { Answer::Unknown } else { Answer::Reply { reply: error(text), index } }
     };
     let owner = reply.cold_extents().first().and_then(|extent| Some(Stored::of(extent)?.owner.clone()));
-    // A group read was bounded before it was proposed, and what it has delivered must arrive.
-    let is_delivery = index > 0 && matches!(reply, Reply::Streams(_));
-    let Some(owner) = owner.filter(|owner| is_delivery || bytes <= owner.cache.reply_bytes_max()) else {
+    let Some(owner) = owner else { return Ok(failed(TOO_LARGE)) };
+    let bytes_max = owner.cache.reply_bytes_max();
+    if index == 0 && bytes > bytes_max {
         return Ok(failed(TOO_LARGE));
-    };
+    }
+    // The reply to a write must arrive. Its group reads were bounded before it was proposed, and apply has bounded the
+    // rest except for one value, which may be the DUMP of a whole stream.
+    if let Reply::Array(elements) = &mut reply {
+        let is_oversized = |one: &Reply| {
+            matches!(one, Reply::Dump(_)) && one.is_cold() && one.size().payload_bytes > bytes_max
+        };
+        elements.iter_mut().filter(|one| is_oversized(one)).for_each(|one| *one = error(TOO_LARGE));
+    }
     let (sender, receiver) = oneshot::channel();
     let spawn = owner.spawn.clone();
     let task = async move {

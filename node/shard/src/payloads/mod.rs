@@ -20,8 +20,8 @@ use weir_env::Spawn;
 use weir_metrics::Counter;
 use weir_raft::{GroupStatus, Peers};
 use weir_store::{BlockAddress, BlockFiles, BlockRecord, GroupLog};
-use weir_stream::Stats;
 use weir_stream::cold::{Access, Extent, Payload};
+use weir_stream::{MemoryLimit, Stats};
 
 /// The fastest level that still uses entropy coding.
 const ZSTD_LEVEL: i32 = 1;
@@ -81,10 +81,15 @@ impl Payloads {
         !self.cannot_write.load(Ordering::Relaxed) && self.cache.is_enabled()
     }
 
-    /// The most that a group read should deliver, if this replica has enough data to exceed it.
-    pub(crate) fn delivery_bound(&self) -> Option<u64> {
-        let (stats, bytes_max) = (*self.stats.lock(), self.cache.delivery_bytes_max() as u64);
-        (stats.cold_bytes > 0 && stats.data_bytes() > bytes_max).then_some(bytes_max)
+    /// `maxmemory` with the share of the node's other replicas, if it is set.
+    pub(crate) fn memory_limit(&self) -> Option<MemoryLimit> {
+        let (bytes_max, evicts, stats) = (self.cache.maxmemory()?, self.can_evict(), self.stats.lock());
+        let own = stats.memory_bytes - if evicts { stats.sealed_bytes } else { 0 };
+        Some(MemoryLimit {
+            bytes_max,
+            bytes_elsewhere: self.cache.pinned_bytes(evicts).saturating_sub(own),
+            evicts,
+        })
     }
 
     /// The size at which a block file is complete.
@@ -168,8 +173,12 @@ impl Payload for Stored {
     }
 
     fn put_address(&self, out: &mut Vec<u8>) {
-        let address = self.record.get().map(|record| (record.address(), self.len));
-        out.extend(address.and_then(|address| postcard::to_allocvec(&address).ok()).unwrap_or_default());
+        // A payload that is still being received has no address.
+        let Some(record) = self.record.get() else { return };
+        match postcard::to_allocvec(&(record.address(), self.len)) {
+            Ok(address) => out.extend(address),
+            Err(error) => unreachable!("integers always encode: {error}"),
+        }
     }
 
     fn prefetch(self: Arc<Self>) {

@@ -4,8 +4,7 @@ use crate::machine::{Machine, ready};
 use crate::reply_size::UNMEASURED_BYTES_MAX;
 use crate::unit::Unit;
 use crate::{
-    Command, Database, GroupReadId, HashEdit, ListEdit, Op, Refusal, Reply, ReplyLimit, ReplyMeter, SetEdit,
-    SortedSetEdit, StringEdit,
+    Command, Cost, DELIVERY_BYTES_MAX, Database, Op, Refusal, Reply, ReplyLimit, ReplyMeter, ReplySize,
 };
 use alloc::vec::Vec;
 
@@ -16,9 +15,8 @@ impl Machine {
     pub(crate) fn exec(&mut self, unit: &mut Unit, ops: &[Op]) -> Reply {
         let limit = unit.meter.limit();
         let total = ReplyMeter::new(limit);
-        // Consumed values are delivered past the limit, up to the size of the shard: COPY could refill a key endlessly.
         let shard_bytes = usize::try_from(self.stats().data_bytes()).unwrap_or(usize::MAX);
-        let consumed = ReplyMeter::new(ReplyLimit::new(shard_bytes.saturating_add(UNMEASURED_BYTES_MAX)));
+        let mut allowance = None;
         let mut replies = Vec::with_capacity(if unit.want_reply { ops.len() } else { 0 });
         let read_only = !ops.iter().any(|op| matches!(op, Op::Command(_)));
         let mut unmeasured_bytes = read_only.then_some(0);
@@ -39,7 +37,8 @@ impl Machine {
                 total.exceed();
             }
             let discards = total.is_exceeded() || !unit.want_reply;
-            unit.meter = ReplyMeter::new(if discards { ReplyLimit::strict(KEPT_BYTES_MAX) } else { limit });
+            let is_cut = discards && !(unit.want_reply && cost(op).deliveries > 0);
+            unit.meter = ReplyMeter::new(if is_cut { ReplyLimit::strict(KEPT_BYTES_MAX) } else { limit });
             let reply = match op {
                 Op::Command(Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. }) => {
                     Reply::Error(Refusal::nested_exec())
@@ -67,8 +66,11 @@ impl Machine {
             replies.push(match op {
                 _ if total.add(bytes) => reply,
                 Op::Query(_) => Reply::too_large(),
-                Op::Command(command)
-                    if !incomplete && consumes(command) && consumed.add(size.wire_bytes()) =>
+                Op::Command(_)
+                    if !incomplete
+                        && allowance
+                            .get_or_insert_with(|| Allowance::new(shard_bytes, ops))
+                            .admits(cost(op), size) =>
                 {
                     reply
                 }
@@ -93,19 +95,27 @@ impl Machine {
     }
 }
 
-/// Whether the reply may be the client's only chance to get the values in it.
-fn consumes(command: &Command) -> bool {
-    match command.inner() {
-        Command::EditList { edit: ListEdit::Pop { .. } | ListEdit::PopAny { .. }, .. }
-        | Command::EditSet { edit: SetEdit::Pop { .. }, .. }
-        | Command::EditSortedSet {
-            edit: SortedSetEdit::Pop { .. } | SortedSetEdit::PopFirst { .. }, ..
-        }
-        | Command::EditHash { edit: HashEdit::GetRemove { .. }, .. }
-        | Command::EditString { edit: StringEdit::GetDelete, .. } => true,
-        Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => {
-            read.keys.iter().any(|(_, from)| matches!(from, GroupReadId::New))
-        }
-        _ => false,
+fn cost(op: &Op) -> Cost {
+    if let Op::Command(command) = op { command.cost() } else { Cost::default() }
+}
+
+/// Room beyond the reply limit for destructive reads. It has an end because COPY or SETID could refill a key endlessly.
+struct Allowance {
+    /// Holds all that the shard had, and all that the transaction brings.
+    popped: ReplyMeter,
+    /// The leader has bounded the group reads, but each may exceed its share by one entry.
+    delivered: ReplyMeter,
+}
+
+impl Allowance {
+    fn new(shard_bytes: usize, ops: &[Op]) -> Allowance {
+        let added = UNMEASURED_BYTES_MAX + ops.iter().map(|op| cost(op).weight).sum::<usize>();
+        let meter = |more| ReplyMeter::new(ReplyLimit::new(shard_bytes.saturating_add(more)));
+        Allowance { popped: meter(added), delivered: meter(added + DELIVERY_BYTES_MAX) }
+    }
+
+    fn admits(&self, cost: Cost, size: ReplySize) -> bool {
+        let meter = if cost.deliveries > 0 { &self.delivered } else { &self.popped };
+        cost.consumes && meter.add(size.payload_bytes + size.elements)
     }
 }

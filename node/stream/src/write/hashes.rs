@@ -80,6 +80,8 @@ impl Machine {
                             meter.add(found.value.len());
                             copy.clone()
                         }
+                        // The field is deleted, so no limit may withhold its value.
+                        (found, _) if end_ms.is_some_and(|end_ms| end_ms <= now_ms) => value_or_nil(found),
                         (found, _) => {
                             let copy = metered_value(found, &meter);
                             copies.insert(field.clone(), copy.clone());

@@ -9,9 +9,6 @@ use weir_command::table::{Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
 use weir_stream::{Database, Reply, Slot};
 
-/// How the client port's errors for other databases end.
-const IN_CLUSTER_MODE: &str = " is not allowed in cluster mode";
-
 impl Connection {
     /// The database of the next command. Inside MULTI, that of the last queued SELECT.
     pub(super) fn database(&self) -> Database {
@@ -30,9 +27,12 @@ impl Connection {
         }
         let map = self.node.topology.map();
         if let Err(upgrade) = map.level().require(Feature::Databases) {
-            return parse_as(row, args).map_err(|refused| match refused.0.ends_with(IN_CLUSTER_MODE) {
-                true => Refused::from(format!("ERR DB index is out of range: {upgrade}")),
-                false => refused,
+            return parse_as(row, args).map_err(|refused| {
+                let selects = row.name == "select" && weir_resp::parse_i64(&args[1]).is_some();
+                match selects || Standalone::needs_other_database(Database::ZERO, row, args) {
+                    true => Refused::from(format!("ERR DB index is out of range: {upgrade}")),
+                    false => refused,
+                }
             });
         }
         let shard = |database: Database| map.shard_of(database.home_slot()?).map(|shard| shard.id);

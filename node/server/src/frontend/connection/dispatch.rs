@@ -19,14 +19,14 @@ use crate::session::{Origin, Queued, Transaction};
 use bytes::Bytes;
 use weir_cluster::level::Feature;
 use weir_command::cost::amplifies;
-use weir_command::errors::{OUT_OF_MEMORY, SPANS_SHARDS};
+use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::late::Late;
 use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::request::weir::WeirCall;
 use weir_command::table::{self, DENYOOM, Keys, Row, WRITE};
-use weir_command::{Block, Control, Refused, Request, error};
+use weir_command::{Block, Control, Refused, Request, Standalone, error};
 use weir_env::time::Instant;
 use weir_script::Step;
 use weir_shard::memory::reply_limit;
@@ -269,6 +269,9 @@ impl Connection {
                 || parsed
                     .as_ref()
                     .is_ok_and(|request| stores_too_much(&self.node, self.database(), request)));
+        let spans_shards = parsed.is_err()
+            && self.has_databases()
+            && Standalone::needs_other_database(self.database(), row, &args);
         let Some(transaction) = &mut self.session.transaction else { return Ok(()) };
         let refusal = if let Some(redirect) = elsewhere {
             Some(redirected(&redirect, &self.session.client))
@@ -296,7 +299,7 @@ impl Connection {
                 return Err(not_in_transaction(&control, self.lane.is_some()));
             }
             // Redis would run it, so the client does not expect the rest of the transaction to run without it.
-            Err(refused) if refused.0.contains(SPANS_SHARDS) => {
+            Err(refused) if spans_shards => {
                 transaction.broken = true;
                 return Err(refused.into());
             }
@@ -566,7 +569,7 @@ impl Connection {
             Job::Write(command, _) if chunked::is_long(command, self.node.config.command_part_max) => {
                 Class::Alone
             }
-            Job::Write(command, ..) if amplifies(command) && self.node.settings.maxmemory.on() => {
+            Job::Write(command, ..) if self.node.settings.maxmemory.on() && amplifies(command) => {
                 Class::Alone
             }
             Job::Write(..) => Class::Writes,

@@ -28,7 +28,7 @@ use weir_script::Call;
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::reply_limit;
 use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task};
-use weir_stream::{Command, Query, Refusal, Reply, Slot};
+use weir_stream::{Cause, Command, Query, Refusal, Reply, Slot};
 
 /// One call on its way.
 pub(super) struct InFlight {
@@ -65,7 +65,7 @@ impl About {
     /// The answer, unless the wait was ended for want of rights.
     pub(super) fn or_revoked(&mut self, answer: Reply) -> Reply {
         match (&answer, self.revoked.take()) {
-            (Reply::Error(Refusal::Text(text)), Some(revoked)) if text.starts_with("UNBLOCKED ") => *revoked,
+            (Reply::Error(Refusal::Known(Cause::Unblocked)), Some(revoked)) => *revoked,
             _ => answer,
         }
     }
@@ -444,8 +444,8 @@ fn merged(places: Vec<Place>, reply: Reply, mut now: impl FnMut(usize, Then) -> 
             });
             Reply::Array(all.collect())
         }
-        // From the leader of a forwarded transaction.
-        Reply::Error(Refusal::Text(text)) if text == OUT_OF_MEMORY => aborted_for_memory(),
+        // The leader checks the limit again.
+        Reply::Error(Refusal::Known(Cause::OutOfMemory)) => aborted_for_memory(),
         other => other,
     }
 }

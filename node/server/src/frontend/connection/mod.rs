@@ -233,6 +233,7 @@ impl Connection {
         if let Some(refusal) = failure {
             match refusal {
                 Refusal::Text(text) => self.node.metrics.error(text),
+                Refusal::Known(cause) => self.node.metrics.error(cause.text()),
                 Refusal::NotOwned(_) => self.node.metrics.error("MOVED"),
             }
         }

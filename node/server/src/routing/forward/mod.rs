@@ -2,6 +2,7 @@
 //!
 //! * [`wire`]: requests and answers between nodes.
 //! * [`lane`]: what one client has under way, in order.
+//! * [`capacity`]: how much of a call has room for its replies.
 //! * [`order`]: a call that mixes writes, reads and scripts.
 //! * [`recovery`]: the outcome of writes whose reply was lost.
 //! * This file: one shard, wherever it is led.
@@ -10,6 +11,7 @@
 //! certainly not done, and tells the client UNKNOWN where nobody can tell. Rights were checked in front. A call that is
 //! given up in front is given up at the leader too, so that a parked reader goes with its client.
 
+mod capacity;
 pub(crate) mod lane;
 mod order;
 mod recovery;
@@ -28,8 +30,6 @@ use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
-use weir_command::cost::command_grows;
-use weir_command::errors::OUT_OF_MEMORY;
 use weir_config::settings::Settings;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -40,7 +40,7 @@ use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task, Unblock};
 use weir_stream::transfer::SlotSet;
-use weir_stream::{Command, Query, ReadId, Refusal, Reply};
+use weir_stream::{Cause, Command, Query, ReadId, Refusal, Reply};
 use wire::{Request, Told, UNKNOWN_SCRIPT};
 
 /// A forwarded call is given this much longer than the leader takes at most.
@@ -217,10 +217,12 @@ impl Forwarder {
         let backlog = self.backlog(work.len());
         let tag = |position| tracking.map(|tracking| tracking.tag(position));
         let order = Order::of(&work);
+        let fitting = capacity::fitting(shard, &work);
         let started: Vec<Started<'_>> = work
             .into_iter()
             .enumerate()
             .map(|(position, work)| match work {
+                _ if position >= fitting => Started::Left,
                 Work::Write(..) | Work::Read(..) | Work::Script(_)
                     if let (Path::Pipelined(reach), Some(backlog)) = (order.path(position), &backlog) =>
                 {
@@ -264,7 +266,8 @@ impl Forwarder {
     /// Bounds the replies to a call with `count` pieces of work.
     ///
     /// Reads past the backlog's threshold are left for the next call. Replies to writes cannot be: past the limit they
-    /// become UNKNOWN. The limit is twice a connection's, because here the client cannot read while replies accumulate.
+    /// become UNKNOWN, except those of destructive reads.
+    /// The limit is twice a connection's, because here the client cannot read while replies accumulate.
     fn backlog(&self, count: usize) -> Option<Arc<Backlog>> {
         let bytes_max =
             self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
@@ -362,15 +365,12 @@ impl Forwarder {
         // Whoever stood in front looked at its own memory alone.
         let full = self.router.shards.out_of_memory(&self.settings);
         let (shard, work) = request.into_work(Instant::now(), self, full || caller_full)?;
-        if full && work.iter().any(grows) {
-            let refused = || {
-                let reply = Reply::Error(Refusal::Text(OUT_OF_MEMORY.to_owned()));
-                Tried::Answered(Answer::Reply { reply, index: 0 })
-            };
+        if full && work.iter().any(needs_memory) {
+            let refused = || Tried::Answered(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 });
             let mut all = Vec::with_capacity(work.len());
             for (position, one) in work.into_iter().enumerate() {
                 let tracking = tracking.map(|tracking| tracking.skip(position));
-                match grows(&one) {
+                match needs_memory(&one) {
                     true => all.push(refused()),
                     false => all.extend(Box::pin(self.at_home(shard, vec![one], tracking)).await),
                 }
@@ -393,6 +393,13 @@ impl Forwarder {
 
     async fn at_home(&self, shard: ShardId, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
+            // With a receipt, the caller takes such a reply from its own replica.
+            Some(shard) if tracking.is_none() && capacity::first_is_oversized(&shard, &work) => {
+                let refused = Answer::Reply { reply: weir_command::error(capacity::OVERSIZED), index: 0 };
+                std::iter::once(Tried::Answered(refused))
+                    .chain(work[1..].iter().map(|_| Tried::Moved))
+                    .collect()
+            }
             Some(shard) => self.here(&shard, work, tracking).await,
             None => work.iter().map(|_| Tried::NotReached).collect(),
         };
@@ -412,7 +419,7 @@ enum Started<'a> {
     Pending(Pending),
     Replicas(BoxFuture<'a, i64>),
     Ended(i64),
-    /// Not submitted, because it cannot be pipelined.
+    /// Not submitted, because it cannot be pipelined or its reply has no room.
     Left,
 }
 
@@ -449,6 +456,6 @@ fn is_script_without_memory(work: &Work) -> bool {
     }
 }
 
-fn grows(work: &Work) -> bool {
-    matches!(work, Work::Write(command, _) if command_grows(command))
+fn needs_memory(work: &Work) -> bool {
+    matches!(work, Work::Write(command, _) if command.cost().needs_memory)
 }

@@ -138,6 +138,7 @@ impl From<Reply> for Value {
             Reply::Streams(streams) => Value::Streams(streams),
             Reply::Error(Refusal::NotOwned(slot)) => Value::NotOwned(slot.0),
             Reply::Error(Refusal::Text(text)) => Value::Error(text),
+            Reply::Error(Refusal::Known(cause)) => Value::Error(cause.text().to_owned()),
         }
     }
 }
@@ -170,7 +171,7 @@ impl From<Value> for Reply {
             Value::Entries(entries) => Reply::Entries(entries),
             Value::Streams(streams) => Reply::Streams(streams),
             Value::NotOwned(slot) => Reply::Error(Refusal::NotOwned(Slot(slot))),
-            Value::Error(text) => Reply::Error(Refusal::Text(text)),
+            Value::Error(text) => Reply::Error(Refusal::decode(text)),
         }
     }
 }
@@ -236,6 +237,7 @@ mod tests {
             Reply::Entries(entries.clone()),
             Reply::Streams(vec![(Bytes::from_static(b"k"), entries)]),
             Reply::Error(Refusal::Text("ERR x".into())),
+            weir_stream::Cause::OutOfMemory.into(),
             Reply::Error(Refusal::NotOwned(Slot(7))),
         ];
         let told = Told::encode(vec![

@@ -4,15 +4,68 @@ use crate::{Command, EntryId, Xclaim, Xnack};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Matches the commands that take one log entry whatever their size. Transactions and scripts are atomic.
+macro_rules! indivisible {
+    () => {
+        Command::Xadd(..)
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(..)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(..)
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::Exec(..)
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(..)
+            | Command::Flush
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::WithRefs { .. }
+            | Command::XreadgroupWithin { .. }
+            | Command::ExecWatched { .. }
+            | Command::Copy { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::Restore { .. }
+            | Command::EditHash { .. }
+            | Command::EditSet { .. }
+            | Command::EditSortedSet { .. }
+            | Command::EditList { .. }
+            | Command::Sort { .. }
+            | Command::SetManyIf(..)
+            | Command::Script { .. }
+            | Command::Retain { .. }
+            | Command::Transfer(..)
+            | Command::EditBits { .. }
+            | Command::ExpireRecords { .. }
+            | Command::Checked { .. }
+            | Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll
+            | Command::WithSettings { .. }
+            | Command::Receipts(..)
+            | Command::RetainBytes { .. }
+            | Command::Delivery(..)
+    };
+}
+
 impl Command {
     /// How many ids it names, if it does the same in parts: the answers of parts, in their order, make up its own. 0 otherwise.
     pub fn divisible_ids(&self) -> usize {
-        match self.inner() {
+        match self {
             Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => ids.len(),
             Command::Xack { ids, .. } | Command::Xackdel { ids, .. } => ids.len(),
             Command::Xclaim(claim) => claim.ids.len(),
             Command::Xnack(nack) => nack.ids.len(),
-            _ => 0,
+            Command::InDatabase { command, .. } => command.divisible_ids(),
+            indivisible!() => 0,
         }
     }
 
@@ -58,7 +111,7 @@ impl Command {
             Command::InDatabase { database, command } => {
                 command.into_parts(ids_max).into_iter().map(|part| part.in_database(database)).collect()
             }
-            whole => Vec::from([whole]),
+            whole @ (Command::Xack { .. } | Command::Xackdel { .. } | indivisible!()) => Vec::from([whole]),
         }
     }
 }

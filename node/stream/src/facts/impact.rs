@@ -4,8 +4,8 @@
 
 use crate::delivery::DeliveryCommand;
 use crate::{
-    AddId, Command, Database, ExpireWhen, GroupChange, Key, ListEdit, Op, SetEdit, SortedSetEdit, Trim,
-    TrimTo,
+    AddId, Command, Context, Database, Element, ExpireWhen, GroupChange, Key, ListEdit, SetEdit,
+    SortedSetEdit, Trim, TrimTo,
 };
 
 /// A trim that keeps this many entries is assumed to keep those that were just added.
@@ -48,39 +48,26 @@ pub type ImpactVisitor<'v> = dyn FnMut(Option<(Database, &Key)>, Impact) + 'v;
 impl Command {
     /// Visits its impacts in order, including those of the commands within it.
     pub fn visit_impacts(&self, visit: &mut ImpactVisitor<'_>) {
-        self.impacts_in(Database::ZERO, true, visit);
+        self.walk(&mut |element, context| match element {
+            Element::Command(command) => command.own_impacts(context, visit),
+            Element::Query(_) | Element::Answer(_) => {}
+        });
     }
 
-    /// `runs` is false if a condition may keep the command from running.
-    fn impacts_in(&self, database: Database, runs: bool, visit: &mut ImpactVisitor<'_>) {
-        match self {
-            Command::InDatabase { database, command } => command.impacts_in(*database, runs, visit),
-            Command::WithRefs { command, .. } | Command::WithSettings { command, .. } => {
-                command.impacts_in(database, runs, visit)
-            }
-            Command::Checked { command, .. } => command.impacts_in(database, false, visit),
-            Command::Exec(ops) | Command::ExecWatched { ops, .. } | Command::Script { ops, .. } => {
-                for op in ops {
-                    if let Op::Command(command) = op {
-                        command.impacts_in(database, runs && matches!(self, Command::Exec(_)), visit);
-                    }
-                }
-            }
-            Command::Flush | Command::FlushAll => visit(None, Impact::Takes),
-            Command::SwapDatabases(..) => visit(None, Impact::Replaces),
-            Command::Move { key, database: to } => {
-                visit(Some((database, key)), Impact::Takes);
-                visit(Some((*to, key)), Impact::Replaces);
-            }
-            Command::CopyTo { to, database, .. } => visit(Some((*database, to)), Impact::Replaces),
-            _ => self.key_impacts(runs, &mut |key, impact| visit(Some((database, key)), impact)),
-        }
-    }
-
-    fn key_impacts(&self, runs: bool, visit: &mut dyn FnMut(&Key, Impact)) {
-        let adds = |kind, count, certain| Impact::Adds { kind, count, certain: certain && runs };
+    fn own_impacts(&self, context: Context, anywhere: &mut ImpactVisitor<'_>) {
+        let adds =
+            |kind, count, certain| Impact::Adds { kind, count, certain: certain && !context.conditional };
+        let mut visit = |key: &Key, impact| anywhere(Some((context.database, key)), impact);
         let mut on_all = |impact| self.keys().for_each(|key| visit(key, impact));
         match self {
+            wrapper!() => {}
+            Command::Flush | Command::FlushAll => anywhere(None, Impact::Takes),
+            Command::SwapDatabases(..) => anywhere(None, Impact::Replaces),
+            Command::Move { key, database } => {
+                visit(key, Impact::Takes);
+                anywhere(Some((*database, key)), Impact::Replaces);
+            }
+            Command::CopyTo { to, database, .. } => anywhere(Some((*database, to)), Impact::Replaces),
             Command::Xadd(add) => on_all(adds(Added::Entries, 1, add.id == AddId::Auto && !add.no_mkstream)),
             Command::EditList { keys, edit } => match edit {
                 ListEdit::Push { elements, only_if_present, .. } => {
@@ -92,7 +79,11 @@ impl Command {
                     let impacts = [Impact::Takes, adds(Added::Elements, count, false)];
                     keys.iter().zip(impacts).for_each(|(key, impact)| visit(key, impact));
                 }
-                _ => on_all(Impact::Takes),
+                ListEdit::Pop { .. }
+                | ListEdit::PopAny { .. }
+                | ListEdit::Set { .. }
+                | ListEdit::Remove { .. }
+                | ListEdit::Trim { .. } => on_all(Impact::Takes),
             },
             Command::EditSortedSet { keys, edit } => match edit {
                 // A member may be named twice.
@@ -106,7 +97,10 @@ impl Command {
                 SortedSetEdit::StoreRange(_) | SortedSetEdit::StoreCombined(_) => {
                     keys.iter().take(1).for_each(|key| visit(key, Impact::Replaces));
                 }
-                _ => on_all(Impact::Takes),
+                SortedSetEdit::Remove { .. }
+                | SortedSetEdit::RemoveSpan(..)
+                | SortedSetEdit::Pop { .. }
+                | SortedSetEdit::PopFirst { .. } => on_all(Impact::Takes),
             },
             Command::Rename { from, to, .. } => {
                 visit(from, Impact::Takes);
@@ -126,7 +120,9 @@ impl Command {
                     visit(target, adds(Added::Entries, letters.len() as u64, false));
                 }
                 DeliveryCommand::Schedule { .. } | DeliveryCommand::Cancel { .. } => {}
-                _ => on_all(Impact::Takes),
+                DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => {
+                    on_all(Impact::Takes)
+                }
             },
             Command::EditSet { edit, .. } if !matches!(edit, SetEdit::Store { .. }) => {}
             Command::Xtrim { trim: Trim { to: TrimTo::MaxLen(HARMLESS_MAXLEN_MIN..), .. }, .. }
@@ -137,8 +133,32 @@ impl Command {
             | Command::Xack { .. }
             | Command::Xackdel { .. }
             | Command::Xidmprecord { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(_)
+            | Command::Transfer(_)
+            | Command::ExpireRecords { .. }
+            | Command::Receipts(_)
             | Command::TouchConsumer { .. } => {}
-            _ => on_all(Impact::Takes),
+            Command::Xdel { .. }
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(..)
+            | Command::Xclaim(..)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(..)
+            | Command::Expire { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xdelex { .. }
+            | Command::XreadgroupWithin { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::EditSet { .. }
+            | Command::SetManyIf(..)
+            | Command::Retain { .. }
+            | Command::EditBits { .. }
+            | Command::RetainBytes { .. } => on_all(Impact::Takes),
         }
     }
 }

@@ -1,0 +1,43 @@
+//! The replies to a call are sent together, and those of destructive reads must not be dropped. The leader therefore
+//! starts only as much of a call as it expects to have room for, and the caller sends the rest again.
+
+use super::Work;
+use weir_shard::ShardHandle;
+use weir_shard::backlog::FORWARDED_BYTES_MAX;
+use weir_stream::{Command, Machine};
+
+/// The estimated size of the values that one call takes. It leaves a wide margin for elements above the average.
+const CONSUMED_BYTES_MAX: u64 = 32 << 20;
+
+/// The reply to a command for which [`first_is_oversized`] is true.
+pub(super) const OVERSIZED: &str =
+    "ERR reply too large to forward between nodes: request less data per command";
+
+/// How many pieces of `work` may start. The first always does.
+pub(super) fn fitting(shard: &ShardHandle, work: &[Work]) -> usize {
+    if !work.iter().skip(1).any(|one| destructive_read(one).is_some()) {
+        return work.len();
+    }
+    let mut total = 0u64;
+    let first_beyond = |machine: &Machine| {
+        work.iter().position(|one| {
+            total =
+                total.saturating_add(destructive_read(one).map_or(0, |read| machine.consumed_bytes(read)));
+            total > CONSUMED_BYTES_MAX
+        })
+    };
+    shard.machine(first_beyond).map_or(work.len(), |at| at.max(1))
+}
+
+/// Whether the first piece alone would take more than a message between nodes can hold.
+pub(super) fn first_is_oversized(shard: &ShardHandle, work: &[Work]) -> bool {
+    let Some(read) = work.first().and_then(destructive_read) else { return false };
+    shard.machine(|machine| machine.consumed_bytes(read)) > FORWARDED_BYTES_MAX as u64
+}
+
+fn destructive_read(work: &Work) -> Option<&Command> {
+    match work {
+        Work::Write(command, _) if command.cost().consumes => Some(command),
+        _ => None,
+    }
+}

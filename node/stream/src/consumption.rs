@@ -1,0 +1,107 @@
+//! Sizes destructive reads before they are proposed. Once one is applied, dropping its reply would lose data.
+
+use crate::item::Item;
+use crate::{
+    Command, Element, HashEdit, ListEdit, Machine, ReadLimits, SetEdit, SortedSetEdit, Stats, Xreadgroup,
+};
+
+/// The most that the group reads of one command deliver. It is half of the largest message between nodes.
+pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
+/// Small entries are about this many times larger in a reply than in their blocks.
+const EXPANSION: u64 = 4;
+
+/// A leader's limits on group reads of new entries. They reach the log as a MAXSIZE.
+#[derive(Debug, Clone, Copy)]
+pub struct DeliveryLimits {
+    /// A read that may deliver more entries than this is open-ended.
+    pub entries_max: usize,
+    /// For an open-ended read without MAXSIZE, in a shard that has entries on disk.
+    pub open_bytes_max: u64,
+    /// For all group reads of a command together.
+    pub total_bytes_max: u64,
+    /// For a read that also returns pending entries, because those count toward the reply limit.
+    pub reply_bytes_max: u64,
+}
+
+impl DeliveryLimits {
+    /// The MAXSIZE for a single XREADGROUP without options, in a shard with these `stats`.
+    pub fn max_size(&self, read: &Xreadgroup, stats: &Stats) -> Option<u64> {
+        self.narrow(read, false, None, stats)
+    }
+
+    /// Gives a MAXSIZE to each group read within `command` that could exceed a limit.
+    pub fn impose(&self, command: &mut Command, stats: &Stats) {
+        let Some(share) = self.total_bytes_max.checked_div(command.cost().deliveries as u64) else { return };
+        let each = DeliveryLimits { total_bytes_max: share.max(1), ..*self };
+        command.edit_leaves(&mut |leaf| {
+            if let Command::XreadgroupWithin { read, claim_min_idle_ms, limits } = leaf {
+                limits.max_size = each.narrow(read, claim_min_idle_ms.is_some(), limits.max_size, stats);
+            } else if let Command::Xreadgroup(read) = leaf
+                && let max_size @ Some(_) = each.max_size(read, stats)
+            {
+                *leaf = read.clone().within(max_size);
+            }
+        });
+    }
+
+    fn narrow(&self, read: &Xreadgroup, claims: bool, asked: Option<u64>, stats: &Stats) -> Option<u64> {
+        if !read.delivers_new() {
+            return asked;
+        }
+        let has_history = !read.keys.iter().all(|(_, from)| from.is_new());
+        let is_open = asked.is_none() && !has_history && read.may_exceed(self.entries_max);
+        let exceeds_memory = stats.cold_bytes > 0 && stats.data_bytes() > self.open_bytes_max;
+        let bounds = [
+            asked,
+            (is_open && exceeds_memory).then_some(self.open_bytes_max),
+            (has_history || stats.data_bytes() > self.total_bytes_max / EXPANSION)
+                .then_some(self.total_bytes_max),
+            (has_history || claims).then_some(self.reply_bytes_max),
+        ];
+        bounds.into_iter().flatten().min()
+    }
+}
+
+impl Xreadgroup {
+    /// The command for this read with an optional MAXSIZE.
+    pub fn within(self, max_size: Option<u64>) -> Command {
+        let limits = ReadLimits { max_count: None, max_size };
+        match max_size {
+            Some(_) => Command::XreadgroupWithin { read: self, claim_min_idle_ms: None, limits },
+            None => Command::Xreadgroup(self),
+        }
+    }
+}
+
+impl Machine {
+    /// Estimates the bytes that the destructive reads within `command` return, from the average size of an element.
+    pub fn consumed_bytes(&self, command: &Command) -> u64 {
+        let (mut popped, mut delivered) = (0u64, 0u64);
+        command.walk(&mut |element, context| {
+            let Element::Command(leaf) = element else { return };
+            let cost = leaf.own_cost();
+            let Some(keys) =
+                self.keyspace.database(context.database).filter(|_| cost.consumes && context.replies)
+            else {
+                return;
+            };
+            let wanted = match leaf {
+                Command::EditList { edit: ListEdit::Pop { count, .. }, .. }
+                | Command::EditSet { edit: SetEdit::Pop { count }, .. }
+                | Command::EditSortedSet { edit: SortedSetEdit::Pop { count, .. }, .. } => count.unwrap_or(1),
+                Command::EditHash {
+                    edit: HashEdit::GetRemove { fields } | HashEdit::GetExpire { fields, .. },
+                    ..
+                } => fields.len() as u64,
+                other => other.demand(),
+            };
+            let values = leaf.keys().filter_map(|key| keys.get(key)).map(Item::extent);
+            let mut sizes = values.map(|(len, bytes)| bytes / len.max(1) * wanted.min(len));
+            match cost.deliveries {
+                0 => popped = popped.saturating_add(sizes.next().unwrap_or(0)),
+                _ => delivered = sizes.fold(delivered, u64::saturating_add),
+            }
+        });
+        popped.saturating_add(delivered.min(DELIVERY_BYTES_MAX as u64))
+    }
+}

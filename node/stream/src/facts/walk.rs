@@ -1,0 +1,156 @@
+//! The walk through commands that hold other commands.
+
+use crate::transfer::{LoadStep, Transfer};
+use crate::{Command, Database, Op, Query, ReadyAnswer};
+
+/// Matches the commands that never hold another.
+macro_rules! leaf {
+    () => {
+        Command::Xadd(..)
+            | Command::Xdel { .. }
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(..)
+            | Command::Xack { .. }
+            | Command::Xclaim(..)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(..)
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(..)
+            | Command::Flush
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::Xdelex { .. }
+            | Command::Xackdel { .. }
+            | Command::Xnack(..)
+            | Command::XreadgroupWithin { .. }
+            | Command::Copy { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::Restore { .. }
+            | Command::EditHash { .. }
+            | Command::EditSet { .. }
+            | Command::EditSortedSet { .. }
+            | Command::EditList { .. }
+            | Command::Sort { .. }
+            | Command::SetManyIf(..)
+            | Command::Retain { .. }
+            | Command::EditBits { .. }
+            | Command::ExpireRecords { .. }
+            | Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll
+            | Command::Receipts(..)
+            | Command::RetainBytes { .. }
+            | Command::Delivery(..)
+    };
+}
+
+/// One stop of [`Command::walk`].
+#[derive(Debug, Clone, Copy)]
+pub enum Element<'a> {
+    /// A write, or a wrapper whose contents follow.
+    Command(&'a Command),
+    /// A read in a transaction.
+    Query(&'a Query),
+    /// A reply in a transaction that was known beforehand.
+    Answer(&'a ReadyAnswer),
+}
+
+/// The effect of the wrappers around an element.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Context {
+    /// The selected database.
+    pub database: Database,
+    /// A condition may keep the element from running.
+    pub conditional: bool,
+    /// Its reply goes to a client. That is not so in a load, or among the logged writes of a script.
+    pub replies: bool,
+}
+
+impl Command {
+    /// Visits the command and everything within it, in the order of execution.
+    pub fn walk<'a>(&'a self, visit: &mut impl FnMut(Element<'a>, Context)) {
+        self.walk_in(Context { database: Database::ZERO, conditional: false, replies: true }, visit);
+    }
+
+    fn walk_in<'a>(&'a self, context: Context, visit: &mut impl FnMut(Element<'a>, Context)) {
+        visit(Element::Command(self), context);
+        let conditional = Context { conditional: true, ..context };
+        let replayed = Context { replies: false, ..conditional };
+        match self {
+            Command::InDatabase { database, command } => {
+                command.walk_in(Context { database: *database, ..context }, visit)
+            }
+            Command::WithRefs { command, .. } | Command::WithSettings { command, .. } => {
+                command.walk_in(context, visit)
+            }
+            Command::Checked { command, .. } => command.walk_in(conditional, visit),
+            Command::Exec(ops) => walk_ops(ops, context, visit),
+            Command::ExecWatched { ops, .. } => walk_ops(ops, conditional, visit),
+            Command::Script { ops, .. } => walk_ops(ops, replayed, visit),
+            Command::Transfer(Transfer::Load { step: LoadStep::Run(commands), .. }) => {
+                commands.iter().for_each(|(_, command)| command.walk_in(replayed, visit));
+            }
+            Command::Transfer(_) | leaf!() => {}
+        }
+    }
+
+    /// Lets `edit` change each write whose reply goes to a client. The others have run before, and must run alike.
+    pub(crate) fn edit_leaves(&mut self, edit: &mut impl FnMut(&mut Command)) {
+        match self {
+            Command::InDatabase { command, .. }
+            | Command::WithRefs { command, .. }
+            | Command::WithSettings { command, .. }
+            | Command::Checked { command, .. } => command.edit_leaves(edit),
+            Command::Exec(ops) | Command::ExecWatched { ops, .. } => {
+                for op in ops {
+                    match op {
+                        Op::Command(command) => command.edit_leaves(edit),
+                        Op::Query(_) | Op::Answer(_) => {}
+                    }
+                }
+            }
+            Command::Script { .. } | Command::Transfer(_) => {}
+            leaf!() => edit(self),
+        }
+    }
+
+    /// The command without its database, settings and reference mode. A transaction, script or load stays whole.
+    pub fn bare(&self) -> &Command {
+        match self {
+            Command::InDatabase { command, .. }
+            | Command::WithRefs { command, .. }
+            | Command::WithSettings { command, .. } => command.bare(),
+            Command::Exec(_)
+            | Command::ExecWatched { .. }
+            | Command::Script { .. }
+            | Command::Checked { .. }
+            | Command::Transfer(_)
+            | leaf!() => self,
+        }
+    }
+
+    /// Whether it only holds other commands.
+    pub(crate) fn is_wrapper(&self) -> bool {
+        matches!(self, wrapper!())
+    }
+}
+
+fn walk_ops<'a>(ops: &'a [Op], context: Context, visit: &mut impl FnMut(Element<'a>, Context)) {
+    for op in ops {
+        match op {
+            Op::Command(command) => command.walk_in(context, visit),
+            Op::Query(query) => visit(Element::Query(query), context),
+            Op::Answer(answer) => visit(Element::Answer(answer), context),
+        }
+    }
+}
