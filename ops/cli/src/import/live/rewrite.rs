@@ -40,7 +40,8 @@ pub(super) fn rewrite(
         return parts.try_for_each(|part| rewrite(database, part, time_ms, lane_of, out));
     }
     out.push((lane, Write { database, time_ms: time_for(command.inner(), &args, time_ms), args }));
-    out.extend(record.map(|record| (lane, record)));
+    // The ID of an entry can be ahead of the clock.
+    out.extend(record.map(|record| (lane, Write { time_ms: record.time_ms.min(time_ms), ..record })));
     Ok(())
 }
 
@@ -168,6 +169,7 @@ mod tests {
             ("XTRIM a MAXLEN = 7 LIMIT 3", &["0 @500 XTRIM a MAXLEN = 7"]),
             ("XADD a MINID = 1-0 limit 3 5-1 LIMIT 4", &["0 @500 XADD a MINID = 1-0 5-1 LIMIT 4"]),
             ("XADD b IDMP p i 5-1 f v", &["1 @500 XADD b 5-1 f v", "1 @5 XIDMPRECORD b p i 5-1"]),
+            ("XADD b IDMP p i 900-1 f v", &["1 @500 XADD b 900-1 f v", "1 @500 XIDMPRECORD b p i 900-1"]),
             ("XADD b IDMP p i * f v", &[]),
             ("XADD b IDMPAUTO p MAXLEN ~ 5 * f v", &[]),
             ("UNLINK b1 a b2", &["0 @0 DEL a", "1 @0 DEL b1 b2"]),
