@@ -12,7 +12,7 @@ use weir_metrics::Counter;
 use weir_raft::{Group, Peers};
 use weir_shard::Shards;
 
-/// The limit for small requests to S3, whose client allows minutes.
+/// The limit for a series of small requests to S3.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The node's other services.
@@ -68,4 +68,12 @@ pub(crate) async fn promptly<T>(
     let limit = if matches!(location, Location::Folder(_)) { Duration::MAX } else { REQUEST_TIMEOUT };
     let late = |_| Err(Error::Store(format!("{location} did not reply within {} s", limit.as_secs())));
     timeout(limit, requests).await.unwrap_or_else(late)
+}
+
+/// Fails if the archive is in a folder that is no longer mounted, or is nearly full.
+pub(crate) async fn check_folder(writer: &archive::Writer) -> Result<(), Error> {
+    match writer.store().location() {
+        Location::Folder(_) => writer.check().await,
+        Location::S3 { .. } => Ok(()),
+    }
 }

@@ -1,14 +1,15 @@
 //! Starts and stops the uploads as the cluster map and the leaders change.
 
 use crate::context::{Context, Metrics, promptly};
+use crate::idle::{self, Idle};
 use crate::metadata::{self, Uploaded};
-use crate::probe;
 use crate::progress::{Board, Progress, Subject};
+use crate::rpc::{Request, encode_reply};
 use crate::uploader::{Uploader, is_retired};
+use crate::{indexer, log, probe};
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -19,7 +20,6 @@ use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::map::archive::{Archive, ArchiveChange};
 use weir_cluster::map::{ClusterMap, MetaCommand};
-use weir_cluster::rpc::Rpc;
 use weir_env::time::{Duration, Instant, sleep, timeout};
 use weir_env::{BoxFuture, TaskHandle};
 use weir_raft::{Group, NodeId};
@@ -30,30 +30,20 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the removal of a shard waits for the end of its log to be archived.
 const RELEASE_AFTER: Duration = Duration::from_secs(60);
 const DEFAULT_BASE_INTERVAL_MS: u64 = 6 * 3_600_000;
-/// The first byte of a [`Request`].
-const VERSION: u8 = 1;
-
-/// An [`Rpc::Archive`] call. The reply is empty.
-#[derive(Serialize, Deserialize)]
-enum Request {
-    /// Reports of the archive that was started at this time.
-    Publish(u64, Vec<(Subject, Progress)>),
-    /// Reads and writes the objects of a probe.
-    Probe { url: String, token: u64 },
-}
 
 /// This node's part of the continuous archive.
 pub struct Archiver {
-    context: Context,
+    pub(crate) context: Context,
     metrics: Metrics,
     base_permit: Semaphore,
     run: Mutex<Option<Arc<Run>>>,
 }
 
 /// One archive, from its start to its stop.
-struct Run {
-    archive: Archive,
-    board: Board,
+pub(crate) struct Run {
+    pub(crate) archive: Archive,
+    pub(crate) board: Board,
+    pub(crate) idle: Idle,
     /// When this node first saw each shard in it.
     seen: Mutex<BTreeMap<ShardId, Instant>>,
 }
@@ -165,20 +155,32 @@ impl Archiver {
         })
     }
 
-    /// Handles [`Rpc::Archive`] from a verified member.
+    /// Handles [`Rpc::Archive`](weir_cluster::rpc::Rpc::Archive) from a verified member.
     ///
     /// # Errors
     /// The request is malformed, or the probe failed.
     pub fn serve<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
-            let Some((&VERSION, request)) = payload.split_first() else {
-                return Err("unknown format version".into());
-            };
-            match postcard::from_bytes(request).map_err(|error| format!("malformed request: {error}"))? {
+            let run = |started_ms| self.current().filter(|run| run.archive.started_ms == started_ms);
+            match Request::decode(payload)? {
                 Request::Publish(started_ms, reports) => {
-                    if let Some(run) = self.current().filter(|run| run.archive.started_ms == started_ms) {
+                    if let Some(run) = run(started_ms) {
                         run.board.accept(reports);
                     }
+                }
+                Request::IdleEnds(started_ms) => {
+                    let run = run(started_ms).ok_or("this archive is not running")?;
+                    return Ok(encode_reply(&run.idle.ends(&self.context).await));
+                }
+                Request::HeartbeatStored(started_ms, ends) => {
+                    if let Some(run) = run(started_ms) {
+                        run.idle.record(&run.board, &ends);
+                    }
+                }
+                Request::ReadLog { shard, after, last } => {
+                    let shard =
+                        self.context.shards.get(shard).ok_or("this node has no replica of the shard")?;
+                    return Ok(encode_reply(&log::read_local(shard.group(), after, last).await?));
                 }
                 Request::Probe { url, token } => {
                     probe::answer(&self.context, &url, token).await.map_err(|e| e.to_string())?
@@ -195,10 +197,14 @@ impl Archiver {
         if run.as_ref().map(|run| run.archive.started_ms)
             != map.archive.as_ref().map(|archive| archive.started_ms)
         {
-            *run = map
-                .archive
-                .clone()
-                .map(|archive| Arc::new(Run { archive, board: Board::default(), seen: Mutex::default() }));
+            *run = map.archive.clone().map(|archive| {
+                Arc::new(Run {
+                    archive,
+                    board: Board::default(),
+                    idle: Idle::default(),
+                    seen: Mutex::default(),
+                })
+            });
         }
         run.clone()
     }
@@ -214,6 +220,7 @@ impl Archiver {
         while self.is_running(run) {
             let (map, shards) = (self.context.topology.map(), self.context.shards.all());
             run.board.retain(|id| map.shard(id).is_some());
+            run.idle.observe(&self.context, &run.board);
             let seen = std::mem::take(&mut *run.seen.lock());
             let since = |id| seen.get(&id).copied().unwrap_or_else(Instant::now);
             *run.seen.lock() = map.shards.iter().map(|shard| (shard.id, since(shard.id))).collect();
@@ -261,12 +268,16 @@ impl Archiver {
         let (archiver, run) = (self.clone(), run.clone());
         let task = async move {
             let Archiver { context, metrics, base_permit, .. } = &*archiver;
-            let Run { archive, board, .. } = &*run;
+            let Run { archive, board, idle, .. } = &*run;
             let Some(id) = subject else {
-                return Box::pin(metadata::run(context, board, metrics, &archive.url, term)).await;
+                let metadata = Box::pin(metadata::run(context, board, metrics, &archive.url, term));
+                let heartbeats = Box::pin(idle::send_heartbeats(&archiver, &run));
+                join3(metadata, heartbeats, Box::pin(indexer::run(context, &run))).await;
+                return;
             };
             if let Some(shard) = context.shards.get(id) {
-                Box::pin(Uploader { context, board, metrics, base_permit, archive, shard, term }.run()).await;
+                Box::pin(Uploader { context, board, idle, metrics, base_permit, archive, shard, term }.run())
+                    .await;
             }
         };
         Task(self.context.env.spawn.spawn("archive", Box::pin(task)))
@@ -319,14 +330,18 @@ impl Archiver {
     }
 
     async fn call(&self, node: NodeId, request: &Request, limit: Duration) -> Result<Bytes, String> {
-        let payload = postcard::to_extend(request, vec![VERSION]).expect("plain data always encodes");
-        let peers = &self.context.peers;
-        if node == peers.me() {
-            return timeout(limit, self.serve(&payload)).await.map_err(|_| "timed out")?;
+        if node == self.context.peers.me() {
+            return timeout(limit, self.serve(&request.encode())).await.map_err(|_| "timed out")?;
         }
-        peers
-            .call_work(node, Rpc::Archive.number(), payload.into(), limit)
-            .await
-            .map_err(|error| error.to_string())
+        request.send(&self.context, node, limit).await
+    }
+
+    /// Calls this node and all that are reachable, and returns the replies that arrive in time.
+    pub(crate) async fn broadcast(&self, request: &Request) -> Vec<Bytes> {
+        let view = self.context.topology.view();
+        let nodes =
+            view.map.nodes.iter().map(|node| node.number).filter(|n| *n == view.me || view.reachable(*n));
+        let calls: Vec<_> = nodes.map(|node| self.call(node, request, PUBLISH_TIMEOUT)).collect();
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }

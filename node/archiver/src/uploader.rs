@@ -1,13 +1,15 @@
 //! Uploads one shard's log and bases, while this node leads it.
 
-use crate::context::{Context, Metrics, promptly};
+use crate::context::{Context, Metrics, check_folder, promptly};
+use crate::idle::{Idle, Paused};
+use crate::log::{self, Missing};
 use crate::progress::{Board, Progress};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use tokio::sync::{Notify, Semaphore};
+use weir_backup::Error;
 use weir_backup::archive::{BaseId, Name, Segment, SegmentId, Tail, Timeline, Writer};
-use weir_backup::{Error, Location};
 use weir_cluster::ShardId;
 use weir_cluster::map::archive::{Archive, ArchiveChange};
 use weir_cluster::map::{ClusterMap, MetaCommand};
@@ -16,11 +18,11 @@ use weir_shard::ShardHandle;
 use weir_stream::{Machine, Stamp};
 
 /// The time between two segments. Together with a failover it stays well below the promised 10 s.
-const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
 /// The log in one segment, unless a single entry is larger.
 const SEGMENT_BYTES_MAX: usize = 16 << 20;
-/// The log is read in pieces of this size, which keeps its lock short.
-const READ_BYTES: usize = 1 << 20;
+/// How long a leader waits for a replica that may have the unarchived log, before it accepts a gap.
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 const LOG_RETRY: Duration = Duration::from_secs(1);
 const BASE_RETRY: Duration = Duration::from_secs(2);
@@ -34,6 +36,7 @@ const EMPTY_SEGMENTS_MAX: usize = 2;
 pub(crate) struct Uploader<'a> {
     pub(crate) context: &'a Context,
     pub(crate) board: &'a Board,
+    pub(crate) idle: &'a Idle,
     pub(crate) metrics: &'a Metrics,
     /// Limits the node to one base at a time.
     pub(crate) base_permit: &'a Semaphore,
@@ -62,6 +65,13 @@ struct Session {
     /// The newest base, and the bytes of log that this session has uploaded since.
     base: Mutex<(Option<BaseId>, u64)>,
     base_done: Notify,
+}
+
+impl Session {
+    /// Whether the log up to `end` reaches the newest base.
+    fn is_restorable(&self, end: SegmentId) -> bool {
+        self.base.lock().0.is_some_and(|base| base.index <= end.last && base.at_ms <= end.until_ms)
+    }
 }
 
 /// The pause after a base that failed or was interrupted. It outlasts sessions, which end with each error of the log.
@@ -131,17 +141,28 @@ impl Uploader<'_> {
         }
     }
 
-    /// Confirms leadership, and returns an applied index that includes every write acknowledged before the call.
     async fn committed(&self) -> Result<u64, Interruption> {
-        let group = self.shard.group();
-        let index = group.read_index().await.map_err(|_| Interruption::LogUnavailable)?;
-        group.applied().reached(index).await;
-        Ok(group.applied().get())
+        log::committed(self.shard.group()).await.ok_or(Interruption::LogUnavailable)
     }
 
-    /// Whether this replica's log continues the archive's. The terms differ if a power loss has undone archived entries.
+    /// Whether the shard's log continues the archive's. The terms differ if a power loss has undone archived entries.
     async fn continues(&self, end: SegmentId, committed: u64) -> bool {
-        end.last <= committed && self.shard.group().term_at(end.last).await == Some(end.term)
+        end.last <= committed && self.term_at(end.last).await == Some(end.term)
+    }
+
+    /// The term of a committed entry. `None` if no replica has the log after it.
+    async fn term_at(&self, index: u64) -> Option<u64> {
+        let started = Instant::now();
+        loop {
+            match log::read(self.context, &self.shard, index, index).await {
+                Ok(excerpt) => return Some(excerpt.previous_term),
+                Err(Missing::Unreachable) if started.elapsed() < REPLICA_WAIT_MAX => {}
+                Err(_) => return None,
+            }
+            let why = "waiting for a replica that may have the unarchived log: start the nodes that are down";
+            self.report(|progress| progress.log_error = Some(why.to_owned()));
+            sleep(LOG_RETRY).await;
+        }
     }
 
     async fn new_timeline(
@@ -152,11 +173,12 @@ impl Uploader<'_> {
     ) -> Result<Tail, Interruption> {
         let (shard, group) = (self.shard.id(), self.shard.group());
         // An added shard receives slots at once, so a base that is taken now could be too late.
-        let from_origin = stored.is_none() && shard >= self.archive.first_added && group.purged_index() == 0;
+        let from_origin =
+            stored.is_none() && shard >= self.archive.first_added && self.term_at(0).await.is_some();
         let index = if from_origin { 0 } else { committed };
         self.report(|progress| progress.index = Some(index));
         group.retain_log_after(Some(index));
-        let term = group.term_at(index).await.ok_or(Interruption::LogUnavailable)?;
+        let term = self.term_at(index).await.ok_or(Interruption::LogUnavailable)?;
         let timeline = Timeline { shard: shard.0, term: self.term, index };
         let base = from_origin.then_some(BaseId { index: 0, at_ms: 0 });
         if let Some(base) = base {
@@ -181,7 +203,7 @@ impl Uploader<'_> {
         let mut empty = VecDeque::new();
         loop {
             let next = Instant::now() + SEGMENT_INTERVAL;
-            let map = self.context.topology.map();
+            let (map, changes) = (self.context.topology.map(), self.idle.changes());
             let vacant = is_retired(&map, id)
                 && self.shard.machine(|m| m.owned_slots().is_empty() && !m.is_migrating());
             // Read before leadership is confirmed, so a deposed leader cannot claim a time that it has no entries for.
@@ -219,7 +241,11 @@ impl Uploader<'_> {
                 // The nodes may have no permission to delete.
                 let _ = timeout_at(next, writer.store().delete(names.into_iter().collect())).await;
             }
-            let _ = timeout_at(next, session.base_done.notified()).await;
+            let paused = Paused { term: self.term, timeline: session.timeline, end };
+            let paused = session.is_restorable(end).then(|| self.idle.pause(paused));
+            if timeout_at(next, session.base_done.notified()).await.is_err() && paused.is_some() {
+                self.idle.wait(self.context, self.board, id, changes).await;
+            }
         }
     }
 
@@ -233,14 +259,14 @@ impl Uploader<'_> {
         let mut id = SegmentId { after: previous.last, vacant: false, ..previous };
         let (mut batches, mut bytes) = (Vec::new(), 0);
         while id.last < committed && bytes < SEGMENT_BYTES_MAX {
-            let entries = self.shard.group().read_committed(id.last, committed, READ_BYTES).await;
-            for (position, payload) in entries.ok_or(Interruption::LogUnavailable)? {
-                (id.last, id.term) = (position.index, position.term);
+            let excerpt = log::read(self.context, &self.shard, id.last, committed).await;
+            for (term, payload) in excerpt.map_err(|_| Interruption::LogUnavailable)?.entries {
+                (id.last, id.term) = (id.last + 1, term);
                 let Some(payload) = payload else { continue };
                 // A replay to an earlier time stops at this batch, so it needs no later ones.
                 id.until_ms = id.until_ms.max(stamp_ms(&payload).saturating_sub(1));
                 bytes += payload.len();
-                batches.push((position.index, payload));
+                batches.push((id.last, payload));
             }
         }
         Ok((Segment { id: (timeline, id), batches }, bytes))
@@ -248,9 +274,8 @@ impl Uploader<'_> {
 
     fn record(&self, session: &Session, end: SegmentId, bytes: usize) {
         self.metrics.log_bytes.add(bytes as u64);
-        let mut base = session.base.lock();
-        base.1 += bytes as u64;
-        let has_base = base.0.is_some_and(|base| base.index <= end.last && base.at_ms <= end.until_ms);
+        session.base.lock().1 += bytes as u64;
+        let has_base = session.is_restorable(end);
         let previous = self.report(|progress| {
             (progress.index, progress.log_error) = (Some(end.last), None);
             progress.archived_ms = progress.archived_ms.max(has_base.then_some(end.until_ms));
@@ -301,13 +326,6 @@ impl Uploader<'_> {
         session.base_done.notify_one();
         tracing::info!(shard = self.shard.id().0, index = base.index, "archived a base");
         Ok(())
-    }
-}
-
-async fn check_folder(writer: &Writer) -> Result<(), Error> {
-    match writer.store().location() {
-        Location::Folder(_) => writer.check().await,
-        Location::S3 { .. } => Ok(()),
     }
 }
 

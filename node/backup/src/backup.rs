@@ -121,7 +121,22 @@ pub struct Backup {
 
 /// The backups in a destination, oldest first. The destination may also be the directory of one backup.
 pub async fn list(store: &Store) -> Result<Vec<Backup>, Error> {
-    let is_own = |file: &str| file == MANIFEST || parts::is_name(file);
+    let nested = list_nested(store).await?;
+    if !nested.is_empty() {
+        return Ok(nested);
+    }
+    let objects: Vec<_> =
+        store.children("").await?.1.into_iter().filter(|object| is_own(&object.name)).collect();
+    let single = Backup { id: ".".to_owned(), objects, directory: String::new() };
+    Ok(if single.objects.is_empty() { Vec::new() } else { vec![single] })
+}
+
+fn is_own(file: &str) -> bool {
+    file == MANIFEST || parts::is_name(file)
+}
+
+/// As [`list`], for a destination that is known not to be the directory of one backup.
+pub async fn list_nested(store: &Store) -> Result<Vec<Backup>, Error> {
     let mut found: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
     for object in store.list(DIRECTORY).await? {
         if let [_, id, file] = object.name.split('/').collect::<Vec<_>>()[..]
@@ -130,12 +145,6 @@ pub async fn list(store: &Store) -> Result<Vec<Backup>, Error> {
         {
             found.entry(id.to_owned()).or_default().push(object.clone());
         }
-    }
-    if found.is_empty() {
-        let objects: Vec<_> =
-            store.children("").await?.1.into_iter().filter(|object| is_own(&object.name)).collect();
-        let single = Backup { id: ".".to_owned(), objects, directory: String::new() };
-        return Ok(if single.objects.is_empty() { Vec::new() } else { vec![single] });
     }
     Ok(found
         .into_iter()

@@ -47,6 +47,12 @@ pub enum Kind {
     Mark = 8,
     /// Nothing. It shows that a node can write.
     Probe = 9,
+    /// A [`Heartbeat`](crate::archive::Heartbeat).
+    Heartbeat = 10,
+    /// The root of an archive's index.
+    Index = 11,
+    /// The IDs of the segments of one hour.
+    IndexPage = 12,
 }
 
 /// Compresses `contents` and adds the header.

@@ -1,6 +1,6 @@
 //! Decides which objects of a destination are no longer needed.
 
-use crate::archive::{self, BaseId, Inventory, Name, Timeline, Window};
+use crate::archive::{self, BaseId, Heartbeat, Inventory, Name, Timeline, Window};
 use crate::{Error, Fault, Listed, Store, backup, parts};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,8 +95,9 @@ impl Plan {
     }
 
     async fn add_archive(&mut self, store: &Store, policy: Policy, now_ms: u64) -> Result<(), Error> {
+        let heartbeat = Heartbeat::load(store).await?;
         let listing = store.list(archive::DIRECTORY).await?;
-        let inventory = Inventory::new(&listing);
+        let inventory = Inventory::new(&listing).with_heartbeat(&heartbeat);
         let cutoff_ms = cutoff_ms(&inventory, policy);
         for reach in inventory.shards.values().filter_map(|shard| shard.reach_at(cutoff_ms?)) {
             let base = archive::read_base(store, reach.timeline, reach.base).await?;
@@ -120,7 +121,7 @@ impl Plan {
                 None => remaining.push(object),
             }
         }
-        self.windows = Inventory::new(&remaining).windows();
+        self.windows = Inventory::new(&remaining).with_heartbeat(&heartbeat).windows();
         Ok(())
     }
 }

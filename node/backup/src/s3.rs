@@ -1,17 +1,18 @@
 //! Configures the S3 client from environment variables.
 
+pub(crate) mod transient;
+
 use crate::Error;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
-use object_store::{BackoffConfig, ClientConfigKey, RetryConfig};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::{Certificate, ClientOptions, RetryConfig};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use weir_env::Env;
 
 /// The AWS SDKs use the instance metadata service unless this is `true`. Weir uses it only if this is `false`.
 const METADATA_DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
-const RETRIES_MAX: usize = 4;
-const RETRY_FOR: Duration = Duration::from_secs(15);
-/// Long enough for the largest object on a slow link.
-const REQUEST_TIMEOUT: &str = "10m";
+const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
+/// `none` omits the checksum header, for stores that refuse it.
+const CHECKSUM: &str = "AWS_CHECKSUM_ALGORITHM";
 
 /// The `AWS_*` variables of this process that are not empty.
 pub(crate) fn variables() -> BTreeMap<String, String> {
@@ -26,11 +27,42 @@ pub(crate) fn secrets(variables: &BTreeMap<String, String>) -> Vec<String> {
     variables.iter().filter(|(name, _)| secret(name)).map(|(_, value)| value.clone()).collect()
 }
 
-/// Builds a client. Sends nothing.
-pub(crate) fn client(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3, Error> {
-    let option = |key| Key::Client(key);
-    let mut builder = AmazonS3Builder::new().with_config(option(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
-    for (name, value) in variables {
+/// The text of an element of an S3 error document.
+pub(crate) fn element<'a>(document: &'a str, tag: &str) -> Option<&'a str> {
+    Some(document.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0)
+}
+
+/// The certificates to trust in addition to the system's.
+fn authorities(env: &Env, variables: &BTreeMap<String, String>) -> Result<Vec<Certificate>, Error> {
+    let Some(file) = variables.get(CA_BUNDLE) else { return Ok(Vec::new()) };
+    let refused =
+        |why: String| Error::Refused(format!("{CA_BUNDLE} must name a file of PEM certificates: {why}"));
+    let pem = env
+        .disk
+        .read(std::path::Path::new(file))
+        .map_err(|error| refused(format!("cannot read {file}: {error}")))?;
+    let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+    certificates.ok_or_else(|| refused(format!("{file} is not one")))
+}
+
+/// Builds a client without timeouts and retries, which the store adds. Sends nothing.
+pub(crate) fn client(
+    env: &Env,
+    bucket: &str,
+    variables: &BTreeMap<String, String>,
+) -> Result<AmazonS3, Error> {
+    let options = ClientOptions::new().with_timeout_disabled();
+    let options =
+        authorities(env, variables)?.into_iter().fold(options, ClientOptions::with_root_certificate);
+    let mut builder =
+        AmazonS3Builder::new().with_client_options(options).with_http_connector(transient::Connector);
+    builder = match variables.get(CHECKSUM) {
+        // Buckets with Object Lock refuse uploads without a checksum.
+        None => builder.with_checksum_algorithm(Checksum::SHA256),
+        Some(algorithm) if algorithm.eq_ignore_ascii_case("none") => builder,
+        Some(algorithm) => builder.with_config(Key::Checksum, algorithm),
+    };
+    for (name, value) in variables.iter().filter(|(name, _)| *name != CHECKSUM) {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);
         }
@@ -76,8 +108,7 @@ pub(crate) fn client(bucket: &str, variables: &BTreeMap<String, String>) -> Resu
     }
     // Fails only if a provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let retry =
-        RetryConfig { backoff: BackoffConfig::default(), max_retries: RETRIES_MAX, retry_timeout: RETRY_FOR };
+    let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     let client = builder.with_bucket_name(bucket).with_retry(retry).build();
     client.map_err(|error| {
         Error::Refused(format!("cannot set up the S3 client: {error}; check the AWS_* variables"))
@@ -90,11 +121,11 @@ mod tests {
 
     fn refusal(variables: &[(&str, &str)]) -> String {
         let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        client("bucket", &variables).map(drop).unwrap_err().to_string()
+        client(&Env::system(), "bucket", &variables).map(drop).unwrap_err().to_string()
     }
 
-    #[test]
-    fn no_client_is_built_from_missing_or_malformed_settings() {
+    #[tokio::test]
+    async fn no_client_is_built_from_missing_or_malformed_settings() {
         let (id, secret) = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret"));
         for variables in [&[][..], &[id], &[(METADATA_DISABLED, "true")], &[("AWS_ROLE_ARN", "role")]] {
             assert!(refusal(variables).starts_with("no S3 credentials"), "{variables:?}");
@@ -105,5 +136,8 @@ mod tests {
             );
         }
         assert!(refusal(&[("AWS_ACCESS_KEY_ID", "id\n"), secret]).contains("line break"));
+        for (file, why) in [("missing.pem", "cannot read missing.pem"), ("Cargo.toml", "is not one")] {
+            assert!(refusal(&[id, secret, (CA_BUNDLE, file)]).contains(why), "{file}");
+        }
     }
 }

@@ -1,24 +1,30 @@
 //! Reads and writes the objects of one destination.
 
+mod listing;
+mod retry;
+
+pub use listing::Listed;
+
 use crate::object::{self, Kind, OBJECT_BYTES_MAX};
 use crate::{Error, Fault, Location, s3};
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
+use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{ObjectStore, ObjectStoreExt};
+use retry::{Notices, within};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_env::Env;
-use weir_env::time::{Duration, timeout};
+use weir_env::time::Duration;
 
 const OWNER: &str = "weir-cluster";
-/// An upload to S3 may take this long, plus its size at [`UPLOAD_BYTES_PER_S_MIN`].
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// An upload to S3 may take as long as a stall, plus its size at this rate.
 const UPLOAD_BYTES_PER_S_MIN: u64 = 128 << 10;
 const MESSAGE_CHARS_MAX: usize = 400;
 /// An archive leaves this much of a folder's volume free, or a tenth if that is less. A node's data may share it.
@@ -30,25 +36,11 @@ pub struct Store {
     env: Env,
     location: Arc<Location>,
     objects: Arc<dyn ObjectStore>,
+    /// The whole bucket, for listings by page.
+    bucket: Option<AmazonS3>,
     secrets: Arc<[String]>,
-}
-
-/// An object in a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
-    /// Its name.
-    pub name: String,
-    /// Its stored size.
-    pub bytes: u64,
-    /// When it was written, in Unix milliseconds by the store's clock.
-    pub modified_ms: u64,
-}
-
-impl Listed {
-    fn of(meta: ObjectMeta) -> Listed {
-        let modified_ms = meta.last_modified.timestamp_millis().try_into().unwrap_or(0);
-        Listed { name: meta.location.into(), bytes: meta.size, modified_ms }
-    }
+    /// Set by [`Store::patient`].
+    notices: Option<Arc<Notices>>,
 }
 
 impl Store {
@@ -57,20 +49,28 @@ impl Store {
         let (here, location) = (env.clone(), location.clone());
         blocking(env, move || {
             let variables = s3::variables();
-            let (objects, secrets): (Arc<dyn ObjectStore>, _) = match &location {
+            let (objects, bucket, secrets): (Arc<dyn ObjectStore>, _, _) = match &location {
                 Location::Folder(path) => {
                     let names = here.disk.read_dir(path);
                     names.map_err(|error| Error::Store(format!("cannot open {location}: {error}")))?;
                     let folder =
                         LocalFileSystem::new_with_prefix(path).map_err(|e| Error::Store(e.to_string()))?;
-                    (Arc::new(folder.with_fsync(true)), Vec::new())
+                    (Arc::new(folder.with_fsync(true)), None, Vec::new())
                 }
                 Location::S3 { bucket, prefix } => {
-                    let objects = PrefixStore::new(s3::client(bucket, &variables)?, path(prefix)?);
-                    (Arc::new(objects), s3::secrets(&variables))
+                    let client = s3::client(&here, bucket, &variables)?;
+                    let objects = PrefixStore::new(client.clone(), path(prefix)?);
+                    (Arc::new(objects), Some(client), s3::secrets(&variables))
                 }
             };
-            Ok(Store { env: here, location: Arc::new(location), objects, secrets: secrets.into() })
+            Ok(Store {
+                env: here,
+                location: Arc::new(location),
+                objects,
+                bucket,
+                secrets: secrets.into(),
+                notices: None,
+            })
         })
         .await
     }
@@ -156,16 +156,25 @@ impl Store {
         self.compute(move || decode().map_err(|fault| fault.of(&name))).await
     }
 
+    /// As [`Store::read`], for an object that readers can do without.
+    pub(crate) async fn read_if_intact<T: DeserializeOwned + Send + 'static>(
+        &self,
+        name: &str,
+        kind: Kind,
+    ) -> Result<Option<T>, Error> {
+        match self.read(name, kind).await {
+            Err(Error::Bad { .. }) => Ok(None),
+            value => value.map(Some),
+        }
+    }
+
     pub(crate) async fn put(&self, name: &str, object: Vec<u8>) -> Result<(), Error> {
-        let limit = match *self.location {
-            // A blocked write to a file cannot be cancelled, and another attempt would only block another thread.
-            Location::Folder(_) => Duration::MAX,
-            Location::S3 { .. } => {
-                UPLOAD_TIMEOUT + Duration::from_secs(object.len() as u64 / UPLOAD_BYTES_PER_S_MIN)
-            }
+        let transfer = Duration::from_secs(object.len() as u64 / UPLOAD_BYTES_PER_S_MIN);
+        let (path, object) = (&path(name)?, &Bytes::from(object));
+        let attempt = |stall: Duration| async move {
+            within(stall.saturating_add(transfer), self.objects.put(path, object.clone().into())).await?
         };
-        let stored = timeout(limit, self.objects.put(&path(name)?, object.into())).await;
-        stored.map_err(|e| self.failed("write", name, &e))?.map_err(|e| self.failed("write", name, &e))?;
+        self.retry("write", name, attempt).await.map_err(|error| self.failed("write", name, &error))?;
         if let Location::Folder(root) = &*self.location {
             let (disk, file) = (self.env.disk.clone(), root.join(name));
             // Some network file systems have no permissions to change.
@@ -175,12 +184,10 @@ impl Store {
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Bytes, Error> {
-        match self.objects.get(&path(name)?).await {
-            Ok(found) if found.meta.size > OBJECT_BYTES_MAX => {
-                Err(Fault::damaged("it is too large").of(name))
-            }
-            Ok(found) => found.bytes().await.map_err(|error| self.failed("read", name, &error)),
-            Err(error) if error.to_string().contains("NoSuchBucket") => {
+        let path = &path(name)?;
+        match self.retry("read", name, |stall| self.download(path, stall)).await {
+            Ok(object) => object.ok_or_else(|| Fault::damaged("it is too large").of(name)),
+            Err(error) if s3::element(&error.to_string(), "Code") == Some("NoSuchBucket") => {
                 Err(self.failed("read", name, &error))
             }
             Err(object_store::Error::NotFound { .. }) => Err(Fault::Missing.of(name)),
@@ -188,35 +195,40 @@ impl Store {
         }
     }
 
-    /// All objects below a directory, in no particular order.
-    pub async fn list(&self, directory: &str) -> Result<Vec<Listed>, Error> {
-        let objects = self.objects.list(Some(&path(directory)?)).map_ok(Listed::of);
-        objects.try_collect().await.map_err(|error| self.failed("list", directory, &error))
+    /// `None` if the object is too large.
+    async fn download(&self, path: &Path, stall: Duration) -> object_store::Result<Option<Bytes>> {
+        let found = within(stall, self.objects.get(path)).await??;
+        if found.meta.size > OBJECT_BYTES_MAX {
+            return Ok(None);
+        }
+        if self.bucket.is_none() {
+            return found.bytes().await.map(Some);
+        }
+        let (mut object, mut chunks) = (Vec::with_capacity(found.meta.size as usize), found.into_stream());
+        while let Some(chunk) = within(stall, chunks.next()).await? {
+            object.extend_from_slice(&chunk?);
+        }
+        Ok(Some(object.into()))
     }
 
-    /// The directories and the objects directly in a directory, each sorted by name.
-    pub(crate) async fn children(&self, directory: &str) -> Result<(Vec<String>, Vec<Listed>), Error> {
-        let found = self.objects.list_with_delimiter(Some(&path(directory)?)).await;
-        let found = found.map_err(|error| self.failed("list", directory, &error))?;
-        let mut directories: Vec<String> = found.common_prefixes.into_iter().map(String::from).collect();
-        let mut objects: Vec<Listed> = found.objects.into_iter().map(Listed::of).collect();
-        directories.sort();
-        objects.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok((directories, objects))
+    async fn delete_once(&self, names: Vec<String>, stall: Duration) -> object_store::Result<()> {
+        let paths = stream::iter(names).map(|name| Ok(Path::parse(name)?));
+        let mut results = self.objects.delete_stream(paths.boxed());
+        while let Some(result) = within(stall, results.next()).await? {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Deletes objects, in no particular order. One that does not exist is skipped.
     pub async fn delete(&self, names: Vec<String>) -> Result<(), Error> {
         let directories: BTreeSet<String> =
             names.iter().filter_map(|name| Some(name.rsplit_once('/')?.0.to_owned())).collect();
-        let paths = stream::iter(names).map(|name| Ok(Path::parse(name)?));
-        let mut results = self.objects.delete_stream(paths.boxed());
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed("delete", "objects", &error)),
-            }
-        }
+        let deleted = self.retry("delete", "objects", |stall| self.delete_once(names.clone(), stall)).await;
+        deleted.map_err(|error| self.failed("delete", "objects", &error))?;
         let Location::Folder(root) = Location::clone(&self.location) else { return Ok(()) };
         self.compute(move || {
             for directory in &directories {
@@ -259,10 +271,15 @@ impl Store {
         self.env.spawn.spawn("backup cleanup", Box::pin(work));
     }
 
-    fn failed(&self, verb: &str, name: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+    fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> Error {
+        let remedy = match s3::transient::is_bad_certificate(error) {
+            true => "; for a private certificate authority, set AWS_CA_BUNDLE to its PEM file",
+            false => "",
+        };
+        let error: &(dyn std::error::Error + 'static) = error;
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
         Error::Store(format!(
-            "cannot {verb} {name} in {}: {}",
+            "cannot {verb} {name} in {}: {}{remedy}",
             self.location,
             explain(&cause.to_string(), &self.secrets)
         ))
@@ -271,8 +288,7 @@ impl Store {
 
 /// Reduces an S3 error document to its code and message, and removes secrets.
 fn explain(error: &str, secrets: &[String]) -> String {
-    let element = |tag: &str| Some(error.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
-    let mut text = match (element("Code"), element("Message")) {
+    let mut text = match (s3::element(error, "Code"), s3::element(error, "Message")) {
         (Some(code), message) => format!("{code}: {}", message.unwrap_or_default()),
         _ => error.to_owned(),
     };

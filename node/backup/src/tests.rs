@@ -1,5 +1,7 @@
 //! Backups and archives in real folders.
 
+mod index;
+
 use crate::archive::{self, BaseId, Inventory, Name, Segment, SegmentId, Timeline, Window};
 use crate::backup::{self, Catalog};
 use crate::object::Kind;

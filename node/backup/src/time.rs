@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The end of the year 9999, after which RFC 3339 has no notation.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
+pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds.
 pub fn format(ms: u64) -> String {

@@ -1,7 +1,7 @@
 //! Works out from an archive's listing which times can be restored, and from which objects.
 
-use super::DIRECTORY;
 use super::names::{BaseId, Name, SegmentId, Timeline};
+use super::{DIRECTORY, Heartbeat};
 use crate::{Error, Listed, Store};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -149,13 +149,30 @@ impl Shard {
 impl Inventory {
     /// Lists the archive of a destination. The result is empty if there is none.
     pub async fn load(store: &Store) -> Result<Inventory, Error> {
-        Ok(Inventory::new(&store.list(DIRECTORY).await?))
+        let heartbeat = Heartbeat::load(store).await?;
+        Ok(Inventory::new(&store.list(DIRECTORY).await?).with_heartbeat(&heartbeat))
+    }
+
+    /// Extends the timelines that still exist.
+    pub(crate) fn with_heartbeat(mut self, heartbeat: &Heartbeat) -> Inventory {
+        for (timeline, end) in &heartbeat.0 {
+            if let Some(log) =
+                self.shards.get_mut(&timeline.shard).and_then(|shard| shard.timelines.get_mut(timeline))
+            {
+                log.segments.insert(log.segments.partition_point(|segment| segment < end), *end);
+            }
+        }
+        self
     }
 
     /// Interprets a listing.
     pub fn new(listing: &[Listed]) -> Inventory {
         let objects: Vec<_> =
             listing.iter().filter_map(|one| Some((Name::parse(&one.name)?, one.bytes))).collect();
+        Inventory::from_objects(objects)
+    }
+
+    pub(super) fn from_objects(objects: Vec<(Name, u64)>) -> Inventory {
         let (mut shards, mut catalogs) = (BTreeMap::<u32, Shard>::new(), Vec::new());
         let lower = |known: &mut Option<u64>, ms: u64| *known = Some(known.map_or(ms, |known| known.min(ms)));
         for (name, _) in &objects {

@@ -2,10 +2,13 @@
 //!
 //! A shard's *timeline* is an unbroken stretch of its log, stored as *segments*, with one or more *bases* to start a
 //! replay from. A leader that cannot continue the newest timeline from its own log starts another, which leaves a gap in
-//! time. [`Inventory`] derives the restorable times from object names alone.
+//! time. [`Inventory`] derives the restorable times from object names and the [`Heartbeat`]. [`Overview`] does so
+//! without listing the whole archive.
 //!
 //! The order of fields in the stored types is permanent.
 
+mod heartbeat;
+mod index;
 mod inventory;
 mod names;
 mod replay;
@@ -13,6 +16,8 @@ mod spill;
 mod verify;
 mod writer;
 
+pub use heartbeat::Heartbeat;
+pub use index::{Overview, update_index};
 pub use inventory::{Gap, Inventory, Window};
 pub use names::{BaseId, Name, SegmentId, Timeline};
 pub use replay::RestorePoint;

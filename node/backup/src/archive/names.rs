@@ -12,6 +12,7 @@
 use super::DIRECTORY;
 use crate::parts;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// Segments are grouped by the hour, so that a new leader finds the last one with a short listing.
@@ -73,7 +74,18 @@ pub(super) fn shard_directory(shard: u32) -> String {
     format!("{DIRECTORY}/shard-{shard}")
 }
 
-pub(super) fn parse_shard(directory: &str) -> Option<u32> {
+/// The shards among the directories of an archive.
+pub(super) fn shards(directories: &[String]) -> Vec<u32> {
+    directories.iter().filter_map(|directory| parse_shard(directory.rsplit('/').next()?)).collect()
+}
+
+/// The timelines among the directories of a shard.
+pub(super) fn timelines(shard: u32, directories: &[String]) -> BTreeSet<Timeline> {
+    let found = directories.iter().filter_map(|directory| numbers(directory.rsplit('/').next()?));
+    found.map(|[term, index]| Timeline { shard, term, index }).collect()
+}
+
+fn parse_shard(directory: &str) -> Option<u32> {
     directory.strip_prefix("shard-")?.parse().ok()
 }
 
@@ -81,7 +93,17 @@ pub(super) fn numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
     text.split('-').map(|number| number.parse().ok()).collect::<Option<Vec<u64>>>()?.try_into().ok()
 }
 
+impl SegmentId {
+    pub(super) fn hour(&self) -> u64 {
+        self.until_ms / HOUR_MS
+    }
+}
+
 impl Timeline {
+    pub(super) fn hour_directory(&self, hour: u64) -> String {
+        format!("{self}/log/{hour:07}")
+    }
+
     pub(crate) fn parts_directory(&self, base: BaseId) -> String {
         format!("{self}/parts/{}-{}/", base.index, base.at_ms)
     }
@@ -103,9 +125,10 @@ impl fmt::Display for Name {
             Name::Part(timeline, base, number) => {
                 f.write_str(&parts::name(&timeline.parts_directory(base), number))
             }
-            Name::Segment(timeline, SegmentId { after, last, term, until_ms, vacant }) => {
-                let (hour, suffix) = (until_ms / HOUR_MS, if vacant { "-vacant" } else { "" });
-                write!(f, "{timeline}/log/{hour:07}/{after}-{last}-{term}-{until_ms}{suffix}")
+            Name::Segment(timeline, id @ SegmentId { after, last, term, until_ms, vacant }) => {
+                let (hour, suffix) =
+                    (timeline.hour_directory(id.hour()), if vacant { "-vacant" } else { "" });
+                write!(f, "{hour}/{after}-{last}-{term}-{until_ms}{suffix}")
             }
         }
     }

@@ -22,7 +22,7 @@ pub struct RestorePoint {
     /// In Unix milliseconds.
     pub at_ms: u64,
     catalog_ms: Option<u64>,
-    shards: Vec<(Reach, Vec<SegmentId>)>,
+    pub(super) shards: Vec<(Reach, Vec<SegmentId>)>,
 }
 
 impl Inventory {
@@ -62,7 +62,7 @@ impl Inventory {
 }
 
 /// The segments that continue from `index` without a hole.
-fn chain(segments: &[SegmentId], mut index: u64) -> Vec<SegmentId> {
+pub(super) fn chain(segments: &[SegmentId], mut index: u64) -> Vec<SegmentId> {
     let mut chain = Vec::new();
     for segment in segments {
         if segment.after <= index && index < segment.last {

@@ -1,9 +1,9 @@
 //! Checks every object of an archive, and that it lacks no shard.
 
-use super::Segment;
 use super::inventory::Inventory;
 use super::names::{Name, shard_directory};
 use super::replay::{read_base, read_catalog, read_segment};
+use super::{Heartbeat, Segment, heartbeat};
 use crate::object::Kind;
 use crate::{Error, Fault, Store, parts, time};
 use futures_util::{StreamExt, stream};
@@ -34,6 +34,11 @@ pub async fn verify(
     let mut faults = inventory.holes();
     if inventory.catalogs.is_empty() && !inventory.objects.is_empty() {
         faults.push(Fault::Missing.of("archive/catalog"));
+    }
+    match store.read::<Heartbeat>(heartbeat::NAME, Kind::Heartbeat).await {
+        Ok(_) | Err(Error::Bad { fault: Fault::Missing, .. }) => {}
+        Err(fault @ Error::Bad { .. }) => faults.push(fault),
+        Err(error) => return Err(error),
     }
     let checks = stream::iter(&inventory.objects).map(|(name, _)| check(store, *name));
     let mut checks = checks.buffered(OBJECTS_IN_FLIGHT_MAX).enumerate();

@@ -86,10 +86,7 @@ impl Writer {
     /// `None` if the shard has no segment.
     pub async fn tail(&self, shard: u32) -> Result<Option<Tail>, Error> {
         let (directories, _) = self.store.children(&names::shard_directory(shard)).await?;
-        let numbers =
-            directories.iter().filter_map(|directory| names::numbers(directory.rsplit('/').next()?));
-        let timelines: BTreeSet<_> = numbers.map(|[term, index]| Timeline { shard, term, index }).collect();
-        for timeline in timelines.into_iter().rev() {
+        for timeline in names::timelines(shard, &directories).into_iter().rev() {
             for hour in self.store.children(&format!("{timeline}/log")).await?.0.iter().rev() {
                 let segments = self.names_in(hour).await?.into_iter().filter_map(|name| match name {
                     Name::Segment(_, segment) => Some(segment),
@@ -157,8 +154,7 @@ impl Writer {
     /// Records which shards exist at a time. Shards from `next_shard` on are newer than the caller's knowledge.
     pub async fn put_shards(&self, at_ms: u64, shards: &BTreeSet<u32>, next_shard: u32) -> Result<(), Error> {
         let (directories, _) = self.store.children(DIRECTORY).await?;
-        let known =
-            directories.iter().filter_map(|directory| names::parse_shard(directory.rsplit('/').next()?));
+        let known = names::shards(&directories).into_iter();
         let all: BTreeSet<u32> =
             known.filter(|shard| *shard < next_shard).chain(shards.iter().copied()).collect();
         for shard in all {

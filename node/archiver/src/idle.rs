@@ -1,0 +1,185 @@
+//! Advances the restorable time of an idle cluster with one upload for all shards.
+//!
+//! After any change in the cluster, every shard uploads a segment, so no write depends on the heartbeat. Without
+//! changes, the uploaders pause for as long as the meta leader's heartbeat keeps their shards up to date.
+
+use crate::context::{Context, check_folder};
+use crate::log;
+use crate::progress::Board;
+use crate::rpc::{Request, decode_reply};
+use crate::service::{Archiver, Run};
+use crate::uploader::is_retired;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use weir_backup::Error;
+use weir_backup::archive::{Heartbeat, SegmentId, Timeline, Writer};
+use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
+use weir_env::time::{Duration, Instant, sleep, timeout};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
+/// At this lag, a shard stops waiting for the heartbeat and uploads an empty segment.
+const LAG_MAX: Duration = Duration::from_secs(6);
+/// A shard that cannot confirm its leader in this time does not delay the heartbeat of the others.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(200);
+
+/// A shard whose uploader has paused.
+#[derive(Clone, Copy)]
+pub(crate) struct Paused {
+    /// The term in which this node leads it.
+    pub(crate) term: u64,
+    pub(crate) timeline: Timeline,
+    /// Its last stored segment.
+    pub(crate) end: SegmentId,
+}
+
+/// This node's view of whether the cluster is idle.
+#[derive(Default)]
+pub(crate) struct Idle {
+    activity: Mutex<Activity>,
+    paused: Mutex<BTreeMap<ShardId, Weak<Paused>>>,
+}
+
+#[derive(Default)]
+struct Activity {
+    changes: u64,
+    /// The versions of the users and the functions.
+    catalog: (u64, u64),
+    /// The last index and the newest base of each shard.
+    shards: Vec<(ShardId, Option<u64>, Option<u64>)>,
+}
+
+impl Idle {
+    /// Checks whether anything that is archived has changed since the last call.
+    pub(crate) fn observe(&self, context: &Context, board: &Board) {
+        let map = context.topology.map();
+        let state = |id| {
+            let (report, replica) = (board.get(Some(id)), context.shards.get(id));
+            (id, report.index.max(replica.map(|shard| shard.group().applied().get())), report.base_ms)
+        };
+        let shards: Vec<_> = map.shards.iter().map(|shard| state(shard.id)).collect();
+        let (catalog, mut known) = ((map.users.version(), map.functions.version()), self.activity.lock());
+        if known.catalog != catalog || known.shards != shards {
+            *known = Activity { changes: known.changes + 1, catalog, shards };
+        }
+        self.paused.lock().retain(|_, paused| paused.strong_count() > 0);
+    }
+
+    /// The number of changes observed so far.
+    pub(crate) fn changes(&self) -> u64 {
+        self.activity.lock().changes
+    }
+
+    /// Includes a shard in the heartbeat until the result is dropped.
+    pub(crate) fn pause(&self, shard: Paused) -> Arc<Paused> {
+        let paused = Arc::new(shard);
+        self.paused.lock().insert(ShardId(shard.timeline.shard), Arc::downgrade(&paused));
+        paused
+    }
+
+    /// Returns when a shard has to upload again. Its last segment was cut after `changes` changes.
+    pub(crate) async fn wait(&self, context: &Context, board: &Board, shard: ShardId, changes: u64) {
+        let may_wait = || {
+            let map = context.topology.map();
+            map.level().has(Feature::Corrections)
+                && !is_retired(&map, shard)
+                && lag(context, board, shard) < LAG_MAX
+        };
+        while self.changes() == changes && may_wait() {
+            sleep(POLL).await;
+        }
+    }
+
+    fn paused(&self) -> Vec<Paused> {
+        self.paused.lock().values().filter_map(|paused| Some(*paused.upgrade()?)).collect()
+    }
+
+    /// Handles [`Request::IdleEnds`].
+    pub(crate) async fn ends(&self, context: &Context) -> Vec<(Timeline, SegmentId)> {
+        // Read before leadership is confirmed, as for a segment.
+        let until_ms = context.clock.now_ms().saturating_sub(1);
+        let confirm = |Paused { timeline, end, .. }| async move {
+            let shard = context.shards.get(ShardId(timeline.shard))?;
+            let committed = timeout(CONFIRM_TIMEOUT, log::committed(shard.group())).await.ok()??;
+            (committed == end.last).then_some((timeline, SegmentId { until_ms, ..end }))
+        };
+        let ends = futures_util::future::join_all(self.paused().into_iter().map(confirm)).await;
+        ends.into_iter().flatten().collect()
+    }
+
+    /// Handles [`Request::HeartbeatStored`].
+    pub(crate) fn record(&self, board: &Board, stored: &[(Timeline, SegmentId)]) {
+        for Paused { term, timeline, .. } in self.paused() {
+            if let Some((_, end)) = stored.iter().find(|(of, _)| *of == timeline) {
+                board.update(Some(ShardId(timeline.shard)), term, |progress| {
+                    progress.archived_ms = progress.archived_ms.max(Some(end.until_ms));
+                });
+            }
+        }
+    }
+}
+
+fn lag(context: &Context, board: &Board, shard: ShardId) -> Duration {
+    Duration::from_millis(
+        context.clock.now_ms().saturating_sub(board.get(Some(shard)).archived_ms.unwrap_or(0)),
+    )
+}
+
+/// Runs while this node leads the meta group.
+pub(crate) async fn send_heartbeats(archiver: &Archiver, run: &Run) {
+    let (context, mut open, mut failing) = (&archiver.context, None, false);
+    let is_due = || {
+        let map = context.topology.map();
+        // Beyond the range, the shard is not waiting for a heartbeat.
+        let waits = |id| (HEARTBEAT_INTERVAL..LAG_MAX).contains(&lag(context, &run.board, id));
+        map.level().has(Feature::Corrections) && map.shards.iter().any(|shard| waits(shard.id))
+    };
+    loop {
+        while !is_due() {
+            sleep(POLL).await;
+        }
+        let started = Instant::now();
+        let result = send_heartbeat(archiver, run, &mut open).await;
+        if let Err(error) = &result {
+            archiver.metrics().failures.inc();
+            if !failing {
+                tracing::warn!(%error, "cannot archive the heartbeat; idle shards upload empty segments instead");
+            }
+        }
+        failing = result.is_err();
+        sleep(HEARTBEAT_INTERVAL.saturating_sub(started.elapsed())).await;
+    }
+}
+
+async fn send_heartbeat(
+    archiver: &Archiver,
+    run: &Run,
+    open: &mut Option<(Writer, Heartbeat)>,
+) -> Result<(), Error> {
+    let mut ends: Vec<(Timeline, SegmentId)> = Vec::new();
+    for reply in archiver.broadcast(&Request::IdleEnds(run.archive.started_ms)).await {
+        ends.append(&mut decode_reply(reply).unwrap_or_default());
+    }
+    if ends.is_empty() {
+        return Ok(());
+    }
+    let (writer, mut heartbeat) = match open.take() {
+        Some(open) => open,
+        None => {
+            let writer = archiver.context.open(&run.archive.url).await?;
+            let heartbeat = Heartbeat::load(writer.store()).await?;
+            (writer, heartbeat)
+        }
+    };
+    for (timeline, end) in &ends {
+        heartbeat.advance(*timeline, *end);
+    }
+    check_folder(&writer).await?;
+    heartbeat.save(writer.store()).await?;
+    check_folder(&writer).await?;
+    *open = Some((writer, heartbeat));
+    archiver.broadcast(&Request::HeartbeatStored(run.archive.started_ms, ends)).await;
+    Ok(())
+}
