@@ -1,6 +1,7 @@
 //! Sizes, counts and durations with units.
 
 use std::time::Duration;
+use weir_types::units::{parse_duration_in, parse_size};
 
 /// Parses a size as settings do, such as `64mb`.
 pub fn parse_bytes(text: &str) -> Option<u64> {
@@ -32,14 +33,12 @@ impl Unit {
         }
     }
 
-    /// Parses `text` to a whole number of this unit.
+    /// Parses `text` to a whole number of this unit. Settings ignore case, so `M` means minutes in a duration.
     pub(crate) fn parse(self, text: &str) -> Option<i64> {
         let text = text.trim().to_ascii_lowercase().replace('_', "");
-        let number = text.trim_end_matches(char::is_alphabetic);
-        let (number, suffix) = (number.trim_end(), &text[number.len()..]);
+        let suffix = &text[text.trim_end_matches(char::is_alphabetic).len()..];
         match (self, suffix) {
-            (_, "") | (Unit::Bytes, "b" | "byte" | "bytes") => whole_number(number),
-            (Unit::Bytes, _) | (Unit::Count, "k" | "m" | "g") => scale(number, multiplier(suffix)?),
+            (_, "") | (Unit::Bytes, _) | (Unit::Count, "k" | "m" | "g") => signed_size(&text),
             (Unit::Count, _) => None,
             (Unit::Seconds, _) => duration(&text, Duration::from_secs(1)),
             (Unit::Millis, _) => duration(&text, Duration::from_millis(1)),
@@ -59,34 +58,47 @@ impl Unit {
     }
 }
 
-/// `k` is 1000 and `kb` is 1024, as in Redis. `Ki` (Kubernetes) and `KiB` are 1024 too.
-fn multiplier(suffix: &str) -> Option<i64> {
-    let (prefix, rest) = suffix.split_at_checked(1)?;
-    let power = "kmgt".find(prefix)? as u32 + 1;
-    match rest {
-        "" => Some(1000_i64.pow(power)),
-        "b" | "i" | "ib" => Some(1024_i64.pow(power)),
-        _ => None,
+fn signed_size(text: &str) -> Option<i64> {
+    let size = |text| i64::try_from(parse_size(text).ok()?).ok();
+    match text.strip_prefix('-') {
+        Some(rest) if rest.starts_with(['+', '-', ' ']) => None,
+        Some(rest) => text.parse().ok().or_else(|| Some(-size(rest)?)),
+        None => size(text),
     }
-}
-
-/// Also accepts `300.0` and `1e+06`, which is how Helm prints numbers. `10.000` is ambiguous and is refused.
-fn whole_number(number: &str) -> Option<i64> {
-    let whole = number.parse::<f64>().ok()?.fract() == 0.0 && !number.ends_with(".000");
-    scale(number, 1).filter(|_| whole)
-}
-
-fn scale(number: &str, multiplier: i64) -> Option<i64> {
-    if let Ok(whole) = number.parse::<i64>() {
-        return whole.checked_mul(multiplier);
-    }
-    let value = number.parse::<f64>().ok()? * multiplier as f64;
-    // Zero often means "no limit", so nothing is rounded to it.
-    (value == 0.0 || (1.0..i64::MAX as f64).contains(&value.abs())).then_some(value.round() as i64)
 }
 
 fn duration(text: &str, unit: Duration) -> Option<i64> {
-    let text = text.replace("milliseconds", "ms").replace("microseconds", "us");
-    let nanos = humantime::parse_duration(&text).ok()?.as_nanos();
-    i64::try_from(nanos / unit.as_nanos()).ok().filter(|_| nanos.is_multiple_of(unit.as_nanos()))
+    // With a sign, `+5m` is five million of the setting's unit, as it was in version 0.1.0.
+    parse_duration_in(text, unit).ok().filter(|_| !text.starts_with('+'))?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Unit::*;
+
+    #[test]
+    fn released_spellings_keep_their_meaning() {
+        for (unit, text, expected) in [
+            (Seconds, "30M", Some(1800)),
+            (Seconds, "1H 30Min", Some(5400)),
+            (Seconds, "1month", Some(2_630_016)),
+            (Seconds, "300.0", Some(300)),
+            (Seconds, "500ms", None),
+            (Millis, "1_500 milliseconds", Some(1500)),
+            (Millis, "1.5S", Some(1500)),
+            (Millis, "1e+06", Some(1_000_000)),
+            (Micros, "5 microseconds", Some(5)),
+            (Micros, "-1", Some(-1)),
+            (Micros, "-1.0", Some(-1)),
+            (Micros, "--1", None),
+            (Count, "1.5K", Some(1500)),
+            (Count, "10.000", None),
+            (Count, "1kb", None),
+            (Bytes, "+64 MB", Some(64 << 20)),
+            (Bytes, ".5Gi", Some(1 << 29)),
+            (Bytes, "1t", Some(1_000_000_000_000)),
+        ] {
+            assert_eq!(unit.parse(text), expected, "{text}");
+        }
+    }
 }

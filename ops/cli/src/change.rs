@@ -79,9 +79,9 @@ pub(crate) async fn review(
     let plan: Plan = session.request(&[command, &["DRYRUN"]].concat()).await?;
     match (matches.get_flag("dry-run"), matches.get_flag("json")) {
         (true, true) => {}
-        (true, false) => print(&describe(&plan))?,
+        (true, false) => print(&describe(&plan, matches))?,
         (false, _) => {
-            note(&describe(&plan));
+            note(&describe(&plan, matches));
             resharding::check_consent(&plan, matches)?;
             confirm("Proceed?", matches.get_flag("yes") || !plan.changes)?;
         }
@@ -100,7 +100,7 @@ pub(crate) fn finish(plan: &Plan, conclusion: Option<&str>, matches: &ArgMatches
     }
 }
 
-fn describe(plan: &Plan) -> String {
+fn describe(plan: &Plan, matches: &ArgMatches) -> String {
     let heading = match (
         plan.changes,
         plan.steps.is_empty() && plan.migrations.is_empty() && plan.removed_shards.is_empty(),
@@ -130,6 +130,7 @@ fn describe(plan: &Plan) -> String {
         tables.push(table.to_string());
     }
     tables.extend(resharding::migration_table(plan));
+    tables.extend(resharding::describe_rate(plan, matches));
     if !tables.is_empty() {
         text += &format!("\n\n{}\n", tables.join("\n\n"));
     }

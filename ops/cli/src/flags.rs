@@ -1,8 +1,12 @@
 //! Flags that several commands share.
 
+#[cfg(test)]
+mod tests;
+
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use std::time::Duration;
 use weir_stream::Database;
+use weir_types::units::{UnitError, parse_duration};
 
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
@@ -29,8 +33,13 @@ pub(crate) fn dry_run() -> Arg {
 }
 
 /// A number without a unit counts seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, humantime::DurationError> {
-    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
+pub(crate) fn duration(text: &str) -> Result<Duration, UnitError> {
+    parse_duration(text, Some(Duration::from_secs(1)))
+}
+
+/// For long periods, where a number without a unit is more likely to mean hours or days than seconds.
+pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, UnitError> {
+    parse_duration(text, None)
 }
 
 pub(crate) fn timeout() -> Arg {

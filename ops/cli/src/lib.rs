@@ -26,6 +26,7 @@ mod streams;
 mod table;
 mod tail;
 pub mod terminal;
+mod times;
 mod transfer;
 pub mod url;
 mod verify;

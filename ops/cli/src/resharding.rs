@@ -2,9 +2,11 @@
 
 use crate::flags;
 use crate::table::Table;
+use crate::terminal::rough_duration;
 use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, HumanCount};
 use std::ffi::OsString;
+use std::time::Duration;
 use weir_admin::{GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, parse_slots};
 use weir_stream::Database;
 
@@ -105,6 +107,18 @@ pub(crate) fn migration_table(plan: &Plan) -> Option<String> {
         ]);
     }
     (!plan.migrations.is_empty()).then(|| table.to_string())
+}
+
+/// `--rate` as it was understood, if the command has it.
+pub(crate) fn describe_rate(plan: &Plan, matches: &ArgMatches) -> Option<String> {
+    let rate = *matches.try_get_one::<u64>("rate").ok()??;
+    let limit = format!("Rate: at most {}/s ({} bytes per second)", HumanBytes(rate), HumanCount(rate));
+    Some(match plan.migrations.iter().filter_map(|migration| migration.bytes).max().unwrap_or(0) / rate {
+        0 => limit,
+        seconds => {
+            format!("{limit}; the largest move takes about {}", rough_duration(Duration::from_secs(seconds)))
+        }
+    })
 }
 
 /// Whether the slots of every planned migration are at their destination.

@@ -2,7 +2,9 @@
 
 mod archive;
 mod databases;
+mod proxy;
 mod retries;
+mod s3;
 mod snapshots;
 mod system;
 

@@ -181,3 +181,21 @@ async fn tail_outlives_slot_moves_and_its_node() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn plans_show_times_and_rates_as_understood() {
+    let cluster = start(1, "--shards 2").await;
+    for (command, expected) in [
+        ("dlq purge dead --from @1772357400 --dry-run", "from 2026-03-01T09:30:00.000Z (ID 1772357400000-0)"),
+        ("dlq replay dead --to 5 --dry-run", "up to 1970-01-01T00:00:00.005Z"),
+        ("slots move 0 --to 1 --rate 50M --dry-run", "47.68 MiB/s (50,000,000 bytes per second)"),
+        (&format!("backup prune {} --older-than 6m --dry-run", cluster.dir.path().display()), "(6 min ago)"),
+        (
+            "size --rate 5 --entry-bytes 1k --outage 90",
+            "5 entries of 1,000 bytes per second, and an outage of 1m 30s",
+        ),
+    ] {
+        let output = cluster.weir(0, command).await.unwrap();
+        assert!(output.to_string().contains(expected), "weir {command}: {output}");
+    }
+}

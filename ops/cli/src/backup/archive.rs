@@ -21,7 +21,7 @@ const START_HELP: &str = "Examples:
   weir backup start s3://bucket/weir
   weir backup start file:///mnt/shared/weir --base-interval 1h
 
-The nodes upload their logs every 2 seconds, so that any moment can be restored with `weir backup restore --at`.
+The nodes upload new writes every 2 seconds, so that any moment can be restored with `weir backup restore --at`.
 They take S3 settings from their own environment. A folder must be shared by all nodes.
 Returns when the first base is complete. Use `weir backup prune` to limit the size of the archive.";
 
@@ -41,7 +41,7 @@ pub(super) fn commands() -> [Command; 3] {
         flags::option("base-interval", "DURATION", "Time between full copies of a shard [default: 6h]");
     let start = Command::new("start")
         .about("Archive continuously, for restores to a point in time")
-        .args([destination::argument("URL"), interval.value_parser(humantime::parse_duration)])
+        .args([destination::argument("URL"), interval.value_parser(flags::duration_with_unit)])
         .args([flags::switch("no-wait", "Do not wait for the first base"), flags::timeout()])
         .after_help(START_HELP);
     let stop = Command::new("stop").about("Stop archiving").after_help(STOP_HELP);
@@ -67,6 +67,7 @@ pub(super) async fn start(matches: &ArgMatches) -> Result<()> {
     let mut words = vec!["START", &url];
     words.extend(interval_ms.iter().flat_map(|ms| ["BASEINTERVAL", ms]));
     let mut session = connect(matches).await?;
+    note(destination::LEFT_OUT);
     let mut meter = Meter::new(0);
     meter.say("checking that all nodes can write to the destination");
     let mut status = ask(&mut session, &words).await?;

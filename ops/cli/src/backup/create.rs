@@ -35,8 +35,9 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
     let (env, location) = (Env::system(), destination::location(matches)?);
     let target = Target::connect(matches).await?;
-    let store = Store::create(&env, &location).await?;
+    let store = Store::create(&env, &location).await?.patient(note);
     store.is_claimed_by(target.cluster_id()).await?;
+    note(destination::LEFT_OUT);
     let mut started = None;
     let written = target.guard(async {
         let exporter = Exporter::open(&target).await?;

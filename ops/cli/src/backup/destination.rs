@@ -1,12 +1,15 @@
 //! The argument that names a destination, and what the destination holds.
 
-use crate::terminal::printable;
+use crate::terminal::{note, printable};
 use anyhow::{Context, Result, ensure};
 use clap::{Arg, ArgMatches};
-use weir_backup::archive::Inventory;
+use weir_backup::archive::{Inventory, Overview};
 use weir_backup::backup::{self, Backup};
-use weir_backup::{Location, Store};
+use weir_backup::{Error, Location, Store};
 use weir_env::Env;
+
+/// Printed before data is copied to or from a destination.
+pub(super) const LEFT_OUT: &str = "Not included: settings and cached scripts.";
 
 pub(super) fn argument(name: &'static str) -> Arg {
     Arg::new("destination")
@@ -25,27 +28,46 @@ pub(super) async fn open(matches: &ArgMatches) -> Result<Store> {
         !matches!(&location, Location::Folder(path) if path.is_file()),
         "{location} is a file: pass the folder of a backup, or load an RDB file with `weir import`"
     );
-    Ok(Store::open(&Env::system(), &location).await?)
+    Ok(Store::open(&Env::system(), &location).await?.patient(note))
 }
 
-pub(super) struct Contents {
+/// A way to open an archive: by its index, or by a listing of all objects.
+pub(super) trait Archive: Sized {
+    /// `None` if the destination has no archive.
+    async fn find(store: &Store) -> Result<Option<Self>, Error>;
+}
+
+impl Archive for Overview {
+    async fn find(store: &Store) -> Result<Option<Self>, Error> {
+        Ok(Some(Box::pin(Overview::load(store)).await?).filter(|archive| archive.size().0 > 0))
+    }
+}
+
+impl Archive for Inventory {
+    async fn find(store: &Store) -> Result<Option<Self>, Error> {
+        Ok(Some(Inventory::load(store).await?).filter(|archive| !archive.objects.is_empty()))
+    }
+}
+
+pub(super) struct Contents<A> {
     /// Oldest first.
     pub(super) backups: Vec<Backup>,
-    pub(super) archive: Option<Inventory>,
+    pub(super) archive: Option<A>,
 }
 
-impl Contents {
-    pub(super) async fn list(store: &Store) -> Result<Contents> {
-        let backups = backup::list(store).await?;
-        let archive = Some(Inventory::load(store).await?).filter(|archive| !archive.objects.is_empty());
+impl<A: Archive> Contents<A> {
+    pub(super) async fn list(store: &Store) -> Result<Self> {
+        let archive = A::find(store).await?;
+        let backups =
+            if archive.is_some() { backup::list_nested(store).await? } else { backup::list(store).await? };
         Ok(Contents { backups, archive })
     }
 
     /// Fails if the destination is empty. With `--backup`, keeps only that backup.
-    pub(super) async fn select(store: &Store, matches: &ArgMatches) -> Result<Contents> {
+    pub(super) async fn select(store: &Store, matches: &ArgMatches) -> Result<Self> {
         let location = store.location();
         let Some(id) = matches.get_one::<String>("backup") else {
-            let all = Contents::list(store).await?;
+            let all = Self::list(store).await?;
             ensure!(
                 !all.backups.is_empty() || all.archive.is_some(),
                 "{location} has no backup and no archive"

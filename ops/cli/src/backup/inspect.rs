@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::{ArgMatches, Command};
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
-use weir_backup::archive::{self, Gap, Inventory, Window};
+use weir_backup::archive::{self, Gap, Inventory, Overview, Window};
 use weir_backup::backup::{Backup, Manifest};
 use weir_backup::{Error, Fault, Store, time};
 
@@ -68,12 +68,12 @@ struct ArchiveReport {
 
 pub(super) async fn list(matches: &ArgMatches) -> Result<()> {
     let store = destination::open(matches).await?;
-    let contents = Contents::list(&store).await?;
+    let contents = Contents::<Overview>::list(&store).await?;
     let mut backups = Vec::new();
     for backup in &contents.backups {
         backups.push(BackupRow::new(backup, backup.manifest(&store).await, "complete")?);
     }
-    let archive = contents.archive.map(|inventory| ArchiveReport::new(&inventory, &inventory.holes()));
+    let archive = contents.archive.map(|archive| ArchiveReport::new(&archive, &archive.holes_after(0)));
     let report = Report { backups, archive };
     match matches.get_flag("json") {
         true => print_json(&report),
@@ -86,17 +86,17 @@ pub(super) async fn list(matches: &ArgMatches) -> Result<()> {
 
 pub(super) async fn verify(matches: &ArgMatches) -> Result<()> {
     let store = destination::open(matches).await?;
-    let contents = Contents::select(&store, matches).await?;
+    let contents = Contents::<Inventory>::select(&store, matches).await?;
     store.owner().await?;
     let mut report = Report { backups: Vec::new(), archive: None };
     for backup in &contents.backups {
         report.backups.push(BackupRow::new(backup, read_all(&store, backup).await, "intact")?);
     }
-    if let Some(inventory) = &contents.archive {
+    if let Some(inventory) = contents.archive {
         let (mut meter, total) = (Meter::new(0), inventory.objects.len());
         let progress = |done| meter.say(&format!("verifying the archive: {done} of {total} objects"));
-        report.archive =
-            Some(ArchiveReport::new(inventory, &archive::verify(&store, inventory, progress).await?));
+        let faults = archive::verify(&store, &inventory, progress).await?;
+        report.archive = Some(ArchiveReport::new(&inventory.into(), &faults));
     }
     let verified = report.backups.iter().all(|backup| backup.fault.is_none())
         && report.archive.as_ref().is_none_or(|archive| archive.fault_count == 0);
@@ -156,12 +156,13 @@ impl BackupRow {
 }
 
 impl ArchiveReport {
-    fn new(inventory: &Inventory, faults: &[Error]) -> ArchiveReport {
+    fn new(archive: &Overview, faults: &[Error]) -> ArchiveReport {
+        let (objects, bytes) = archive.size();
         ArchiveReport {
-            objects: inventory.objects.len(),
-            bytes: inventory.bytes(),
-            windows: inventory.windows(),
-            gaps: inventory.gaps(),
+            objects,
+            bytes,
+            windows: archive.windows(),
+            gaps: archive.gaps(),
             fault_count: faults.len(),
             faults: faults.iter().take(FAULTS_MAX).map(Error::to_string).collect(),
         }

@@ -5,12 +5,13 @@ use super::inspect::describe_windows;
 use crate::flags;
 use crate::progress::Meter;
 use crate::table::Table;
-use crate::terminal::{confirm, note, print, print_json};
+use crate::terminal::{confirm, note, print, print_json, rough_duration};
 use anyhow::Result;
 use clap::{ArgGroup, ArgMatches, Command};
 use indicatif::HumanBytes;
 use std::time::Duration;
 use weir_backup::prune::{Plan, Policy};
+use weir_backup::{Store, archive, time};
 use weir_env::Env;
 
 const HELP: &str = "Examples:
@@ -27,7 +28,7 @@ pub(super) fn command() -> Command {
     Command::new("prune")
         .about("Delete old backups and old parts of the archive")
         .args([destination::argument("DEST"), keep.value_parser(parse_count)])
-        .args([age.value_parser(humantime::parse_duration), flags::dry_run(), flags::yes(), flags::json()])
+        .args([age.value_parser(flags::duration_with_unit), flags::dry_run(), flags::yes(), flags::json()])
         .group(ArgGroup::new("policy").args(["keep", "older-than"]).required(true).multiple(true))
         .after_help(HELP)
 }
@@ -47,6 +48,10 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
         count: matches.get_one::<u32>("keep").map(|count| *count as usize),
         since_ms: matches.get_one("older-than").map(since_ms),
     };
+    if let Some((since_ms, age)) = policy.since_ms.zip(matches.get_one::<Duration>("older-than")) {
+        let (since, age) = (time::format(since_ms), rough_duration(*age));
+        note(&format!("Keeping everything that restores {since} ({age} ago) or later."));
+    }
     let plan = Plan::new(&store, policy, now_ms).await?;
     let (objects, dry_run) = (plan.objects(), matches.get_flag("dry-run"));
     let bytes = plan.archive_bytes + plan.backups.iter().map(|(_, bytes)| bytes).sum::<u64>();
@@ -56,10 +61,14 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
         let mut meter = Meter::new(0);
         plan.execute(&store, |done| meter.say(&format!("deleted {done} of {objects} objects"))).await?;
     }
+    if !dry_run {
+        update_index(&store).await;
+    }
     if matches.get_flag("json") {
         let backups: Vec<_> = plan.backups.iter().map(|(id, _)| id).collect();
         return print_json(&serde_json::json!({
             "done": !dry_run, "objects": objects, "bytes": bytes, "backups": backups, "windows": plan.windows,
+            "since": policy.since_ms.map(time::format),
         }));
     }
     print(&match objects {
@@ -67,6 +76,15 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
         _ if dry_run => describe(&plan),
         _ => format!("Deleted {}, {}", count(objects as u64, "object"), HumanBytes(bytes)),
     })
+}
+
+async fn update_index(store: &Store) {
+    let mut meter = Meter::new(0);
+    let progress =
+        |hours| meter.say(&format!("indexing the archive: {} of log", count(hours as u64, "hour")));
+    if let Err(error) = Box::pin(archive::update_index(store, progress)).await {
+        note(&format!("warning: {error}; listing the archive is slower until its index is updated"));
+    }
 }
 
 fn describe(plan: &Plan) -> String {

@@ -6,7 +6,7 @@ use super::expiry::{self, Expiry};
 use super::source::{ALTERNATIVES, Source};
 use crate::terminal::{confirm, note, print, print_json};
 use crate::transfer::{Aspect, Check, Comparison, LoadOptions, Loader, Sink, Target, Throughput, starts_key};
-use crate::{endpoint, flags};
+use crate::{endpoint, flags, times};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{ArgAction, ArgMatches, Command, value_parser};
 use indicatif::HumanCount;
@@ -37,8 +37,12 @@ pub(super) fn command() -> Command {
         .about("Restore a backup or a point in time into the running cluster")
         .args([
             destination::argument("SRC"),
-            flags::option("at", "TIME", "Restore the archive as of this RFC 3339 time")
-                .value_parser(time::parse),
+            flags::option(
+                "at",
+                "TIME",
+                "Restore the archive as of this time: RFC 3339, Unix milliseconds or @SECONDS",
+            )
+            .value_parser(times::unix_ms),
             flags::option("backup", "ID", "Restore this backup").conflicts_with("at"),
             flags::option("keys", "PATTERN", "Restore only keys that match this glob; may be repeated")
                 .action(ArgAction::Append),
@@ -239,6 +243,7 @@ impl Plan {
         lines.extend((more > 0).then(|| format!("  and {} more", HumanCount(more))));
         lines.extend(self.users.describe("Users", "--users"));
         lines.extend(self.functions.describe("Function libraries", "--functions"));
+        lines.push(destination::LEFT_OUT.to_owned());
         if self.expiring.keys > 0 {
             lines.push(format!("\n{}", self.expiring.describe(keep)));
         }

@@ -1,11 +1,11 @@
 //! Chooses what to restore from, and reads it.
 
-use super::destination::Contents;
+use super::destination::{Archive, Contents};
 use crate::transfer::{Throughput, starts_key};
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ArgMatches;
 use std::cell::RefCell;
-use weir_backup::archive::{Inventory, RestorePoint};
+use weir_backup::archive::{Overview, RestorePoint};
 use weir_backup::backup::{Backup, Catalog, Manifest};
 use weir_backup::{Error, Store, time};
 use weir_stream::Database;
@@ -40,14 +40,19 @@ enum Origin {
 impl Source {
     /// Follows `--at` or `--backup`, or else takes the latest moment in the destination.
     pub(super) async fn open(store: Store, matches: &ArgMatches) -> Result<Source> {
-        let contents = Contents::select(&store, matches).await?;
-        let origin = match (matches.get_one::<u64>("at"), &contents.archive) {
-            (Some(at_ms), Some(archive)) => Origin::Archive(archive.restore_point(*at_ms)?),
-            (Some(_), None) => bail!(
+        let at_ms = matches.get_one::<u64>("at");
+        let origin = if let Some(at_ms) = at_ms
+            && let Some(archive) = Overview::find(&store).await?
+        {
+            Origin::Archive(archive.restore_point(&store, *at_ms).await?)
+        } else {
+            let contents = Contents::select(&store, matches).await?;
+            ensure!(
+                at_ms.is_none(),
                 "--at needs the archive of `weir backup start`, and {} has only backups: choose one with --backup",
                 store.location()
-            ),
-            (None, _) => latest(&store, contents).await?,
+            );
+            latest(&store, contents).await?
         };
         let (at_ms, cluster_id, catalog) = match &origin {
             Origin::Backup(_, manifest) => {
@@ -112,13 +117,13 @@ impl Source {
 }
 
 /// Never falls back to an earlier moment because the latest is unusable: the operator has to choose that.
-async fn latest(store: &Store, mut contents: Contents) -> Result<Origin> {
+async fn latest(store: &Store, mut contents: Contents<Overview>) -> Result<Origin> {
     let archived_ms = contents.archive.as_ref().and_then(|archive| Some(archive.windows().last()?.until_ms));
     let newest =
         contents.backups.pop().filter(|backup| archived_ms.is_none_or(|ms| backup.is_later_than(ms)));
     let Some(backup) = newest else {
-        let archive: Inventory = contents.archive.context("there is no backup and no archive")?;
-        let point = archive.restore_point(archived_ms.unwrap_or(0))?;
+        let archive = contents.archive.context("there is no backup and no archive")?;
+        let point = archive.restore_point(store, archived_ms.unwrap_or(0)).await?;
         if let Some(hole) = archive.holes_after(point.at_ms).first() {
             bail!(
                 "{hole}. The archive can be restored until {}: pass that time with --at",

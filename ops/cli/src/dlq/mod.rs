@@ -4,8 +4,9 @@ mod change;
 mod list;
 mod stream;
 
-use crate::endpoint;
 use crate::flags::{self, option, switch};
+use crate::terminal::note;
+use crate::{endpoint, times};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use stream::DeadLetters;
 use weir_admin::Name;
@@ -34,7 +35,7 @@ It exits with 1 if any selected letter could not be replayed.";
 
 const PURGE_HELP: &str = "Examples:
   weir dlq purge '{orders}:dead' --id 1700000000000-0
-  weir dlq purge '{orders}:dead' --group billing --to 1700000000000 --dry-run
+  weir dlq purge '{orders}:dead' --group billing --to 2026-03-01T09:30:00Z --dry-run
   weir dlq purge '{orders}:dead' --all --yes
 
 Needs a filter or --all. Entries that are not dead letters are never deleted.";
@@ -77,13 +78,12 @@ fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Co
     let key = Arg::new("key").value_name("KEY").required(true).value_parser(value_parser!(Name));
     let filters = [
         option("id", "ID,...", "Letters with these IDs in the dead-letter stream")
-            .value_parser(|text: &str| id(text, 0))
+            .value_parser(id)
             .value_delimiter(',')
             .action(ArgAction::Append),
-        option("from", "ID", "Letters from this ID, or time in Unix milliseconds")
-            .value_parser(|text: &str| id(text, 0)),
-        option("to", "ID", "Letters up to and including this ID or time")
-            .value_parser(|text: &str| id(text, u64::MAX)),
+        option("from", "ID|TIME", "Letters from this ID or time: RFC 3339, Unix milliseconds or @SECONDS")
+            .value_parser(times::first_id),
+        option("to", "ID|TIME", "Letters up to and including this ID or time").value_parser(times::last_id),
         option("stream", "KEY", "Letters from this source stream").value_parser(value_parser!(Name)),
         option("group", "NAME", "Letters of this group").value_parser(value_parser!(Name)),
     ];
@@ -95,13 +95,18 @@ fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Co
         .after_help(help)
 }
 
-fn id(text: &str, missing_sequence: u64) -> Result<EntryId, &'static str> {
-    EntryId::parse(text.as_bytes(), missing_sequence)
+fn id(text: &str) -> Result<EntryId, &'static str> {
+    EntryId::parse(text.as_bytes(), 0)
         .map_err(|_| "expected an entry ID such as 1700000000000-0, or its first part")
 }
 
 pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {
     let letters = DeadLetters::connect(matches).await?;
+    let bound = |flag, word| Some(format!(" {word} {}", times::describe(*matches.get_one(flag)?)));
+    let range: String = [bound("from", "from"), bound("to", "up to")].into_iter().flatten().collect();
+    if subcommand != "list" && !range.is_empty() {
+        note(&format!("Selecting letters{range}."));
+    }
     match subcommand {
         "list" => list::run(letters, matches).await,
         "replay" => change::replay(letters, matches).await,

@@ -111,7 +111,19 @@ struct Sizing {
 
 pub(crate) fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let sizing = calculate(matches)?;
-    if matches.get_flag("json") { print_json(&sizing) } else { print(&render(&sizing)) }
+    if matches.get_flag("json") {
+        print_json(&sizing)
+    } else {
+        print(&format!("{}\n\n{}", describe_load(matches), render(&sizing)))
+    }
+}
+
+/// The flags with units, as they were understood.
+fn describe_load(matches: &ArgMatches) -> String {
+    let rate: f64 = matches.get_one("rate").copied().unwrap_or_default();
+    let bytes = HumanCount(matches.get_one("entry-bytes").copied().unwrap_or_default());
+    let outage = humantime::format_duration(matches.get_one("outage").copied().unwrap_or_default());
+    format!("For {rate} entries of {bytes} bytes per second, and an outage of {outage}:")
 }
 
 fn calculate(matches: &ArgMatches) -> anyhow::Result<Sizing> {

@@ -5,6 +5,7 @@ pub(crate) mod format;
 use crate::endpoint::{self, Endpoint};
 use crate::flags::{self, option, switch};
 use crate::terminal::{key_name, note, output_closed, printable, try_print};
+use crate::times;
 use anyhow::{anyhow, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use format::Format;
@@ -17,6 +18,7 @@ const HELP: &str = "Examples:
   weir tail orders                               # the last 10 entries, then new ones until Ctrl-C
   weir tail orders -n 100 --no-follow
   weir tail orders --from 1700000000000-0        # start at an ID, or at a time in Unix milliseconds
+  weir tail orders --from 2026-03-01T09:30:00Z
   weir tail celery --db 1
   weir tail orders --json --full | jq '.fields | from_entries'
 
@@ -31,10 +33,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn command() -> Command {
-    let id = |text: &str| {
-        let id = text.parse().or_else(|_| text.parse().map(|ms| EntryId::new(ms, 0)));
-        id.map_err(|_| "expected an entry ID such as 1700000000000-0, or its first part")
-    };
     let stream = Arg::new("stream").value_name("STREAM").required(true).value_parser(value_parser!(Name));
     Command::new("tail")
         .about("Print the last entries of a stream, and follow it")
@@ -44,8 +42,8 @@ pub(crate) fn command() -> Command {
                 .short('n')
                 .value_parser(value_parser!(u64))
                 .default_value("10"),
-            option("from", "ID", "Start at this entry instead; 0 is the beginning")
-                .value_parser(id)
+            option("from", "ID|TIME", "Start at this entry or time instead; 0 is the beginning")
+                .value_parser(times::first_id)
                 .conflicts_with("count"),
             switch("no-follow", "Exit at the end of the stream"),
             switch("follow", "Wait for new entries, which is the default")
@@ -68,9 +66,10 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
         follow: !matches.get_flag("no-follow"),
         format: Format { json: matches.get_flag("json"), full: matches.get_flag("full") },
     };
+    let from = matches.get_one::<weir_types::EntryId>("from").map(|id| EntryId::new(id.ms, id.seq));
     tokio::select! {
         biased;
-        result = tail.run(matches.get_one("from").copied(), matches.get_one("count").copied().unwrap_or(0)) => result,
+        result = tail.run(from, matches.get_one("count").copied().unwrap_or(0)) => result,
         () = output_closed() => Ok(()),
     }
 }

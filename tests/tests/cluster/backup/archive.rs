@@ -9,7 +9,7 @@ use std::time::Duration;
 use weir_backup::time;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_value, leader_of, metric, prepare, script, wait_for};
+use weir_harness::testing::{ask, ask_value, key_led_by, leader_of, metric, prepare, script, wait_for};
 
 /// A time that is after all earlier writes of `client` and before all later ones, even if the nodes' clocks differ a little.
 pub(super) async fn moment(client: &mut Connection) -> String {
@@ -65,6 +65,7 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     .await;
 
     fs::rename(&dir, &away).unwrap();
+    assert_eq!(ask(&mut c, "SET early 1").await, "OK");
     wait_failing(&old, survivor).await;
     assert_has(&run(&old, "status", 1).await.stdout, "mount it again, or");
     populate(&mut c).await;
@@ -93,6 +94,60 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     let mut c = client(&new, 0).await;
     assert_eq!(contents(&mut c).await, expected);
     script(&mut c, "GET early => 1\nDBSIZE => 7\nACL USERS => [ann, default]").await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_replaced_during_an_outage_leaves_no_gap() {
+    let mut cluster = cluster(3, 3).await;
+    let (dir, away) = (cluster.dir.path().join("archive"), cluster.dir.path().join("away"));
+    let (mut c, dest, key) = (client(&cluster, 0).await, dir.display(), key_led_by(&cluster, 2).await);
+    // Purges the start of the log, so that the replacement receives a snapshot.
+    let save = async |cluster: &Cluster| {
+        for node in 0..3 {
+            assert_eq!(ask(&mut client(cluster, node).await, "SAVE").await, "OK");
+        }
+    };
+    script(&mut c, &format!("SET {key} {} => OK\nFLUSHALL => OK", "x".repeat(100_000))).await;
+    save(&cluster).await;
+    run(&cluster, &format!("start {dest}"), 0).await;
+    fs::rename(&dir, &away).unwrap();
+    assert_eq!(ask(&mut c, &format!("SET {key} unarchived")).await, "OK");
+    let during = moment(&mut c).await;
+    wait_failing(&cluster, 0).await;
+    assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
+    save(&cluster).await;
+
+    cluster.kill(2).await.unwrap();
+    cluster.wipe(2).unwrap();
+    cluster.set_arguments(2, "--replace");
+    cluster.start_node(2).await.unwrap();
+    cluster.wait_healthy(2).await.unwrap();
+    wait_for("the replacement leads", async || (leader_of(&cluster, &key).await == 2).then_some(())).await;
+    bring_back(&away, &dir);
+    archived(&mut c).await;
+    assert_eq!(
+        run_json(&cluster, &format!("verify {dest}"), 0).await["archive"]["gaps"],
+        serde_json::json!([])
+    );
+    run(&cluster, &format!("restore {dest} --at {during} --yes"), 0).await;
+    assert_eq!(ask(&mut c, &format!("GET {key}")).await, "unarchived");
+}
+
+#[tokio::test]
+async fn idle_times_are_restorable_and_no_write_depends_on_the_heartbeat() {
+    let cluster = cluster(2, 2).await;
+    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("archive"));
+    let (dest, heartbeat) = (dir.display(), dir.join("archive/heartbeat"));
+    run(&cluster, &format!("start {dest}"), 0).await;
+    wait_for("the cluster is idle", async || heartbeat.exists().then_some(())).await;
+    let idle = moment(&mut c).await;
+    archived(&mut c).await;
+    run(&cluster, &format!("restore {dest} --at {idle} --dry-run"), 0).await;
+
+    assert_eq!(ask(&mut c, "SET k 1").await, "OK");
+    run(&cluster, "stop", 0).await;
+    fs::remove_file(heartbeat).unwrap();
+    assert_eq!(run_json(&cluster, &format!("restore {dest} --dry-run"), 0).await["plan"]["keys"], 1);
 }
 
 #[tokio::test]

@@ -10,8 +10,16 @@ use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Process, Signal};
 use weir_harness::testing::{ask, prepare};
 
-const ID: &str = "weir-test-id";
-const SECRET: &str = "weir-test-secret";
+pub(super) const ID: &str = "weir-test-id";
+pub(super) const SECRET: &str = "weir-test-secret";
+
+/// Also returns its port.
+pub(super) fn spawn_server(dir: &Path) -> (Process, u16) {
+    let (program, port) =
+        (Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/s3-server")), free_ports(4));
+    let arguments = words(&format!("{} {port}", dir.join("s3").display()));
+    (Process::spawn(program, &arguments, &dir.join("s3.log")).unwrap(), port)
+}
 
 /// Runs `weir backup COMMAND`, which must exit with `code`.
 async fn run(cluster: &Cluster, s3: &[(&str, &str)], command: &str, code: i32) -> Output {
@@ -26,10 +34,8 @@ async fn run(cluster: &Cluster, s3: &[(&str, &str)], command: &str, code: i32) -
 #[tokio::test]
 #[ignore = "system: run by `just test-system`"]
 async fn a_destroyed_cluster_is_restored_from_s3() {
-    let (mut old, port) = (prepare(2, "--shards 2 --plain-port {plain-port}"), free_ports(4));
-    let program = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/s3-server"));
-    let arguments = words(&format!("{} {port}", old.dir.path().join("s3").display()));
-    let mut server = Process::spawn(program, &arguments, &old.dir.path().join("s3.log")).unwrap();
+    let mut old = prepare(2, "--shards 2 --plain-port {plain-port}");
+    let (mut server, port) = spawn_server(old.dir.path());
     let endpoint = format!("http://127.0.0.1:{port}");
     let s3 =
         [("AWS_ENDPOINT_URL_S3", &*endpoint), ("AWS_ACCESS_KEY_ID", ID), ("AWS_SECRET_ACCESS_KEY", SECRET)];
@@ -69,4 +75,13 @@ async fn a_destroyed_cluster_is_restored_from_s3() {
         assert_eq!(contents(&mut c).await, expected);
         assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
     }
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn requests_to_s3_are_retried_and_few() {
+    let setup = super::s3::Setup::start().await;
+    setup.permanent_errors_are_not_retried().await;
+    setup.every_request_is_retried().await;
+    setup.old_hours_are_not_listed(3, 120).await;
 }

@@ -1,0 +1,55 @@
+//! The parser for points in time, which `--at`, `--from` and `--to` share.
+
+use weir_backup::time;
+use weir_types::EntryId;
+
+const EXPECTED: &str = "expected an entry ID such as 1772357400000-0, Unix milliseconds, Unix seconds such as \
+                        @1772357400, or an RFC 3339 time with a zone such as 2026-03-01T09:30:00Z";
+
+/// An entry ID, or the first ID of a time.
+pub(crate) fn first_id(text: &str) -> Result<EntryId, String> {
+    parse(text, 0)
+}
+
+/// An entry ID, or the last ID of a time's millisecond.
+pub(crate) fn last_id(text: &str) -> Result<EntryId, String> {
+    parse(text, u64::MAX)
+}
+
+/// A time, or that of an entry ID, in Unix milliseconds.
+pub(crate) fn unix_ms(text: &str) -> Result<u64, String> {
+    parse(text, 0).map(|id| id.ms)
+}
+
+fn parse(text: &str, missing_sequence: u64) -> Result<EntryId, String> {
+    let text = text.trim();
+    // Ten digits are a recent time in seconds, but a time in 1970 in milliseconds.
+    if let Ok(seconds @ 1_000_000_000..10_000_000_000) = text.parse::<u64>()
+        && !text.starts_with('0')
+    {
+        return Err(format!(
+            "this looks like Unix seconds, but a bare number counts milliseconds: write @{seconds} or {seconds}000 \
+             for {}, or {seconds}-0 for the entry ID",
+            time::format(seconds * 1000)
+        ));
+    }
+    if let Ok(id) = EntryId::parse(text.as_bytes(), missing_sequence) {
+        return Ok(id);
+    }
+    let ms = match text.strip_prefix('@') {
+        // A longer number is most likely in milliseconds.
+        Some(seconds) => seconds.parse::<u64>().ok().filter(|s| *s < 10_000_000_000).map(|s| s * 1000),
+        None => time::parse(text).ok(),
+    };
+    ms.map(|ms| EntryId::new(ms, missing_sequence)).ok_or_else(|| EXPECTED.to_owned())
+}
+
+/// A bound of a range as it was understood: its date, and the ID.
+pub(crate) fn describe(id: EntryId) -> String {
+    let date =
+        if id.ms > time::TIME_MS_MAX { "beyond the year 9999".to_owned() } else { time::format(id.ms) };
+    match id.seq {
+        u64::MAX => format!("{date} (ID {}-*)", id.ms),
+        _ => format!("{date} (ID {id})"),
+    }
+}
