@@ -33,6 +33,8 @@ pub(crate) struct Paused {
     pub(crate) timeline: Timeline,
     /// Its last stored segment.
     pub(crate) end: SegmentId,
+    /// The value of [`Idle::changes`] before that segment was cut.
+    pub(crate) changes: u64,
 }
 
 /// This node's view of whether the cluster is idle.
@@ -97,13 +99,15 @@ impl Idle {
     }
 
     /// Handles [`Request::IdleEnds`].
-    pub(crate) async fn ends(&self, context: &Context) -> Vec<(Timeline, SegmentId)> {
+    pub(crate) async fn ends(&self, context: &Context, board: &Board) -> Vec<(Timeline, SegmentId)> {
         // Read before leadership is confirmed, as for a segment.
         let until_ms = context.clock.now_ms().saturating_sub(1);
-        let confirm = |Paused { timeline, end, .. }| async move {
+        self.observe(context, board);
+        let confirm = |Paused { timeline, end, changes, .. }| async move {
             let shard = context.shards.get(ShardId(timeline.shard))?;
             let committed = timeout(CONFIRM_TIMEOUT, log::committed(shard.group())).await.ok()??;
-            (committed == end.last).then_some((timeline, SegmentId { until_ms, ..end }))
+            (committed == end.last && changes == self.changes())
+                .then_some((timeline, SegmentId { until_ms, ..end }))
         };
         let ends = futures_util::future::join_all(self.paused().into_iter().map(confirm)).await;
         ends.into_iter().flatten().collect()

@@ -170,7 +170,7 @@ impl Archiver {
                 }
                 Request::IdleEnds(started_ms) => {
                     let run = run(started_ms).ok_or("this archive is not running")?;
-                    return Ok(encode_reply(&run.idle.ends(&self.context).await));
+                    return Ok(encode_reply(&run.idle.ends(&self.context, &run.board).await));
                 }
                 Request::HeartbeatStored(started_ms, ends) => {
                     if let Some(run) = run(started_ms) {

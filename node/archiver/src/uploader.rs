@@ -241,7 +241,7 @@ impl Uploader<'_> {
                 // The nodes may have no permission to delete.
                 let _ = timeout_at(next, writer.store().delete(names.into_iter().collect())).await;
             }
-            let paused = Paused { term: self.term, timeline: session.timeline, end };
+            let paused = Paused { term: self.term, timeline: session.timeline, end, changes };
             let paused = session.is_restorable(end).then(|| self.idle.pause(paused));
             if timeout_at(next, session.base_done.notified()).await.is_err() && paused.is_some() {
                 self.idle.wait(self.context, self.board, id, changes).await;
