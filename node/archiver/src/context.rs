@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use weir_backup::{Error, Location, Store, archive};
+use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::clock::StampClock;
-use weir_cluster::map::MetaCommand;
+use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_cluster::topology::Topology;
 use weir_env::time::{Duration, timeout};
 use weir_env::{BoxFuture, Env};
@@ -76,4 +77,9 @@ pub(crate) async fn check_folder(writer: &archive::Writer) -> Result<(), Error> 
         Location::Folder(_) => writer.check().await,
         Location::S3 { .. } => Ok(()),
     }
+}
+
+/// Whether a shard is only waiting to be removed.
+pub(crate) fn is_retired(map: &ClusterMap, shard: ShardId) -> bool {
+    map.resharding.retiring.contains(&shard) && map.is_idle(shard)
 }

@@ -3,27 +3,22 @@
 //! After any change in the cluster, every shard uploads a segment, so no write depends on the heartbeat. Without
 //! changes, the uploaders pause for as long as the meta leader's heartbeat keeps their shards up to date.
 
-use crate::context::{Context, check_folder};
+use crate::context::{Context, is_retired};
 use crate::log;
 use crate::progress::Board;
-use crate::rpc::{Request, decode_reply};
-use crate::service::{Archiver, Run};
-use crate::uploader::is_retired;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use weir_backup::Error;
-use weir_backup::archive::{Heartbeat, SegmentId, Timeline, Writer};
+use weir_backup::archive::{SegmentId, Timeline};
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
-use weir_env::time::{Duration, Instant, sleep, timeout};
+use weir_env::time::{Duration, sleep, timeout};
 
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// At this lag, a shard stops waiting for the heartbeat and uploads an empty segment.
-const LAG_MAX: Duration = Duration::from_secs(6);
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(6);
 /// A shard that cannot confirm its leader in this time does not delay the heartbeat of the others.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
-const POLL: Duration = Duration::from_millis(200);
+pub(crate) const POLL: Duration = Duration::from_millis(200);
 
 /// A shard whose uploader has paused.
 #[derive(Clone, Copy)]
@@ -98,7 +93,7 @@ impl Idle {
         self.paused.lock().values().filter_map(|paused| Some(*paused.upgrade()?)).collect()
     }
 
-    /// Handles [`Request::IdleEnds`].
+    /// The ends of the paused shards, advanced to the present.
     pub(crate) async fn ends(&self, context: &Context, board: &Board) -> Vec<(Timeline, SegmentId)> {
         // Read before leadership is confirmed, as for a segment.
         let until_ms = context.clock.now_ms().saturating_sub(1);
@@ -113,7 +108,7 @@ impl Idle {
         ends.into_iter().flatten().collect()
     }
 
-    /// Handles [`Request::HeartbeatStored`].
+    /// Reports the ends that a stored heartbeat has.
     pub(crate) fn record(&self, board: &Board, stored: &[(Timeline, SegmentId)]) {
         for Paused { term, timeline, .. } in self.paused() {
             if let Some((_, end)) = stored.iter().find(|(of, _)| *of == timeline) {
@@ -125,65 +120,8 @@ impl Idle {
     }
 }
 
-fn lag(context: &Context, board: &Board, shard: ShardId) -> Duration {
+pub(crate) fn lag(context: &Context, board: &Board, shard: ShardId) -> Duration {
     Duration::from_millis(
         context.clock.now_ms().saturating_sub(board.get(Some(shard)).archived_ms.unwrap_or(0)),
     )
-}
-
-/// Runs while this node leads the meta group.
-pub(crate) async fn send_heartbeats(archiver: &Archiver, run: &Run) {
-    let (context, mut open, mut failing) = (&archiver.context, None, false);
-    let is_due = || {
-        let map = context.topology.map();
-        // Beyond the range, the shard is not waiting for a heartbeat.
-        let waits = |id| (HEARTBEAT_INTERVAL..LAG_MAX).contains(&lag(context, &run.board, id));
-        map.level().has(Feature::Corrections) && map.shards.iter().any(|shard| waits(shard.id))
-    };
-    loop {
-        while !is_due() {
-            sleep(POLL).await;
-        }
-        let started = Instant::now();
-        let result = send_heartbeat(archiver, run, &mut open).await;
-        if let Err(error) = &result {
-            archiver.metrics().failures.inc();
-            if !failing {
-                tracing::warn!(%error, "cannot archive the heartbeat; idle shards upload empty segments instead");
-            }
-        }
-        failing = result.is_err();
-        sleep(HEARTBEAT_INTERVAL.saturating_sub(started.elapsed())).await;
-    }
-}
-
-async fn send_heartbeat(
-    archiver: &Archiver,
-    run: &Run,
-    open: &mut Option<(Writer, Heartbeat)>,
-) -> Result<(), Error> {
-    let mut ends: Vec<(Timeline, SegmentId)> = Vec::new();
-    for reply in archiver.broadcast(&Request::IdleEnds(run.archive.started_ms)).await {
-        ends.append(&mut decode_reply(reply).unwrap_or_default());
-    }
-    if ends.is_empty() {
-        return Ok(());
-    }
-    let (writer, mut heartbeat) = match open.take() {
-        Some(open) => open,
-        None => {
-            let writer = archiver.context.open(&run.archive.url).await?;
-            let heartbeat = Heartbeat::load(writer.store()).await?;
-            (writer, heartbeat)
-        }
-    };
-    for (timeline, end) in &ends {
-        heartbeat.advance(*timeline, *end);
-    }
-    check_folder(&writer).await?;
-    heartbeat.save(writer.store()).await?;
-    check_folder(&writer).await?;
-    *open = Some((writer, heartbeat));
-    archiver.broadcast(&Request::HeartbeatStored(run.archive.started_ms, ends)).await;
-    Ok(())
 }

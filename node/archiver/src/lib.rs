@@ -1,14 +1,13 @@
 //! Keeps the continuous archive up to date, while the cluster map has one.
 //!
 //! Each shard's leader uploads its committed log and periodic bases (`uploader`), and the meta leader uploads users,
-//! functions and the list of shards (`metadata`), the heartbeat of an idle cluster (`idle`) and the index (`indexer`).
+//! functions and the list of shards (`metadata`), the heartbeat of an idle cluster (`idle`) and the index.
 //! Leaders publish their progress to all nodes (`progress`), so that every
 //! replica retains the log that its successor would have to upload. Nothing here is on the request path, and no failure
 //! here affects writes. `weir-backup` has the formats.
 
 mod context;
 mod idle;
-mod indexer;
 mod log;
 mod metadata;
 mod probe;

@@ -1,12 +1,15 @@
 //! Starts and stops the uploads as the cluster map and the leaders change.
 
-use crate::context::{Context, Metrics, promptly};
-use crate::idle::{self, Idle};
+mod heartbeat;
+mod indexer;
+
+use crate::context::{Context, Metrics, is_retired, promptly};
+use crate::idle::Idle;
 use crate::metadata::{self, Uploaded};
 use crate::progress::{Board, Progress, Subject};
 use crate::rpc::{Request, encode_reply};
-use crate::uploader::{Uploader, is_retired};
-use crate::{indexer, log, probe};
+use crate::uploader::Uploader;
+use crate::{log, probe};
 use bytes::Bytes;
 use futures_util::future::{join, join_all, join3};
 use parking_lot::Mutex;
@@ -33,17 +36,17 @@ const DEFAULT_BASE_INTERVAL_MS: u64 = 6 * 3_600_000;
 
 /// This node's part of the continuous archive.
 pub struct Archiver {
-    pub(crate) context: Context,
+    context: Context,
     metrics: Metrics,
     base_permit: Semaphore,
     run: Mutex<Option<Arc<Run>>>,
 }
 
 /// One archive, from its start to its stop.
-pub(crate) struct Run {
-    pub(crate) archive: Archive,
-    pub(crate) board: Board,
-    pub(crate) idle: Idle,
+struct Run {
+    archive: Archive,
+    board: Board,
+    idle: Idle,
     /// When this node first saw each shard in it.
     seen: Mutex<BTreeMap<ShardId, Instant>>,
 }
@@ -271,7 +274,7 @@ impl Archiver {
             let Run { archive, board, idle, .. } = &*run;
             let Some(id) = subject else {
                 let metadata = Box::pin(metadata::run(context, board, metrics, &archive.url, term));
-                let heartbeats = Box::pin(idle::send_heartbeats(&archiver, &run));
+                let heartbeats = Box::pin(heartbeat::run(&archiver, &run));
                 join3(metadata, heartbeats, Box::pin(indexer::run(context, &run))).await;
                 return;
             };
@@ -337,7 +340,7 @@ impl Archiver {
     }
 
     /// Calls this node and all that are reachable, and returns the replies that arrive in time.
-    pub(crate) async fn broadcast(&self, request: &Request) -> Vec<Bytes> {
+    async fn broadcast(&self, request: &Request) -> Vec<Bytes> {
         let view = self.context.topology.view();
         let nodes =
             view.map.nodes.iter().map(|node| node.number).filter(|n| *n == view.me || view.reachable(*n));

@@ -1,6 +1,6 @@
 //! Uploads one shard's log and bases, while this node leads it.
 
-use crate::context::{Context, Metrics, check_folder, promptly};
+use crate::context::{Context, Metrics, check_folder, is_retired, promptly};
 use crate::idle::{Idle, Paused};
 use crate::log::{self, Missing};
 use crate::progress::{Board, Progress};
@@ -10,9 +10,8 @@ use std::convert::Infallible;
 use tokio::sync::{Notify, Semaphore};
 use weir_backup::Error;
 use weir_backup::archive::{BaseId, Name, Segment, SegmentId, Tail, Timeline, Writer};
-use weir_cluster::ShardId;
+use weir_cluster::map::MetaCommand;
 use weir_cluster::map::archive::{Archive, ArchiveChange};
-use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_env::time::{Duration, Instant, sleep, timeout_at};
 use weir_shard::ShardHandle;
 use weir_stream::{Machine, Stamp};
@@ -89,11 +88,6 @@ impl Backoff {
         sleep(until.saturating_duration_since(now)).await;
         *self = Backoff { pause: (self.pause * 2).clamp(BASE_RETRY, BASE_RETRY_MAX), until: None };
     }
-}
-
-/// Whether a shard is only waiting to be removed.
-pub(crate) fn is_retired(map: &ClusterMap, shard: ShardId) -> bool {
-    map.resharding.retiring.contains(&shard) && map.is_idle(shard)
 }
 
 impl Uploader<'_> {

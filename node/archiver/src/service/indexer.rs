@@ -1,7 +1,7 @@
 //! Updates the archive's index often enough that each shard's newer segments fit into one page of a listing.
 
+use super::Run;
 use crate::context::Context;
-use crate::service::Run;
 use crate::uploader::SEGMENT_INTERVAL;
 use weir_backup::Error;
 use weir_backup::archive::update_index;
@@ -15,7 +15,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(6 * 3600);
 const RETRY: Duration = Duration::from_secs(300);
 
 /// Runs while this node leads the meta group.
-pub(crate) async fn run(context: &Context, run: &Run) {
+pub(super) async fn run(context: &Context, run: &Run) {
     while !context.topology.map().level().has(Feature::Corrections) {
         sleep(SEGMENT_INTERVAL).await;
     }
