@@ -22,7 +22,8 @@ use crate::lease::{ELECTION_STEP, Lease};
 use crate::lost_tail::LostTail;
 use crate::peers::method;
 use crate::types::{LogId, Raft, TypeConfig, Vote, inspect};
-use crate::{Error, GroupStatus, NodeId, wire};
+use crate::wire::mirror;
+use crate::{Error, GroupStatus, NodeId};
 
 type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
@@ -193,9 +194,9 @@ impl Elector {
     }
 
     async fn ask(&self, to: NodeId, request: &VoteRequest) -> Option<VoteResponse> {
-        let (request, timeout) = (wire::to_bytes(request), self.lease.timings.election_min());
+        let (request, timeout) = (mirror::encode(request), self.lease.timings.election_min());
         let reply = self.lease.peers.group_call(to, self.group, method::PRE_VOTE, request, timeout).await;
-        wire::from_bytes("pre-vote reply", &reply.ok()?).ok()
+        mirror::decode("pre-vote reply", &reply.ok()?).ok()
     }
 
     /// Sends a pre-vote request to the other voters. Returns whether the replies that `counts` accepts make a quorum;
@@ -265,7 +266,7 @@ impl Elector {
         let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new(0, self.me), to, None);
         let timeout = self.lease.timings.election_max() * 2;
         let call =
-            self.lease.peers.group_call(to, self.group, method::TRANSFER, wire::to_bytes(&request), timeout);
+            self.lease.peers.group_call(to, self.group, method::TRANSFER, mirror::encode(&request), timeout);
         call.await.map(drop).map_err(|error| Error::Invalid(format!("node {to} cannot take over: {error}")))
     }
 

@@ -33,10 +33,13 @@ pub(crate) struct Question {
 /// How far a replica is. Positions of fields are permanent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
+    #[serde(with = "crate::wire::mirror")]
     pub(crate) vote: Vote,
+    #[serde(with = "crate::wire::mirror")]
     pub(crate) last: Option<LogId>,
     pub(crate) leads: bool,
     /// The last entry on its disk.
+    #[serde(with = "crate::wire::mirror")]
     synced: Option<LogId>,
 }
 

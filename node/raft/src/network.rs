@@ -17,8 +17,6 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use weir_env::planted::{Bug, planted};
@@ -36,6 +34,7 @@ use crate::reversion::Reversions;
 use crate::snapshot_file::SnapshotData;
 use crate::snapshot_transfer;
 use crate::types::{TypeConfig, Vote};
+use crate::wire::mirror::{self, Mirror};
 use crate::{NodeId, Peers, wire};
 
 /// Votes and leadership transfers wait for the peer's disk. The election timer does not wait for them.
@@ -112,19 +111,15 @@ struct BeatStream {
 }
 
 impl Link {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
-        &self,
-        method: &'static str,
-        question: &Q,
-    ) -> Result<A, RpcError> {
+    async fn call<Q: Mirror, A: Mirror>(&self, method: &'static str, question: &Q) -> Result<A, RpcError> {
         let timeout =
             if planted(Bug::FixedTimeouts) { self.lease.timings.election_min() } else { VOTE_TIMEOUT };
         let answer = self
             .peers
-            .group_call(self.to, self.group, method, wire::to_bytes(question), timeout)
+            .group_call(self.to, self.group, method, mirror::encode(question), timeout)
             .await
             .map_err(rpc_error)?;
-        wire::from_bytes("answer", &answer).map_err(|error| NetworkError::new(&error).into())
+        mirror::decode("answer", &answer).map_err(|error| NetworkError::new(&error).into())
     }
 
     /// A replica that lost its log's tail asks for no votes that it would not grant.

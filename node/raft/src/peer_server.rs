@@ -36,6 +36,7 @@ use crate::peers::{
 };
 use crate::types::TypeConfig;
 use crate::watchdog::{Role, Silence, Watched, metered};
+use crate::wire::mirror;
 use crate::{Group, NodeId, Peers, shared_calls, wire};
 
 type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
@@ -418,16 +419,16 @@ async fn answer(group: Group, method: UnaryMethod, payload: Bytes) -> Result<Byt
     let elector = group.elector();
     Ok(match method {
         UnaryMethod::Vote => {
-            let request = wire::from_bytes("vote request", &payload).map_err(malformed)?;
-            wire::to_bytes(&elector.vote(request).await?)
+            let request = mirror::decode("vote request", &payload).map_err(malformed)?;
+            mirror::encode(&elector.vote(request).await?)
         }
         UnaryMethod::PreVote => {
-            let request = wire::from_bytes("vote request", &payload).map_err(malformed)?;
-            wire::to_bytes(&elector.pre_vote(request).await?)
+            let request = mirror::decode("vote request", &payload).map_err(malformed)?;
+            mirror::encode(&elector.pre_vote(request).await?)
         }
         UnaryMethod::Transfer => {
-            let request = wire::from_bytes("transfer request", &payload).map_err(malformed)?;
-            wire::to_bytes(&elector.transfer(request).await?)
+            let request = mirror::decode("transfer request", &payload).map_err(malformed)?;
+            mirror::encode(&elector.transfer(request).await?)
         }
         UnaryMethod::Snapshot => group.receive_snapshot(payload).await?,
         UnaryMethod::Standing => {

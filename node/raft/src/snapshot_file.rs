@@ -37,6 +37,7 @@ pub(crate) struct Origin {
 /// What is stored beside the machine's bytes.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Label {
+    #[serde(with = "crate::wire::mirror")]
     pub(crate) meta: SnapshotMeta,
     pub(crate) origin: Origin,
 }

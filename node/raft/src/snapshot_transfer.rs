@@ -60,6 +60,7 @@ pub(crate) enum Step {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Header {
+    #[serde(with = "crate::wire::mirror")]
     pub(crate) vote: Vote,
     pub(crate) origin: Origin,
     pub(crate) step: Step,
@@ -70,7 +71,7 @@ pub(crate) enum Answer {
     /// Go on with this byte.
     Next(u64),
     /// The snapshot is installed, or the vote was too old for it.
-    Installed(SnapshotResponse<TypeConfig>),
+    Installed(#[serde(with = "crate::wire::mirror")] SnapshotResponse<TypeConfig>),
     /// The next part of the list of records; empty after its end.
     Wanted(Vec<BlockAddress>),
 }

@@ -13,6 +13,8 @@
 //! the entries' first index and count, then each entry as `term u64, length u32, bytes`. All integers are
 //! little endian. Entries of one request are consecutive, so one index is enough.
 
+pub(crate) mod mirror;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
@@ -69,7 +71,7 @@ fn put_entry(payload: &EntryPayload<Proposal, u64, openraft::BasicNode>, out: &m
         }
         EntryPayload::Membership(membership) => {
             out.put_u8(KIND_MEMBERSHIP);
-            out.put_slice(&to_bytes(membership));
+            out.put_slice(&mirror::encode(membership));
         }
     }
 }
@@ -108,7 +110,7 @@ fn decode_body(at: LogPosition, mut data: Bytes) -> Result<Entry, DecodeError> {
     let payload = match data.get_u8() {
         KIND_BLANK => EntryPayload::Blank,
         KIND_NORMAL => EntryPayload::Normal(Proposal { payload: data, nonce: None, encoded }),
-        KIND_MEMBERSHIP => EntryPayload::Membership(from_bytes("membership", &data)?),
+        KIND_MEMBERSHIP => EntryPayload::Membership(mirror::decode("membership", &data)?),
         other => return Err(DecodeError::Unknown("log entry kind", other)),
     };
     Ok(Entry { log_id: log_id(at), payload })
@@ -327,7 +329,6 @@ mod tests {
         }
     }
 
-    /// These bytes come from openraft's `Serialize`. If an upgrade of openraft changes them, convert through own types.
     #[test]
     fn openraft_types_keep_the_bytes_of_format_level_1() {
         use crate::snapshot_file::{Label, Origin};
@@ -336,9 +337,9 @@ mod tests {
         use openraft::raft::{VoteRequest, VoteResponse};
 
         #[track_caller]
-        fn frozen<T: Serialize + DeserializeOwned>(value: T, bytes: &[u8]) {
-            assert_eq!(to_bytes(&value), bytes);
-            assert_eq!(to_bytes(&from_bytes::<T>("value", bytes).unwrap()), bytes);
+        fn frozen<T: mirror::Mirror>(value: T, bytes: &[u8]) {
+            assert_eq!(mirror::encode(&value), bytes);
+            assert_eq!(mirror::encode(&mirror::decode::<T>("value", bytes).unwrap()), bytes);
         }
         let (vote, last) = (Vote::new(5, 2), Some(id(4, 9)));
         assert_eq!(encode_vote(&vote)[..], [5, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
@@ -355,7 +356,11 @@ mod tests {
         let meta =
             SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(Some(id(3, 6)), joint) };
         let label = Label { meta, origin: Origin { node: 7, draw: 8 } };
-        frozen(label, &[&[1, 4, 9, 1, 3, 6][..], &joint_bytes, &[0, 7, 8]].concat());
+        let label_bytes = [&[1, 4, 9, 1, 3, 6][..], &joint_bytes, &[0, 7, 8]].concat();
+        assert_eq!(to_bytes(&label), label_bytes);
+        assert_eq!(from_bytes::<Label>("label", &label_bytes).unwrap().meta, label.meta);
+        frozen(SnapshotMeta::default(), &[0; 5]);
+        frozen(openraft::raft::SnapshotResponse::<TypeConfig>::new(vote), &[5, 1, 2, 0]);
     }
 
     #[test]
