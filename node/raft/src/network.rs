@@ -186,7 +186,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                 return Ok(Box::pin(stream::iter([answer])) as BoxStream<'s, _>);
             }
             let sent = Unanswered::new(self.to, self.path.clone(), self.pacing.clone());
-            let (requests, read) = append_stream::split(first, input, sent, self.confirmed.clone());
+            let (requests, read) = append_stream::split(first, input, sent, self.confirmed.for_stream());
             let answers = self
                 .peers
                 .append_stream(self.to, self.group, method::APPEND, requests, STREAM_OPEN_TIMEOUT)

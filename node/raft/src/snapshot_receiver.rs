@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
+use openraft::alias::SnapshotOf;
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
@@ -21,7 +23,7 @@ use crate::machine::SharedMachine;
 use crate::snapshot_codec::Decoder;
 use crate::snapshot_file::{Label, Origin, SnapshotData, SnapshotFile, Writing};
 use crate::snapshot_transfer::{Answer, Header, NO_TRANSFER, PROBE_OFFSET, STALL_TIMEOUT, Step, decode};
-use crate::types::Raft;
+use crate::types::{Raft, TypeConfig, Vote};
 use crate::{NodeId, wire};
 
 /// A replica that has caught up removes a partial snapshot after this long without a message about it.
@@ -177,10 +179,7 @@ impl Receiver {
                     meta: writing.label.meta.clone(),
                     snapshot: SnapshotData::Received(writing, decoder),
                 };
-                let installed = raft.install_full_snapshot(header.vote, snapshot).await;
-                return installed
-                    .map(Answer::Installed)
-                    .map_err(|error| Status::unavailable(error.to_string()));
+                return install(raft, header.vote, snapshot).await.map(Answer::Installed);
             }
             (Step::Wanted { .. }, _) | (_, None) => return Err(Status::aborted(NO_TRANSFER)),
         };
@@ -241,4 +240,19 @@ impl Receiver {
         }
         Status::aborted(error.to_string())
     }
+}
+
+/// Installs a snapshot, and returns once everything that it covers is on disk.
+pub(crate) async fn install(
+    raft: &Raft,
+    vote: Vote,
+    snapshot: SnapshotOf<TypeConfig, SnapshotData>,
+) -> Result<SnapshotResponse<TypeConfig>, Status> {
+    let installed = raft.install_full_snapshot(vote, snapshot).await;
+    let response = installed.map_err(|error| Status::unavailable(error.to_string()))?;
+    // If the log already has the snapshot's entries, openraft 0.10.0-alpha.37 replies without waiting for their sync.
+    // The reply to an empty append waits for all earlier writes.
+    let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    raft.append_entries(barrier).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(response)
 }

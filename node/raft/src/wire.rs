@@ -193,7 +193,10 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes
     out.put_u8(APPEND_VERSION);
     put_vote(&request.vote, &mut out);
     put_position(request.prev_log_id.as_ref(), &mut out);
-    put_position(request.leader_commit.as_ref(), &mut out);
+    // openraft 0.10.0-alpha.37 can give an outdated stream the commit index of this node's next term as leader. The
+    // follower would commit entries of the earlier term that have been replaced since.
+    let commit = request.leader_commit.filter(|id| id.leader_id.term <= request.vote.leader_id.term);
+    put_position(commit.as_ref(), &mut out);
     out.put_u64_le(request.entries.first().map_or(0, |entry| entry.log_id.index));
     out.put_u32_le(request.entries.len() as u32);
     for entry in &request.entries {
@@ -380,6 +383,19 @@ mod tests {
             Err(StreamAppendError::HigherVote(Vote::new(5, 2))),
         ] {
             assert_eq!(decode_append_answer(encode_append_answer(&answer)).unwrap(), answer);
+        }
+    }
+
+    #[test]
+    fn the_commit_index_of_a_later_term_is_not_sent() {
+        for (commit, sent) in [(id(2, 6), Some(id(2, 6))), (id(4, 7), None)] {
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(2, 1),
+                prev_log_id: Some(id(1, 3)),
+                entries: entries(),
+                leader_commit: Some(commit),
+            };
+            assert_eq!(decode_append(encode_append(&request)).unwrap().leader_commit, sent);
         }
     }
 }

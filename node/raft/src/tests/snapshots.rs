@@ -186,3 +186,29 @@ async fn a_first_snapshot_that_does_not_fit_stops_nobody() {
         node.wait_purged().await;
     }
 }
+
+#[tokio::test]
+async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_their_sync() {
+    use crate::snapshot_file::SnapshotData;
+    use crate::types::{SnapshotMeta, inspect};
+
+    let cluster = Cluster::start().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    leader.propose("synced").await.unwrap();
+    cluster.wait_items(1).await;
+    let disk = &cluster.disks[&follower.id];
+    disk.hold();
+    leader.propose("committed by the other two").await.unwrap();
+    cluster.wait_items(2).await;
+
+    let raft = follower.group.raft();
+    let (vote, last_log_id) =
+        inspect(raft, |state| (*state.vote_ref(), state.log_ids.last().copied())).await.unwrap();
+    let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
+    let snapshot = openraft::storage::Snapshot { meta, snapshot: SnapshotData::NotTaken };
+    let mut install = Box::pin(crate::snapshot_receiver::install(raft, vote, snapshot));
+    let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut install).await;
+    disk.release();
+    assert!(early.is_err(), "acknowledged before the sync");
+    assert_eq!(install.await.unwrap().vote, vote);
+}
