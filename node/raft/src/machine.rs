@@ -49,6 +49,15 @@ pub trait StateMachine: Send + 'static {
     /// Applies committed entries. Must not block or take long.
     fn apply(&mut self, batch: Vec<Committed>);
 
+    /// As [`StateMachine::apply`], for a machine that may be unable to read an entry. A group calls only this.
+    ///
+    /// # Errors
+    /// The index of the first entry that it cannot read, and why. No later one was applied, and the replica stops.
+    fn try_apply(&mut self, batch: Vec<Committed>) -> Result<(), (u64, String)> {
+        self.apply(batch);
+        Ok(())
+    }
+
     /// A proposal that apply will not tell about.
     fn settle(&mut self, nonce: Nonce, fate: Fate);
 
@@ -141,8 +150,8 @@ impl Applier {
         Ok(decoder)
     }
 
-    fn enter(&mut self, batch: Batch) {
-        let Some(last) = batch.last else { return };
+    fn enter(&mut self, batch: Batch) -> io::Result<()> {
+        let Some(last) = batch.last else { return Ok(()) };
         self.compaction.applying(last.index, batch.bytes);
         {
             let mut machine = self.machine.lock();
@@ -150,7 +159,7 @@ impl Applier {
                 machine.settle(nonce, Fate::NotDone);
             }
             let began = Instant::now();
-            machine.apply(batch.entries);
+            machine.try_apply(batch.entries).map_err(unreadable)?;
             self.peers.local().applied(began);
             self.compaction.applied(last.index, batch.bytes, machine.state_bytes());
         }
@@ -159,7 +168,16 @@ impl Applier {
         }
         self.last_applied = Some(last);
         self.applied.raise(last.index);
+        Ok(())
     }
+}
+
+/// Skipping the entry would make the replicas diverge.
+fn unreadable((index, why): (u64, String)) -> io::Error {
+    io::Error::other(format!(
+        "cannot read log entry {index}: {why}. Keep the data directory, and start this node with the newest \
+         version of Weir that has run in the cluster; see docs/upgrades.md"
+    ))
 }
 
 #[derive(Default)]
@@ -189,7 +207,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             let next = match entries.next().now_or_never() {
                 Some(next) => next,
                 None => {
-                    self.enter(std::mem::take(&mut batch));
+                    self.enter(std::mem::take(&mut batch))?;
                     entries.next().await
                 }
             };
@@ -210,12 +228,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
             batch.responders.extend(responder);
             batch.last = Some(entry.log_id);
             if batch.bytes >= BATCH_BYTES_MAX || batch.entries.len() >= BATCH_ENTRIES_MAX {
-                self.enter(std::mem::take(&mut batch));
+                self.enter(std::mem::take(&mut batch))?;
                 tokio::task::yield_now().await;
                 self.compaction.wait_for_memory().await;
             }
         }
-        self.enter(batch);
+        self.enter(batch)?;
         self.compaction.wait_for_memory().await;
         Ok(())
     }

@@ -30,16 +30,21 @@ pub(crate) struct Applier {
 
 impl StateMachine for Applier {
     fn apply(&mut self, committed: Vec<Committed>) {
+        self.try_apply(committed).expect("the caller passes readable entries");
+    }
+
+    fn try_apply(&mut self, committed: Vec<Committed>) -> Result<(), (u64, String)> {
         if self.core.is_stopped() {
-            return;
+            return Ok(());
         }
-        let Some(last) = committed.last().map(|c| c.position) else { return };
+        let Some(last) = committed.last().map(|c| c.position) else { return Ok(()) };
         let started = Instant::now();
         for one in committed {
             if let Some(payload) = one.payload {
                 in_place_if_large(payload.len(), || {
                     self.apply_batch(one.position.index, payload, one.nonce, started)
-                });
+                })
+                .map_err(|error| (one.position.index, error.to_string()))?;
             }
         }
         // Entries without a payload change no state, so this needs no lock.
@@ -47,6 +52,7 @@ impl StateMachine for Applier {
         self.core.applied.send_replace(last.index);
         self.core.receipts.reach_term(last.term);
         self.core.proposal_ended();
+        Ok(())
     }
 
     fn settle(&mut self, nonce: Nonce, fate: Fate) {
@@ -120,7 +126,13 @@ impl StateMachine for Applier {
 }
 
 impl Applier {
-    fn apply_batch(&mut self, index: u64, payload: Bytes, nonce: Option<Nonce>, started: Instant) {
+    fn apply_batch(
+        &mut self,
+        index: u64,
+        payload: Bytes,
+        nonce: Option<Nonce>,
+        started: Instant,
+    ) -> Result<(), weir_stream::DecodeError> {
         let began = Instant::now();
         // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
         let locked = nonce.map(|_| self.core.lock());
@@ -133,7 +145,11 @@ impl Applier {
                 self.core.answered.fetch_add(proposal.clients, Ordering::Relaxed);
                 (proposal.batch, proposal.waiting)
             }
-            None => (Arc::new(decode(index, payload)), Vec::new()),
+            None => {
+                let batch = Batch::decode(&payload)?;
+                drop(payload);
+                (Arc::new(batch), Vec::new())
+            }
         };
         #[cfg(debug_assertions)]
         let proposed_here = !waiting.is_empty();
@@ -228,6 +244,7 @@ impl Applier {
             self.core.capture.mark(&state.machine);
         }
         self.core.metrics.apply_time.time(began.elapsed());
+        Ok(())
     }
 
     /// What found nothing waits if it asked to; everything else is answered.
@@ -264,12 +281,4 @@ fn finds_nothing(machine: &Machine, command: &Command) -> bool {
     command.awaits().is_some_and(|awaited| {
         command.awaited_keys().all(|key| view.ready(machine.last_stamp_ms(), key, &awaited) == Ready::Nothing)
     })
-}
-
-/// A batch that this build cannot read must stop the replica: skipping it would make the replicas differ.
-fn decode(index: u64, payload: Bytes) -> Batch {
-    match Batch::decode(&payload) {
-        Ok(batch) => batch,
-        Err(error) => panic!("log entry {index} cannot be read by this version of weir: {error}"),
-    }
 }

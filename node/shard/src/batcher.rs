@@ -7,6 +7,7 @@ use crate::arrange::{Arranger, Entry};
 use crate::coalesce::{Stragglers, gather_answered};
 use crate::draft::Draft;
 use crate::holds::Held;
+use crate::level_check;
 use crate::limits::Limits;
 use crate::request::Submission;
 use crate::script_round::{Placing, ScriptRounds};
@@ -248,7 +249,9 @@ impl Batcher {
         self.carried.stragglers.proposed(started);
         // Known before it can be applied.
         core.in_flight.lock().insert(nonce, proposal);
-        if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
+        if !level_check::allows(core, &payload).await {
+            core.in_flight.lock().end(nonce, || Answer::Busy);
+        } else if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
             let answer: fn() -> Answer = match refused {
                 ProposeError::TooLarge { .. } => || Answer::TooLarge,
                 ProposeError::NotLeader { .. } | ProposeError::Stopped => || Answer::Moved,

@@ -32,6 +32,7 @@ mod growth;
 mod handle;
 mod holds;
 mod in_flight;
+mod level_check;
 mod limits;
 mod long_scripts;
 pub mod memory;

@@ -12,7 +12,7 @@ pub mod settings;
 use crate::acl::directory::{UserChange, Users};
 use crate::functions::{Functions, FunctionsChange};
 use crate::ids::ShardId;
-use crate::level::Feature;
+use crate::level::{Feature, Level};
 use crate::scripts::{Library, LibraryChange};
 use archive::{Archive, ArchiveChange};
 use membership::{Change, Edit, Membership, NodeDetails};
@@ -269,6 +269,29 @@ impl MetaCommand {
         encode(version, self)
     }
 
+    /// As [`MetaCommand::encode`], for a cluster at `level`, or at the level that the command itself sets.
+    ///
+    /// # Errors
+    /// Some node of that cluster might be unable to read the bytes.
+    pub fn encode_at(&self, mut level: Level) -> Result<Vec<u8>, String> {
+        if let MetaCommand::ChangeMembership(change) = self {
+            for edit in &change.edits {
+                if let Edit::SetLevel(new) = edit {
+                    level = level.max(*new);
+                }
+            }
+        }
+        let bytes = self.encode();
+        match bytes[0] {
+            ..=VERSION_FUNCTIONS => {}
+            VERSION_MEMBERSHIP => level.require(Feature::Membership)?,
+            VERSION_DATA_MOVEMENT => level.require(Feature::DataMovement)?,
+            VERSION_LEVEL_4 => level.require(Feature::OneServer)?,
+            other => return Err(format!("no format level has version {other} of the cluster map")),
+        }
+        Ok(bytes)
+    }
+
     /// From the log.
     ///
     /// # Errors
@@ -474,14 +497,15 @@ impl MetaMachine {
 
 impl StateMachine for MetaMachine {
     fn apply(&mut self, batch: Vec<Committed>) {
+        self.try_apply(batch).expect("the caller passes readable entries");
+    }
+
+    fn try_apply(&mut self, batch: Vec<Committed>) -> Result<(), (u64, String)> {
         for committed in batch {
             let Some(payload) = committed.payload else { continue };
-            match MetaCommand::decode(&payload) {
-                Ok(command) => self.change(command),
-                // Going on would make this replica differ from the others.
-                Err(e) => panic!("meta log at {:?}: {e}", committed.position),
-            }
+            self.change(MetaCommand::decode(&payload).map_err(|why| (committed.position.index, why))?);
         }
+        Ok(())
     }
 
     fn settle(&mut self, _nonce: Nonce, _fate: Fate) {}

@@ -81,7 +81,13 @@ impl MetadataClient {
 
     /// Has the leader of the meta group propose a change. Whether it is made shows in the map alone.
     pub(crate) async fn change_map(&self, command: &MetaCommand) -> Handed {
-        let payload = Bytes::from(command.encode());
+        let payload = match command.encode_at(self.topology.map().level()) {
+            Ok(payload) => Bytes::from(payload),
+            Err(error) => {
+                tracing::error!(error, "refused to propose a change of the cluster map");
+                return Handed::No;
+            }
+        };
         let leader = self.group.status().borrow().leader;
         match leader {
             None => Handed::No,
