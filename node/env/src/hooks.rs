@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+#[cfg(target_os = "linux")]
 use crate::forgetful::ForgetfulDisk;
 use crate::planted::{self, Bug};
 use crate::{Clock, Env};
@@ -47,6 +48,9 @@ impl Hooks {
             }
             match (name.as_str(), value.as_str()) {
                 ("WEIR_TEST_CLOCK", file) if !file.is_empty() => hooks.clock = Some(file.into()),
+                ("WEIR_TEST_DISK", _) if !cfg!(target_os = "linux") => {
+                    return Err(format!("{name} needs Linux"));
+                }
                 ("WEIR_TEST_DISK", "forgetful") => hooks.disk = Some(false),
                 ("WEIR_TEST_DISK", "torn") => hooks.disk = Some(true),
                 ("WEIR_TEST_DISK", _) => return Err(format!("{name}={value}: expected forgetful or torn")),
@@ -87,6 +91,7 @@ impl Hooks {
         if let Some(file) = &self.clock {
             env.clock = Arc::new(OffClock::new(env.clock, file.clone()));
         }
+        #[cfg(target_os = "linux")]
         if let Some(torn) = self.disk {
             env.disk = Arc::new(ForgetfulDisk::new(env.disk, torn));
         }

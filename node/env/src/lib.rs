@@ -7,6 +7,7 @@
 mod clock;
 pub mod console;
 mod disk;
+#[cfg(target_os = "linux")]
 mod forgetful;
 pub mod hooks;
 mod net;

@@ -17,8 +17,17 @@ fn read(env: &Env, path: &str) -> Option<String> {
 
 /// The memory of the machine.
 pub(super) fn memory_total(env: &Env) -> Option<u64> {
-    let text = read(env, "/proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    read_size(env, "/proc/meminfo", "MemTotal:")
+}
+
+/// The resident memory of this process.
+pub(super) fn memory_resident(env: &Env) -> Option<u64> {
+    read_size(env, "/proc/self/status", "VmRSS:")
+}
+
+fn read_size(env: &Env, path: &str, field: &str) -> Option<u64> {
+    let text = read(env, path)?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib * 1024)
 }

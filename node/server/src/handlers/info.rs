@@ -229,9 +229,7 @@ fn human(bytes: u64) -> String {
 
 /// Resident memory of this process, where the system tells it.
 pub fn resident_bytes(node: &Node) -> Option<u64> {
-    let text = node.env.disk.read(Path::new("/proc/self/statm")).ok()?;
-    let pages: u64 = String::from_utf8(text).ok()?.split_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * 4096)
+    super::host::memory_resident(&node.env)
 }
 
 /// Seconds of processor time of this process: user, system.
