@@ -117,7 +117,7 @@ pub async fn connect(auth: &Authenticator, io: BoxIo, certified: bool) -> Result
 /// Accepts a connection after its preamble. With `tls-cluster`, `certificate` is the caller's.
 ///
 /// # Errors
-/// This node has a credential and the caller proved none, or the users are not loaded yet.
+/// This node has a credential and the caller proved none, its address has failed too often, or the users are not loaded yet.
 pub async fn accept(
     auth: &Authenticator,
     io: BoxIo,
@@ -131,6 +131,7 @@ pub async fn accept(
         handshake.send(&None::<Vec<Challenge>>).await?;
         return Err(Error::Starting);
     };
+    auth.throttle.wait_turn(from).await?;
     let (exchanges, challenges) = challenge(auth, &admins, &user);
     handshake.send(&Some(challenges)).await?;
     let channel = handshake.state.get_handshake_hash().to_vec();
@@ -152,7 +153,10 @@ pub async fn accept(
     send(&mut stream, &verdict).await?;
     match verdict {
         Verdict::Refused => Err(Error::NoSharedCredential),
-        Verdict::Proven(_) | Verdict::Waived => Ok((stream, Grant { admins, remote_anonymous })),
+        Verdict::Proven(_) | Verdict::Waived => {
+            auth.throttle.succeeded(from);
+            Ok((stream, Grant { admins, remote_anonymous }))
+        }
     }
 }
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use weir_env::{Certificate, Rng};
 
+use crate::throttle::Throttle;
+
 /// A certificate with this DNS name belongs to a node, even if its host is not a member yet.
 pub const NODE_CERTIFICATE_NAME: &str = "weir-node";
 
@@ -45,6 +47,7 @@ impl Admins {
 pub struct Authenticator {
     pub(crate) rng: Arc<dyn Rng>,
     pub(crate) own: Credentials,
+    pub(crate) throttle: Throttle,
     admins: RwLock<Option<Arc<Admins>>>,
     member_hosts: RwLock<Vec<String>>,
     protected_mode: RwLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -56,6 +59,7 @@ impl Authenticator {
         Self {
             rng,
             own,
+            throttle: Throttle::default(),
             admins: RwLock::default(),
             member_hosts: RwLock::default(),
             protected_mode: RwLock::new(Box::new(|| true)),

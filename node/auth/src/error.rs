@@ -37,6 +37,9 @@ pub enum Error {
     /// The caller's number belongs to a node that has left the cluster.
     #[error("the caller was removed from the cluster")]
     Removed,
+    /// The caller's address has too many failed handshakes.
+    #[error(transparent)]
+    Throttled(#[from] crate::throttle::Throttled),
 }
 
 impl From<snow::Error> for Error {

@@ -14,6 +14,7 @@ mod error;
 pub mod member;
 mod noise;
 mod pake;
+mod throttle;
 mod wire;
 
 #[cfg(test)]
@@ -23,4 +24,5 @@ pub use authenticator::{Admins, Authenticator, Credentials, NODE_CERTIFICATE_NAM
 pub use encrypted::Encrypted;
 pub use error::Error;
 pub use noise::public_key;
+pub use throttle::{Throttle, Throttled};
 pub use wire::{BoxIo, Io, Mode};

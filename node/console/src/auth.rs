@@ -143,7 +143,10 @@ async fn check_password(
         )));
     }
     let user = if user.is_empty() { DEFAULT } else { user };
-    if let Some(user) = backend.users().log_in(user, password) {
+    let outcome = backend.users().log_in_from(peer.addr.ip(), user, password);
+    if let Some(user) = outcome
+        .map_err(|why| ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-failures", why.to_string()))?
+    {
         return Ok(user);
     }
     // Repeated as a command, so that the failure appears in ACL LOG and the metrics like any other.

@@ -67,6 +67,7 @@ pub(crate) struct Lobby<'a> {
 }
 
 struct Session {
+    from: SocketAddr,
     logged_in: bool,
     proto: Proto,
     closing: bool,
@@ -133,7 +134,8 @@ impl<'a> Lobby<'a> {
     async fn converse(&self, mut stream: BoxStream, from: SocketAddr) -> io::Result<()> {
         let logged_in = !self.users.wants_login();
         let denied = logged_in && self.config.protected_mode && !from.ip().to_canonical().is_loopback();
-        let mut session = Session { logged_in, proto: Proto::default(), closing: false, output: Vec::new() };
+        let mut session =
+            Session { from, logged_in, proto: Proto::default(), closing: false, output: Vec::new() };
         let (mut decoder, mut input) = (Decoder::new(Limits::before_login()), BytesMut::new());
         while !session.closing {
             let patience = if session.logged_in && !denied { IDLE_TIMEOUT } else { LOGIN_TIMEOUT };
@@ -197,12 +199,16 @@ impl<'a> Lobby<'a> {
             [user, _] if *user != self.config.join_user => &user[..],
             _ => b"default",
         };
-        let valid = credentials.last().is_some_and(|password| self.users.log_in(user, password).is_some());
+        let password = credentials.last().map_or(&[][..], |password| password);
+        let outcome = self.users.log_in_from(session.from.ip(), user, password);
+        let valid = matches!(outcome, Ok(Some(_)));
         if valid {
             session.logged_in = true;
         } else if self.cluster_exists.get() {
             // The cluster may well know this user.
             session.closing = true;
+        } else if let Err(throttled) = outcome {
+            session.out().error(&format!("ERR {throttled}"));
         } else {
             session.out().error("WRONGPASS invalid username-password pair or user is disabled.");
         }

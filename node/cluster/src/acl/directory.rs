@@ -7,8 +7,10 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use weir_auth::{Throttle, Throttled};
 use weir_command::request::acl::DEFAULT;
 
 /// All users, as part of the cluster map.
@@ -80,6 +82,7 @@ pub struct Directory {
     required: Option<String>,
     now: RwLock<Arc<Now>>,
     generation: AtomicU64,
+    throttle: Throttle,
 }
 
 /// One state of the directory.
@@ -93,7 +96,12 @@ impl Directory {
     pub fn new(requirepass: &str) -> Directory {
         let required = (!requirepass.is_empty()).then(|| hash(requirepass.as_bytes()));
         let now = Now::of(&Users::default(), required.as_deref(), None);
-        Directory { required, now: RwLock::new(Arc::new(now)), generation: AtomicU64::new(1) }
+        Directory {
+            required,
+            now: RwLock::new(Arc::new(now)),
+            generation: AtomicU64::new(1),
+            throttle: Throttle::default(),
+        }
     }
 
     /// Takes the agreed users, if they are newer.
@@ -141,6 +149,19 @@ impl Directory {
     /// The user, if name and password are right and it is enabled.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Checked>> {
         self.get(name).filter(|user| user.user.lets_in(password))
+    }
+
+    /// As [`Directory::log_in`], for a client at the address `from`.
+    ///
+    /// # Errors
+    /// That address has too many recent failures. The password was not checked.
+    pub fn log_in_from(
+        &self,
+        from: IpAddr,
+        name: &[u8],
+        password: &[u8],
+    ) -> Result<Option<Arc<Checked>>, Throttled> {
+        self.throttle.attempt(from, name, password, || self.log_in(name, password))
     }
 
     /// Whether a connection has to log in before it may do anything.

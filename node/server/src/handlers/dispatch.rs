@@ -203,12 +203,12 @@ fn log_in(
     user: Bytes,
     password: &[u8],
 ) -> Result<(), Reply> {
-    match node.acl.log_in(&user, password) {
-        Some(user) => {
+    match node.acl.log_in_from(session.client.addr.ip(), &user, password) {
+        Ok(Some(user)) => {
             session.log_in(user);
             Ok(())
         }
-        None => {
+        failure => {
             let event = Event {
                 reason: Reason::Auth,
                 in_transaction: session.transaction.is_some(),
@@ -218,7 +218,10 @@ fn log_in(
             };
             node.acl_log.note(event, node.env.clock.wall_ms());
             node.metrics.acl_denied_auth.inc();
-            Err(error("WRONGPASS invalid username-password pair or user is disabled."))
+            Err(match failure {
+                Ok(_) => error("WRONGPASS invalid username-password pair or user is disabled."),
+                Err(throttled) => error(format!("ERR {throttled}")),
+            })
         }
     }
 }
