@@ -29,14 +29,15 @@ async fn run(client: &mut Connection, script: &str) {
     pipeline(client, &commands).await;
 }
 
-const TEXT_NAMES: [&str; 7] =
-    [r"{b}\xff", "{b}\u{fffd}", "caf\u{e9} \"a\",b=\"c\"} 1\n# TYPE", r"App\Jobs", "nul\0\r", "", "plain"];
+const TEXT_NAMES: [&str; 6] =
+    [r"{b}\xff", "{b}\u{fffd}", "caf\u{e9} \"a\",b=\"c\"} 1\n# TYPE", r"App\Jobs", "", "plain"];
 
 /// One node on which each awkward name is a stream, and also a group and a consumer of the stream `plain`.
 async fn cluster_with_awkward_names() -> (TestCluster, usize) {
     let huge = |last: u8| [vec![b'x'; 200_000], vec![last]].concat();
     let mut names = vec![b"{b}\xff".to_vec(), b"{b}\xfe".to_vec(), huge(b'1'), huge(b'2')];
     names.push(format!("{}...", "x".repeat(128)).into_bytes());
+    names.extend(["nul\0\r", "\x1b[2J", r"\x1b[2J", "\u{9b}2J"].map(|name| name.as_bytes().to_vec()));
     names.extend(TEXT_NAMES.map(|name| name.as_bytes().to_vec()));
     let cluster = start(1, "").await;
     let mut client = connect(&cluster, 0).await;
@@ -47,6 +48,7 @@ async fn cluster_with_awkward_names() -> (TestCluster, usize) {
         };
         pipeline(&mut client, &names.iter().map(fill).collect::<Vec<_>>()).await;
     }
+    ask(&mut client, "EVAL return{err=ARGV[1]} 0 \x1b[2J").await;
     (cluster, names.len())
 }
 
@@ -66,6 +68,7 @@ async fn every_name_has_its_own_series_and_text_is_unchanged() {
         }
         assert_eq!(page.select(metric, &[(label, r"{b}\xff")]).len(), 2, "the text and the binary name");
     }
+    assert_eq!(page.text.lines().find(|line| line.contains(char::is_control)), None);
     assert!(page.text.len() < 200_000, "{} bytes", page.text.len());
 }
 

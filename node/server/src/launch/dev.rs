@@ -112,6 +112,17 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
     let mut signals = Signals::new()?;
     let (host, hints) = (local_host(&configs[0].bind), hints(&configs[0]));
     let ports: Vec<u16> = configs.iter().map(|c| c.port).collect();
+    let ports_free = async {
+        // Otherwise a node whose ports are free would take another cluster's nodes for its peers.
+        for config in &configs {
+            weir_server::net::check_ports(&Env::system(), config).await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        free = ports_free => free?,
+        () = signals.wait(&[]) => return Ok(()),
+    }
     let starting = configs.into_iter().map(|config| {
         start_node(world(hooks), Config { stream_cache_bytes: hooks.stream_cache_bytes(), ..config })
     });

@@ -43,6 +43,16 @@ pub async fn bind_all(env: &Env, config: &Config) -> Result<Vec<(Kind, Box<dyn L
     Ok(listeners)
 }
 
+/// Checks that all ports of a node can be opened.
+///
+/// # Errors
+/// As [`bind_all`].
+pub async fn check_ports(env: &Env, config: &Config) -> Result<(), Error> {
+    bind_all(env, config).await?;
+    bind_peer(env, config, None).await?;
+    bind_admin(env, config).await.map(drop)
+}
+
 /// Opens the peer port, with a bound on its connections.
 pub(crate) async fn bind_peer(
     env: &Env,

@@ -119,7 +119,8 @@ impl Metrics {
 
     /// Counts an error reply by the first word of its text.
     pub fn error(&self, text: &str) {
-        let prefix = text.split(' ').next().unwrap_or("ERR");
+        // A script chooses the text. Escaping it here keeps one series per escaped prefix.
+        let prefix = &*weir_admin::printable(text.split(' ').next().unwrap_or("ERR").as_bytes());
         let mut errors = self.errors.write();
         let known = errors.contains_key(prefix) || errors.len() < ERROR_KINDS_MAX;
         *errors.entry(if known { prefix } else { "other" }.to_owned()).or_default() += 1;

@@ -1,9 +1,9 @@
 //! Names that clients choose, as label values.
 //!
-//! Every UTF-8 name stands for itself, so no escape sequence is free to mark a binary name. A name that had to be
+//! Every printable UTF-8 name stands for itself, so no escape sequence is free to mark a binary name. A name that had to be
 //! escaped or shortened gets a second label with its hash instead, which keeps its series distinct.
 
-use super::page::Labels;
+use super::page::{Labels, is_safe};
 use sha2::{Digest, Sha256};
 use std::fmt::Display;
 use weir_admin::Name;
@@ -26,7 +26,9 @@ impl NameLabel {
     pub(super) fn new(label: &'static str, name: &[u8]) -> Self {
         let text = if name.len() > NAME_BYTES_MAX {
             format!("{}...", Name::from(&name[..PREFIX_BYTES]))
-        } else if let Ok(text) = str::from_utf8(name) {
+        } else if let Ok(text) = str::from_utf8(name)
+            && is_safe(text)
+        {
             return NameLabel { label, text: text.to_owned(), hash: None };
         } else {
             Name::from(name).to_string()

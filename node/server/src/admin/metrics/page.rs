@@ -121,13 +121,19 @@ impl Page {
         let pairs = labels.iter().map(|(name, value)| {
             let mut pair = LabelPair::default();
             pair.set_name((*name).to_owned());
-            pair.set_value(value.to_string());
+            let value = value.to_string();
+            pair.set_value(if is_safe(&value) { value } else { weir_admin::printable(value.as_bytes()) });
             pair
         });
         let mut metric = Metric::from_label(pairs.collect());
         set_value(&mut metric);
         self.families[position].mut_metric().push(metric);
     }
+}
+
+/// Whether a label value cannot control a terminal. The text format itself escapes line feeds.
+pub(super) fn is_safe(value: &str) -> bool {
+    !value.chars().any(|c| c != '\n' && weir_admin::is_terminal_control(c))
 }
 
 #[cfg(test)]
