@@ -8,7 +8,7 @@ from pathlib import Path
 
 import redis
 from control_plane import CORE, ControlPlane, Json
-from kubelet import DOMAIN, Kubelet
+from kubelet import DOMAIN, MISSING_TAG, Kubelet
 from sandbox import ROOT, Failure, Image, attempt, conda_program, expect, run, wait_for
 
 CHART = ROOT / "ops/deploy/chart"
@@ -175,6 +175,40 @@ def check_lost_volume(release: Release) -> Iterator[str]:
     yield "a pod that lost its volume heals"
 
 
+def check_dead_machine(release: Release) -> Iterator[str]:
+    before, machine = release.addresses()["weir-1"], release.kubelet.pod("weir-1").spec["nodeName"]
+    release.kubelet.dead_machines.add(machine)
+    release.api.kubectl("delete", "pod", "weir-1", "--wait=false")
+    release.api.kubectl("delete", "node", machine)
+    wait_for("weir-1 has moved", lambda: release.addresses().get("weir-1") not in (None, before))
+    release.wait_ready(3)
+    expect(len(release.healthy_nodes()), 3, "the number of nodes")
+    yield "the pod of a dead machine moves once the machine is deleted"
+
+
+def check_bad_image(release: Release) -> Iterator[str]:
+    for tag, ready in ((MISSING_TAG, 0), ("good", 3)):
+        run(release.helm, "upgrade", "weir", CHART, "--no-hooks", "--reuse-values", f"--set=image.tag={tag}")
+        release.api.kubectl("delete", "pod", "-l", "app.kubernetes.io/instance=weir,app.kubernetes.io/component=node")
+        wait_for(
+            f"{ready} of 3 pods are ready",
+            lambda ready=ready: (len(release.addresses()), len(release.api.endpoints("weir"))) == (3, ready),
+        )
+    expect(len(release.healthy_nodes()), 3, "the number of nodes")
+    yield "a bad image on all pods is repaired by an upgrade and deleting the pods"
+
+
+def check_one_pod_per_machine(release: Release) -> Iterator[str]:
+    used = ",".join(release.kubelet.pod(name).spec["nodeName"] for name in release.addresses())
+    release.api.kubectl("taint", "node", f"--selector=kubernetes.io/hostname notin ({used})", "away=yes:NoSchedule")
+    release.api.kubectl("scale", "statefulset/weir", "--replicas=4")
+    wait_for("weir-3 is refused", lambda: "topology spread" in str(release.api.call("GET", f"{CORE}/pods/weir-3")))
+    release.api.kubectl("scale", "statefulset/weir", "--replicas=3")
+    release.wait_ready(3)
+    release.api.kubectl("taint", "node", f"--selector=kubernetes.io/hostname notin ({used})", "away-")
+    yield "a fourth pod does not share one of three machines"
+
+
 def check_scaling(release: Release) -> Iterator[str]:
     before = release.addresses()
     for count in (5, 4):
@@ -197,8 +231,9 @@ def check(image: Image, directory: Path) -> Iterator[str]:
     yield from check_install(release)
     writer = Writer(release)
     writer.start()
-    for step in (check_updates, check_lost_volume, check_scaling):
+    for step in (check_updates, check_lost_volume, check_scaling, check_dead_machine, check_bad_image):
         yield from step(release)
+    yield from check_one_pod_per_machine(release)
     writer.stopping.set()
     writer.join()
     writer.expect_nothing_lost(redis.RedisCluster(host=f"weir-nodes.{DOMAIN}", port=7001, **release.login()))

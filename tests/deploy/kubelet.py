@@ -18,6 +18,8 @@ from sandbox import Image, terminate
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 PERIOD_SECONDS = 0.25
 RESTART_SECONDS = 2
+# An image with this tag cannot be pulled.
+MISSING_TAG = "missing"
 
 
 class Pod:
@@ -101,7 +103,9 @@ class Pod:
     def step(self) -> None:
         now = time.monotonic()
         if self.process is None:
-            if self.phase == "Running" and now >= self.next_start:
+            if self.containers[0]["image"].endswith(f":{MISSING_TAG}"):
+                self.phase = "Pending"
+            elif self.phase == "Running" and now >= self.next_start:
                 self.process = self.start(self.containers[0]["args"], self.directory / f"{self.name}.log")
         elif (status := self.process.poll()) is not None:
             self.process, self.ready = None, False
@@ -157,6 +161,7 @@ class Kubelet(threading.Thread):
         self.pods: dict[str, Pod] = {}
         # The fewest ready pods since the caller last reset it.
         self.ready_min = 0
+        self.dead_machines: set[str] = set()
         self.stopping = threading.Event()
 
     def run(self) -> None:
@@ -184,7 +189,11 @@ class Kubelet(threading.Thread):
     def run_pods(self) -> None:
         listed = {pod["metadata"]["uid"]: pod for pod in self.api.items(f"{CORE}/pods") if "nodeName" in pod["spec"]}
         for uid in {*listed, *self.pods}:
-            if uid in listed and "deletionTimestamp" not in listed[uid]["metadata"]:
+            if uid in listed and listed[uid]["spec"]["nodeName"] in self.dead_machines:
+                if uid in self.pods and self.pods[uid].stop():
+                    # As the node lifecycle controller would. Nothing confirms a deletion.
+                    self.pods[uid].report()
+            elif uid in listed and "deletionTimestamp" not in listed[uid]["metadata"]:
                 if uid not in self.pods:
                     self.pods[uid] = Pod(self.api, self.image, self.directory, listed[uid])
                 self.pods[uid].step()

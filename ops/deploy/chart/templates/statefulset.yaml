@@ -39,8 +39,8 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: {{ $policy }}
           {{- if and (eq $key "kubernetes.io/hostname") (eq $policy "DoNotSchedule") }}
-          # Otherwise, a cluster of one or two machines would count as evenly used.
-          minDomains: 3
+          # With fewer machines than this, each gets at most maxSkew pods. Using `nodes` would restart all pods on scaling.
+          minDomains: 1000000
           {{- end }}
           nodeTaintsPolicy: Honor
           labelSelector:
