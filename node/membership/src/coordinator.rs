@@ -130,7 +130,9 @@ impl Coordinator {
         }
         let (id, base) = (self.cluster.env.rng.u64(), map.membership.version);
         let command = MetaCommand::ChangeMembership(Change { id, base, edits });
-        self.cluster.meta.propose(Nonce(id), command.encode().into()).await.map_err(|_| no_meta_leader())?;
+        // The draft's map has the edits, so a finalize is checked against the level that it sets.
+        let payload = command.encode_at(map.level()).map_err(Refusal::Invalid)?;
+        self.cluster.meta.propose(Nonce(id), payload.into()).await.map_err(|_| no_meta_leader())?;
         let map =
             self.cluster.map_at(base + 1, COMMIT_TIMEOUT).await.filter(|map| map.membership.recent.has(id));
         let unknown = "the metadata group did not confirm the change: it is safe to run the command again";

@@ -51,6 +51,17 @@ async fn dev_is_a_whole_cluster_in_one_process() {
 }
 
 #[tokio::test]
+async fn a_second_dev_on_overlapping_ports_names_the_port() {
+    let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let port = free_ports(4);
+    let mut running = dev(first.path(), port, "");
+    running.wait_ready(READY_WITHIN).await.expect("ready");
+    let mut process = dev(second.path(), port + 1, "");
+    assert!(!process.wait_exit(READY_WITHIN).await.expect("it exits").success());
+    assert!(process.tail().contains(&format!(":{} is in use", port + 1)), "{}", process.tail());
+}
+
+#[tokio::test]
 async fn dev_keeps_its_data_where_it_is_told() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(3);

@@ -269,18 +269,11 @@ impl MetaCommand {
         encode(version, self)
     }
 
-    /// As [`MetaCommand::encode`], for a cluster at `level`, or at the level that the command itself sets.
+    /// As [`MetaCommand::encode`], for a cluster at `level`.
     ///
     /// # Errors
     /// Some node of that cluster might be unable to read the bytes.
-    pub fn encode_at(&self, mut level: Level) -> Result<Vec<u8>, String> {
-        if let MetaCommand::ChangeMembership(change) = self {
-            for edit in &change.edits {
-                if let Edit::SetLevel(new) = edit {
-                    level = level.max(*new);
-                }
-            }
-        }
+    pub fn encode_at(&self, level: Level) -> Result<Vec<u8>, String> {
         let bytes = self.encode();
         match bytes[0] {
             ..=VERSION_FUNCTIONS => {}
@@ -682,5 +675,12 @@ mod tests {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
         bytes[0] = 9;
         assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 7"));
+    }
+
+    #[test]
+    fn a_command_is_not_encoded_for_a_level_that_cannot_read_it() {
+        let command = MetaCommand::ChangeMembership(membership::Change { id: 1, base: 0, edits: Vec::new() });
+        assert!(command.encode_at(Level::FIRST).unwrap_err().contains("needs format level 2"));
+        assert_eq!(command.encode_at(Level(2)), Ok(command.encode()));
     }
 }

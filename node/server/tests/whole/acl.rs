@@ -141,3 +141,22 @@ async fn a_client_that_speaks_tls_to_a_plain_port_is_told() {
     assert_eq!(c.answers(1).await, ["-ERR this port does not speak TLS"]);
     assert!(c.next().await.is_none());
 }
+
+#[tokio::test]
+async fn guessing_is_limited_and_logging_in_works_again_afterwards() {
+    let server = Server::start_with(&[("requirepass", "secret")]).await;
+    let (mut guesser, mut user) = (server.connect().await, server.connect().await);
+    assert_eq!(user.ask("AUTH secret").await, "OK");
+    let guesses: Vec<_> = (0..200).map(|n| format!("AUTH a{n}\nHELLO 2 AUTH default b{n}")).collect();
+    guesser.send(&guesses.join("\n")).await;
+    let replies = guesser.answers(400).await;
+    assert!(replies[..50].iter().all(|reply| reply.starts_with("-WRONGPASS")));
+    assert!(
+        replies.windows(2).any(|pair| pair.iter().all(|reply| reply.starts_with("-ERR too many failed")))
+    );
+    assert_eq!(user.ask("PING").await, "PONG");
+    weir_harness::testing::wait_for("a login", async || {
+        (guesser.ask("AUTH secret").await == "OK").then_some(())
+    })
+    .await;
+}
