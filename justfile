@@ -62,11 +62,19 @@ alias commands-page := reference
 released-api *args:
     ops/released-api {{args}}
 
+# Test the binaries that `cargo install` makes: formats, corpus, failover, upgrades and simulator traces
+release-test *args:
+    ops/release-test {{args}}
+
+# Type-check the server and the client for macOS, and the client for Windows
+check-targets:
+    ops/check-targets
+
 # Package the crates, then install and test the server from its package
-package *args:
+package *args: release-test
     ops/package {{args}}
 
-# Build the Debian package, the tarball and the image's context into target/dist (--weir PATH --weir-sim PATH)
+# Run `release-test`, then build the Debian package, the tarball and the image's context (--weir PATH --weir-sim PATH)
 dist *args:
     ops/deploy/build {{args}}
 

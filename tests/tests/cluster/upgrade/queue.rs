@@ -1,0 +1,77 @@
+//! The load of a job queue with a policy, timers and RETAIN-UNACKED, for upgrades from format level 6.
+
+use super::TIMEOUT;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::testing::wait_for;
+
+const POISON_EVERY: u64 = 20;
+const TIMER_EVERY: u64 = 3;
+/// Commands whose outcome level 7 corrects. Until the finalize, new nodes must compute what old ones do.
+const CORRECTED: &str = "XADD {q}old * f v; XGROUP SETID {q}old g $; XADD {q}old * f v; \
+    XREADGROUP GROUP g w STREAMS {q}old >; XGROUP DELCONSUMER {q}old g w; XTRIM {q}old MAXLEN 5";
+
+struct Queue {
+    client: ClusterClient,
+    handled: BTreeSet<u64>,
+}
+
+impl Queue {
+    async fn run(&mut self, commands: &str) -> String {
+        let mut last = String::new();
+        for command in commands.split(';') {
+            last = show(&self.client.insist("q", &words(command), TIMEOUT).await.expect(command));
+        }
+        last
+    }
+
+    async fn work(&mut self) {
+        for (id, job) in jobs_in(&self.run("XREADGROUP GROUP g w COUNT 10 STREAMS q >").await) {
+            if job % POISON_EVERY != 0 {
+                self.handled.insert(job);
+                self.run(&format!("XACK q g {id}")).await;
+            }
+        }
+    }
+}
+
+/// The ID and number of each job in a reply.
+fn jobs_in(reply: &str) -> Vec<(&str, u64)> {
+    let words: Vec<_> = reply.split(['[', ']', ',', ' ']).filter(|word| !word.is_empty()).collect();
+    let jobs = words.windows(3).filter(|words| words[1] == "job");
+    jobs.map(|words| (words[0], words[2].parse().expect("a number"))).collect()
+}
+
+/// Adds and handles jobs until `stop` is set, then checks that each was handled or dead-lettered, and has left the queue.
+pub(super) async fn run(addresses: Vec<String>, stop: Arc<AtomicBool>) {
+    let mut queue = Queue { client: ClusterClient::new(&addresses, TIMEOUT), handled: BTreeSet::new() };
+    for key in ["q", "{q}old"] {
+        queue.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM; XCFGSET {key} RETAIN-UNACKED yes")).await;
+    }
+    queue.run("XGROUP POLICY q g ACKWAIT 1000 BACKOFF 50 MAXDELIVER 3 DEADLETTER {q}dead").await;
+    queue.run("XGROUP POLICY {q}old g BACKOFF 60000").await;
+    let mut jobs = 0;
+    while !stop.load(Ordering::Relaxed) {
+        jobs += 1;
+        let add = match jobs % TIMER_EVERY {
+            0 => format!("{CORRECTED}; XSCHEDULE ADD q t{jobs} IN 500 job {jobs}"),
+            _ => format!("XADD q IDMP p {jobs} * job {jobs}"),
+        };
+        queue.run(&add).await;
+        queue.work().await;
+    }
+    wait_for("the queue is empty", async || {
+        queue.work().await;
+        (queue.run("XSCHEDULE LEN q").await == "0" && queue.run("XLEN q").await == "0").then_some(())
+    })
+    .await;
+    let mut dead: Vec<_> =
+        jobs_in(&queue.run("XRANGE {q}dead - +").await).iter().map(|(_, job)| *job).collect();
+    dead.sort_unstable();
+    println!("{jobs} jobs: {} handled, {} dead letters", queue.handled.len(), dead.len());
+    assert!(!dead.is_empty());
+    assert_eq!(dead, (1..=jobs).filter(|job| !queue.handled.contains(job)).collect::<Vec<_>>());
+}

@@ -1,0 +1,189 @@
+//! Rolling upgrades from the binary of each release.
+
+use super::{NEWEST_LEVEL, TIMEOUT, assert_refused, finalize_twice, queue, run};
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use weir_checker::check;
+use weir_checker::history::Disturbance;
+use weir_harness::client::ClusterClient;
+use weir_harness::connection::{show, words};
+use weir_harness::process::{Cluster, weir_binary};
+use weir_harness::testing::{
+    TestCluster, ask, ask_until, connect, key_led_by, leader_of, prepare_with_defaults, script, wait_for,
+};
+use weir_tests::workload::{self, Clients, Crowd, Stage};
+
+struct Release {
+    commit: &'static str,
+    level: u32,
+    /// The variable that names a prebuilt binary.
+    variable: &'static str,
+}
+
+const LEVEL_1: Release = Release { commit: "f36dcb2", level: 1, variable: "WEIR_RELEASE_BIN" };
+const LEVEL_6: Release = Release { commit: "38faaf11", level: 6, variable: "WEIR_LEVEL_6_BIN" };
+
+/// A prebuilt binary, or a build from the git history that is kept in the target directory.
+fn release_binary(Release { commit, variable, .. }: &Release) -> Result<PathBuf> {
+    if let Some(path) = std::env::var_os(variable) {
+        return Ok(path.into());
+    }
+    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("weir-{commit}"));
+    if !binary.exists() {
+        // Outside the workspace, whose Cargo configuration would apply.
+        let source = tempfile::tempdir()?;
+        let in_source = |program: &str, arguments: &str| {
+            run(Command::new(program).args(words(arguments)).current_dir(&source))
+        };
+        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+        run(Command::new("git")
+            .args(["-C", root, "archive", commit, "-o"])
+            .arg(source.path().join("source.tar")))
+        .with_context(|| format!("{commit} is not in the git history: set {variable}"))?;
+        in_source("tar", "-xf source.tar")?;
+        in_source("cargo", "build --release --locked --bin weir --package weir-server --target-dir target")?;
+        let partial = binary.with_extension("tmp");
+        std::fs::copy(source.path().join("target/release/weir"), &partial)?;
+        std::fs::rename(partial, &binary)?;
+    }
+    Ok(binary)
+}
+
+async fn start_release(release: &Path) -> Result<TestCluster> {
+    // With frequent snapshots, each version also reads and receives those of the other.
+    let mut cluster = prepare_with_defaults(3, "--snapshot-log-bytes 16kb");
+    (0..3).for_each(|node| cluster.set_binary(node, release));
+    cluster.start_all().await?;
+    Ok(cluster)
+}
+
+/// Waits until a new write is on all three replicas of each shard. Release 0.1.0 has no `weir status`.
+async fn wait_replicated(cluster: &Cluster) {
+    // One key per shard.
+    for key in ["a", "b", "c"] {
+        wait_for("all replicas have a write", async || {
+            let mut leader = connect(cluster, leader_of(cluster, key).await).await;
+            let written = ask(&mut leader, &format!("SET {key} 1")).await == "OK";
+            (written && ask(&mut leader, "WAIT 2 1000").await == "2").then_some(())
+        })
+        .await;
+    }
+}
+
+async fn restart_with(cluster: &mut Cluster, node: usize, binary: &Path) -> Result<()> {
+    wait_replicated(cluster).await;
+    cluster.terminate(node).await?;
+    cluster.set_binary(node, binary);
+    cluster.start_node(node).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: run by `just test-long`"]
+async fn an_upgrade_from_level_1_with_a_rollback_loses_and_repeats_nothing() -> Result<()> {
+    upgrade_with_a_rollback(&LEVEL_1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: run by `just test-long`"]
+async fn an_upgrade_from_level_6_with_a_rollback_loses_and_repeats_nothing() -> Result<()> {
+    upgrade_with_a_rollback(&LEVEL_6).await
+}
+
+async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
+    let (old, new) = (release_binary(release)?, weir_binary()?);
+    let mut cluster = start_release(&old).await?;
+    let crowd = Crowd {
+        keys_per_shard: 2,
+        producers: 6,
+        consumers: 6,
+        readers: 2,
+        waiters: 0,
+        stubborn: 0,
+        rate: 500,
+    };
+    let stage = Stage::set(cluster.addresses(), &crowd, 1).await?;
+    let clients = Clients::start(&stage, &crowd);
+    let stop = Arc::new(AtomicBool::new(false));
+    let queue =
+        (release.level >= LEVEL_6.level).then(|| tokio::spawn(queue::run(cluster.addresses(), stop.clone())));
+    let steps = [(0, &new), (1, &new), (2, &new), (1, &old), (1, &new)];
+    for (step, (node, binary)) in steps.into_iter().enumerate() {
+        restart_with(&mut cluster, node, binary).await?;
+        let change_map = format!("ACL SETUSER step{step}");
+        ask_until(&mut connect(&cluster, node).await, &change_map, |reply| reply == "OK").await;
+        // Each mix of versions serves for a while, including the return of leaders to the restarted node.
+        key_led_by(&cluster, node).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        if step == 0 || *binary == old {
+            assert_refused(
+                &cluster,
+                "upgrade finalize",
+                &format!("supports only format level {}", release.level),
+            )
+            .await?;
+        }
+        // Replicas of different versions have the same state. Level 1 has no checksums.
+        if release.level > 1 {
+            cluster.wait_healthy(node).await?;
+            cluster.operate(node, "verify").await?;
+        }
+    }
+    assert_eq!(cluster.wait_healthy(0).await?["level"], release.level);
+    finalize_twice(&cluster).await?;
+
+    let refusal = restart_with(&mut cluster, 2, &old).await.expect_err("the release refuses a later level");
+    assert!(format!("{refusal:#}").contains(&format!("format {}", NEWEST_LEVEL + 1)), "{refusal:#}");
+    cluster.set_binary(2, &new);
+    cluster.start_node(2).await?;
+    cluster.wait_healthy(2).await?;
+    script(&mut connect(&cluster, 2).await, "ACL USERS => [default, step0, step1, step2, step3, step4]")
+        .await;
+
+    clients.stop().await?;
+    stop.store(true, Ordering::Relaxed);
+    if let Some(queue) = queue {
+        queue.await?;
+    }
+    let last = workload::read_back(&stage).await?;
+    assert!(last.iter().all(|stream| !stream.entries.is_empty()));
+    let (ops, outages, _) = stage.recorder.take();
+    println!("checking {} calls", ops.len());
+    let mut history = workload::history(&stage, ops, outages, last);
+    history.disturbances = vec![Disturbance { from: 0, to: stage.recorder.now() }];
+    assert_eq!(check::check(&history), []);
+    let verified = cluster.weir(0, "verify").await?;
+    ensure!(verified.success(), "{verified}");
+    cluster.assert_all_run()
+}
+
+#[tokio::test]
+#[ignore = "long: run by `just test-long`"]
+async fn a_node_that_died_before_the_upgrade_is_left_out_and_replaced() -> Result<()> {
+    let (old, new) = (release_binary(&LEVEL_1)?, weir_binary()?);
+    let mut cluster = start_release(&old).await?;
+    for node in [0, 1] {
+        restart_with(&mut cluster, node, &new).await?;
+    }
+    cluster.kill(2).await?;
+    assert_refused(&cluster, "upgrade finalize", "--without").await?;
+    cluster.operate(0, "upgrade finalize --without n3").await?;
+
+    cluster.wipe(2)?;
+    cluster.set_binary(2, &new);
+    cluster.set_arguments(2, "--replace");
+    cluster.start_node(2).await?;
+    assert_eq!(cluster.wait_healthy(2).await?["level"], NEWEST_LEVEL);
+    cluster.kill(0).await?;
+    let mut client = ClusterClient::new(&cluster.addresses(), TIMEOUT);
+    for key in ["a", "b", "c"] {
+        assert_eq!(
+            client.insist(key, &["GET", key], TIMEOUT).await.map(|value| show(&value)),
+            Ok("1".into())
+        );
+    }
+    Ok(())
+}
