@@ -74,7 +74,7 @@ frozen! {
     Aggregate: Sum Min Max Count;
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
     Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll;
-    LoadStep: Open Stage Merge Run;
+    LoadStep: Open Stage Merge Run Follow;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
