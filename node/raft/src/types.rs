@@ -6,7 +6,6 @@ use bytes::Bytes;
 use openraft::errors::Fatal;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::{BasicNode, RaftState};
-use serde::{Deserialize, Serialize};
 use weir_store::LogPosition;
 
 use crate::Nonce;
@@ -44,7 +43,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 /// What went wrong below the consensus library, in the words of whoever noticed it. The library's own type tells the
 /// kinds of all errors of a chain, and each of their texts again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cause(String);
 
 impl fmt::Display for Cause {
@@ -81,13 +80,11 @@ pub(crate) fn why(error: &(dyn std::error::Error + 'static)) -> String {
 ///
 /// The nonce names the waiting proposal inside the proposing process. It is never encoded, so an entry
 /// that arrives from a peer or from disk carries none and cannot be mistaken for a local proposal.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub(crate) struct Proposal {
     pub(crate) payload: Bytes,
-    #[serde(skip)]
     pub(crate) nonce: Option<Nonce>,
     /// For a large payload: the encoded log entry, whose memory it shares.
-    #[serde(skip)]
     pub(crate) encoded: Option<Bytes>,
 }
 
