@@ -78,10 +78,15 @@ XGROUP POLICY %idle g CONSUMERTTL 1 MAXDELIVER 1
 XSCHEDULE ADD %timers second AT {FUTURE_MS} n 2; XSCHEDULE ADD %timers a-third AT {FUTURE_MS} n 3 m 4
 XCFGSET %timers IDMP-DURATION 86400; XSCHEDULE ADD %timers fired IN 1 n 1
 XSCHEDULE ADD %timers cancelled IN 100000 n 5; XSCHEDULE CANCEL %timers cancelled
+XSCHEDULE ADD %timers second REPLACE AT {FUTURE_MS + 1} n 6
+XGROUP CREATE %kept fast 0 MKSTREAM; XGROUP CREATE %kept slow 0; XCFGSET %kept RETAIN-UNACKED yes; XADD %kept 1-1 n 1
+XGROUP SETID %kept fast $; XGROUP SETID %kept slow $; XADD %kept 2-1 n 2
+XREADGROUP GROUP fast ann STREAMS %kept >; XACK %kept fast 2-1
 """
 
 DELIVERY_READS = """
 XINFO POLICY %jobs g; XINFO POLICY %timed g; XINFO POLICY %timed reset; XINFO POLICY %idle g; XSCHEDULE LIST %timers
+XINFO POLICY %kept slow
 """
 
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.

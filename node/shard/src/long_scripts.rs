@@ -118,7 +118,11 @@ impl LongScripts {
                     let state = core.lock();
                     core.payloads.memory_limit().is_some_and(|limit| limit.room(&state.machine).is_none())
                 };
-                if is_full { group.discard().pop_front() } else { self.settle(group, term, rules, used).await }
+                if is_full {
+                    group.discard().pop_front()
+                } else {
+                    self.settle(group, term, rules, used).await
+                }
             }
             Some(term) => self.settle(group, term, rules, used).await,
             None => {

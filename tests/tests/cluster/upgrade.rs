@@ -178,6 +178,26 @@ async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() ->
     script(&mut connect(&cluster, 0).await, &replies).await;
     script(&mut connect_plain(&cluster).await?, &plain_replies).await;
     cluster.operate(0, "rebalance --cancel").await?;
+    finalize_twice(&cluster).await?;
+    // Level 7 adds a field to XINFO POLICY.
+    let add_field = |line: &str| match line.strip_suffix(']').filter(|_| line.starts_with("XINFO POLICY")) {
+        Some(fields) => format!("{fields}, skipped, 0]\n"),
+        None => format!("{line}\n"),
+    };
+    grow_and_check(&mut cluster, &(replies + &plain_replies).lines().map(add_field).collect::<String>()).await
+}
+
+#[tokio::test]
+async fn data_of_level_7_opens_whole_with_its_skipped_and_finished_entries_and_grows() -> Result<()> {
+    let mut cluster = prepare(1, "--plain-port {plain-port}");
+    let mut replies = unpack(7, cluster.dir.path())?;
+    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
+    cluster.start_node(0).await?;
+    script(&mut connect_plain(&cluster).await?, &format!("{replies}{plain_replies}")).await;
+    cluster.operate(0, "rebalance --cancel").await?;
+    for key in ["{snapshot}kept", "{log}kept"] {
+        replies += &format!("XGROUP SETID {key} slow $ => OK\nXRANGE {key} - + => [[1-1, [n, 1]]]\n");
+    }
     grow_and_check(&mut cluster, &(replies + &plain_replies)).await
 }
 
