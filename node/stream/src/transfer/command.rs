@@ -95,13 +95,11 @@ pub struct Following {
 }
 
 impl Transfer {
+    /// Leaves out the commands of a [`LoadStep::Run`], which [`Command::format`] visits itself.
     pub(crate) fn format(&self) -> Format {
         let contents = match self {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
                 newest(fragments.iter().map(Fragment::format))
-            }
-            Self::Load { step: LoadStep::Run(commands), .. } => {
-                newest(commands.iter().map(|(_, command)| command.format()))
             }
             Self::Load { step: LoadStep::Follow(_), .. } => Format::Corrections,
             Self::FlushAll => Format::Databases,
@@ -112,7 +110,7 @@ impl Transfer {
             | Self::Abort { .. }
             | Self::Thaw { .. }
             | Self::Close { .. }
-            | Self::Load { step: LoadStep::Open { .. } | LoadStep::Merge { .. }, .. }
+            | Self::Load { step: LoadStep::Open { .. } | LoadStep::Merge { .. } | LoadStep::Run(_), .. }
             | Self::EndLoad { .. }
             | Self::Flush => Format::Transfers,
         };
