@@ -80,10 +80,44 @@ impl Stream {
         }
         let result = change(self);
         self.note_unneeded(range);
-        if let Some(scan) = &mut self.delivery_mut().unacked {
-            scan.checked = scan.checked.min(range.0.prev().unwrap_or(EntryId::MIN));
-        }
+        self.search_again_from(range.0);
         result
+    }
+
+    /// Runs `change`, which removes a consumer. Without a policy, its pending entries are skipped.
+    pub(crate) fn removing_consumer<R>(
+        &mut self,
+        rules: Rules,
+        (group, consumer): (&[u8], &[u8]),
+        change: impl FnOnce(&mut Stream) -> R,
+    ) -> R {
+        let owned = if rules.is_corrected() { self.owned_runs(group, consumer) } else { Vec::new() };
+        let Some((&first, rest)) = owned.split_first() else { return change(self) };
+        let result = self.skipping(rules, first, change);
+        rest.iter().for_each(|run| self.note_unneeded(*run));
+        result
+    }
+
+    /// Ranges with the pending entries of a consumer whose group has no policy. With RETAIN-UNACKED they have no other
+    /// entries, so that those of other consumers cost nothing. Without it, there is one range.
+    fn owned_runs(&self, group: &[u8], consumer: &[u8]) -> Vec<IdRange> {
+        let Some(group) = self.groups.get(group).filter(|group| group.policy.is_none()) else {
+            return Vec::new();
+        };
+        let Some(owner) = group.consumers.get(consumer).map(|one| one.number) else { return Vec::new() };
+        let seek = |from: EntryId| group.pending.iter_owned_from(owner, from).next().map(|(id, _)| id);
+        if self.unacked().is_none() {
+            let last = group.pending.iter_owned_from(owner, EntryId::MIN).last().map(|(id, _)| id);
+            return Vec::from_iter(seek(EntryId::MIN).zip(last));
+        }
+        let is_owned = |id: EntryId| group.pending.get(id).is_some_and(|row| row.owner == owner);
+        self.runs(ALL_IDS, seek, is_owned).collect()
+    }
+
+    fn search_again_from(&mut self, first: EntryId) {
+        if let Some(scan) = &mut self.delivery_mut().unacked {
+            scan.checked = scan.checked.min(first.prev().unwrap_or(EntryId::MIN));
+        }
     }
 
     /// Records that a group has finished the entries in `range`.

@@ -110,7 +110,9 @@ impl Transfer {
             | Self::Abort { .. }
             | Self::Thaw { .. }
             | Self::Close { .. }
-            | Self::Load { step: LoadStep::Open { .. } | LoadStep::Merge { .. } | LoadStep::Run(_), .. }
+            | Self::Load {
+                step: LoadStep::Open { .. } | LoadStep::Merge { .. } | LoadStep::Run(_), ..
+            }
             | Self::EndLoad { .. }
             | Self::Flush => Format::Transfers,
         };

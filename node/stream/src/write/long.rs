@@ -39,7 +39,10 @@ impl Machine {
             | Command::EditSet { edit: SetEdit::Pop { count: Some(count) }, .. } => at_most(*count),
             Command::Sort { .. }
             | Command::EditSet { edit: SetEdit::Store { .. }, .. }
-            | Command::Xgroup { change: GroupChange::DelConsumer { .. }, .. }
+            | Command::Xgroup {
+                change: GroupChange::DelConsumer { .. } | GroupChange::Destroy | GroupChange::SetId { .. },
+                ..
+            }
             | Command::EditString { edit: StringEdit::Append(_), .. } => whole(),
             Command::EditString { edit: StringEdit::SetRange { offset, .. }, .. } => {
                 whole().max(offset / STEP_BYTES)

@@ -86,7 +86,7 @@ impl Machine {
             GroupChange::DelConsumer { consumer } => {
                 let pending = self.keyspace.change_stream(key, |stream| {
                     stream.rescan_unacked(rules);
-                    stream.skipping(rules, skipped(stream), |stream| {
+                    stream.removing_consumer(rules, (&group[..], &consumer[..]), |stream| {
                         stream.change_group(group, |entries, group| {
                             delete_consumer(entries, group, unit, key, consumer)
                         })
@@ -143,13 +143,8 @@ fn skipped_by(change: &GroupChange, stream: &Stream, name: &[u8]) -> Option<IdRa
                 EntryId::MAX,
             ))
         }
-        GroupChange::DelConsumer { consumer } => {
-            let group = group.filter(|group| group.policy.is_none())?;
-            let mut rows = group.pending.iter_owned_from(group.consumers.get(consumer)?.number, EntryId::MIN);
-            let (first, _) = rows.next()?;
-            Some((first, rows.last().map_or(first, |(last, _)| last)))
-        }
-        GroupChange::CreateConsumer { .. } => None,
+        // `Stream::removing_consumer` finds its own ranges.
+        GroupChange::DelConsumer { .. } | GroupChange::CreateConsumer { .. } => None,
     }
 }
 
