@@ -93,7 +93,7 @@ impl<M> Lanes<M> {
 
     pub(super) async fn push(&mut self, fragment: Fragment) -> Result<()> {
         let database = fragment.database();
-        self.layout.require(database)?;
+        self.layout.require(&fragment)?;
         let (at, starts) = (self.layout.lane_of(database, &fragment.key), starts_key(&fragment));
         if starts {
             self.current = Some((database, fragment.key.clone()));

@@ -4,6 +4,7 @@ use super::link::{Link, Prefer, REQUEST_TIMEOUT, Request, Route, address_of};
 use crate::connection::Connector;
 use crate::endpoint::Endpoint;
 use crate::session::Session;
+use crate::terminal::key_name_in;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::ArgMatches;
 use futures_util::future::join_all;
@@ -19,7 +20,7 @@ use weir_cluster::level::{Feature, Level};
 use weir_env::time::timeout;
 use weir_migration::export::partition_all_slots;
 use weir_resp::Value;
-use weir_stream::transfer::SlotSet;
+use weir_stream::transfer::{Fragment, SlotSet};
 use weir_stream::{Database, SLOT_COUNT, Slot, SlotRange};
 
 /// After this long, what is still open is left to the cluster's idle timeouts.
@@ -187,13 +188,15 @@ impl Layout {
         Ok(Layout { lanes, level })
     }
 
-    /// Fails if the cluster does not have this database.
-    pub(super) fn require(&self, database: Database) -> Result<()> {
-        if database == Database::ZERO {
-            return Ok(());
+    /// Fails if the cluster's format level lacks the fragment's database or a part of its state.
+    pub(super) fn require(&self, fragment: &Fragment) -> Result<()> {
+        let database = fragment.database();
+        if database != Database::ZERO {
+            let required = self.level.require(Feature::Databases);
+            required.map_err(|why| anyhow!("the source has keys in database {database}: {why}"))?;
         }
-        let required = self.level.require(Feature::Databases);
-        required.map_err(|why| anyhow!("the source has keys in database {database}: {why}"))
+        let required = self.level.require_format(fragment.format());
+        required.map_err(|why| anyhow!("cannot load the key {}: {why}", key_name_in(database, &fragment.key)))
     }
 
     pub(super) fn lane_of(&self, database: Database, key: &[u8]) -> usize {
