@@ -1,8 +1,5 @@
 //! Flags that several commands share.
 
-#[cfg(test)]
-mod tests;
-
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use std::time::Duration;
 use weir_stream::Database;

@@ -11,6 +11,8 @@ mod dlq;
 mod doctor;
 mod endpoint;
 mod export;
+#[cfg(test)]
+mod flag_tests;
 mod flags;
 pub mod generate;
 mod import;

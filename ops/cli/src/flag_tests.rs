@@ -24,7 +24,7 @@ fn released_durations_keep_their_meaning() {
         for number in ["0", "7", "007", "7 ", " 1 000", "1.5", "2.25 ", "1h3", "2 days 3"] {
             let text = format!("{number}{unit}");
             match humantime::parse_duration(&text) {
-                Ok(released) => assert_eq!(super::duration(&text), Ok(released), "{text}"),
+                Ok(released) => assert_eq!(crate::flags::duration(&text), Ok(released), "{text}"),
                 Err(_) => assert!(number.contains('.') && unit.starts_with('n'), "{text}"),
             }
         }
