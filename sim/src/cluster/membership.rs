@@ -12,6 +12,7 @@ use weir_cluster::{ids::META, local::Fence, map::ClusterMap};
 use weir_env::Disk;
 use weir_raft::{Group, NodeId};
 use weir_server::node::Node;
+use weir_shard::ShardHandle;
 use weir_store::GroupId;
 
 use super::{
@@ -167,6 +168,7 @@ impl Observer {
     }
 
     pub(crate) fn check(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+        let mut all_shards = Vec::with_capacity(cluster.nodes() * self.map.shards.len());
         for index in 0..cluster.nodes() {
             let Some(node) = cluster.node(index) else {
                 self.replicas.remove(&index);
@@ -174,10 +176,12 @@ impl Observer {
             };
             self.watch_map(cluster, &node)
                 .map_err(|text| cluster.violation(one_identity_per_raft_id::NAME, text))?;
-            self.watch_node(cluster, index, &node)?;
+            let shards = node.shards.all();
+            self.watch_node(cluster, index, &node, &shards)?;
+            all_shards.extend(shards);
         }
         self.watch_snapshots(cluster);
-        let checked = self.transfers.check(cluster, &self.map, &mut self.events);
+        let checked = self.transfers.check(cluster, &self.map, &all_shards, &mut self.events);
         checked.map_err(|text| cluster.violation(one_owner_per_slot::NAME, text))
     }
 
@@ -210,7 +214,13 @@ impl Observer {
         Ok(())
     }
 
-    fn watch_node(&mut self, cluster: &Cluster, index: usize, node: &Node) -> Result<(), Violation> {
+    fn watch_node(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        node: &Node,
+        shards: &[ShardHandle],
+    ) -> Result<(), Violation> {
         let (level, fence) = node.dir.read(|stored| (stored.identity.level(), stored.local.fenced.clone()));
         if level > self.map.level() && self.finalizing.insert(index) {
             self.events.push(Event { step: Step::Finalizing, group: META, subject: Some(index) });
@@ -223,9 +233,9 @@ impl Observer {
         no_false_alarms::check(&node.identity.name, !node.checksums.alarms().is_empty(), evidence, tampered)
             .map_err(|text| cluster.violation(no_false_alarms::NAME, text))?;
 
-        let groups = groups_of(node);
+        let groups = std::iter::once(&node.meta).chain(shards.iter().map(ShardHandle::group));
         self.replicas.entry(index).or_default().retain(|id, _| {
-            let kept = groups.iter().any(|group| group.id() == *id);
+            let kept = groups.clone().any(|group| group.id() == *id);
             if !kept {
                 self.events.push(Event { step: Step::ReplicaDeleted, group: *id, subject: Some(index) });
             }
@@ -241,7 +251,7 @@ impl Observer {
             // which is as long as some joint configurations last.
             if moved || status.last_index == 0 || status.is_leader && self.map.moving(group.id()).is_some() {
                 drop(status);
-                self.watch_replica(cluster, index, node.number(), &group).map_err(|(invariant, text)| {
+                self.watch_replica(cluster, index, node.number(), group).map_err(|(invariant, text)| {
                     cluster.violation(
                         invariant,
                         format!("group {} on {}: {text}", group.id(), node.identity.name),

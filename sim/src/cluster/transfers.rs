@@ -29,6 +29,8 @@ struct Seen {
 #[derive(Default)]
 pub(super) struct Transfers {
     shards: BTreeMap<ShardId, Seen>,
+    /// Two shards show the same slot, so it matters which of them serve.
+    overlap: bool,
 }
 
 impl Transfers {
@@ -36,10 +38,10 @@ impl Transfers {
         &mut self,
         cluster: &Cluster,
         map: &ClusterMap,
+        replicas: &[ShardHandle],
         events: &mut Vec<Event>,
     ) -> Result<(), String> {
-        let replicas: Vec<ShardHandle> = cluster.running().flat_map(|node| node.shards.all()).collect();
-        for replica in &replicas {
+        for replica in replicas {
             let (id, applied) = (replica.id(), replica.applied());
             let seen = self.shards.entry(id).or_default();
             if applied <= seen.applied {
@@ -52,14 +54,23 @@ impl Transfers {
                 let (source, destination) = ends.unwrap_or((id, id));
                 events.push(Event { step, group: source.group(), subject: cluster.leader_of(destination.0) });
             }
-            *seen = now;
+            if std::mem::replace(seen, now).owned != seen.owned {
+                self.overlap = self.check_owners(self.shards.keys().copied()).is_err();
+            }
+        }
+        if !self.overlap {
+            return Ok(());
         }
         // A deposed leader may still show an old state, but it cannot reply from it.
         let serving =
             replicas.iter().filter(|one| one.serving() && one.applied() == self.shards[&one.id()].applied);
-        let owned = serving.map(|leader| {
-            let ranges = self.shards[&leader.id()].owned.ranges().iter();
-            (leader.id().0, ranges.map(|range| (range.first.0, range.last.0)).collect())
+        self.check_owners(serving.map(ShardHandle::id))
+    }
+
+    fn check_owners(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), String> {
+        let owned = shards.map(|id| {
+            let ranges = self.shards[&id].owned.ranges().iter();
+            (id.0, ranges.map(|range| (range.first.0, range.last.0)).collect())
         });
         one_owner_per_slot::check(&owned.collect())
     }

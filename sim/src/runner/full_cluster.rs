@@ -48,7 +48,7 @@ const AUDIT_MAX: Duration = Duration::from_secs(20);
 /// Under conditions, forming and reading back may each take this many write times longer.
 const SEQUENTIAL_WRITES_MAX: u32 = 60;
 
-/// Runs a plan on the calling thread.
+/// Runs a plan on the calling thread. A process runs only one.
 pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
     let trace = Trace::new(options.echo);
     let mut run = Run::new(World::new(plan.seed, trace.clone()), plan);
@@ -59,7 +59,7 @@ pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
         run.injector.coverage.count_events(&name, count);
     }
     trace.mark_traffic();
-    Verdict {
+    let verdict = Verdict {
         violations,
         lines: trace.lines(),
         digest: trace.digest(),
@@ -71,7 +71,10 @@ pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
         ),
         coverage: run.injector.coverage.clone(),
         healed: run.healed_in,
-    }
+    };
+    // The process exits next, which is faster than dropping every task and file.
+    std::mem::forget(run);
+    verdict
 }
 
 struct Run {
