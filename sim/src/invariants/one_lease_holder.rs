@@ -2,7 +2,10 @@
 //! still count on it.
 //!
 //! A holder counts on its lease from the answer until its time, taken from before the call, is over, less what replicated
-//! time may be ahead of the holder's own. Whoever takes it within that time has broken it.
+//! time may be ahead of the holder's own. Whoever takes it within that time has broken it. Once another
+//! client has taken a lease, its former holder cannot renew it.
+
+use std::collections::BTreeSet;
 
 use weir_checker::check::Violation;
 
@@ -38,6 +41,13 @@ pub(crate) fn check(calls: &[Lease], names: &[String]) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in calls {
         let (What::Taken { lasts } | What::Kept { lasts }) = call.what else { continue };
+        if let Some(renewal) = stale_renewal(calls, call) {
+            let text = format!(
+                "{}: {} renewed a lease that {} had taken",
+                names[call.key], renewal.holder, call.holder
+            );
+            found.push(Violation { invariant: NAME, at: renewal.started, text });
+        }
         // Whatever the holder does next takes the place of this, also if it leaves less time.
         let next = calls.iter().filter(|other| {
             other.key == call.key && other.holder == call.holder && other.started > call.started
@@ -65,6 +75,17 @@ pub(crate) fn check(calls: &[Lease], names: &[String]) -> Vec<Violation> {
     found
 }
 
+/// If `taken` took a lease: a later renewal by a client that held it before.
+fn stale_renewal<'a>(calls: &'a [Lease], taken: &Lease) -> Option<&'a Lease> {
+    let What::Taken { .. } = taken.what else { return None };
+    let of_key = || calls.iter().filter(|call| call.key == taken.key);
+    let earlier: BTreeSet<u64> =
+        of_key().filter(|call| call.ended < taken.started).map(|call| call.holder).collect();
+    of_key().find(|call| {
+        matches!(call.what, What::Kept { .. }) && call.started > taken.ended && earlier.contains(&call.holder)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -73,6 +94,17 @@ mod tests {
 
     fn call(at: u64, holder: u64, what: What) -> Lease {
         Lease { key: 0, holder, started: at, ended: at + 9, what }
+    }
+
+    #[test]
+    fn a_renewal_by_a_former_holder_is_seen() {
+        let call = |holder, started, what| Lease { key: 0, holder, started, ended: started + 1, what };
+        let violations = |renewer| {
+            let taken = What::Taken { lasts: 5 };
+            let calls = [call(1, 0, taken), call(2, 10, taken), call(renewer, 20, What::Kept { lasts: 5 })];
+            check(&calls, &["lock".to_owned()]).len()
+        };
+        assert_eq!((violations(1), violations(2)), (1, 0));
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
         move |env: Env| drive(env, model.clone(), trace.clone(), driver_seed, segment_bytes)
     };
     let node = world.add_node("n1", boot);
+    if let Some(bug) = bug {
+        bug.plant();
+    }
     if bug == Some(Bug::FSYNC) {
         world.nodes[node].disk.switch_sync_off();
     }

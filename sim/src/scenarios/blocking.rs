@@ -12,6 +12,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.quitters = rng.random_range(3..=5);
     plan.crowd.producers = 2;
     plan.crowd.false_wakers = rng.random_range(0..=1);
+    if plan.crowd.false_wakers > 0 {
+        // With few entries, a reader that was woken for nothing reaches its timeout.
+        (plan.crowd.producers, plan.crowd.repeaters, plan.crowd.waiters) = (1, 0, 0);
+    }
     plan.crowd.pause_ms_max = 240;
     let mut at_ms = rng.random_range(1500..3500);
     for _ in 0..rng.random_range(1..=3u32) {
