@@ -1,8 +1,9 @@
 //! The command line: arguments, help texts and dispatch.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand, ValueEnum};
+use weir_types::units::parse_duration_in;
 
 use crate::{
     faults::planted::Bug,
@@ -58,7 +59,7 @@ enum Command {
         #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
         nodes: Option<u16>,
         /// Override the workload duration in simulated seconds; later faults are dropped.
-        #[arg(long)]
+        #[arg(long, value_parser = |text: &str| parse_duration_in(text, Duration::from_secs(1)))]
         seconds: Option<u64>,
         /// Plant a bug that the invariants should detect.
         #[arg(long = "break", value_name = "BUG")]
@@ -139,8 +140,11 @@ enum Command {
         /// Test only this bug.
         bug: Option<Bug>,
         /// Maximum number of seeds to try per bug.
-        #[arg(long, default_value_t = 1000)]
+        #[arg(long, default_value_t = 200)]
         seeds_max: u64,
+        /// Number of seeds that must detect each bug. Raise it to see how reliably a bug is found.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+        detections: u64,
         /// Number of parallel runs (default: one per core).
         #[arg(long)]
         jobs: Option<usize>,
@@ -191,7 +195,9 @@ pub(crate) fn run() -> ExitCode {
         }
         Command::Shrink { scenario, seed, out, bug } => shrink::shrink(scenario, seed, bug, out),
         Command::Meta { scenario, seeds, other } => meta::meta(scenario, seeds, other.as_deref()),
-        Command::Planted { bug, seeds_max, jobs: most } => planted::run(bug, seeds_max, jobs(most)),
+        Command::Planted { bug, seeds_max, detections, jobs: most } => {
+            planted::run(bug, seeds_max, detections, jobs(most))
+        }
         Command::Report(wanted) => report::report(&wanted),
         Command::Probe(wanted) => report::probe::probe(&wanted),
         Command::Scale(args) => scale::scale(&args),

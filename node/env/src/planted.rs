@@ -92,6 +92,11 @@ bugs! {
     DropOnFirstAck, "drop-on-first-ack", "RETAIN-UNACKED drops an entry that another group still needs";
     StaleHeartbeat, "stale-heartbeat", "XCLAIM JUSTID does not restart ACKWAIT";
     DeadLetterWithoutWake, "dead-letter-without-wake", "A dead letter does not wake the readers that MAXPENDING blocks";
+    DropSkipped, "drop-skipped", "RETAIN-UNACKED drops the entries that a group skips";
+    KeepDeletedRetries, "keep-deleted-retries", "A retry whose entry was deleted still counts towards MAXPENDING";
+    SilentBackoff, "silent-backoff", "XNACK SILENT waits for BACKOFF";
+    IgnoreReplace, "ignore-replace", "XSCHEDULE ADD REPLACE leaves a known token unchanged";
+    PauseAllDatabases, "pause-all-databases", "An import that follows one database pauses expiry in all of them";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

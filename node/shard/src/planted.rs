@@ -8,10 +8,11 @@ use std::borrow::Cow;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
-use weir_stream::transfer::Transfer;
+use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
-    Batch, ClaimTime, Command, Condition, EntryId, GroupChange, GroupStart, Key, Machine, Op, PendingRange,
-    Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp, Xclaim,
+    Batch, ClaimTime, Command, Condition, Database, EntryId, GroupChange, GroupStart, Key, Machine, NackMode,
+    Op, PendingRange, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp, Trim, TrimTo, Xclaim,
+    Xnack,
 };
 
 /// Answers the clients of a batch with what it would come to, before anybody has it.
@@ -100,6 +101,13 @@ pub(crate) fn spoiled<'a>(
             let sequence = machine.loads().find(|load| load.id == *id).map_or(0, |load| load.next);
             Cow::Owned(Command::Transfer(Transfer::Load { id: *id, sequence, step: step.clone() }))
         }
+        Command::Transfer(Transfer::Load { id, sequence, step: LoadStep::Follow(following) })
+            if planted(Bug::PauseAllDatabases) =>
+        {
+            let step =
+                LoadStep::Follow(Following { databases: Database::all().collect(), ..following.clone() });
+            Cow::Owned(Command::Transfer(Transfer::Load { id: *id, sequence: *sequence, step }))
+        }
         Command::Xack { key, ids, .. }
             if planted(Bug::DropOnFirstAck) && has_counter(machine, key, "retain-unacked") =>
         {
@@ -110,10 +118,43 @@ pub(crate) fn spoiled<'a>(
         Command::Xclaim(claim) if planted(Bug::StaleHeartbeat) && claim.justid => {
             Cow::Owned(Command::Xclaim(Xclaim { delivery_time: ClaimTime::At(1), ..claim.clone() }))
         }
+        Command::Xgroup {
+            key, change: GroupChange::SetId { .. } | GroupChange::DelConsumer { .. }, ..
+        } if planted(Bug::DropSkipped) && has_counter(machine, key, "retain-unacked") => {
+            let trim = Trim { to: TrimTo::MaxLen(0), approximate: false, limit: None };
+            machine.apply(stamp, &Command::Xtrim { key: key.clone(), trim }, false);
+            Cow::Borrowed(command)
+        }
+        Command::Xdel { key, .. } | Command::Xtrim { key, .. } if planted(Bug::KeepDeletedRetries) => {
+            strand_retries(machine, stamp, key);
+            Cow::Borrowed(command)
+        }
+        Command::Xnack(nack) if planted(Bug::SilentBackoff) && nack.mode == NackMode::Silent => {
+            Cow::Owned(Command::Xnack(Xnack { mode: NackMode::Fail, ..nack.clone() }))
+        }
         Command::Delivery(delivery) => {
             spoiled_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)
         }
         _ => Cow::Borrowed(command),
+    }
+}
+
+/// Gives the retries of a stream to a consumer that never reads, so that they stay pending when their entries go.
+fn strand_retries(machine: &mut Machine, stamp: Stamp, key: &Key) {
+    for group in groups_of(machine, key) {
+        let claim = Xclaim {
+            key: key.clone(),
+            ids: released(machine, key, &group).iter().filter_map(|id| EntryId::parse(id, 0).ok()).collect(),
+            group,
+            consumer: Bytes::from("nobody"),
+            min_idle_ms: 0,
+            delivery_time: ClaimTime::Now,
+            retry_count: Some(1),
+            force: false,
+            justid: true,
+            last_id: None,
+        };
+        machine.apply(stamp, &Command::Xclaim(claim), false);
     }
 }
 
@@ -140,15 +181,16 @@ fn spoiled_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComma
             Some(delivery(DeliveryCommand::SetPolicy { key: key.clone(), group: group.clone(), change }))
         }
         DeliveryCommand::Schedule { key, token, when, fields } if planted(Bug::ForgetFiredToken) => {
-            // The token of a fired timer can be neither cancelled nor scheduled.
-            let cancel = DeliveryCommand::Cancel { key: key.clone(), token: token.clone() };
-            let mut copy = machine.clone();
-            copy.apply(stamp, &delivery(cancel), false);
-            let fired = copy.apply(stamp, &delivery(command.clone()), true).reply == Reply::Int(0);
+            let known = machine.clone().apply(stamp, &delivery(command.clone()), true).reply == Reply::Int(0);
+            let fired = known && !timer_tokens(machine, key).contains(token);
             let (key, token) = (key.clone(), [&token[..], b"'"].concat().into());
             fired.then(|| {
                 delivery(DeliveryCommand::Schedule { key, token, when: *when, fields: fields.clone() })
             })
+        }
+        DeliveryCommand::Reschedule { key, token, when, fields } if planted(Bug::IgnoreReplace) => {
+            let (key, token, fields) = (key.clone(), token.clone(), fields.clone());
+            Some(delivery(DeliveryCommand::Schedule { key, token, when: *when, fields }))
         }
         DeliveryCommand::DeadLetter { key, .. } if planted(Bug::DeadLetterWithoutWake) => {
             // Its effects are discarded, and a command that changes nothing takes its place.

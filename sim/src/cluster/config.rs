@@ -19,6 +19,8 @@ pub(crate) struct Layout {
     pub(crate) zones: Vec<String>,
     /// The cluster bootstraps at format level 1.
     pub(crate) first_level: bool,
+    /// The format level at which it bootstraps otherwise. The default is the newest.
+    pub(crate) level: Option<u32>,
 }
 
 impl Layout {
@@ -102,7 +104,7 @@ impl ClusterConfig {
         flags.extend(self.settings.iter().cloned());
         match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
             Ok(config) => Config {
-                bootstrap_level: self.layout.first_level.then_some(1),
+                bootstrap_level: self.layout.first_level.then_some(1).or(self.layout.level),
                 stream_cache_bytes: self.stream_cache_bytes(machine),
                 ..config
             },

@@ -7,7 +7,7 @@ use super::queue::{Policy, State};
 pub(crate) const NAME: &str = "blocked_readers_wake";
 
 /// Covers the longest back-off, a read whose reply was lost in the last fault, and a leader change.
-const STALL_MAX: Duration = Duration::from_secs(3);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(3);
 /// The timeout of reads after the faults. It is far longer than a stall, so that no new read hides a missed wake-up.
 pub(crate) const BLOCK_MS: u64 = 8000;
 

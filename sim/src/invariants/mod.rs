@@ -9,6 +9,7 @@ pub(crate) mod bounds_are_kept;
 pub(crate) mod collections;
 pub(crate) mod damaged_nodes_stop;
 pub(crate) mod databases_act_as_servers;
+pub(crate) mod drills;
 pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
 pub(crate) mod followers_catch_up;
@@ -56,7 +57,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 48] = [
+pub(crate) const WORDS: [(&str, &str); 53] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -154,6 +155,17 @@ pub(crate) const WORDS: [(&str, &str); 48] = [
     ),
     (blocked_readers_wake::NAME, "after the faults, a blocked reader receives an available job within 3 s"),
     (idle_consumers_are_removed::NAME, "CONSUMERTTL removes every consumer that has stopped reading"),
+    (drills::SKIPPED_ENTRIES_STAY, "RETAIN-UNACKED keeps an entry that no group has finished"),
+    (
+        drills::DELETED_RETRIES_LEAVE,
+        "a retry whose entry is deleted counts as dropped and frees its place under MAXPENDING",
+    ),
+    (drills::RETURNS_SKIP_BACKOFF, "a job returned with XNACK SILENT is available at once"),
+    (drills::TIMERS_ARE_REPLACED, "XSCHEDULE ADD REPLACE moves a waiting timer and re-arms a fired one"),
+    (
+        drills::EXPIRY_PAUSES_PER_DATABASE,
+        "an import pauses expiry only in the databases that it follows, until it ends",
+    ),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

@@ -80,7 +80,7 @@ pub(crate) struct Timer {
 pub(crate) enum Firing {
     Expected,
     Cancelled,
-    /// The outcome of a CANCEL is unknown, or an ADD with an unknown outcome may have followed it.
+    /// The outcome of a CANCEL is unknown.
     Possible,
 }
 

@@ -1,5 +1,5 @@
 //! A job is delivered again only after its release and the back-off of that attempt. A heartbeat postpones the
-//! release.
+//! release, and `XNACK SILENT` has no back-off.
 
 use super::queue::{Action, History, Policy, Span};
 
@@ -25,7 +25,12 @@ pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
                     .get(earlier.saturating_sub(returns))
                     .or_else(|| policy.backoff_ms.last()),
             };
-            released_ms_min(delivery) + backoff_ms.unwrap_or(&0)
+            let returns = history.spans(*id, |action| action == Action::Return);
+            returns
+                .iter()
+                .filter(|returned| !returned.precedes(delivery))
+                .map(|returned| returned.earliest_ms.max(delivery.earliest_ms))
+                .fold(released_ms_min(delivery) + backoff_ms.unwrap_or(&0), u64::min)
         };
         for heartbeat in history.spans(*id, |action| action == Action::Heartbeat) {
             let held_ms = released_ms_min(heartbeat);
@@ -74,12 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_restarts_the_timeout_and_a_return_repeats_the_back_off() {
+    fn a_heartbeat_restarts_the_timeout_and_a_return_skips_the_back_off() {
         assert!(passes(&[(1, Delivery, 0), (1, Heartbeat, 50), (1, Delivery, 160)]));
         assert!(!passes(&[(1, Delivery, 0), (1, Heartbeat, 50), (1, Delivery, 149)]));
         assert!(passes(&[(1, Delivery, 0), (1, Heartbeat, 50), (1, NACK, 60), (1, Delivery, 70)]));
         assert!(passes(&[(1, Delivery, 0), (1, Return, 5), (1, Delivery, 15), (1, Delivery, 125)]));
-        assert!(!passes(&[(1, Delivery, 0), (1, Return, 5), (1, Delivery, 14)]));
+        assert!(passes(&[(1, Delivery, 0), (1, Return, 5), (1, Delivery, 5)]));
+        assert!(!passes(&[(1, Delivery, 0), (1, Return, 5), (1, Delivery, 6), (1, Delivery, 115)]));
         assert!(passes(&[
             (1, Delivery, 0),
             (1, Return, 5),

@@ -30,7 +30,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = ".")]
     dir: PathBuf,
     /// Duration of each measurement (disk, then network).
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, default_value_t = 5, value_parser = parse_seconds)]
     seconds: u64,
     /// Number of files to sync concurrently; use the number of nodes that share the disk.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
@@ -44,6 +44,14 @@ pub(crate) struct Args {
     /// Print the `[disk]` and `[network]` sections of a cluster specification.
     #[arg(long)]
     toml: bool,
+}
+
+fn parse_seconds(text: &str) -> std::result::Result<u64, String> {
+    match weir_types::units::parse_duration_in(text, Duration::from_secs(1)) {
+        Ok(seconds @ 1..=3600) => Ok(seconds),
+        Ok(_) => Err("must be between 1 second and 1 hour".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Times of one kind, milliseconds.

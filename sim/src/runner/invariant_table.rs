@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 64] = [
+const TOPICS: [(&str, &str); 69] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -26,6 +26,11 @@ const TOPICS: [(&str, &str); 64] = [
     ("retention_follows_acks", "delivery"),
     ("blocked_readers_wake", "liveness"),
     ("idle_consumers_are_removed", "delivery"),
+    ("skipped_entries_stay", "delivery"),
+    ("deleted_retries_leave", "delivery"),
+    ("returns_skip_backoff", "delivery"),
+    ("timers_are_replaced", "time"),
+    ("expiry_pauses_per_database", "time"),
     ("ids_increase", "ordering"),
     ("pipelines_keep_order", "ordering"),
     ("mixed_pipelines_keep_order", "ordering"),
@@ -114,7 +119,7 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "queue", "search"].contains(&name.as_str()) {
+                if !["mod", "drills", "queue", "search"].contains(&name.as_str()) {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }
@@ -141,8 +146,9 @@ mod tests {
         let files = files();
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
-        // These two check against a model, which the integration tests break with planted bugs.
-        for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP] {
+        // These check against a model or known replies, and the integration tests break them with planted bugs.
+        let drills = crate::invariants::drills::KINDS.map(|kind| kind.invariant);
+        for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP].into_iter().chain(drills) {
             assert!(!bugs(name).is_empty(), "{name}");
             expected.remove(name);
         }

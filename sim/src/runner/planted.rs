@@ -24,7 +24,8 @@ impl Bug {
             ServerBug::NoReadIndex | ServerBug::DoneThoughOverwritten => Scenario::Partition,
             ServerBug::SnapshotWithoutPending | ServerBug::PurgeTooMuch => Scenario::SnapshotCatchUp,
             ServerBug::SnapshotWithoutDedup | ServerBug::KeepExpiredRecords => Scenario::ExactlyOnce,
-            ServerBug::VoteInMemory | ServerBug::TornTail => Scenario::PowerLoss,
+            ServerBug::VoteInMemory => Scenario::PowerLoss,
+            ServerBug::TornTail => Scenario::Wal,
             ServerBug::ServeTheGone | ServerBug::ForgetNoack | ServerBug::DeadlineStartsAgain => {
                 Scenario::Blocking
             }
@@ -59,6 +60,11 @@ impl Bug {
             | ServerBug::ForgetFiredToken
             | ServerBug::SnapshotWithoutTimers
             | ServerBug::DropOnFirstAck
+            | ServerBug::DropSkipped
+            | ServerBug::KeepDeletedRetries
+            | ServerBug::SilentBackoff
+            | ServerBug::IgnoreReplace
+            | ServerBug::PauseAllDatabases
             | ServerBug::DeadLetterWithoutWake => Scenario::Retries,
         }
     }
@@ -158,6 +164,11 @@ impl Bug {
             ServerBug::ConstantBackoff | ServerBug::StaleHeartbeat => &["retries_are_not_early"],
             ServerBug::DropOnFirstAck => &["retention_follows_acks"],
             ServerBug::DeadLetterWithoutWake => &["blocked_readers_wake"],
+            ServerBug::DropSkipped => &["skipped_entries_stay"],
+            ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
+            ServerBug::SilentBackoff => &["returns_skip_backoff"],
+            ServerBug::IgnoreReplace => &["timers_are_replaced"],
+            ServerBug::PauseAllDatabases => &["expiry_pauses_per_database"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",
@@ -169,8 +180,8 @@ impl Bug {
     }
 }
 
-/// Plants each bug and looks for a seed that catches it.
-pub(crate) fn run(only: Option<Bug>, seeds_max: u64, jobs: usize) -> ExitCode {
+/// Plants each bug and looks for `detections` seeds that catch it.
+pub(crate) fn run(only: Option<Bug>, seeds_max: u64, detections: u64, jobs: usize) -> ExitCode {
     let bugs: Vec<Bug> = only.map_or_else(|| Bug::value_variants().to_vec(), |bug| vec![bug]);
     if let Err(error) = bugs.iter().try_for_each(|bug| bug.check_available()) {
         eprintln!("{error}");
@@ -179,7 +190,7 @@ pub(crate) fn run(only: Option<Bug>, seeds_max: u64, jobs: usize) -> ExitCode {
     println!("{:<28}{:<22}{:>6}  caught by", "bug", "scenario", "seeds");
     let mut missed = 0;
     for bug in bugs {
-        let (mut tried, mut caught, mut wrong) = (0, None, BTreeSet::new());
+        let (mut tried, mut caught, mut wrong) = (0, Vec::new(), BTreeSet::new());
         let end = subprocess::all(
             1..=seeds_max,
             jobs,
@@ -188,20 +199,23 @@ pub(crate) fn run(only: Option<Bug>, seeds_max: u64, jobs: usize) -> ExitCode {
                 tried += 1;
                 let broken: BTreeSet<String> =
                     told.violations.into_iter().map(|seen| seen.invariant).collect();
-                caught = broken.iter().find(|name| bug.caught_by().contains(&name.as_str())).cloned();
+                caught.extend(broken.iter().find(|name| bug.caught_by().contains(&name.as_str())).cloned());
                 wrong.extend(broken);
-                caught.is_none()
+                (caught.len() as u64) < detections
             },
         );
         if let Err(error) = end {
             eprintln!("cannot start a simulation process: {error}");
             return ExitCode::from(2);
         }
-        let by = caught.unwrap_or_else(|| {
-            missed += 1;
-            let others: Vec<String> = wrong.into_iter().collect();
-            if others.is_empty() { "NOT CAUGHT".to_owned() } else { format!("ONLY {}", others.join(", ")) }
-        });
+        let enough = caught.len() as u64 >= detections;
+        missed += u32::from(!enough);
+        let by = match caught.first() {
+            Some(invariant) if enough => invariant.clone(),
+            Some(_) => format!("ONLY {} OF {detections} TIMES", caught.len()),
+            None if wrong.is_empty() => "NOT CAUGHT".to_owned(),
+            None => format!("ONLY {}", Vec::from_iter(wrong).join(", ")),
+        };
         println!("{:<28}{:<22}{tried:>6}  {by}", bug.name(), bug.scenario().name());
     }
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::from(1) }

@@ -12,6 +12,29 @@ use crate::{
 
 /// Runs that may be spent.
 const TRIES_MAX: usize = 160;
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 21] = [
+    |crowd| &mut crowd.drills,
+    |crowd| &mut crowd.restorers,
+    |crowd| &mut crowd.tenants,
+    |crowd| &mut crowd.configurers,
+    |crowd| &mut crowd.deduplicators,
+    |crowd| &mut crowd.leaseholders,
+    |crowd| &mut crowd.collections,
+    |crowd| &mut crowd.timed,
+    |crowd| &mut crowd.surface,
+    |crowd| &mut crowd.pipeliners,
+    |crowd| &mut crowd.false_wakers,
+    |crowd| &mut crowd.trimmers,
+    |crowd| &mut crowd.queues,
+    |crowd| &mut crowd.scratchers,
+    |crowd| &mut crowd.repeaters,
+    |crowd| &mut crowd.readers,
+    |crowd| &mut crowd.waiters,
+    |crowd| &mut crowd.quitters,
+    |crowd| &mut crowd.takers,
+    |crowd| &mut crowd.consumers,
+    |crowd| &mut crowd.producers,
+];
 
 pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Option<PathBuf>) -> ExitCode {
     if let Some(Err(error)) = bug.map(Bug::check_available) {
@@ -55,19 +78,8 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
 }
 
 fn size(plan: &Plan) -> String {
-    let crowd = plan.crowd;
-    let clients = crowd.producers
-        + crowd.repeaters
-        + crowd.consumers
-        + crowd.takers
-        + crowd.quitters
-        + crowd.readers
-        + crowd.waiters
-        + crowd.scratchers
-        + crowd.pipeliners
-        + crowd.false_wakers
-        + crowd.trimmers
-        + crowd.queues;
+    let mut crowd = plan.crowd;
+    let clients: usize = CLIENT_KINDS.iter().map(|kind| *kind(&mut crowd)).sum();
     let calls = plan.calls_max.map_or_else(|| "all".to_owned(), |most| most.to_string());
     format!("{} faults, {clients} clients, {calls} calls", plan.faults.len() + triggers(plan).len())
 }
@@ -132,21 +144,7 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
         keep(&mut plan, &|plan| _ = plan.operator.as_mut().map(|script| script.actions.remove(at)));
     }
     // Whole kinds of clients, then all but one of a kind.
-    let kinds: [fn(&mut Crowd) -> &mut usize; 12] = [
-        |crowd| &mut crowd.pipeliners,
-        |crowd| &mut crowd.false_wakers,
-        |crowd| &mut crowd.trimmers,
-        |crowd| &mut crowd.queues,
-        |crowd| &mut crowd.scratchers,
-        |crowd| &mut crowd.repeaters,
-        |crowd| &mut crowd.readers,
-        |crowd| &mut crowd.waiters,
-        |crowd| &mut crowd.quitters,
-        |crowd| &mut crowd.takers,
-        |crowd| &mut crowd.consumers,
-        |crowd| &mut crowd.producers,
-    ];
-    for kind in kinds {
+    for kind in CLIENT_KINDS {
         if !keep(&mut plan, &|plan| *kind(&mut plan.crowd) = 0) {
             keep(&mut plan, &|plan| *kind(&mut plan.crowd) = 1.min(*kind(&mut plan.crowd)));
         }

@@ -33,6 +33,8 @@ pub(super) const SHRINK: &[Step] = &[Step::Joint, Step::Transferred, Step::Settl
 pub(super) struct Builder<'a> {
     pub(super) plan: &'a mut Plan,
     pub(super) rng: &'a mut StdRng,
+    /// The longest duration of a fault at a step.
+    pub(super) fault_ms_max: u64,
     /// With deferred syncs: how many more power losses cannot lose an acknowledged write.
     power_losses_left: Option<u32>,
 }
@@ -55,7 +57,7 @@ impl<'a> Builder<'a> {
         if rng.random_bool(0.25) {
             plan.set("cluster-secret", "secret of the simulated cluster");
         }
-        let mut builder = Self { plan, rng, power_losses_left: None };
+        let mut builder = Self { plan, rng, fault_ms_max: 1200, power_losses_left: None };
         builder.sleep(300..1000);
         builder
     }
@@ -123,8 +125,13 @@ impl<'a> Builder<'a> {
             2..6 if !matches!(step, Step::Starting | Step::Admitted | Step::ReplicaDeleted) => Target::Leader,
             _ => Target::Subject,
         };
-        let trigger =
-            Trigger { step, meta, target, effect: self.effect(), ms: self.rng.random_range(50..1200) };
+        let trigger = Trigger {
+            step,
+            meta,
+            target,
+            effect: self.effect(),
+            ms: self.rng.random_range(50..self.fault_ms_max),
+        };
         self.push(Action::Arm(trigger));
     }
 

@@ -1,4 +1,4 @@
-//! Everything at once, drawn at random.
+//! Faults of every kind in a random sequence.
 
 use rand::{Rng, rngs::StdRng};
 

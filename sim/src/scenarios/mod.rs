@@ -2,6 +2,7 @@
 //!
 //! Nothing runs here. `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
 
+mod all_features;
 mod blocking;
 mod builder;
 mod busy_catch_up;
@@ -140,6 +141,9 @@ pub(crate) enum Scenario {
     ColdStreams,
     /// Retries, dead letters and timers while nodes fail, clocks jump and slots move.
     Retries,
+    /// All features at once, while slots move, the membership changes and nodes fail.
+    #[value(alias = "all-features")]
+    AllFeatures,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -226,6 +230,7 @@ impl Scenario {
             Self::Databases => databases::draw,
             Self::ColdStreams => cold_streams::draw,
             Self::Retries => retries::draw,
+            Self::AllFeatures => all_features::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);

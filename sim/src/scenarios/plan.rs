@@ -85,6 +85,8 @@ impl Plan {
                 false_wakers: 0,
                 trimmers: 0,
                 queues: 0,
+                queue_database: 0,
+                drills: 0,
                 plain: false,
                 pause_ms_max: 140,
             },
@@ -122,7 +124,7 @@ impl Plan {
         ClusterConfig {
             nodes: self.nodes,
             shards: self.shards,
-            plain_port: self.crowd.plain || self.crowd.pipeliners > 0,
+            plain_port: self.crowd.needs_plain_port(),
             settings: self.settings.clone(),
             conditions: self.conditions,
             layout: self.operator.as_ref().map(|script| script.layout.clone()).unwrap_or_default(),
@@ -167,6 +169,7 @@ impl Plan {
         let plan: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let sizes = [
             ("nodes", plan.nodes as u64, 1, 9),
+            ("queue_database", u64::from(plan.crowd.queue_database), 0, 15),
             ("shards", u64::from(plan.shards), 1, 64),
             ("keys_per_shard", plan.keys_per_shard as u64, 1, 1000),
         ];

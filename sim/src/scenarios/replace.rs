@@ -41,7 +41,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.push(Action::Converge);
 }
 
-fn replace_disk(script: &mut Builder, node: usize) {
+pub(super) fn replace_disk(script: &mut Builder, node: usize) {
     script.stop(node);
     script.push(Action::Wipe(node));
     script.replace(node, node);

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The handover is the most delicate part, so its steps count more.
-const MIGRATION: &[Step] = &[
+pub(super) const MIGRATION: &[Step] = &[
     Step::Offered,
     Step::Staging,
     Step::Frozen,
@@ -42,6 +42,11 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         2 => crowd.timed = 2,
         3 => (crowd.scratchers, crowd.deduplicators) = (1, 1),
         _ => crowd.takers = 1,
+    }
+    if script.chance(0.2) {
+        // The source restarts with frozen slots, and cannot yet learn that the destination has them.
+        let (step, effect) = (Step::Activated, Effect::PowerLossOfAll);
+        script.push(Action::Arm(Trigger { step, meta: false, target: Target::Leader, effect, ms: 300 }));
     }
     if script.chance(0.4) {
         move_slots(&mut script);
@@ -83,8 +88,12 @@ pub(super) fn move_slots(script: &mut Builder) {
 
 /// Starts to move the slot of the first stream, or half of all slots.
 fn start_move(script: &mut Builder, options: MoveOptions) {
+    start_move_of(script, key_slot(keys_of_every_shard("s", 2, 1)[0].as_bytes()).0, options);
+}
+
+/// Starts to move `slot`, alone or with all other slots of its shard.
+pub(super) fn start_move_of(script: &mut Builder, slot: u16, options: MoveOptions) {
     script.plan.shards = 2;
-    let slot = key_slot(keys_of_every_shard("s", 2, 1)[0].as_bytes()).0;
     let half = slot / 8192;
     let slots = if script.chance(0.5) { (slot, slot) } else { (half * 8192, half * 8192 + 8191) };
     script.push(Action::Command(Operation::MoveSlots {
@@ -94,13 +103,18 @@ fn start_move(script: &mut Builder, options: MoveOptions) {
     }));
 }
 
-/// Arms the faults. A rate limit makes the copy take several steps.
+/// Arms the faults.
 fn prepare(script: &mut Builder) -> MoveOptions {
     script.arm(MIGRATION);
     script.arm(MIGRATION);
     if script.chance(0.3) {
         script.arm(&[Step::Aborted]);
     }
+    options(script)
+}
+
+/// A rate limit makes the copy take several steps.
+pub(super) fn options(script: &mut Builder) -> MoveOptions {
     let rate = if script.chance(0.4) { 30_000 } else { 0 };
     MoveOptions { rate, accept_crossslot_errors: true, task: None }
 }

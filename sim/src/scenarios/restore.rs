@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use super::{builder::Builder, plan::Plan, reshard};
 use crate::{cluster::membership::Step, operator::script::Action};
 
-const LOAD: &[Step] = &[Step::LoadOpened, Step::LoadStaged, Step::LoadStaged, Step::LoadMerged];
+pub(super) const LOAD: &[Step] = &[Step::LoadOpened, Step::LoadStaged, Step::LoadStaged, Step::LoadMerged];
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     let mut script = Builder::new(plan, rng, 3);

@@ -23,6 +23,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         readers: 0,
         waiters: 0,
         queues: 1,
+        drills: 1,
         plain,
         pause_ms_max: 60,
         ..crowd
@@ -36,7 +37,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         reshard::move_slots(&mut script);
     } else {
         for _ in 0..*pick(script.rng, &[1, 1, 2]) {
-            let fault = outage(script.rng);
+            let fault = outage(script.rng, 1);
             script.push(Action::Inject(fault));
             script.sleep(200..600);
         }
@@ -48,7 +49,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
 }
 
 /// One clock jumps alone, or a majority jumps together, which cluster time then follows.
-fn jump_clocks(script: &mut Builder) {
+pub(super) fn jump_clocks(script: &mut Builder) {
     let (first, skew_ms) =
         (script.founder(), script.rng.random_range(-8000..8000) / pick(script.rng, &[1, 20]));
     for node in first..first + script.rng.random_range(1..=3) {
@@ -56,8 +57,10 @@ fn jump_clocks(script: &mut Builder) {
     }
 }
 
-fn outage(rng: &mut StdRng) -> Fault {
-    let (who, ms) = (Who::draw(rng, 3, 1), rng.random_range(50..600));
+/// A short fault in a cluster of three nodes.
+pub(super) fn outage(rng: &mut StdRng, shards: u32) -> Fault {
+    let shard = rng.random_range(0..shards);
+    let (who, ms) = (Who::draw(rng, 3, shards), rng.random_range(50..600));
     let changes = rng.random_range(0..16);
     let how =
         *pick(rng, &[Crash::Kill, Crash::Power, Crash::KillAtChange(changes), Crash::PowerAtChange(changes)]);
@@ -66,10 +69,10 @@ fn outage(rng: &mut StdRng) -> Fault {
         4 | 5 => Fault::PowerLossOfAll { down_ms: (0..3).map(|_| rng.random_range(20..300)).collect() },
         6..9 => {
             let how = Loss::draw(rng);
-            Fault::Cut { cut: Cut::draw(rng, how, 3, 1), how, ms: ms + 200 }
+            Fault::Cut { cut: Cut::draw(rng, how, 3, shards), how, ms: ms + 200 }
         }
         9 => Fault::Pause { who, ms },
-        10 => Fault::Transfer { shard: 0 },
-        _ => Fault::InterruptedInstall { shard: 0, behind_ms: ms + 400, then_ms: ms / 4, how, down_ms: 50 },
+        10 => Fault::Transfer { shard },
+        _ => Fault::InterruptedInstall { shard, behind_ms: ms + 400, then_ms: ms / 4, how, down_ms: 50 },
     }
 }

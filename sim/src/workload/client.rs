@@ -76,9 +76,12 @@ impl Client {
         self.plain = true;
     }
 
-    /// Connects to plain ports, and selects `database` there.
+    /// Selects `database`. Any but 0 switches the client to plain ports.
     pub(crate) fn set_database(&mut self, database: u8) {
-        (self.plain, self.database) = (true, database);
+        self.plain |= database > 0;
+        if std::mem::replace(&mut self.database, database) != database {
+            self.disconnect();
+        }
     }
 
     /// Whether it speaks to plain ports.

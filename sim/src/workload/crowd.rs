@@ -61,11 +61,23 @@ pub(crate) struct Crowd {
     /// Job queues with a group policy and timers. Each has a producer, two consumers and an auditor.
     #[serde(default)]
     pub(crate) queues: usize,
+    /// The database of those queues.
+    #[serde(default)]
+    pub(crate) queue_database: u8,
+    /// Short command sequences with known results, on keys of their own. At most one set.
+    #[serde(default)]
+    pub(crate) drills: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,
     /// Longest pause between two calls of a client, in milliseconds.
     pub(crate) pause_ms_max: u64,
+}
+
+impl Crowd {
+    pub(crate) fn needs_plain_port(&self) -> bool {
+        self.plain || self.queue_database > 0 || self.pipeliners + self.tenants + self.drills > 0
+    }
 }
 
 /// What clients of the surface do most.

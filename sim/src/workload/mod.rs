@@ -9,6 +9,7 @@ mod configurer;
 mod consumer;
 mod crowd;
 mod deduplicator;
+mod driller;
 mod false_waker;
 mod leaseholder;
 mod overwriter;
@@ -51,6 +52,7 @@ pub(crate) use self::{
 };
 use crate::{
     cluster::liveness::Reports,
+    invariants::drills,
     workload::{client::Client, recorder::Recorder},
     world::{
         conditions::Conditions,
@@ -64,6 +66,11 @@ use crate::{
 pub(crate) const GROUPS: [&str; 3] = ["g0", "g1", "g2"];
 /// The group that is read with NOACK alone.
 const NOACK_GROUP: u8 = 2;
+
+/// The number of the client that starts after the faults, above those of the others.
+const LATE_CLIENT: u32 = 800;
+/// The numbered database for queues. Tenants use 1 and 2.
+pub(crate) const QUEUE_DATABASE: u8 = 3;
 
 /// How far the run is. The world moves it on, except for `Ready`, `Healed` and `Finished`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,6 +151,9 @@ impl Stage {
         }
         self.trace.line("c0", "every key was written after the faults");
         self.phase.set(Phase::Healed);
+        if self.crowd.drills > 0 {
+            driller::run_after_faults(Worker::new(&self, LATE_CLIENT)).await;
+        }
         // A client may still wait for an answer that was lost.
         for worker in workers {
             worker.await?;
@@ -221,6 +231,9 @@ impl Stage {
         }
         for number in 0..crowd.queues {
             workers.push(spawn_local(queue::run(std::array::from_fn(|_| worker()), number)));
+        }
+        for kind in drills::KINDS.into_iter().filter(|_| crowd.drills > 0) {
+            workers.push(spawn_local(driller::run(worker(), kind)));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {
@@ -406,6 +419,23 @@ fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|&word| word.to_owned()).collect()
 }
 
+/// Splits a command whose arguments contain no spaces.
+fn command(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// A script that runs `commands` in the slot of `key` and returns the last reply.
+fn in_script(key: &str, commands: &[Vec<String>]) -> Vec<String> {
+    const SCRIPT: &str = "local at, reply = 1 while ARGV[at] do local last = at + ARGV[at] \
+        reply = redis.call(unpack(ARGV, at + 1, last)) at = last + 1 end return reply";
+    let mut call = words(&["EVAL", SCRIPT, "1", key]);
+    for command in commands {
+        call.push(command.len().to_string());
+        call.extend_from_slice(command);
+    }
+    call
+}
+
 /// The fields of the entry that carries `token`.
 fn fields_of(token: u64) -> [String; 6] {
     let filler = filler_of(token);
@@ -438,7 +468,10 @@ fn filler_of(token: u64) -> String {
     let mut digest = Digest::default();
     digest.add(&token.to_le_bytes());
     let length = if digest.0.is_multiple_of(16) { 500 + digest.0 % 5500 } else { digest.0 % 120 } as usize;
-    format!("{token}.").chars().cycle().take(length).collect()
+    let unit = format!("{token}.");
+    let mut filler = unit.repeat(length.div_ceil(unit.len()));
+    filler.truncate(length);
+    filler
 }
 
 /// A command without filler.

@@ -18,8 +18,6 @@ use crate::invariants::restores_are_exact;
 
 /// Small enough that a stream spans several steps.
 const CHUNK_WEIGHT: usize = 3000;
-/// Above every shard number of a run.
-const SHARD_END: u32 = 12;
 
 /// Two streams with pending entries, in one slot.
 struct Backup {
@@ -34,21 +32,19 @@ pub(super) async fn run(mut me: Worker) {
         loop {
             let id = me.stage.recorder.token();
             let done = load(&mut me, &backup, shard, id).await;
-            // A shard that does not exist has no load.
-            let _ =
-                request(&mut me, words(&["WEIR", "LOAD", "END", &shard.to_string(), &id.to_string()]), None)
-                    .await;
+            end(&mut me, shard, id).await;
             match done {
                 Some(true) => break,
                 Some(false) if !me.again().await => break 'work,
                 Some(false) => {}
-                None => shard = (shard + 1) % SHARD_END,
+                None => shard = (shard + 1) % me.stage.shards,
             }
             if shard == 0 && !me.again().await {
                 break 'work;
             }
         }
         verify(&mut me, &backup, true).await;
+        me.stage.recorder.count_events("restores", 1);
         restored.push(backup);
     }
     for backup in &restored {
@@ -93,8 +89,20 @@ async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<b
     Some(true)
 }
 
+/// Ends a load, whether or not it was opened.
+pub(super) async fn end(me: &mut Worker, shard: u32, id: u64) {
+    let command = words(&["WEIR", "LOAD", "END", &shard.to_string(), &id.to_string()]);
+    if let Err(error) = request(me, command, None).await {
+        me.stage.recorder.violation("errors_are_expected", format!("WEIR LOAD END: {error}"));
+    }
+}
+
 /// Repeats a command until it has a final reply.
-async fn request(me: &mut Worker, command: Vec<String>, payload: Option<Vec<u8>>) -> Result<Value, String> {
+pub(super) async fn request(
+    me: &mut Worker,
+    command: Vec<String>,
+    payload: Option<Vec<u8>>,
+) -> Result<Value, String> {
     let args: Vec<Vec<u8>> = command.iter().map(|word| word.clone().into_bytes()).chain(payload).collect();
     loop {
         let fate = me.client.attempt("load", &args).await;

@@ -1,4 +1,4 @@
-//! Fixed seeds of the fault scenarios, with and without planted bugs.
+//! The fault scenarios, with and without planted bugs.
 
 use crate::expect_status;
 
@@ -8,9 +8,50 @@ fn passes(scenario: &str, seeds: &str) {
 }
 
 #[track_caller]
-fn detects(scenario: &str, seeds: &str, bug: &str) {
-    let report = expect_status(1, &["explore", scenario, "--seeds", seeds, "--jobs", "1", "--break", bug]);
-    assert!(report.contains("observed at"), "{report}");
+fn detects(scenario: &str, bug: &str) {
+    let report = expect_status(1, &["explore", scenario, "--seeds", "1..201", "--jobs", "1", "--break", bug]);
+    assert!(report.contains("violation"), "{report}");
+}
+
+/// Searches for a seed on which one of the bug's own invariants fails.
+#[track_caller]
+fn catches(bug: &str) {
+    expect_status(0, &["planted", bug, "--jobs", "1"]);
+}
+
+/// Explores one seed after another until each of `events` has occurred. Any change to the server changes what a
+/// given seed does.
+#[track_caller]
+fn exercises(scenario: &str, events: &[&str]) {
+    let mut missing = events.to_vec();
+    for seed in 1..100 {
+        let report = expect_status(0, &["explore", scenario, "--seeds", &format!("{seed}..{}", seed + 1)]);
+        missing.retain(|event| !report.contains(event) || report.contains(&format!(" 0 {event}")));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("{scenario} never exercised {missing:?}");
+}
+
+#[test]
+fn all_features_work_together() {
+    exercises(
+        "all_features",
+        &[
+            "dead letters",
+            "fired timers",
+            "restores",
+            "slot migrations",
+            "block files",
+            "drills of skipped_entries_stay",
+            "drills of deleted_retries_leave",
+            "drills of returns_skip_backoff",
+            "drills of timers_are_replaced",
+            "drills of expiry_pauses_per_database",
+            "drills of blocked_readers_wake",
+        ],
+    );
 }
 
 #[test]
@@ -35,12 +76,10 @@ fn cold_streams_survive_power_losses_during_checkpoints() {
 
 #[test]
 fn retries_dead_letters_and_timers_survive_faults() {
-    let report = expect_status(0, &["explore", "retries", "--seeds", "1..6", "--jobs", "1"]);
-    for event in
-        ["redeliveries", "heartbeats", "dead letters", "fired timers", "dropped entries", "slot migrations"]
-    {
-        assert!(report.contains(event) && !report.contains(&format!(" 0 {event}")), "{event}: {report}");
-    }
+    exercises(
+        "retries",
+        &["redeliveries", "heartbeats", "dead letters", "fired timers", "dropped entries", "slot migrations"],
+    );
 }
 
 #[test]
@@ -83,28 +122,23 @@ fn raft_replicas_agree_after_crashes_and_partitions() {
 
 #[test]
 fn a_cluster_that_does_not_sync_is_detected() {
-    detects("smoke", "1..6", "fsync");
+    detects("smoke", "fsync");
 }
 
 #[test]
 fn a_wal_that_does_not_sync_is_detected() {
-    detects("wal", "1..6", "fsync");
+    detects("wal", "fsync");
 }
 
 #[test]
 #[cfg(debug_assertions)]
 fn a_pipelined_command_that_misses_the_writes_ahead_of_it_is_detected() {
-    let report = expect_status(
-        1,
-        &["run", "collections", "--seed", "1", "--seconds", "2", "--break", "ignore-proposals"],
-    );
-    assert!(report.contains("mixed_pipelines_keep_order"), "{report}");
+    catches("ignore-proposals");
 }
 
 #[test]
 fn replicas_that_overlook_a_power_loss_are_detected() {
-    // On some seeds an assertion in openraft fails before the invariant does.
-    detects("power", "9..19", "boot");
+    catches("boot");
 }
 
 #[test]
@@ -129,6 +163,7 @@ mod system {
     fn a_full_run_repeats_byte_for_byte() {
         expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
+        expect_status(0, &["meta", "--scenario", "all_features", "--seeds", "2..3"]);
     }
 
     #[test]
@@ -138,7 +173,7 @@ mod system {
         for bug in
             ["two-owners", "thaw-on-timeout", "repeat-load-step", "ignore-unnamed-keys", "forget-database"]
         {
-            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+            catches(bug);
         }
     }
 
@@ -147,7 +182,7 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn checkpoint_bugs_are_detected() {
         for bug in ["unsynced-manifest", "delete-referenced-file"] {
-            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+            catches(bug);
         }
     }
 
@@ -163,8 +198,14 @@ mod system {
             "forget-fired-token",
             "snapshot-without-timers",
             "drop-on-first-ack",
+            "dead-letter-without-wake",
+            "drop-skipped",
+            "keep-deleted-retries",
+            "silent-backoff",
+            "ignore-replace",
+            "pause-all-databases",
         ] {
-            expect_status(0, &["planted", bug, "--seeds-max", "200", "--jobs", "1"]);
+            catches(bug);
         }
     }
 
@@ -173,7 +214,7 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn membership_bugs_are_detected() {
         for bug in ["reused-raft-id", "rival-group", "early-promotion", "abandoned-joint", "no-fence"] {
-            expect_status(0, &["planted", bug, "--seeds-max", "100", "--jobs", "1"]);
+            catches(bug);
         }
     }
 }

@@ -23,7 +23,7 @@ use weir_checker::{
 };
 use weir_resp::Value;
 
-use super::{Worker, words};
+use super::{Worker, command, in_script, words};
 use crate::{
     invariants::queue::{Action, Event, History, Policy, Span},
     world::pick,
@@ -35,6 +35,8 @@ const WORK: &str = "work";
 const AUDIT: &str = "audit";
 /// How long a client waits for a reply, besides the timeout of a blocking read.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// Keeps the queue busy in a run whose other clients are slow.
+const PAUSE_MS_MAX: u64 = 240;
 
 /// What the clients of one queue share.
 struct Queue {
@@ -75,6 +77,8 @@ enum Outcome {
 pub(super) async fn run(mut clients: [Worker; 4], number: usize) {
     for client in &mut clients {
         client.client.patience = PATIENCE;
+        client.stage.crowd.pause_ms_max = client.stage.crowd.pause_ms_max.min(PAUSE_MS_MAX);
+        client.client.set_database(client.stage.crowd.queue_database);
     }
     let [mut auditor, producer, consumers @ ..] = clients;
     let tag = auditor.stage.keys[number % auditor.stage.keys.len()].clone();
@@ -160,6 +164,7 @@ impl Queue {
     }
 
     /// Makes one attempt. A `timed` request, or one of several commands, runs in a transaction that reads the clock.
+    /// Others sometimes run in a script, except for blocking reads.
     async fn send(&self, me: &mut Worker, commands: &[Vec<String>], timed: bool) -> Attempt {
         let started = me.stage.recorder.now();
         let mut span = Span { earliest_ms: self.clock_ms.get(), latest_ms: u64::MAX };
@@ -167,6 +172,8 @@ impl Queue {
         let fate = if timed {
             let tick = words(&["XADD", &self.clock_key, "MAXLEN", "1", "*", "f", "v"]);
             me.client.transact(&self.key, &[&[tick], commands].concat()).await
+        } else if commands[0][0] != "XREADGROUP" && me.client.rng().random_ratio(1, 3) {
+            me.client.attempt(&self.key, &in_script(&self.key, commands)).await
         } else {
             me.client.attempt(&self.key, &commands[0]).await
         };
@@ -215,11 +222,6 @@ impl Queue {
         }
         events.push(Event { id, action, span: attempt.span });
     }
-}
-
-/// Splits a command whose arguments contain no spaces.
-fn command(line: &str) -> Vec<String> {
-    line.split(' ').map(str::to_owned).collect()
 }
 
 /// Reports a reply that `name` must not give. Nothing can be concluded from it.

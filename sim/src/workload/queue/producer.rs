@@ -41,7 +41,10 @@ pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
                 timer.in_doubt |= repeat(&mut me, &queue, &timer.add).await.1;
                 me.stage.recorder.count_events("repeated timer adds", 1);
             }
-            9 if !recent.is_empty() => cancel(&mut me, &queue, &recent.remove(chosen)).await,
+            // CANCEL forgets a fired token, so an ADD that arrives after it would rightly fire again.
+            9 if recent.get(chosen).is_some_and(|timer| !timer.in_doubt) => {
+                cancel(&mut me, &queue, &recent.remove(chosen)).await
+            }
             _ => {}
         }
     }
@@ -78,8 +81,8 @@ async fn cancel(me: &mut Worker, queue: &Queue, timer: &Scheduled) {
     let cancel = command(&format!("XSCHEDULE CANCEL {} {}", queue.key, timer.token));
     let firing = match repeat(me, queue, &cancel).await {
         (false, false) => Firing::Expected,
-        (true, _) if !timer.in_doubt => Firing::Cancelled,
-        _ => Firing::Possible,
+        (true, _) => Firing::Cancelled,
+        (false, true) => Firing::Possible,
     };
     queue.history.borrow_mut().timers.entry(timer.token).and_modify(|timer| timer.firing = firing);
 }

@@ -1,0 +1,179 @@
+//! Drills: short command sequences on a fresh key, with the replies that they must get whatever faults occur.
+//!
+//! They cover rules that a random workload rarely reaches. In a command, `KEY` stands for the drill's key, and `; `
+//! separates commands that run atomically. A reply is written as its values, separated by spaces.
+
+use rand::{Rng, rngs::StdRng};
+
+use self::Step::{Await, Follow, Read, Select, Unfollow, Wake, Write};
+use super::blocked_readers_wake;
+use crate::world::pick;
+
+pub(crate) const SKIPPED_ENTRIES_STAY: &str = "skipped_entries_stay";
+pub(crate) const DELETED_RETRIES_LEAVE: &str = "deleted_retries_leave";
+pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
+pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
+pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
+
+/// No other client uses this database.
+pub(crate) const FOLLOWED_DATABASE: u8 = 4;
+
+const CREATE: &str = "XGROUP CREATE KEY g 0 MKSTREAM; XADD KEY 1 f a; XADD KEY 2 f b";
+const NEXT: &str = "XREADGROUP GROUP g c COUNT 1 STREAMS KEY >";
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Step {
+    /// Commands that run once, and the reply of the last one.
+    Write(&'static str, &'static str),
+    Read(&'static str, &'static str),
+    /// A read that is repeated until background work has produced the reply.
+    Await(&'static str, &'static str),
+    /// A write, and what it must deliver to a reader that is blocked in group `g`.
+    Wake(&'static str, &'static str),
+    /// Selects a database, or with `None` the one in which the drill started.
+    Select(Option<u8>),
+    /// Opens an import that follows [`FOLLOWED_DATABASE`] on every shard.
+    Follow,
+    Unfollow,
+}
+
+/// The drills of one invariant.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    pub(crate) invariant: &'static str,
+    pub(crate) steps: fn(&mut StdRng) -> Vec<Step>,
+    /// The most drills in one run.
+    pub(crate) rounds_max: usize,
+}
+
+/// The drills that run during the faults.
+pub(crate) const KINDS: [Kind; 5] = [
+    Kind { invariant: SKIPPED_ENTRIES_STAY, steps: skip_entries, rounds_max: 3 },
+    Kind { invariant: DELETED_RETRIES_LEAVE, steps: delete_retry, rounds_max: 3 },
+    Kind { invariant: RETURNS_SKIP_BACKOFF, steps: return_job, rounds_max: 2 },
+    Kind { invariant: TIMERS_ARE_REPLACED, steps: replace_timer, rounds_max: 3 },
+    // Slots cannot move while an import is open.
+    Kind { invariant: EXPIRY_PAUSES_PER_DATABASE, steps: follow_database, rounds_max: 1 },
+];
+
+/// Runs after the faults, when a read that times out proves a missed wake-up.
+pub(crate) const WAKE: Kind =
+    Kind { invariant: blocked_readers_wake::NAME, steps: wake_reader, rounds_max: 1 };
+
+/// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
+pub(crate) fn matches(expected: &str, reply: &str) -> bool {
+    match expected.strip_prefix("... ") {
+        Some(part) => format!(" {reply} ").contains(&format!(" {part} ")),
+        None => expected == reply,
+    }
+}
+
+fn skip_entries(rng: &mut StdRng) -> Vec<Step> {
+    let skips: [&[Step]; 4] = [
+        &[Write("XGROUP SETID KEY g $", "OK")],
+        &[Write("XGROUP DESTROY KEY g", "1"), Write("XGROUP CREATE KEY g $", "OK")],
+        &[Write("XGROUP DESTROY KEY g; XGROUP CREATE KEY g 0", "OK"), Write("XGROUP SETID KEY g $", "OK")],
+        &[Write("XREADGROUP GROUP g c STREAMS KEY >", "... 2-0"), Write("XGROUP DELCONSUMER KEY g c", "2")],
+    ];
+    let finishes = [
+        Write("XADD KEY 3 f c; XREADGROUP GROUP g c STREAMS KEY >; XACK KEY g 3", "1"),
+        Write("XADD KEY 3 f c; XREADGROUP GROUP g c NOACK STREAMS KEY >", "KEY 3-0 f c"),
+    ];
+    let mut steps = vec![Write(CREATE, "2-0"), Write("XCFGSET KEY RETAIN-UNACKED yes", "OK")];
+    steps.extend_from_slice(skips[rng.random_range(0..skips.len())]);
+    steps.extend([
+        *pick(rng, &finishes),
+        Await("XRANGE KEY 3 +", ""),
+        Read("XINFO POLICY KEY g", "... skipped 2"),
+        Write("XGROUP SETID KEY g 0; XREADGROUP GROUP g c NOACK STREAMS KEY >", "KEY 1-0 f a 2-0 f b"),
+        Await("XLEN KEY", "0"),
+    ]);
+    steps
+}
+
+/// Leaves the first of two jobs in flight, in a group that has room for one and a back-off of an hour.
+fn full_group() -> Vec<Step> {
+    vec![
+        Write(CREATE, "2-0"),
+        Write(
+            "XGROUP POLICY KEY g MAXPENDING 1 MAXDELIVER 5 BACKOFF 3600000; XREADGROUP GROUP g c STREAMS KEY >",
+            "KEY 1-0 f a",
+        ),
+    ]
+}
+
+fn fail_job(rng: &mut StdRng) -> Step {
+    *pick(rng, &[Write("XNACK KEY g FAIL IDS 1 1-0", "1"), Write("XNACK KEY g FATAL IDS 1 1-0", "1")])
+}
+
+fn delete_retry(rng: &mut StdRng) -> Vec<Step> {
+    let deletions =
+        [Write("XDEL KEY 1", "1"), Write("XTRIM KEY MINID 2", "1"), Write("XADD KEY MAXLEN 2 3 f c", "3-0")];
+    let steps = vec![
+        fail_job(rng),
+        *pick(rng, &deletions),
+        Write(NEXT, "KEY 2-0 f b"),
+        Read("XINFO POLICY KEY g", "... dropped 1"),
+    ];
+    [full_group(), steps].concat()
+}
+
+fn return_job(rng: &mut StdRng) -> Vec<Step> {
+    let returned = [Write("XNACK KEY g SILENT IDS 1 1-0", "1"), Write(NEXT, "KEY 1-0 f a")];
+    [full_group(), returned.repeat(rng.random_range(1..=2)), vec![fail_job(rng), Write(NEXT, "nil")]].concat()
+}
+
+fn replace_timer(rng: &mut StdRng) -> Vec<Step> {
+    let waiting = [
+        Write("XSCHEDULE ADD KEY t IN 3600000 f old", "1"),
+        Write("XSCHEDULE ADD KEY t IN 5 f old; XSCHEDULE ADD KEY t REPLACE IN 3600000 f old", "1"),
+    ];
+    vec![
+        *pick(rng, &waiting),
+        Write("XSCHEDULE ADD KEY t REPLACE IN 30 f moved", "1"),
+        Await("XRANGE KEY - + COUNT 1", "... f moved"),
+        Write("XSCHEDULE ADD KEY t REPLACE IN 30 f again", "1"),
+        Await("XRANGE KEY - +", "... f again"),
+        Write("XSCHEDULE ADD KEY t IN 0 f repeated; XSCHEDULE LEN KEY", "0"),
+        Read("XLEN KEY", "2"),
+    ]
+}
+
+fn follow_database(_: &mut StdRng) -> Vec<Step> {
+    vec![
+        Follow,
+        Select(Some(FOLLOWED_DATABASE)),
+        Write("SET KEY held PX 1", "OK"),
+        Select(None),
+        Write("SET KEY lock PX 20", "OK"),
+        Await("GET KEY", "nil"),
+        Select(Some(FOLLOWED_DATABASE)),
+        Read("GET KEY", "held"),
+        Unfollow,
+        Await("GET KEY", "nil"),
+    ]
+}
+
+fn wake_reader(rng: &mut StdRng) -> Vec<Step> {
+    let steps = match rng.random_range(0..4u32) {
+        0 => vec![Wake("XNACK KEY g SILENT IDS 1 1-0", "KEY 1-0 f a")],
+        1 => vec![fail_job(rng), Wake("XDEL KEY 1", "KEY 2-0 f b")],
+        _ => vec![
+            Write("XGROUP POLICY KEY g DEADLETTER KEY:dead", "OK"),
+            Wake("XNACK KEY g FATAL IDS 1 1-0", "KEY 2-0 f b"),
+        ],
+    };
+    [full_group(), steps].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_matches_exactly_or_by_whole_values() {
+        assert!(matches("1", "1") && !matches("1", "1 2") && !matches("", "nil"));
+        assert!(matches("... dropped 1", "waiting 0 dropped 1 skipped 0"));
+        assert!(!matches("... dropped 1", "waiting 0 dropped 10"));
+    }
+}

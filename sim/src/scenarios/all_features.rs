@@ -1,0 +1,111 @@
+//! All features in one short run, while slots move, the membership changes and nodes fail.
+//!
+//! The operator's changes come in a random order, and each starts without waiting for the previous one to end.
+
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use weir_admin::Operation;
+use weir_cluster::level::Level;
+use weir_stream::Database;
+
+use super::{
+    builder::{Builder, GROW, SHRINK, name},
+    plan::Plan,
+    replace, reshard, restore, retries,
+};
+use crate::{
+    cluster::membership::Step,
+    operator::script::Action,
+    workload::{BLOCK_ENTRIES_MAX, Crowd, Mix, QUEUE_DATABASE, keys_of_every_shard},
+    world::pick,
+};
+
+const SHARDS: u32 = 2;
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    let mut script = Builder::new(plan, rng, 3);
+    script.fault_ms_max = 600;
+    script.plan.shards = SHARDS;
+    script.plan.crowd = crowd(script.plan.crowd, script.rng);
+    script.plan.set("stream-node-max-entries", script.rng.random_range(2..=BLOCK_ENTRIES_MAX));
+    script.plan.set("snapshot-log-bytes", pick(script.rng, &[8192, 16384, 32768]));
+    let mut changes: Vec<fn(&mut Builder)> = vec![move_queue, change_members, fail];
+    if script.chance(0.3) {
+        script.script().layout.level = Some(Level::NEWEST.0 - 1);
+        changes.push(finalize);
+    }
+    // Key expiry is checked against the true time.
+    if script.plan.crowd.timed == 0 {
+        changes.push(retries::jump_clocks);
+    }
+    changes.shuffle(script.rng);
+    for change in changes {
+        change(&mut script);
+        script.sleep(0..200);
+    }
+    script.push(Action::Converge);
+}
+
+fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
+    let mut crowd = Crowd {
+        pause_ms_max: 600,
+        takers: 1,
+        surface: 1,
+        mix: *pick(rng, &[Mix::Transactions, Mix::References, Mix::Released]),
+        tenants: 2,
+        restorers: 1,
+        pipeliners: 2,
+        trimmers: 1,
+        queues: 1,
+        queue_database: *pick(rng, &[0, QUEUE_DATABASE]),
+        drills: 1,
+        plain: rng.random(),
+        ..light
+    };
+    match rng.random_range(0..6u32) {
+        0 => crowd.collections = 2,
+        1 => crowd.timed = 2,
+        2 => crowd.deduplicators = 1,
+        3 => crowd.trimmers = 2,
+        4 => (crowd.configurers, crowd.plain) = (1, true),
+        _ => (crowd.scratchers, crowd.quitters) = (1, 1),
+    }
+    crowd
+}
+
+fn move_queue(script: &mut Builder) {
+    let database = Database::new(script.plan.crowd.queue_database).unwrap_or(Database::ZERO);
+    let slot = database.slot_of(keys_of_every_shard("s", SHARDS, 1)[0].as_bytes());
+    script.arm(reshard::MIGRATION);
+    let options = reshard::options(script);
+    reshard::start_move_of(script, slot.0, options);
+}
+
+fn change_members(script: &mut Builder) {
+    let node = script.founder();
+    if script.chance(0.5) {
+        return replace::replace_disk(script, node);
+    }
+    script.join();
+    script.arm(&[GROW, SHRINK].concat());
+    let operation = match script.rng.random_range(0..5u32) {
+        0 => Operation::Remove(name(node)),
+        1 | 2 => Operation::Drain(name(node)),
+        _ => Operation::Rebalance { replicas: None },
+    };
+    script.push(Action::Command(operation));
+}
+
+fn fail(script: &mut Builder) {
+    if script.chance(0.3) {
+        return script.arm(restore::LOAD);
+    }
+    let fault = retries::outage(script.rng, SHARDS);
+    script.push(Action::Inject(fault));
+}
+
+fn finalize(script: &mut Builder) {
+    if script.chance(0.5) {
+        script.arm(&[Step::Finalizing]);
+    }
+    script.push(Action::Command(Operation::Finalize { without: Vec::new() }));
+}
