@@ -3,10 +3,11 @@
 //! A small command can have a large answer, and many may be submitted before the first is sent. Above
 //! [`DEFER_BYTES`] reads are no longer done but handed back, to be done when it is their turn. What a write answers
 //! cannot be put off: above `client-output-buffer-limit` it is dropped, and the connection closes. The replies to
-//! destructive reads are exempt, and their connection stays open.
+//! destructive reads then use a reserve that the node's connections share, and their connection stays open.
 
 use crate::memory::reply_limit;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use weir_stream::{Reply, ReplyLimit};
 
 /// Finished answers of a connection above this put its further reads off.
@@ -17,19 +18,23 @@ const COUNTED_BYTES_MIN: usize = 1024;
 /// The most that the replies to one forwarded call may hold. With their framing they fit one message between nodes.
 pub const FORWARDED_BYTES_MAX: usize = 960 << 20;
 
+/// The bytes by which the replies to destructive reads exceed their limits, over all connections of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Reserve(AtomicUsize);
+
 /// One connection's finished answers.
 #[derive(Debug)]
 pub struct Backlog {
     bytes: AtomicUsize,
-    /// The part of `bytes` in replies that have yet to be read from disk.
-    cold_bytes: AtomicUsize,
+    /// The part of `bytes` that is charged to the reserve.
+    borrowed: AtomicUsize,
     /// `client-output-buffer-limit`.
     max: usize,
     /// A read was put off: those after it are too, or they would show an older state than it.
     defers: AtomicBool,
     overflowed: AtomicBool,
-    /// The connection has sent a destructive read. Closing it could discard that reply.
-    stays_open: AtomicBool,
+    /// Set once the connection has sent a destructive read. Closing it could discard that reply.
+    reserve: OnceLock<Arc<Reserve>>,
     /// The replies are sent together, so taking one frees nothing.
     batched: bool,
 }
@@ -39,11 +44,11 @@ impl Backlog {
     pub fn new(max: usize) -> Self {
         Self {
             bytes: AtomicUsize::new(0),
-            cold_bytes: AtomicUsize::new(0),
+            borrowed: AtomicUsize::new(0),
             max,
             defers: false.into(),
             overflowed: false.into(),
-            stays_open: false.into(),
+            reserve: OnceLock::new(),
             batched: false,
         }
     }
@@ -60,39 +65,53 @@ impl Backlog {
 
     /// Whether an answer was dropped because too many bytes waited before it: the connection must close.
     pub fn overflowed(&self) -> bool {
-        self.overflowed.load(Ordering::Relaxed) && !self.stays_open.load(Ordering::Relaxed)
+        self.overflowed.load(Ordering::Relaxed) && self.reserve.get().is_none()
     }
 
-    pub(crate) fn keep_open(&self) {
-        self.stays_open.store(true, Ordering::Relaxed);
+    pub(crate) fn use_reserve(&self, reserve: &Arc<Reserve>) {
+        self.reserve.get_or_init(|| reserve.clone());
     }
 
-    /// Counts a finished reply. Returns false if it exceeds the limit by more than `excess_bytes_max`, and must be dropped.
-    pub(crate) fn admit(&self, reply: &Reply, excess_bytes_max: usize) -> bool {
+    /// Counts a finished reply. Returns false if it must be dropped, because it exceeds the limit and does not fit a
+    /// reserve of `reserve_bytes_max`.
+    pub(crate) fn admit(&self, reply: &Reply, reserve_bytes_max: usize) -> bool {
         let bytes = counted(reply);
-        if bytes > 0 {
-            let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            let cold = self.bytes_on_disk(reply, bytes);
-            let all_cold = self.cold_bytes.fetch_add(cold, Ordering::Relaxed) + cold;
-            let max = match excess_bytes_max {
-                0 => self.max,
-                excess => self.max.saturating_add(excess).saturating_add(all_cold),
-            };
-            let max = if self.batched { max.min(FORWARDED_BYTES_MAX) } else { max };
-            // One large value after a few small replies is no backlog.
-            if before > DEFER_BYTES.min(self.max / 2) && before + bytes > max {
-                self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-                self.cold_bytes.fetch_sub(cold, Ordering::Relaxed);
-                self.overflowed.store(true, Ordering::Relaxed);
-                return false;
-            }
+        if bytes == 0 {
+            return true;
         }
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let can_be_sent = !self.batched || before + bytes <= FORWARDED_BYTES_MAX;
+        // Entries on disk take no memory until it is their turn to be sent, unless all replies are sent together.
+        let is_kept = || {
+            reserve_bytes_max > 0
+                && (!self.batched && reply.is_cold() || self.charge_reserve(bytes, reserve_bytes_max))
+        };
+        // One large value after a few small replies is no backlog.
+        let fits = before <= DEFER_BYTES.min(self.max / 2)
+            || can_be_sent && (before + bytes <= self.max || is_kept());
+        if !fits {
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.overflowed.store(true, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    fn charge_reserve(&self, bytes: usize, bytes_max: usize) -> bool {
+        let Some(reserve) = self.reserve.get() else { return false };
+        if reserve.0.fetch_add(bytes, Ordering::Relaxed) + bytes > bytes_max {
+            reserve.0.fetch_sub(bytes, Ordering::Relaxed);
+            return false;
+        }
+        self.borrowed.fetch_add(bytes, Ordering::Relaxed);
         true
     }
 
-    /// Entries on disk take no memory until it is their turn to be sent, unless all replies are sent together.
-    fn bytes_on_disk(&self, reply: &Reply, bytes: usize) -> usize {
-        if !self.batched && reply.is_cold() { bytes } else { 0 }
+    /// Returns up to `bytes` to the reserve.
+    fn repay(&self, bytes: usize) {
+        let Some(reserve) = self.reserve.get() else { return };
+        let borrowed = self.borrowed.swap(0, Ordering::Relaxed);
+        self.borrowed.fetch_add(borrowed.saturating_sub(bytes), Ordering::Relaxed);
+        reserve.0.fetch_sub(borrowed.min(bytes), Ordering::Relaxed);
     }
 
     pub(crate) fn reply_limit(&self) -> ReplyLimit {
@@ -116,13 +135,21 @@ impl Backlog {
         let bytes = counted(reply);
         if bytes > 0 && !self.batched {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-            self.cold_bytes.fetch_sub(self.bytes_on_disk(reply, bytes), Ordering::Relaxed);
+            if self.borrowed.load(Ordering::Relaxed) > 0 && !reply.is_cold() {
+                self.repay(bytes);
+            }
         }
     }
 
     /// Nothing is in flight any more: reads may be done ahead again.
     pub fn drained(&self) {
         self.defers.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.repay(usize::MAX);
     }
 }
 

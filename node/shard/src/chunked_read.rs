@@ -74,10 +74,8 @@ impl Reading {
             answer if is_first => return ControlFlow::Break(answer),
             Answer::Reply { reply: Reply::NilArray, .. } => Vec::new(),
             // Whoever reads new entries gets those that were delivered; a history with an end missing would look complete.
-            // After NOACK there is no other way to get them.
             Answer::Reply { .. } | Answer::Moved | Answer::Busy | Answer::OutOfSpace
-                if self.delivers_new && self.rest.noack
-                    || self.rest.keys.iter().all(|(_, from)| from.is_new()) =>
+                if self.rest.keys.iter().all(|(_, from)| from.is_new()) =>
             {
                 Vec::new()
             }

@@ -24,7 +24,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::{Call, Reach};
 use weir_stream::receipt::ReplySource;
-use weir_stream::{Command, Machine, Query};
+use weir_stream::{Command, Machine, Query, Reply};
 
 /// How long a stopping replica waits for the outcome of its proposals.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
@@ -130,7 +130,7 @@ impl ShardHandle {
         let (cost, payloads) = (command.cost(), &self.0.core.payloads);
         let bytes = cost.weight;
         if cost.consumes {
-            sender.keep_reply(payloads.cache.consumed_bytes_max());
+            sender.keep_reply(&payloads.cache);
         }
         let queues = self.0.queues.read();
         let Some(queues) = queues.as_ref().filter(|_| self.serves(tag)) else {
@@ -161,6 +161,12 @@ impl ShardHandle {
                     (command, sender.with_marks(mark(ReplySource::Command)))
                 }
             };
+            if cost.mixes_history
+                && weir_env::in_place(|| limits().refuses(&command, &self.machine(Machine::clone)))
+            {
+                sender.send(Answer::Reply { reply: Reply::too_large(), index: 0 });
+                return Pending { receiver, parked, backlog };
+            }
             let submission = Submission {
                 bytes,
                 command,

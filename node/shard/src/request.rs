@@ -4,6 +4,7 @@ use crate::backlog::Backlog;
 use crate::chunked_read::Reading;
 use crate::gate::Pass;
 use crate::limits::Charge;
+use crate::stream_cache::StreamCache;
 use crate::tag::Mark;
 use crate::types::{Answer, Park};
 use std::ops::ControlFlow;
@@ -145,20 +146,20 @@ pub(crate) struct AnswerSender {
     _pass: Option<Pass>,
     /// The forwarded writes that get a receipt when the command is logged.
     pub(crate) marks: Vec<Mark>,
-    /// How far the reply may exceed the backlog's limit.
-    excess_bytes_max: usize,
+    /// The size of the node's reserve if the reply may use it, otherwise 0.
+    reserve_bytes_max: usize,
 }
 
 impl AnswerSender {
     pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
-        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new(), excess_bytes_max: 0 }
+        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new(), reserve_bytes_max: 0 }
     }
 
-    /// Marks the reply as the only copy of its values. It is kept up to `excess_bytes_max` beyond the backlog's limit.
-    pub(crate) fn keep_reply(&mut self, excess_bytes_max: usize) {
-        self.excess_bytes_max = excess_bytes_max;
+    /// Marks the reply as the only copy of its values, so that it may use the node's reserve.
+    pub(crate) fn keep_reply(&mut self, cache: &StreamCache) {
+        self.reserve_bytes_max = cache.consumed_bytes_max();
         if let Some(backlog) = &self.backlog {
-            backlog.keep_open();
+            backlog.use_reserve(&cache.0.reply_reserve);
         }
     }
 
@@ -193,7 +194,7 @@ impl AnswerSender {
         if let Some(backlog) = &self.backlog
             && let Answer::Reply { reply, .. } = &answer
             && !self.sender.is_closed()
-            && !backlog.admit(reply, self.excess_bytes_max)
+            && !backlog.admit(reply, self.reserve_bytes_max)
         {
             answer = Answer::Unknown;
         }
@@ -259,6 +260,20 @@ mod tests {
         assert!(sender().0.defers(), "one before it was put off");
         backlog.drained();
         assert!(!sender().0.defers());
+    }
+
+    #[test]
+    fn connections_share_one_reserve_for_destructive_reads() {
+        let (reserve, reply) = (Arc::default(), Reply::Bulk(Bytes::from(vec![b'x'; 8_000])));
+        let [first, second] = [(); 2].map(|()| Backlog::new(10_000));
+        first.use_reserve(&reserve);
+        second.use_reserve(&reserve);
+        let admitted = |backlog: &Backlog| (0..9).filter(|_| backlog.admit(&reply, 30_000)).count();
+        assert_eq!((admitted(&first), admitted(&second)), (4, 1));
+        first.take(&reply);
+        assert_eq!(admitted(&second), 1);
+        drop(first);
+        assert_eq!(admitted(&second), 2);
     }
 
     #[test]

@@ -163,6 +163,7 @@ impl Trials {
                 break;
             }
             let mark = trial.mark();
+            let data_bytes = trial.machine().stats().data_bytes();
             let mut result = self.run_one(&request, trial, progress, &mut output);
             if trial.take_missed() {
                 if trial.mark() > mark {
@@ -182,9 +183,11 @@ impl Trials {
             match result {
                 Err(Unfinished::Unsuitable) => request.give_back(),
                 Ok((reply, published)) if !group.declined && may_follow() => {
-                    // A script can return the values that it has deleted or overwritten.
-                    if trial.mark() > mark {
-                        request.sender.keep_reply(self.core.payloads.cache.consumed_bytes_max());
+                    // A script can also read values and then delete them.
+                    if trial.writes_since(mark).any(|write| write.cost().consumes)
+                        || trial.machine().stats().data_bytes() < data_bytes
+                    {
+                        request.sender.keep_reply(&self.core.payloads.cache);
                     }
                     group.ran.push((request, reply));
                     group.messages.extend(published);

@@ -15,6 +15,7 @@ use weir_cluster::topology::Topology;
 use weir_config::settings::Settings;
 use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
+use crate::backlog::Reserve;
 use crate::memory::REPLY_BYTES_MIN;
 
 /// Assumed if the system does not report its memory.
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) over_budget: Notify,
     /// Rung when blocks were evicted, or that failed.
     pub(crate) evicted: Notify,
+    pub(crate) reply_reserve: Arc<Reserve>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,
     /// One replica scrubs at a time.
@@ -68,6 +70,7 @@ impl Default for Shared {
             next_id: 0.into(),
             over_budget: Notify::new(),
             evicted: Notify::new(),
+            reply_reserve: Arc::default(),
             reads: Semaphore::new(READ_MIB as usize),
             prefetches: Arc::new(Semaphore::new(PREFETCHES_MAX)),
             scrub_turn: tokio::sync::Mutex::default(),
@@ -219,8 +222,7 @@ impl StreamCache {
         }
     }
 
-    /// How far the replies to destructive reads may exceed a connection's output limit: by the data in memory, and
-    /// one delivery from disk.
+    /// The size of the node's [`Reserve`]: the data in memory, and one delivery from disk.
     pub(crate) fn consumed_bytes_max(&self) -> usize {
         let in_memory = self.maxmemory().unwrap_or(self.0.machine_bytes / 2);
         usize::try_from(in_memory).unwrap_or(usize::MAX).saturating_add(DELIVERY_BYTES_MAX)

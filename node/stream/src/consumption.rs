@@ -2,7 +2,8 @@
 
 use crate::item::Item;
 use crate::{
-    Command, Element, HashEdit, ListEdit, Machine, ReadLimits, SetEdit, SortedSetEdit, Stats, Xreadgroup,
+    Command, Element, HashEdit, ListEdit, Machine, ReadLimits, ReplyLimit, SetEdit, SortedSetEdit, Stamp,
+    Stats, Xreadgroup,
 };
 
 /// The most that the group reads of one command deliver. It is half of the largest message between nodes.
@@ -44,19 +45,44 @@ impl DeliveryLimits {
         });
     }
 
+    /// Whether a read of both new and pending entries within `command` exceeds a limit. It cannot get a MAXSIZE, so it is
+    /// tried on a clone of `state`, and refused before it delivers anything.
+    pub fn refuses(&self, command: &Command, state: &Machine) -> bool {
+        let share = self.total_bytes_max / command.cost().deliveries.max(1) as u64;
+        let limit = ReplyLimit::new(usize::try_from(self.reply_bytes_max).unwrap_or(usize::MAX));
+        let mut exceeds = false;
+        command.walk(&mut |element, context| {
+            let Element::Command(leaf) = element else { return };
+            if exceeds || !leaf.own_cost().mixes_history {
+                return;
+            }
+            // MAXSIZE counts less than twice the bytes that an entry has in a reply.
+            let mut probe = leaf.clone();
+            if let Command::XreadgroupWithin { limits, .. } = &mut probe {
+                limits.max_size = Some(limits.max_size.unwrap_or(u64::MAX).min(2 * share));
+            } else if let Command::Xreadgroup(read) = leaf {
+                probe = read.clone().within(Some(2 * share));
+            }
+            let (probe, stamp) =
+                (probe.in_database(context.database), Stamp { now_ms: state.last_stamp_ms() });
+            let reply = state.clone().apply_within(stamp, &probe, Some(limit), false).reply;
+            exceeds = reply.is_too_large() || reply.size().payload_bytes as u64 > share;
+        });
+        exceeds
+    }
+
     fn narrow(&self, read: &Xreadgroup, claims: bool, asked: Option<u64>, stats: &Stats) -> Option<u64> {
-        if !read.delivers_new() {
+        // A pending list that was cut short would look complete.
+        if !read.keys.iter().all(|(_, from)| from.is_new()) {
             return asked;
         }
-        let has_history = !read.keys.iter().all(|(_, from)| from.is_new());
-        let is_open = asked.is_none() && !has_history && read.may_exceed(self.entries_max);
+        let is_open = asked.is_none() && read.may_exceed(self.entries_max);
         let exceeds_memory = stats.cold_bytes > 0 && stats.data_bytes() > self.open_bytes_max;
         let bounds = [
             asked,
             (is_open && exceeds_memory).then_some(self.open_bytes_max),
-            (has_history || stats.data_bytes() > self.total_bytes_max / EXPANSION)
-                .then_some(self.total_bytes_max),
-            (has_history || claims).then_some(self.reply_bytes_max),
+            (stats.data_bytes() > self.total_bytes_max / EXPANSION).then_some(self.total_bytes_max),
+            claims.then_some(self.reply_bytes_max),
         ];
         bounds.into_iter().flatten().min()
     }

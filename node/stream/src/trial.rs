@@ -9,7 +9,7 @@ use crate::scope::{Touch, Visitor};
 use crate::stream_settings::StreamSettings;
 use crate::unit::Unit;
 use crate::{
-    Command, Condition, Database, DeliveryLimits, Key, Lookups, MemoryLimit, Op, Query, Refusal, Reply,
+    Command, Condition, Cost, Database, DeliveryLimits, Key, Lookups, MemoryLimit, Op, Query, Refusal, Reply,
     SetEdit, Slot, Stamp,
 };
 use alloc::boxed::Box;
@@ -185,7 +185,7 @@ impl Trial {
         }
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
-            && command.cost().deliveries > 0
+            && let Cost { deliveries: 1.., mixes_history: false, .. } = command.cost()
         {
             limits.impose(&mut command, &self.machine.stats());
             bytes_max = usize::MAX;

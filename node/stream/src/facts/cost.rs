@@ -2,7 +2,7 @@
 
 use crate::transfer::{Fragment, LoadStep, Transfer};
 use crate::{
-    AddId, BitEdit, Command, Condition, Element, GroupChange, HashEdit, KeepUntil, Key, ListEdit,
+    AddId, BitEdit, Command, Condition, Element, ExpireWhen, GroupChange, HashEdit, KeepUntil, Key, ListEdit,
     ReadyAnswer, SetCondition, SetEdit, SetMany, SortedSetEdit, StringEdit,
 };
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub struct Cost {
     pub consumes: bool,
     /// The number of group reads that deliver new entries to the client.
     pub deliveries: usize,
+    /// One of those also asks for pending entries by id.
+    pub mixes_history: bool,
 }
 
 impl Cost {
@@ -104,6 +106,7 @@ impl Command {
             total.needs_memory |= own.needs_memory;
             if context.replies {
                 total.consumes |= own.consumes;
+                total.mixes_history |= own.mixes_history;
                 total.deliveries += own.deliveries;
             }
         });
@@ -141,7 +144,8 @@ impl Command {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => {
                 let delivers = read.delivers_new();
                 let cost = Cost::plain(read.group.len() + read.consumer.len()).consuming(delivers);
-                Cost { deliveries: delivers.into(), ..cost }
+                let mixes_history = delivers && read.keys.iter().any(|(_, from)| !from.is_new());
+                Cost { deliveries: delivers.into(), mixes_history, ..cost }
             }
             Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => Cost::plain(ids.len() * ID_BYTES),
             Command::Xack { group, ids, .. } | Command::Xackdel { group, ids, .. } => {
@@ -210,6 +214,12 @@ fn strings<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> usize {
     all.into_iter().map(|string| string.len() + 8).sum()
 }
 
+impl KeepUntil {
+    fn may_have_passed(self) -> bool {
+        matches!(self, Self::Deadline(ExpireWhen::At(_) | ExpireWhen::In(..=0)))
+    }
+}
+
 impl SetCondition {
     fn weight(&self) -> usize {
         match self {
@@ -236,10 +246,9 @@ impl StringEdit {
         match self {
             Self::Append(value) => Cost::storing(value.len()),
             Self::SetRange { offset, value } => Cost::plain(value.len()).with(Growth::Value(*offset)),
-            // The deadline may have passed.
-            Self::GetDelete | Self::GetExpire(KeepUntil::Deadline(_)) => Cost::plain(0).consuming(true),
+            Self::GetDelete => Cost::plain(0).consuming(true),
             Self::DeleteIf(condition) => Cost::plain(condition.weight()),
-            Self::GetExpire(KeepUntil::Forever) => Cost::plain(0),
+            Self::GetExpire(until) => Cost::plain(0).consuming(until.may_have_passed()),
             Self::Increment(_) | Self::IncrementFloat(_) | Self::IncrementWithin(_) => {
                 Cost::plain(0).needing_memory(true)
             }
@@ -251,9 +260,8 @@ impl HashEdit {
     fn cost(&self) -> Cost {
         let cost = Cost::new(self.weight(), self.grows());
         match self {
-            Self::GetRemove { .. } | Self::GetExpire { until: KeepUntil::Deadline(_), .. } => {
-                cost.consuming(true)
-            }
+            Self::GetExpire { until, .. } => cost.consuming(until.may_have_passed()),
+            Self::GetRemove { .. } => cost.consuming(true),
             // HIMPORT SET sends no field names.
             Self::Replace { .. } => cost.with(Growth::Value(cost.weight as u64)),
             Self::Set { .. }
@@ -261,7 +269,6 @@ impl HashEdit {
             | Self::Remove { .. }
             | Self::Increment { .. }
             | Self::IncrementFloat { .. }
-            | Self::GetExpire { .. }
             | Self::SetExpire { .. }
             | Self::Expire { .. }
             | Self::Persist { .. } => cost,

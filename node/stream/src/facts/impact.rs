@@ -119,7 +119,10 @@ impl Command {
                 DeliveryCommand::DeadLetter { target, letters, .. } => {
                     visit(target, adds(Added::Entries, letters.len() as u64, false));
                 }
-                DeliveryCommand::Schedule { .. } | DeliveryCommand::Cancel { .. } => {}
+                DeliveryCommand::Schedule { .. }
+                | DeliveryCommand::Reschedule { .. }
+                | DeliveryCommand::CorrectRules
+                | DeliveryCommand::Cancel { .. } => {}
                 DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => {
                     on_all(Impact::Takes)
                 }

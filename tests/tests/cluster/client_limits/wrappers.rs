@@ -70,9 +70,9 @@ async fn a_group_read_of_a_backlog_on_disk_is_bounded_and_arrives_in_every_wrapp
     }
     // Pending entries fill the reply, so the new ones have to stay.
     client.call("XREADGROUP GROUP g w COUNT 10 STREAMS s >\nXREADGROUP GROUP g w COUNT 10 STREAMS s >").await;
-    for commands in [&read("CLAIM 0 COUNT 24"), "XREADGROUP GROUP g w NOACK STREAMS s s 0 >"] {
-        assert_eq!(values(&client.call(commands).await), 16, "{commands}");
-    }
+    assert_eq!(values(&client.call(&read("CLAIM 0 COUNT 24")).await), 16);
+    client.expect("XREADGROUP GROUP g w NOACK STREAMS s s 0 >", "-ERR reply too large").await;
+    client.expect("MULTI\nXREADGROUP GROUP g w NOACK STREAMS s s > 0\nEXEC", "-ERR reply too large").await;
     assert_eq!(values(&client.call(&read("")).await), 2);
 }
 
