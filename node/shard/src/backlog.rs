@@ -55,7 +55,9 @@ impl Backlog {
 
     /// For the replies of one forwarded call, which stay in memory until the last is ready.
     pub fn batched(max: usize) -> Self {
-        Self { batched: true, ..Self::new(max) }
+        let mut backlog = Self::new(max);
+        backlog.batched = true;
+        backlog
     }
 
     /// Bytes that wait.

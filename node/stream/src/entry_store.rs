@@ -150,7 +150,7 @@ impl EntryStore {
             let last = block.map_or(first, |block| block.last().max(first));
             let (inside, rest) = ids.split_at(ids.partition_point(|id| *id <= last));
             ids = rest;
-            let Some(key) = block.and(self.piece_of(first)).map(PieceRef::first) else { continue };
+            let Some(key) = block.and_then(|_| self.piece_of(first)).map(PieceRef::first) else { continue };
             let removed = Cell::new(0);
             let wanted = |id: EntryId| {
                 let goes = inside.binary_search(&id).is_ok();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::wait_for;
 
 const POISON_EVERY: u64 = 20;
 const TIMER_EVERY: u64 = 3;
@@ -63,11 +62,12 @@ pub(super) async fn run(addresses: Vec<String>, stop: Arc<AtomicBool>) {
         queue.run(&add).await;
         queue.work().await;
     }
-    wait_for("the queue is empty", async || {
-        queue.work().await;
-        (queue.run("XSCHEDULE LEN q").await == "0" && queue.run("XLEN q").await == "0").then_some(())
-    })
-    .await;
+    let drain = async {
+        while queue.run("XSCHEDULE LEN q").await != "0" || queue.run("XLEN q").await != "0" {
+            queue.work().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, drain).await.expect("the queue empties");
     let mut dead: Vec<_> =
         jobs_in(&queue.run("XRANGE {q}dead - +").await).iter().map(|(_, job)| *job).collect();
     dead.sort_unstable();
