@@ -111,7 +111,10 @@ const REFUSED: &[(&str, &str)] = &[
     ("XCFGSET k IDMP-MAXSIZE 4294967297", "ERR IDMP-MAXSIZE must be between 1 and 10000 entries"),
     ("XCFGSET k RETAIN-MAXLEN", SYNTAX),
     ("XCFGSET k RETAIN-MAXLEN -1", "ERR RETAIN-MAXLEN must be between 0 and 9223372036854775807 entries"),
-    ("XCFGSET k RETAIN-DURATION x", INT),
+    (
+        "XCFGSET k RETAIN-DURATION 1.5",
+        "ERR RETAIN-DURATION must be between 0 and 4294967295 seconds: write an integer, or add a unit as in 7d",
+    ),
     ("XCFGSET k RETAIN-DURATION 4294967296", "ERR RETAIN-DURATION must be between 0 and 4294967295 seconds"),
     ("XCFGSET k RETAIN-DURATION 1 RETAIN-DURATION 1", "ERR RETAIN-DURATION specified multiple times"),
     ("XIDMPRECORD k p i x", ID),

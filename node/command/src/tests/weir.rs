@@ -41,6 +41,17 @@ fn an_operation_parses_from_its_own_command() {
 }
 
 #[test]
+fn rates_and_intervals_take_units() {
+    for (command, with_unit, bare) in [
+        ("WEIR REBALANCE SHARDS 2 RATE", "50mb", "52428800"),
+        ("WEIR BACKUP START s3://bucket BASEINTERVAL", "6h", "21600000"),
+    ] {
+        let expected = parse(&format!("{command} {bare}")).expect(command);
+        assert_eq!(parse(&format!("{command} {with_unit}")), Some(expected));
+    }
+}
+
+#[test]
 fn a_mistyped_command_changes_nothing() {
     for line in [
         "WEIR REMOVE n1 DRY-RUN",

@@ -110,6 +110,31 @@ async fn below_level_6_the_commands_are_refused_on_every_path() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn the_original_rules_last_until_finalize_and_then_an_idle_shard_switches() -> Result<()> {
+    let mut cluster = prepare(1, PLAIN);
+    unpack(6, cluster.dir.path())?;
+    cluster.start_node(0).await?;
+    cluster.operate(0, "rebalance --cancel").await?;
+    let client = &mut plain(&cluster, 0).await;
+    deliver_one(client, "full", "MAXPENDING 1").await;
+    script(
+        client,
+        "XNACK full g FATAL IDS 1 1-1 => 1
+         XADD full MAXLEN 1 2-1 n 2 => 2-1
+         XREADGROUP GROUP g ann STREAMS full > => nil",
+    )
+    .await;
+    let replace = "XSCHEDULE ADD full t REPLACE IN 1h n 3";
+    assert_error(client, replace, "needs format level 7").await;
+
+    cluster.operate(0, "upgrade finalize").await?;
+    script_eventually(client, "XPENDING full g - + 9 => []").await;
+    script(client, "XREADGROUP GROUP g ann STREAMS full > => [[full, [[2-1, [n, 2]]]]]").await;
+    assert_eq!(ask(client, replace).await, "1");
+    Ok(())
+}
+
 async fn assert_needs_level_6(client: &mut Connection, command: &str) {
     let reply = ask(client, command).await;
     assert!(
