@@ -207,3 +207,18 @@ impl Layout {
 pub(super) fn typed<T: FromValue>(value: Value) -> Result<T> {
     T::from_value(value).map_err(|_| anyhow!("unexpected reply: use the same version of weir as the cluster"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use weir_stream::transfer::Change;
+
+    #[test]
+    fn a_key_needs_the_level_of_its_state() {
+        let fragment = Fragment { key: "q".into(), changes: vec![Change::Timers(Vec::new())] };
+        let require = |level| Layout { lanes: Vec::new(), level: Level(level) }.require(&fragment);
+        let error = require(5).unwrap_err().to_string();
+        assert!(error.contains("the key q") && error.contains("weir upgrade finalize"), "{error}");
+        assert!(require(6).is_ok());
+    }
+}

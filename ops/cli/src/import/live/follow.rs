@@ -138,7 +138,10 @@ impl<'a> Follower<'a> {
             let loaded = match self.download().await {
                 Ok(resync) => {
                     resync.confirm_losses(&self.replication, &self.ledger).await?;
-                    resync.load(self.request, self.target, &mut self.loader, &mut self.ledger).await
+                    resync
+                        .load(self.request, self.target, &mut self.loader, &mut self.ledger)
+                        .await
+                        .map_err(out_of_sync)
                 }
                 Err(error) => Err(error),
             };

@@ -8,9 +8,10 @@ use crate::terminal::{key_name_in, note};
 use crate::transfer::{Loader, Name, Sink, Throughput, Write, starts_key, withdraws_key};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use std::collections::{BTreeSet, HashSet};
-use weir_stream::transfer::Fragment;
-use weir_stream::{Database, load_functions};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use weir_migration::load::parse_write;
+use weir_stream::transfer::{Change, Fragment};
+use weir_stream::{AddId, Command, Database, EntryId, load_functions};
 
 /// Beyond this much memory the names are dropped. The import goes on, but cannot repeat a flush or sync again.
 const BYTES_MAX: usize = 4 << 30;
@@ -27,6 +28,8 @@ pub(super) struct Ledger {
     bytes: usize,
     /// Those of `keys` that a write may have deleted, such as a list by its last pop.
     doubtful: HashSet<Name>,
+    /// The first entry that was seen in each stream of `keys`. A stream that was created again never had it.
+    first_ids: HashMap<Name, EntryId>,
     pub(super) libraries: BTreeSet<String>,
 }
 
@@ -40,6 +43,11 @@ impl<S: Sink> Sink for Recorder<'_, S> {
             self.0.remove(&name);
         } else if starts_key(&fragment) {
             self.0.insert(&name);
+        }
+        for change in &fragment.changes {
+            if let Change::Block(block) = change {
+                self.0.record_entry(&name, || Some(block.first));
+            }
         }
         self.1.push(fragment).await
     }
@@ -64,8 +72,11 @@ impl Ledger {
             if is(&write.args[0], "DEL") || is(&write.args[0], "UNLINK") {
                 // Redis replicates all the names, including those that it did not have.
                 let names = write.args.split_off(1).into_iter().map(|key| (write.database, key));
-                for name in names.filter(|name| self.may_have(name) || created.contains(name)) {
+                let names: Vec<Name> =
+                    names.filter(|name| self.may_have(name) || created.contains(name)).collect();
+                for name in names {
                     write.args.push(name.1.clone());
+                    self.first_ids.remove(&name);
                     deleted.insert(name);
                 }
                 continue;
@@ -93,6 +104,9 @@ impl Ledger {
         }
         // A step that fails may have been applied, so names are added before it and removed after it.
         created.iter().for_each(|name| self.insert(name));
+        for write in writes.iter().flatten().filter(|write| is(&write.args[0], "XADD")) {
+            self.record_entry(&(write.database, write.args[1].clone()), || added_id(&write.args));
+        }
         let failed = loader.run(writes).await.map_err(out_of_sync)?;
         deleted.iter().for_each(|name| self.remove(name));
         if self.doubtful.len() >= DOUBTFUL_MAX {
@@ -138,6 +152,19 @@ impl Ledger {
         Ok(())
     }
 
+    pub(super) fn first_id(&self, name: &Name) -> Option<EntryId> {
+        self.first_ids.get(name).copied()
+    }
+
+    fn record_entry(&mut self, name: &Name, id: impl FnOnce() -> Option<EntryId>) {
+        if !self.first_ids.contains_key(name)
+            && let Some(name) = self.keys.get(name)
+            && let Some(id) = id()
+        {
+            self.first_ids.insert(name.clone(), id);
+        }
+    }
+
     fn has_overflowed(&self) -> bool {
         self.bytes > BYTES_MAX
     }
@@ -150,7 +177,7 @@ impl Ledger {
         if !self.has_overflowed() && self.keys.insert(detached(name)) {
             self.bytes += NAME_BYTES + name.1.len();
             if self.has_overflowed() {
-                self.keys = HashSet::new();
+                (self.keys, self.first_ids) = (HashSet::new(), HashMap::new());
                 note(
                     "warning: the source has too many keys to track, so a flush or a long break will stop the import",
                 );
@@ -160,6 +187,7 @@ impl Ledger {
 
     fn remove(&mut self, name: &Name) {
         if self.keys.remove(name) {
+            self.first_ids.remove(name);
             self.bytes -= NAME_BYTES + name.1.len();
         }
     }
@@ -186,6 +214,18 @@ pub(super) async fn run_all(
 /// A copy that does not keep the buffer of the replication stream alive.
 fn detached((database, key): &Name) -> Name {
     (*database, Bytes::copy_from_slice(key))
+}
+
+/// The explicit ID of an XADD.
+fn added_id(args: &[Bytes]) -> Option<EntryId> {
+    let command = match parse_write(args).ok()? {
+        Command::WithRefs { command, .. } => *command,
+        command => command,
+    };
+    match command {
+        Command::Xadd(weir_stream::Xadd { id: AddId::Given(id), .. }) => Some(id),
+        _ => None,
+    }
 }
 
 fn deletion((database, key): &Name) -> Write {

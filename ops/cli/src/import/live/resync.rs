@@ -9,7 +9,7 @@ use crate::import::{Request, functions};
 use crate::terminal::{confirm, note};
 use crate::transfer::{Check, Existing, LoadOptions, Loader, Name, Sink, Target, Write};
 use anyhow::{Result, ensure};
-use std::collections::HashSet;
+use weir_stream::EntryId;
 use weir_stream::transfer::{Change, Fragment};
 
 /// The snapshots of a new sync, which have passed the checks of a first import.
@@ -20,26 +20,45 @@ pub(super) struct Resync {
     ledger: Ledger,
     /// A load never lowers a stream's last ID, but a source that restarted from an older file has.
     last_ids: Vec<Write>,
+    /// The imported streams that the source has created again, without their entries.
+    recreated: Vec<Name>,
 }
 
 /// Checks the keys that the import has not written before.
 struct Survey<'a> {
-    imported: &'a HashSet<Name>,
+    imported: &'a Ledger,
     check: Check,
+    recreated: Vec<Name>,
+    /// The first ID and the length of the current stream.
+    entries: (Option<EntryId>, u64),
     last_ids: Vec<Write>,
 }
 
 impl Sink for Survey<'_> {
     async fn push(&mut self, fragment: Fragment) -> Result<()> {
+        let name = (fragment.database(), fragment.key.clone());
         for change in &fragment.changes {
-            if let Change::Stream(info) = change {
-                let args = vec!["XSETID".into(), fragment.key.clone(), info.last_id.to_string().into()];
-                self.last_ids.push(Write { database: fragment.database(), time_ms: 0, args });
+            let (first, length) = self.entries;
+            match change {
+                Change::Create(..) => self.entries = (None, 0),
+                Change::Block(block) => {
+                    self.entries = (Some(first.unwrap_or(block.first)), length + u64::from(block.live))
+                }
+                Change::Stream(info) => {
+                    // It has never removed an entry, yet lacks one that it had.
+                    let lacks = |known: EntryId| first.is_none_or(|first| first > known);
+                    if info.entries_added == length && self.imported.first_id(&name).is_some_and(lacks) {
+                        self.recreated.push(name.clone());
+                    }
+                    let args = vec!["XSETID".into(), fragment.key.clone(), info.last_id.to_string().into()];
+                    self.last_ids.push(Write { database: name.0, time_ms: 0, args });
+                }
+                _ => {}
             }
         }
-        match self.imported.contains(&(fragment.database(), fragment.key.clone())) {
+        match self.imported.keys()?.contains(&name) {
             true => Ok(()),
-            false => self.check.push(fragment).await,
+            false => self.check.push(fragment).await.map_err(out_of_sync),
         }
     }
 }
@@ -54,19 +73,27 @@ impl Resync {
         imported: &Ledger,
     ) -> Result<Resync> {
         let check = Check::open(target, request.ignored).await.map_err(out_of_sync)?;
-        let mut survey = Survey { imported: imported.keys()?, check, last_ids: Vec::new() };
+        let mut survey =
+            Survey { imported, check, recreated: Vec::new(), entries: (None, 0), last_ids: Vec::new() };
         let (mut report, mut ledger) = (Report::new(request, 0), Ledger::default());
         files
             .feed("checking", &request.databases, &mut report, &mut Recorder(&mut ledger, &mut survey))
             .await?;
         files.ensure_disjoint(&request.databases, &report).await?;
         report.check(request)?;
-        survey.check.finish().await?.decide(request.replace)?;
-        let mut libraries = report.functions.compare(target).await?;
+        survey.check.finish().await.map_err(out_of_sync)?.decide(request.replace)?;
+        let mut libraries = report.functions.compare(target).await.map_err(out_of_sync)?;
         libraries.different.retain(|name| !imported.libraries.contains(name));
         libraries.decide(request.replace)?;
         ledger.libraries.extend(report.functions.names());
-        Ok(Resync { files, replication, report, ledger, last_ids: survey.last_ids })
+        Ok(Resync {
+            files,
+            replication,
+            report,
+            ledger,
+            last_ids: survey.last_ids,
+            recreated: survey.recreated,
+        })
     }
 
     /// Asks the operator if a server has lost its data, of which the cluster may have the only copy.
@@ -78,22 +105,25 @@ impl Resync {
             let served = |name: &&Name| origin.serves(&name.1);
             let (had, has) =
                 (old.iter().filter(served).count() as u64, new.iter().filter(served).count() as u64);
-            let mut earlier = before.replays.iter().map(|replay| &replay.feed);
+            let earlier = || before.replays.iter().map(|replay| &replay.feed);
             let restarted =
-                earlier.any(|one| one.server.address == *address && one.origin.run_id != origin.run_id);
-            // Clients may have written new keys since a restart.
-            let is_lost = has == 0
-                || restarted && (origin.started_empty || !old.intersection(new).any(|name| served(&name)));
+                earlier().any(|one| one.server.address == *address && one.origin.run_id != origin.run_id);
+            // This also covers a new address, and a replica whose primary restarted.
+            let has_new_history =
+                restarted || earlier().all(|one| one.replication_id() != feed.replication_id());
+            // Clients may have written keys since a restart, also under the old names.
+            let kept = old.intersection(new).filter(served).count() as u64;
+            let lacks_much = kept * 2 < had || self.recreated.iter().any(|name| origin.serves(&name.1));
+            let is_lost = has == 0 || restarted && origin.started_empty || has_new_history && lacks_much;
             if had == 0 || !is_lost {
                 continue;
             }
-            let since = if has > 0 {
-                format!(", and has got {} since", counted(has, "key", "keys"))
-            } else {
-                String::new()
-            };
-            let (event, keys) =
-                (format!("the source {address} came back empty{since}"), counted(had, "key", "keys"));
+            let mut event = format!("the source {address} came back empty");
+            if has > 0 {
+                event +=
+                    &format!(" or without much of its data, and has {} now", counted(has, "key", "keys"));
+            }
+            let keys = counted(had, "key", "keys");
             let question = format!("{event}. Discard the {keys} that the cluster has from it, and go on?");
             let answer = tokio::task::spawn_blocking(move || confirm(&question, false)).await?;
             ensure!(
@@ -107,6 +137,7 @@ impl Resync {
     }
 
     /// Replaces `loader`, which may have failed, and `imported`. Returns the streams that follow the snapshots.
+    /// After an error, another sync can take over.
     pub(super) async fn load(
         self,
         request: &Request,
@@ -114,11 +145,9 @@ impl Resync {
         loader: &mut Loader,
         imported: &mut Ledger,
     ) -> Result<Replication> {
-        let Resync { files, replication, report, ledger, last_ids } = self;
+        let Resync { files, replication, report, ledger, last_ids, .. } = self;
         // Once the old load has ended, no late step of it can change the new keys.
-        if !loader.end().await {
-            return Err(out_of_sync("a shard did not confirm the end of the previous sync"));
-        }
+        ensure!(loader.end().await, "a shard did not confirm the end of the previous sync");
         let following = Some(replication.following(request, &report));
         *loader =
             Loader::open(target, LoadOptions { following, ..LoadOptions::new(Existing::Replace) }).await?;

@@ -57,9 +57,17 @@ async fn a_source_that_restarts_from_an_older_file_is_copied_again() {
 #[ignore = "system: run by `just test-system`"]
 async fn a_source_that_comes_back_empty_deletes_nothing() {
     let (cluster, mut weir, mut redis) = start_both("").await;
-    for since_the_restart in ["", "XADD jobs 7-1 f v"] {
-        redis.run("XADD jobs 1-1 f v\nXADD jobs 2-1 f v").await;
+    // With an append-only log, the server does not report that it loaded nothing.
+    for since_the_restart in [
+        "",
+        "XADD jobs 1-1 f v",
+        "CONFIG SET appendonly yes\nXGROUP CREATE jobs g 0 MKSTREAM",
+        "CONFIG SET appendonly yes\nXADD jobs 7-1 f v",
+    ] {
+        redis.run("DEL jobs").await;
+        script(&mut weir, "DEL jobs => ?").await;
         let running = follow(&cluster, &format!("{} --yes", redis.url())).await;
+        redis.run("XADD jobs 1-1 f v\nXADD jobs 2-1 f v\nWAIT 1 0").await;
         running.signal(Signal::Stop).expect("it is running");
         redis = redis.restart(&from_conda("redis-server")).await;
         redis.run(since_the_restart).await;
