@@ -15,7 +15,7 @@ use weir_cluster::level::Feature;
 use weir_env::time::{Duration, sleep, timeout};
 
 /// At this lag, a shard stops waiting for the heartbeat and uploads an empty segment.
-pub(crate) const LAG_MAX: Duration = Duration::from_secs(6);
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(8);
 /// A shard that cannot confirm its leader in this time does not delay the heartbeat of the others.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const POLL: Duration = Duration::from_millis(200);

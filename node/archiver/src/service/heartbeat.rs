@@ -4,12 +4,14 @@ use super::{Archiver, Run};
 use crate::context::check_folder;
 use crate::idle::{LAG_MAX, POLL, lag};
 use crate::rpc::{Request, decode_reply};
-use weir_backup::Error;
 use weir_backup::archive::{Heartbeat, SegmentId, Timeline, Writer};
+use weir_backup::{Error, Location, Store};
 use weir_cluster::level::Feature;
-use weir_env::time::{Duration, Instant, sleep};
+use weir_env::time::{Duration, Instant, sleep, timeout};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
+/// A stalled upload is repeated after this long, before the shards reach [`LAG_MAX`].
+const RESEND_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs while this node leads the meta group.
 pub(super) async fn run(archiver: &Archiver, run: &Run) {
@@ -61,9 +63,19 @@ async fn send_heartbeat(
         heartbeat.advance(*timeline, *end);
     }
     check_folder(&writer).await?;
-    heartbeat.save(writer.store()).await?;
+    save(&heartbeat, writer.store()).await?;
     check_folder(&writer).await?;
     *open = Some((writer, heartbeat));
     archiver.broadcast(&Request::HeartbeatStored(run.archive.started_ms, ends)).await;
     Ok(())
+}
+
+async fn save(heartbeat: &Heartbeat, store: &Store) -> Result<(), Error> {
+    // A write to a folder cannot be cancelled.
+    if matches!(store.location(), Location::S3 { .. })
+        && let Ok(result) = timeout(RESEND_AFTER, heartbeat.save(store)).await
+    {
+        return result;
+    }
+    heartbeat.save(store).await
 }

@@ -178,6 +178,9 @@ async fn an_idle_cluster_makes_fewer_than_20_requests_a_minute() {
     populate(&mut c).await;
     setup.run("start s3://weir/a").await;
     wait_for("the cluster is idle", async || setup.proxy.take("PUT /weir/a/archive/heartbeat").pop()).await;
+    // One stalled heartbeat costs one more request.
+    let mut stall = Some(Fault::Stall);
+    setup.proxy.inject(move |_| stall.take());
     let (started, mut lag_ms) = (Instant::now(), None);
     while started.elapsed() < Duration::from_secs(60) {
         lag_ms = lag_ms.max(setup.run("status --json").await.json().unwrap()["lag_ms"].as_u64());
