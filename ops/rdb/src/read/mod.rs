@@ -47,6 +47,7 @@ impl Default for Options {
 }
 
 /// Reads one RDB file, and no byte after its checksum. It makes many small reads, so `input` should be buffered.
+/// A file before version 5 has no checksum, and nothing may follow it.
 ///
 /// The events are known to be undamaged only when this function returns `Ok`.
 ///
@@ -154,7 +155,8 @@ impl<'a, R: Read, F: FnMut(Event) -> ControlFlow<()>> Reader<'a, R, F> {
             }
         }
         if !version.has_footer() {
-            return Ok(None);
+            // Otherwise damage to the version number would turn the checksum off.
+            return if self.source.array::<1>().is_ok() { Err(DumpError::Value) } else { Ok(None) };
         }
         let computed = self.source.checksum();
         let stored = u64::from_le_bytes(self.source.array()?);
