@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 use weir_harness::connection::Connection;
 use weir_harness::process::{Cluster, ClusterOptions, Host, weir_binary};
-use weir_harness::testing::{STEADY_TIMEOUTS, ask, connect, prepare, script, wait_for};
+use weir_harness::testing::{STEADY_TIMEOUTS, ask, ask_until, connect, prepare, script, wait_for};
 
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
@@ -179,7 +179,13 @@ async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() ->
     script(&mut connect_plain(&cluster).await?, &plain_replies).await;
     cluster.operate(0, "rebalance --cancel").await?;
     finalize_twice(&cluster).await?;
-    // Level 7 adds a field to XINFO POLICY.
+    // Level 7 adds a field to XINFO POLICY. An idle shard switches up to a second after the finalize.
+    let mut plain = connect_plain(&cluster).await?;
+    for (database, tag) in [(0, "snapshot"), (0, "log"), (1, "first"), (2, "second")] {
+        ask(&mut plain, &format!("SELECT {database}")).await;
+        ask_until(&mut plain, &format!("XINFO POLICY {{{tag}}}jobs g"), |reply| reply.contains("skipped"))
+            .await;
+    }
     let add_field = |line: &str| match line.strip_suffix(']').filter(|_| line.starts_with("XINFO POLICY")) {
         Some(fields) => format!("{fields}, skipped, 0]\n"),
         None => format!("{line}\n"),
