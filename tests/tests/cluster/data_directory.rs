@@ -273,7 +273,11 @@ mod system {
         let value = crate::space::random_text(64 * 1024);
         let mut answered = 0;
         let refusal = loop {
-            let reply = ask(&mut c, &format!("XADD s * f {value}")).await;
+            let mut reply = ask(&mut c, &format!("XADD s * f {value}")).await;
+            // A snapshot can free room after a refusal. The disk is full once a small entry is refused too.
+            if reply.starts_with("-OOM") {
+                reply = ask(&mut c, "XADD s * f 1").await;
+            }
             if reply.starts_with('-') {
                 break reply;
             }
@@ -282,7 +286,6 @@ mod system {
         };
         assert!(refusal.starts_with("-OOM"), "{refusal}");
         assert_eq!(ask(&mut c, "XLEN s").await, answered.to_string());
-        assert!(ask(&mut c, "XADD s * f 1").await.starts_with("-OOM"));
         // What frees memory still works.
         assert_eq!(ask(&mut c, "XTRIM s MAXLEN 1").await, (answered - 1).to_string());
         cluster.terminate(0).await.expect("a clean end");
