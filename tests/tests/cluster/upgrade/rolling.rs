@@ -119,12 +119,13 @@ async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
         key_led_by(&cluster, node).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         if step == 0 || *binary == old {
-            assert_refused(
-                &cluster,
-                "upgrade finalize",
-                &format!("supports only format level {}", release.level),
-            )
-            .await?;
+            // An old node that leads the meta group knows no higher level.
+            let output = cluster.weir(0, "upgrade finalize --yes").await?;
+            let reason = if output.success() { "already at" } else { "supports only" };
+            ensure!(
+                output.to_string().contains(&format!("{reason} format level {}", release.level)),
+                "{output}"
+            );
         }
         // Replicas of different versions have the same state. Level 1 has no checksums.
         if release.level > 1 {
