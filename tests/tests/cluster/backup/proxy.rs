@@ -79,7 +79,7 @@ impl Proxy {
             server
                 .write_all(&[head.trim_end().as_bytes(), b"\r\nconnection: close\r\n\r\n", &body].concat())
                 .await?;
-            server.read_to_end(&mut reply).await?;
+            while !is_complete(line, &reply) && server.read_buf(&mut reply).await? > 0 {}
             reply.pop_if(|_| fault.is_some());
         }
         client.write_all(&reply).await?;
@@ -88,5 +88,16 @@ impl Proxy {
             client.read_to_end(&mut body).await?;
         }
         client.shutdown().await
+    }
+}
+
+/// Whether `reply` is the whole reply to a request line, so that the proxy need not wait for the connection to close.
+fn is_complete(request: &str, reply: &[u8]) -> bool {
+    let Some(end) = reply.windows(4).position(|bytes| bytes == b"\r\n\r\n") else { return false };
+    let (head, body) = (String::from_utf8_lossy(&reply[..end]).to_lowercase(), &reply[end + 4..]);
+    match head.lines().find_map(|header| header.strip_prefix("content-length: ")?.parse::<usize>().ok()) {
+        _ if request.starts_with("HEAD") || head.starts_with("http/1.1 204") => true,
+        Some(length) => body.len() >= length,
+        None => body.ends_with(b"\r\n0\r\n\r\n"),
     }
 }
