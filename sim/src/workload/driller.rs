@@ -1,4 +1,4 @@
-//! Runs [drills](crate::invariants::drills) in database 0 or a numbered one. Each write is sent bare, in a transaction
+//! Runs [drills] in database 0 or a numbered one. Each write is sent bare, in a transaction
 //! or in a script.
 
 use std::time::Duration;
