@@ -33,11 +33,14 @@ build:
 fmt:
     cargo fmt --all
 
-# Check formatting, and run ruff, mypy, eslint, shellcheck, clippy and rustdoc
+# Check formatting, and run ruff, mypy, eslint, shellcheck and clippy
 lint:
     cargo fmt --all --check
     ops/lint-scripts
     cargo clippy --profile {{ if profile == "release" { "dev" } else { profile } }} --workspace --all-targets -- -D warnings
+
+# Check the API documentation for broken links
+lint-docs:
     RUSTDOCFLAGS="-D warnings" cargo doc --profile {{ if profile == "release" { "dev" } else { profile } }} --workspace --no-deps --quiet
 
 # Run unit, integration and doc tests (with nextest if it is installed)
