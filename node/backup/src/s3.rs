@@ -21,6 +21,14 @@ pub(crate) fn variables() -> BTreeMap<String, String> {
     all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect()
 }
 
+/// The variables for uploads without a checksum, unless the user has chosen an algorithm.
+pub(crate) fn without_default_checksum(
+    variables: &BTreeMap<String, String>,
+) -> Option<BTreeMap<String, String>> {
+    let mut variables = variables.clone();
+    variables.insert(CHECKSUM.to_owned(), "none".to_owned()).is_none().then_some(variables)
+}
+
 /// The values that must not appear in errors. S3 repeats the key ID and the session token in some replies.
 pub(crate) fn secrets(variables: &BTreeMap<String, String>) -> Vec<String> {
     let secret = |name: &str| name.contains("KEY") && !name.ends_with("_ENABLED") || name.ends_with("TOKEN");

@@ -2,6 +2,7 @@
 
 mod listing;
 mod retry;
+mod upload;
 
 pub use listing::Listed;
 
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use upload::Uploader;
 use weir_env::Env;
 use weir_env::time::Duration;
 
@@ -36,6 +38,7 @@ pub struct Store {
     env: Env,
     location: Arc<Location>,
     objects: Arc<dyn ObjectStore>,
+    uploader: Arc<Uploader>,
     /// The whole bucket, for listings by page.
     bucket: Option<AmazonS3>,
     secrets: Arc<[String]>,
@@ -49,6 +52,7 @@ impl Store {
         let (here, location) = (env.clone(), location.clone());
         blocking(env, move || {
             let variables = s3::variables();
+            let mut without_checksum: Option<Arc<dyn ObjectStore>> = None;
             let (objects, bucket, secrets): (Arc<dyn ObjectStore>, _, _) = match &location {
                 Location::Folder(path) => {
                     let names = here.disk.read_dir(path);
@@ -59,6 +63,10 @@ impl Store {
                 }
                 Location::S3 { bucket, prefix } => {
                     let client = s3::client(&here, bucket, &variables)?;
+                    if let Some(variables) = s3::without_default_checksum(&variables) {
+                        let client = s3::client(&here, bucket, &variables)?;
+                        without_checksum = Some(Arc::new(PrefixStore::new(client, path(prefix)?)));
+                    }
                     let objects = PrefixStore::new(client.clone(), path(prefix)?);
                     (Arc::new(objects), Some(client), s3::secrets(&variables))
                 }
@@ -66,6 +74,7 @@ impl Store {
             Ok(Store {
                 env: here,
                 location: Arc::new(location),
+                uploader: Arc::new(Uploader::new(objects.clone(), without_checksum)),
                 objects,
                 bucket,
                 secrets: secrets.into(),
@@ -172,7 +181,7 @@ impl Store {
         let transfer = Duration::from_secs(object.len() as u64 / UPLOAD_BYTES_PER_S_MIN);
         let (path, object) = (&path(name)?, &Bytes::from(object));
         let attempt = |stall: Duration| async move {
-            within(stall.saturating_add(transfer), self.objects.put(path, object.clone().into())).await?
+            within(stall.saturating_add(transfer), self.uploader.put(path, object)).await?
         };
         self.retry("write", name, attempt).await.map_err(|error| self.failed("write", name, &error))?;
         if let Location::Folder(root) = &*self.location {

@@ -64,11 +64,13 @@ impl Proxy {
         let mut body = vec![0; length.unwrap_or(0)];
         client.read_exact(&mut body).await?;
         self.requests.lock().unwrap().push(line.to_owned());
-        let fault = match line.starts_with("PUT") && !head.contains("\nx-amz-checksum-sha256:") {
-            // As a bucket with Object Lock does.
-            true => Some(Fault::Error(400, "InvalidRequest")),
-            false => self.rule.lock().unwrap().as_mut().and_then(|rule| rule(line)),
-        };
+        // A bucket with Object Lock requires the header, and some other stores refuse it.
+        let wants_checksum = !line.contains("/no-checksums/");
+        let fault =
+            match line.starts_with("PUT") && head.contains("\nx-amz-checksum-sha256:") != wants_checksum {
+                true => Some(Fault::Error(400, "InvalidRequest")),
+                false => self.rule.lock().unwrap().as_mut().and_then(|rule| rule(line)),
+            };
         let mut reply = Vec::new();
         if let Some(Fault::Error(status, code)) = fault {
             reply =

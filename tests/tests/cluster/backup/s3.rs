@@ -86,6 +86,12 @@ impl Setup {
         }
     }
 
+    pub(super) async fn a_refused_checksum_header_is_left_out(&self) {
+        self.run("create s3://weir/no-checksums").await;
+        let uploads = self.proxy.take("PUT /weir/no-checksums/");
+        assert_eq!(uploads.len(), BTreeSet::from_iter(&uploads).len() + 1, "only the first is repeated");
+    }
+
     pub(super) async fn every_request_is_retried(&self) {
         let mut faults = [Fault::Cut, SLOW_DOWN, Fault::Error(400, "RequestTimeout")].into_iter().cycle();
         let mut seen = BTreeSet::new();
