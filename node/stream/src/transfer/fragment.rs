@@ -196,6 +196,11 @@ impl EntryBlock {
         Some(live.map(|entry| (entry.id, entry.strings().map(Bytes::copy_from_slice).collect())).collect())
     }
 
+    /// Whether it has an entry with this ID, deleted or not.
+    pub fn contains(&self, id: EntryId) -> bool {
+        (self.first..=self.last).contains(&id) && self.unpack().is_some_and(|block| block.find(id).is_some())
+    }
+
     pub(crate) fn of(block: &Block, open: bool) -> EntryBlock {
         let Block { first, last, count, live, .. } = *block;
         EntryBlock { first, last, live, count, open, bytes: Bytes::copy_from_slice(&block.bytes) }

@@ -46,5 +46,5 @@ async fn a_queue_arrives_whole_and_verify_sees_each_part() {
         import(&target, &replace, 0, "Imported 2 keys").await;
     }
     script(&mut old, "ACL SETUSER app on >secret ~* +@all -weir => OK").await;
-    import(&target, &url.replace("//", "//app:secret@"), 1, "+weir ~*").await;
+    import(&target, &replace.replace("//", "//app:secret@"), 0, "DUMP omits retention").await;
 }

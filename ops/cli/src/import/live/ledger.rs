@@ -28,9 +28,18 @@ pub(super) struct Ledger {
     bytes: usize,
     /// Those of `keys` that a write may have deleted, such as a list by its last pop.
     doubtful: HashSet<Name>,
-    /// The first entry that was seen in each stream of `keys`. A stream that was created again never had it.
-    first_ids: HashMap<Name, EntryId>,
+    /// For each stream of `keys` that has had entries.
+    seen: HashMap<Name, Seen>,
     pub(super) libraries: BTreeSet<String>,
+}
+
+/// The first and the last entry that were imported into a stream.
+#[derive(Clone, Copy)]
+pub(super) struct Seen {
+    /// A stream that was created again never had it.
+    pub(super) first: EntryId,
+    /// A stream that was loaded from an older file has not reached it.
+    pub(super) last: EntryId,
 }
 
 /// Enters the keys that pass through it.
@@ -46,7 +55,7 @@ impl<S: Sink> Sink for Recorder<'_, S> {
         }
         for change in &fragment.changes {
             if let Change::Block(block) = change {
-                self.0.record_entry(&name, || Some(block.first));
+                self.0.record_entries(&name, block.first, block.last);
             }
         }
         self.1.push(fragment).await
@@ -67,7 +76,7 @@ impl Ledger {
         mut writes: Vec<Vec<Write>>,
         replace: bool,
     ) -> Result<Vec<(Write, String)>> {
-        let (mut created, mut deleted) = (HashSet::new(), HashSet::new());
+        let (mut created, mut deleted, mut absent) = (HashSet::new(), HashSet::new(), HashSet::new());
         for write in writes.iter_mut().flatten() {
             if is(&write.args[0], "DEL") || is(&write.args[0], "UNLINK") {
                 // Redis replicates all the names, including those that it did not have.
@@ -76,7 +85,7 @@ impl Ledger {
                     names.filter(|name| self.may_have(name) || created.contains(name)).collect();
                 for name in names {
                     write.args.push(name.1.clone());
-                    self.first_ids.remove(&name);
+                    self.seen.remove(&name);
                     deleted.insert(name);
                 }
                 continue;
@@ -91,6 +100,17 @@ impl Ledger {
                     created.insert(name);
                 }
             }
+            absent.extend(combined_keys(write).into_iter().filter(|name| !self.may_have(name)));
+        }
+        absent.retain(|name| !created.contains(name));
+        if !absent.is_empty()
+            && let Some((database, key)) =
+                loader.existing(&absent).await.map_err(out_of_sync)?.unwrap_or_default().pop()
+        {
+            let key = key_name_in(database, &key);
+            return Err(out_of_sync(format!(
+                "a write of the source would read {key}, which only the cluster has"
+            )));
         }
         writes.iter_mut().for_each(|writes| writes.retain(|write| write.args.len() > 1));
         for name in loader.existing(&created).await.map_err(out_of_sync)?.unwrap_or_default() {
@@ -105,7 +125,9 @@ impl Ledger {
         // A step that fails may have been applied, so names are added before it and removed after it.
         created.iter().for_each(|name| self.insert(name));
         for write in writes.iter().flatten().filter(|write| is(&write.args[0], "XADD")) {
-            self.record_entry(&(write.database, write.args[1].clone()), || added_id(&write.args));
+            if let Some(id) = added_id(&write.args) {
+                self.record_entries(&(write.database, write.args[1].clone()), id, id);
+            }
         }
         let failed = loader.run(writes).await.map_err(out_of_sync)?;
         deleted.iter().for_each(|name| self.remove(name));
@@ -152,16 +174,15 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn first_id(&self, name: &Name) -> Option<EntryId> {
-        self.first_ids.get(name).copied()
+    pub(super) fn seen(&self, name: &Name) -> Option<Seen> {
+        self.seen.get(name).copied()
     }
 
-    fn record_entry(&mut self, name: &Name, id: impl FnOnce() -> Option<EntryId>) {
-        if !self.first_ids.contains_key(name)
-            && let Some(name) = self.keys.get(name)
-            && let Some(id) = id()
-        {
-            self.first_ids.insert(name.clone(), id);
+    fn record_entries(&mut self, name: &Name, first: EntryId, last: EntryId) {
+        if let Some(seen) = self.seen.get_mut(name) {
+            seen.last = last;
+        } else if let Some(name) = self.keys.get(name) {
+            self.seen.insert(name.clone(), Seen { first, last });
         }
     }
 
@@ -177,7 +198,7 @@ impl Ledger {
         if !self.has_overflowed() && self.keys.insert(detached(name)) {
             self.bytes += NAME_BYTES + name.1.len();
             if self.has_overflowed() {
-                (self.keys, self.first_ids) = (HashSet::new(), HashMap::new());
+                (self.keys, self.seen) = (HashSet::new(), HashMap::new());
                 note(
                     "warning: the source has too many keys to track, so a flush or a long break will stop the import",
                 );
@@ -187,7 +208,7 @@ impl Ledger {
 
     fn remove(&mut self, name: &Name) {
         if self.keys.remove(name) {
-            self.first_ids.remove(name);
+            self.seen.remove(name);
             self.bytes -= NAME_BYTES + name.1.len();
         }
     }
@@ -238,6 +259,13 @@ fn may_delete(command: &[u8]) -> bool {
         && !["SET", "MSET", "INCR", "HSET", "SADD", "ZADD", "LPUSH", "RPUSH"]
             .iter()
             .any(|name| is(command, name))
+}
+
+/// The keys of a command that treats a missing input as empty.
+fn combined_keys(Write { database, args, .. }: &Write) -> Vec<Name> {
+    let row = weir_command::table::resolve(args).ok();
+    let row = row.filter(|row| row.name.ends_with("store") || matches!(row.name, "bitop" | "sort"));
+    row.into_iter().flat_map(|row| row.key_positions(args)).map(|at| (*database, args[at].clone())).collect()
 }
 
 /// The keys that a command changes. Those that it only reads need not exist in the source.

@@ -6,7 +6,7 @@ use super::sync::out_of_sync;
 use crate::import::file::Files;
 use crate::import::report::{Report, counted};
 use crate::import::{Request, functions};
-use crate::terminal::{confirm, note};
+use crate::terminal::{confirm, key_name_in, note};
 use crate::transfer::{Check, Existing, LoadOptions, Loader, Name, Sink, Target, Write};
 use anyhow::{Result, ensure};
 use weir_stream::EntryId;
@@ -22,6 +22,8 @@ pub(super) struct Resync {
     last_ids: Vec<Write>,
     /// The imported streams that the source has created again, without their entries.
     recreated: Vec<Name>,
+    /// The imported streams whose newest entries the source has not reached.
+    rolled_back: Vec<Name>,
 }
 
 /// Checks the keys that the import has not written before.
@@ -29,8 +31,11 @@ struct Survey<'a> {
     imported: &'a Ledger,
     check: Check,
     recreated: Vec<Name>,
+    rolled_back: Vec<Name>,
     /// The first ID and the length of the current stream.
     entries: (Option<EntryId>, u64),
+    /// Whether it has the last entry that was imported.
+    has_last: bool,
     last_ids: Vec<Write>,
 }
 
@@ -40,15 +45,26 @@ impl Sink for Survey<'_> {
         for change in &fragment.changes {
             let (first, length) = self.entries;
             match change {
-                Change::Create(..) => self.entries = (None, 0),
+                Change::Create(..) => (self.entries, self.has_last) = ((None, 0), false),
                 Change::Block(block) => {
-                    self.entries = (Some(first.unwrap_or(block.first)), length + u64::from(block.live))
+                    self.entries = (Some(first.unwrap_or(block.first)), length + u64::from(block.live));
+                    self.has_last |= self.imported.seen(&name).is_some_and(|seen| block.contains(seen.last));
                 }
                 Change::Stream(info) => {
+                    let seen = self.imported.seen(&name);
                     // It has never removed an entry, yet lacks one that it had.
-                    let lacks = |known: EntryId| first.is_none_or(|first| first > known);
-                    if info.entries_added == length && self.imported.first_id(&name).is_some_and(lacks) {
+                    let lacks_first = seen.is_some_and(|seen| first.is_none_or(|first| first > seen.first));
+                    if info.entries_added == length && lacks_first {
                         self.recreated.push(name.clone());
+                    }
+                    // Producers may have appended since the restart. Then the entry is missing without a deletion.
+                    let is_missing = |last: EntryId| {
+                        !self.has_last
+                            && first.is_some_and(|first| first < last)
+                            && info.max_deleted_id < last
+                    };
+                    if seen.is_some_and(|seen| info.last_id < seen.last || is_missing(seen.last)) {
+                        self.rolled_back.push(name.clone());
                     }
                     let args = vec!["XSETID".into(), fragment.key.clone(), info.last_id.to_string().into()];
                     self.last_ids.push(Write { database: name.0, time_ms: 0, args });
@@ -73,8 +89,15 @@ impl Resync {
         imported: &Ledger,
     ) -> Result<Resync> {
         let check = Check::open(target, request.ignored).await.map_err(out_of_sync)?;
-        let mut survey =
-            Survey { imported, check, recreated: Vec::new(), entries: (None, 0), last_ids: Vec::new() };
+        let mut survey = Survey {
+            imported,
+            check,
+            recreated: Vec::new(),
+            rolled_back: Vec::new(),
+            entries: (None, 0),
+            has_last: false,
+            last_ids: Vec::new(),
+        };
         let (mut report, mut ledger) = (Report::new(request, 0), Ledger::default());
         files
             .feed("checking", &request.databases, &mut report, &mut Recorder(&mut ledger, &mut survey))
@@ -93,11 +116,11 @@ impl Resync {
             ledger,
             last_ids: survey.last_ids,
             recreated: survey.recreated,
+            rolled_back: survey.rolled_back,
         })
     }
 
     /// Asks the operator if a server has lost its data, of which the cluster may have the only copy.
-    #[expect(clippy::disallowed_methods, reason = "the load must stay alive while the terminal waits")]
     pub(super) async fn confirm_losses(&self, before: &Replication, imported: &Ledger) -> Result<()> {
         let (old, new) = (imported.keys()?, self.ledger.keys()?);
         for feed in self.replication.replays.iter().map(|replay| &replay.feed) {
@@ -116,6 +139,9 @@ impl Resync {
             let lacks_much = kept * 2 < had || self.recreated.iter().any(|name| origin.serves(&name.1));
             let is_lost = has == 0 || restarted && origin.started_empty || has_new_history && lacks_much;
             if had == 0 || !is_lost {
+                if has_new_history && let Some(name) = self.rolled_back.iter().find(served) {
+                    confirm_rollback(address, name).await?;
+                }
                 continue;
             }
             let mut event = format!("the source {address} came back empty");
@@ -125,9 +151,8 @@ impl Resync {
             }
             let keys = counted(had, "key", "keys");
             let question = format!("{event}. Discard the {keys} that the cluster has from it, and go on?");
-            let answer = tokio::task::spawn_blocking(move || confirm(&question, false)).await?;
             ensure!(
-                answer.is_ok(),
+                agrees(question).await?,
                 "{event}. Nothing was deleted, because the {keys} that the cluster has from it may be the only copy. \
                  Either point the clients at the cluster, or restore the source and import again with --replace. If \
                  the source is meant to be empty, delete the imported keys and run the command again"
@@ -170,4 +195,23 @@ impl Resync {
         ));
         Ok(replication)
     }
+}
+
+async fn confirm_rollback(address: &str, (database, key): &Name) -> Result<()> {
+    let event = format!(
+        "the source {address} came back without the newest entries of {}",
+        key_name_in(*database, key)
+    );
+    ensure!(
+        agrees(format!("{event}. Discard all writes that the source has lost, and go on?")).await?,
+        "{event}. Nothing was deleted, because the cluster may have their only copy. Either point the clients at the \
+         cluster, or save what you need with `weir export` and import again with --replace"
+    );
+    Ok(())
+}
+
+/// False without a terminal.
+#[expect(clippy::disallowed_methods, reason = "the load must stay alive while the terminal waits")]
+async fn agrees(question: String) -> Result<bool> {
+    Ok(tokio::task::spawn_blocking(move || confirm(&question, false)).await?.is_ok())
 }

@@ -23,7 +23,7 @@ pub(in crate::import) struct WeirSource {
 }
 
 impl WeirSource {
-    /// Returns `None` if the cluster's release or format level has no export.
+    /// Returns `None` if the cluster's release or format level has no export, or the user may not run `WEIR`.
     pub(super) async fn connect(
         seed: &Server,
         endpoint: Endpoint,
@@ -33,6 +33,10 @@ impl WeirSource {
         let status: Status = match reply.map_err(anyhow::Error::downcast::<Refusal>) {
             Ok(json) => serde_json::from_slice(&json)?,
             Err(Ok(refusal)) if refusal.text.starts_with("ERR unknown command") => return Ok(None),
+            Err(Ok(refusal)) if refusal.text.starts_with("NOPERM") => {
+                note("to copy all state, grant the source's user `+weir ~*`");
+                return Ok(None);
+            }
             Err(Ok(refusal)) => return Err(export_failed(&seed.address, &refusal.into())),
             Err(Err(error)) => return Err(error),
         };

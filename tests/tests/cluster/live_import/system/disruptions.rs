@@ -41,16 +41,39 @@ async fn a_flush_and_a_new_sync_delete_only_imported_keys() {
 
 #[tokio::test]
 #[ignore = "system: run by `just test-system`"]
-async fn a_source_that_restarts_from_an_older_file_is_copied_again() {
+async fn a_source_that_restarts_from_an_older_file_is_copied_again_unless_it_lost_entries() {
     let (cluster, mut weir, mut redis) = start_both("").await;
-    redis.run("XADD s 1-1 f v\nSAVE").await;
+    redis.run("XADD s 1-1 f v").await;
     let running = follow(&cluster, &redis.url()).await;
-    redis.run("XADD s 9-1 f v\nWAIT 1 0").await;
+    redis.run("XADD s 2-1 f v\nSAVE\nXSETID s 9-1\nSET unsaved v\nWAIT 1 0").await;
     let mut redis = redis.restart(&from_conda("redis-server")).await;
-    ask_until(&mut weir, "XLEN s", |length| length == "1").await;
-    redis.run("XADD s 2-1 f v").await;
+    ask_until(&mut weir, "GET unsaved", |value| value == "nil").await;
+    redis.run("XADD s 3-1 f v").await;
     check(&cut_over(running).await, 0, "Made 1 more full sync");
     import(&cluster, &format!("{} --verify", redis.url()), 0, "1 identical").await;
+
+    for since_the_restart in ["", "XADD s 8-1 f v"] {
+        script(&mut weir, "DEL s => 1").await;
+        let running = follow(&cluster, &format!("{} --yes", redis.url())).await;
+        redis.run("SAVE\nXADD s 5-1 f v\nWAIT 1 0").await;
+        running.signal(Signal::Stop).expect("it is running");
+        redis = redis.restart(&from_conda("redis-server")).await;
+        redis.run(since_the_restart).await;
+        running.signal(Signal::Continue).expect("it is running");
+        check(&running.finish().await.expect("its output"), 1, "without the newest entries of s");
+        script(&mut weir, "XRANGE s 5 + => [[5-1, [f, v]]]").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_repeated_write_reads_no_key_of_another_writer() {
+    let (cluster, mut weir, mut redis) = start_both("").await;
+    script(&mut weir, "SADD {k}own mine => 1").await;
+    let running = follow(&cluster, &redis.url()).await;
+    redis.run("SADD {k}a 1\nSUNIONSTORE {k}b {k}a {k}missing\nWAIT 1 0\nSUNIONSTORE {k}c {k}a {k}own").await;
+    check(&cut_over(running).await, 0, "Made 1 more full sync");
+    script(&mut weir, "SMEMBERS {k}c => [1]\nSMEMBERS {k}own => [mine]").await;
 }
 
 #[tokio::test]
