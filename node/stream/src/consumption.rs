@@ -5,6 +5,7 @@ use crate::{
     Command, Element, HashEdit, ListEdit, Machine, ReadLimits, ReplyLimit, SetEdit, SortedSetEdit, Stamp,
     Stats, Xreadgroup,
 };
+use alloc::vec::Vec;
 
 /// The most that the group reads of one command deliver. It is half of the largest message between nodes.
 pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
@@ -46,15 +47,26 @@ impl DeliveryLimits {
     }
 
     /// Whether a read of both new and pending entries within `command` exceeds a limit. It cannot get a MAXSIZE, so it is
-    /// tried on a clone of `state`, and refused before it delivers anything.
+    /// tried on a clone of `state`, after the writes that precede it, and refused before it delivers anything.
     pub fn refuses(&self, command: &Command, state: &Machine) -> bool {
         let share = self.total_bytes_max / command.cost().deliveries.max(1) as u64;
         let limit = ReplyLimit::new(usize::try_from(self.reply_bytes_max).unwrap_or(usize::MAX));
-        let mut exceeds = false;
+        let stamp = Stamp { now_ms: state.last_stamp_ms() };
+        let (mut state, mut earlier, mut exceeds) = (state.clone(), Vec::new(), false);
         command.walk(&mut |element, context| {
             let Element::Command(leaf) = element else { return };
-            if exceeds || !leaf.own_cost().mixes_history {
+            if exceeds || leaf.is_wrapper() {
                 return;
+            }
+            if !leaf.own_cost().mixes_history {
+                // An amplifying write has not been checked against `maxmemory` yet. Only a copy can make a stream.
+                let is_copy =
+                    matches!(leaf, Command::Copy { .. } | Command::CopyTo { .. } | Command::Restore { .. });
+                earlier.extend((is_copy || !leaf.own_cost().amplifies()).then_some((context.database, leaf)));
+                return;
+            }
+            for (database, write) in earlier.drain(..) {
+                state.apply(stamp, &write.clone().in_database(database), false);
             }
             // MAXSIZE counts less than twice the bytes that an entry has in a reply.
             let mut probe = leaf.clone();
@@ -63,9 +75,8 @@ impl DeliveryLimits {
             } else if let Command::Xreadgroup(read) = leaf {
                 probe = read.clone().within(Some(2 * share));
             }
-            let (probe, stamp) =
-                (probe.in_database(context.database), Stamp { now_ms: state.last_stamp_ms() });
-            let reply = state.clone().apply_within(stamp, &probe, Some(limit), false).reply;
+            let reply =
+                state.apply_within(stamp, &probe.in_database(context.database), Some(limit), false).reply;
             exceeds = reply.is_too_large() || reply.size().payload_bytes as u64 > share;
         });
         exceeds

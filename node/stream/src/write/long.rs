@@ -58,7 +58,11 @@ impl Machine {
             Command::Delivery(command) => match &**command {
                 DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => whole(),
                 DeliveryCommand::CorrectRules => self.stats().keys + self.stats().pending,
-                _ => 1,
+                DeliveryCommand::Schedule { .. }
+                | DeliveryCommand::Reschedule { .. }
+                | DeliveryCommand::Cancel { .. }
+                | DeliveryCommand::Sweep { .. }
+                | DeliveryCommand::DeadLetter { .. } => 1,
             },
             Command::Xtrim { .. } => whole() / BLOCK,
             Command::WithSettings { command, .. } => self.write_steps(command),
@@ -88,7 +92,38 @@ impl Machine {
                 command.keys().count() as u64
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
-            _ => 1,
+            Command::Xadd(..)
+            | Command::Xdel { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xack { .. }
+            | Command::Xclaim(..)
+            | Command::Set(..)
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(..)
+            | Command::Flush
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::Xdelex { .. }
+            | Command::Xackdel { .. }
+            | Command::Xnack(..)
+            | Command::Copy { .. }
+            | Command::EditString { .. }
+            | Command::Restore { .. }
+            | Command::Retain { .. }
+            | Command::ExpireRecords { .. }
+            | Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll
+            | Command::Receipts(..)
+            | Command::RetainBytes { .. }
+            | Command::Transfer(..) => 1,
         }
     }
 }

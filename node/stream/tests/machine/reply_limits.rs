@@ -51,6 +51,23 @@ fn the_group_reads_of_a_transaction_share_one_limit() {
 }
 
 #[test]
+fn a_read_of_new_and_pending_entries_is_sized_after_the_earlier_writes_of_its_transaction() {
+    let mut shard = Shard::new();
+    for n in 1..=20 {
+        shard.run(xadd("held", &format!("{n}-0"), &format!("f {}", "v".repeat(100))));
+    }
+    shard.run(exec(vec![xgroup_create("held", "g", "0"), xreadgroup("g", "other", "held", ">")]));
+    shard.run(exec(vec![xadd("jobs", "1-0", "f v"), xgroup_create("jobs", "g", "0")]));
+    let mut read = xreadgroup_call("g", "c", "jobs", ">");
+    read.keys.push((key("held"), GroupReadId::After(EntryId::MIN)));
+    for (claimed, refused) in [(1, false), (20, true)] {
+        let claim = xautoclaim("held", "g", "c", 0, "0-0", claimed);
+        let transaction = exec(vec![claim, Command::Xreadgroup(read.clone())]);
+        assert_eq!(LIMITS.refuses(&transaction, &shard.machine), refused, "{claimed} claimed");
+    }
+}
+
+#[test]
 fn destructive_reads_are_delivered_after_a_transaction_has_reached_the_limit() {
     let value = "v".repeat(2000);
     let past = KeepUntil::Deadline(ExpireWhen::At(1));
