@@ -42,6 +42,9 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
         let plan = Plan { summary, epoch: status.epoch, ..Plan::default() };
         return finish(&plan, Some(&plan.summary), matches);
     }
+    if matches!(operation, Operation::Finalize { .. }) {
+        check_one_version(&status)?;
+    }
     let command = operation.command();
     let command: Vec<&str> = command.iter().map(String::as_str).collect();
     let mut plan = review(&mut session, &command, matches).await?;
@@ -68,6 +71,17 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     let followed = within_timeout(matches, follow(&mut session, &operation, &plan)).await;
     let status = followed.with_context(|| format!("timed out. {CONTINUES}"))??;
     finish(&plan, Some(&conclusion(&operation, &plan, &status)?), matches)
+}
+
+/// The meta leader checks this too, but if it is the outdated node, it knows no higher level and reports success.
+fn check_one_version(status: &Status) -> anyhow::Result<()> {
+    let levels = || status.nodes.iter().filter_map(|node| Some((node.level_max?, &node.name)));
+    match (levels().min(), levels().max()) {
+        (Some((oldest, name)), Some((newest, _))) if oldest < newest => {
+            bail!("{name} supports only format level {oldest}: upgrade it first")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Shows what `command` would do. Unless this is a dry run, returns only if the operator agrees.

@@ -119,13 +119,8 @@ async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
         key_led_by(&cluster, node).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         if step == 0 || *binary == old {
-            // An old node that leads the meta group knows no higher level.
-            let output = cluster.weir(0, "upgrade finalize --yes").await?;
-            let reason = if output.success() { "already at" } else { "supports only" };
-            ensure!(
-                output.to_string().contains(&format!("{reason} format level {}", release.level)),
-                "{output}"
-            );
+            let reason = format!("supports only format level {}", release.level);
+            assert_refused(&cluster, "upgrade finalize", &reason).await?;
         }
         // Replicas of different versions have the same state. Level 1 has no checksums.
         if release.level > 1 {
