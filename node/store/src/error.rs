@@ -146,6 +146,4 @@ impl Error {
 
 pub(crate) fn is_no_space(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-        // The simulated disk only has the words.
-        || e.to_string().contains("No space left")
 }

@@ -73,7 +73,7 @@ async fn ask(local: &Reporter<'_>, node: NodeId) -> Result<Report, String> {
     };
     match reply {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| format!("unreadable report: {error}")),
-        Err(Error::Remote { reason, .. }) if reason.starts_with("unknown call") => {
+        Err(Error::Remote { reason, .. }) if Rpc::is_unknown_call(&reason) => {
             Ok(ask_first_release(local, node).await)
         }
         Err(
