@@ -21,12 +21,6 @@ pub trait FromValue: Sized {
     /// Returns the value, or the part of it, that has an unexpected type.
     fn from_value(value: Value) -> Result<Self, Value>;
 
-    /// Whether the reply decodes to `None` as an `Option` of this type.
-    #[doc(hidden)]
-    fn is_absent(value: &Value) -> bool {
-        value.is_nil()
-    }
-
     /// Decodes the elements of an array. Tuples override this to take several elements each.
     #[doc(hidden)]
     fn vec_from_values(items: Vec<Value>) -> Result<Vec<Self>, Value> {
@@ -149,7 +143,7 @@ impl FromValue for Entry {
 
 impl<T: FromValue> FromValue for Option<T> {
     fn from_value(value: Value) -> Result<Self, Value> {
-        if T::is_absent(&value) { Ok(None) } else { T::from_value(value).map(Some) }
+        if value.is_nil() { Ok(None) } else { T::from_value(value).map(Some) }
     }
 }
 

@@ -86,7 +86,7 @@ XREADGROUP GROUP fast ann STREAMS %kept >; XACK %kept fast 2-1
 
 DELIVERY_READS = """
 XINFO POLICY %jobs g; XINFO POLICY %timed g; XINFO POLICY %timed reset; XINFO POLICY %idle g; XSCHEDULE LIST %timers
-XINFO POLICY %kept slow
+XINFO POLICY %kept
 """
 
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.

@@ -116,15 +116,6 @@ pub struct PolicyInfo {
 }
 
 impl FromValue for PolicyInfo {
-    /// A group without a policy still reports the skipped entries of its stream, as the only field.
-    fn is_absent(value: &Value) -> bool {
-        match value {
-            Value::Map(pairs) => pairs.len() == 1,
-            Value::Array(items) => items.len() == 2,
-            other => other.is_nil(),
-        }
-    }
-
     fn from_value(value: Value) -> Result<Self, Value> {
         let mut fields = Fields::read(value)?;
         Ok(PolicyInfo {

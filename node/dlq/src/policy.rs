@@ -47,10 +47,6 @@ impl Policy {
             let found = pairs.iter().find(|(name, _)| name.bytes().is_some_and(|name| name == wanted));
             found.map(|(_, value)| *value).ok_or(UnexpectedReply)
         };
-        // Without a policy, the reply may still count skipped entries.
-        if pairs.len() == 1 && field("skipped").is_ok() {
-            return Ok(None);
-        }
         let number = |value: &Value| match value {
             Value::Int(number) => u64::try_from(*number).map_err(|_| UnexpectedReply),
             _ => Err(UnexpectedReply),

@@ -84,7 +84,7 @@ fn skip_entries(rng: &mut StdRng) -> Vec<Step> {
     steps.extend([
         *pick(rng, &finishes),
         Await("XRANGE KEY 3 +", ""),
-        Read("XINFO POLICY KEY g", "... skipped 2"),
+        Read("XINFO POLICY KEY", "skipped 2"),
         Write("XGROUP SETID KEY g 0; XREADGROUP GROUP g c NOACK STREAMS KEY >", "KEY 1-0 f a 2-0 f b"),
         Await("XLEN KEY", "0"),
     ]);

@@ -49,6 +49,7 @@ fn read_details(key: &str, state: &[Value]) -> String {
             items(groups)
                 .iter()
                 .map(|group| format!("XINFO POLICY {key} {};", show(&items(group)[1])))
+                .chain([format!("XINFO POLICY {key}")])
                 .collect()
         }
         _ => String::new(),

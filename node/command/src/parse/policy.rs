@@ -54,7 +54,11 @@ pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
 }
 
 pub(crate) fn xinfo(args: &[Bytes]) -> Parsed {
-    show(args, true)
+    match args {
+        [_, _, key] => Ok(Request::read(Query::Delivery(DeliveryQuery::Skipped { key: key.clone() }))),
+        [_, _, _, _] => show(args, true),
+        _ => Err(wrong_arity("xinfo|policy")),
+    }
 }
 
 fn show(args: &[Bytes], with_stats: bool) -> Parsed {

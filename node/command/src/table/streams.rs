@@ -262,12 +262,12 @@ const XINFO: &[Row] = &[
         "Lists the consumers of a group.",
         "key group",
     ),
-    row("xinfo|policy", 4, READONLY, SECOND, Read, policy::xinfo).doc(
+    row("xinfo|policy", -3, READONLY, SECOND, Read, policy::xinfo).doc(
         STREAM,
         REDIS_VERSION,
         "O(1); O(N) with N skipped entries",
-        "Returns the policy of a group and its counters.",
-        "key group",
+        "Returns the policy and counters of a group, or the number of skipped entries of a stream.",
+        "key [group]",
     ),
     plain("xinfo|help", 2, LOADING | STALE, info::help).doc(
         STREAM,

@@ -78,6 +78,8 @@ pub enum DeliveryQuery {
     Timers { key: Key, from_ms: u64, count: u64 },
     /// XSCHEDULE LEN.
     TimerCount { key: Key },
+    /// XINFO POLICY without a group.
+    Skipped { key: Key },
 }
 
 impl DeliveryCommand {
@@ -138,11 +140,15 @@ impl DeliveryQuery {
     pub(crate) fn format(&self) -> Format {
         match self {
             Self::Policy { .. } | Self::Timers { .. } | Self::TimerCount { .. } => Format::Delivery,
+            Self::Skipped { .. } => Format::Corrections,
         }
     }
 
     pub(crate) fn key(&self) -> &Key {
-        let (Self::Policy { key, .. } | Self::Timers { key, .. } | Self::TimerCount { key }) = self;
+        let (Self::Policy { key, .. }
+        | Self::Timers { key, .. }
+        | Self::TimerCount { key }
+        | Self::Skipped { key }) = self;
         key
     }
 }

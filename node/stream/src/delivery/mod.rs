@@ -116,6 +116,7 @@ impl Machine {
             DeliveryQuery::Policy { key, group, with_stats } => self.show_policy(key, group, *with_stats),
             DeliveryQuery::Timers { key, from_ms, count } => self.list_timers(key, *from_ms, *count, meter),
             DeliveryQuery::TimerCount { key } => self.count_timers(key),
+            DeliveryQuery::Skipped { key } => self.show_skipped(key),
         }
     }
 }

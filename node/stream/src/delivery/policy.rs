@@ -195,13 +195,15 @@ impl Machine {
         Ok(Reply::Ok)
     }
 
+    pub(super) fn show_skipped(&self, key: &Key) -> Result<Reply, Refusal> {
+        let stream = self.keyspace.stream(key)?.ok_or_else(Refusal::no_such_key)?;
+        Ok(Reply::Map(vec![(Reply::Bulk("skipped".into()), int(stream.count_skipped()))]))
+    }
+
     pub(super) fn show_policy(&self, key: &Key, group: &Bytes, with_stats: bool) -> Result<Reply, Refusal> {
         let (stream, group) = self.group(key, group)?;
-        let skipped = (with_stats && self.rules.is_corrected()).then(|| stream.count_skipped());
         let (Some(policy), Some(stats)) = (group.policy(), group.policy_stats()) else {
-            // No settings are shown, because clients take them as proof that the server retries entries.
-            let only = |count| Reply::Map(vec![(Reply::Bulk("skipped".into()), int(count))]);
-            return Ok(skipped.filter(|count| *count > 0).map_or(Reply::NilArray, only));
+            return Ok(Reply::NilArray);
         };
         let steps = if policy.backoff_ms.is_empty() { &[0] } else { &policy.backoff_ms[..] };
         let mut fields = vec![
@@ -221,7 +223,9 @@ impl Machine {
                 ("dropped", int(stats.dropped)),
             ]);
         }
-        fields.extend(skipped.map(|count| ("skipped", int(count))));
+        if with_stats && self.rules.is_corrected() {
+            fields.push(("skipped", int(stream.count_skipped())));
+        }
         Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::Bulk(name.into()), value)).collect()))
     }
 }

@@ -45,10 +45,10 @@ impl Machine {
                 let Some(timers) = stream.timers().filter(|timers| timers.waiting() > 0) else { return 0 };
                 timers.waiting().min(*count) * (1 + timers.memory_bytes() / timers.waiting() / STEP_BYTES)
             }),
-            Query::Delivery(DeliveryQuery::Policy { key, .. }) => {
+            Query::Delivery(DeliveryQuery::Policy { key, .. } | DeliveryQuery::Skipped { key }) => {
                 self.stream_steps(key, Stream::skipped_steps)
             }
-            Query::Delivery(_) => 1,
+            Query::Delivery(DeliveryQuery::TimerCount { .. }) => 1,
             Query::Scan { cursor, count } => self.scan_steps(*cursor, *count),
             Query::GetKeysInSlot { count, .. } => *count,
             Query::Hash { query: HashQuery::Draw { count, .. }, .. }

@@ -45,8 +45,11 @@ impl Shard {
     /// Looks up the counters that XINFO POLICY shows for a group of `s`. One that it does not show is 0.
     fn counters(&self, group: &str) -> impl Fn(&str) -> u64 + use<> {
         let query = DeliveryQuery::Policy { key: key("s"), group: key(group), with_stats: true };
-        let reply = self.machine.query_as_logged(self.now_ms, &Query::Delivery(query));
-        let fields = if let Reply::Map(fields) = reply { fields } else { Vec::new() };
+        let ask = |query| match self.machine.query_as_logged(self.now_ms, &Query::Delivery(query)) {
+            Reply::Map(fields) => Some(fields),
+            _ => None,
+        };
+        let fields = ask(query).or_else(|| ask(DeliveryQuery::Skipped { key: key("s") })).unwrap_or_default();
         move |name| {
             let name = Reply::Bulk(key(name));
             fields.iter().find(|field| field.0 == name).map_or(0, |field| show(&field.1).parse().unwrap())

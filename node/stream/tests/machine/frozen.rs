@@ -26,7 +26,7 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule;
-    DeliveryQuery: Policy Timers TimerCount;
+    DeliveryQuery: Policy Timers TimerCount Skipped;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;

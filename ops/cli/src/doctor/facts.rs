@@ -101,7 +101,7 @@ impl Node {
     }
 }
 
-fn lookup<T: FromStr>(fields: &Fact<Fields>, name: &str) -> Fact<T> {
+pub(super) fn lookup<T: FromStr>(fields: &Fact<Fields>, name: &str) -> Fact<T> {
     let value = fields.as_ref()?.get(name).and_then(|value| value.parse().ok());
     value.ok_or_else(|| Gap("the node runs an older release, or its system does not report this".to_owned()))
 }

@@ -88,6 +88,9 @@ async fn bad_input(client: &mut Connection) {
          XGROUP POLICY s missing => NOGROUP
          XGROUP POLICY missing g ACKWAIT 1 => NOGROUP
          XINFO POLICY s missing => NOGROUP
+         XINFO POLICY missing => no such key
+         XINFO POLICY {{s}}:text => WRONGTYPE
+         XINFO POLICY s g more => wrong number of arguments
          XGROUP POLICY {{s}}:text g ACKWAIT 1 => WRONGTYPE
          XGROUP POLICY s g MAXDELIVER 1 DEADLETTER {{s}}:text => WRONGTYPE
          XGROUP POLICY s g MAXDELIVER 1 DEADLETTER s => DEADLETTER
@@ -114,6 +117,8 @@ async fn bad_input(client: &mut Connection) {
          XSCHEDULE SOON s => XSCHEDULE HELP
          XSCHEDULE ADD s t IN 1 => wrong number of arguments
          XSCHEDULE ADD s t IN 1 a 1 b => wrong number of arguments
+         XSCHEDULE ADD s t IN 1 REPLACE a 1 => REPLACE goes between
+         XSCHEDULE ADD s t IN 1 a 1 REPLACE => REPLACE goes between
          XSCHEDULE ADD s t ON 1 a 1 => ERR
          XSCHEDULE ADD s t IN -1 a 1 => ERR
          XSCHEDULE ADD s t AT noon a 1 => ERR

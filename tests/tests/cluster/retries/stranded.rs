@@ -32,11 +32,12 @@ async fn skip_in_every_way(client: &mut Connection) {
         script(
             client,
             "XLEN s => 100
-             XINFO POLICY s g => [skipped, 100]
+             XINFO POLICY s => [skipped, 100]
+             XINFO POLICY s g => nil
              XGROUP POLICY s g => nil
              XDEL s 50 => 1
              XTRIM s MINID 11 => 10
-             XINFO POLICY s g => [skipped, 89]
+             XINFO POLICY s => [skipped, 89]
              XGROUP SETID s g 0 => OK
              XINFO POLICY s g => nil",
         )

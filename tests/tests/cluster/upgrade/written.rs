@@ -19,12 +19,13 @@ use weir_stream::Batch;
 const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] =
     [[7, 6, 4], [7, 6, 5], [8, 7, 6], [10, 8, 7], [12, 9, 7], [14, 10, 7], [16, 11, 7]];
 /// Each command with the version of its batch.
-const COMMANDS: [(&str, u8); 5] = [
+const COMMANDS: [(&str, u8); 6] = [
     ("XADD {written}s * f v", 7),
     ("SETBIT {written}b 1 1", 9),
     ("XCFGSET {written}s RETAIN-BYTES 100000", 11),
     ("XSCHEDULE ADD {written}s t IN 1000000 f v", 13),
     ("XSCHEDULE ADD {written}s t REPLACE IN 2000000 f v", 15),
+    ("XINFO POLICY {written}s", 15),
 ];
 /// Above the group numbers in the recordings.
 const GROUPS: u32 = 64;

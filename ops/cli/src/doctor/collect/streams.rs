@@ -1,12 +1,13 @@
 //! The details of one stream and its groups.
 
 use super::Inspector;
-use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails};
+use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails, lookup};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use weir_admin::{GroupRow, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
+use weir_cluster::level::{Feature, Level};
 use weir_dlq::Policy;
 use weir_env::time::sleep;
 
@@ -39,10 +40,10 @@ impl Inspector {
             1..=LIST_MAX => self.call_on(&row, "XINFO GROUPS", &[]).await,
             _ => Err(Gap("the stream has too many groups to list".to_owned())),
         };
-        let skipped = match rows.first().filter(|_| details.as_ref().is_ok_and(|one| one.drops_acknowledged))
-        {
-            Some(group) => self.call_on(&row, "XINFO POLICY", &[&group.name.0[..]]).await.map(skipped),
-            None => Ok(0),
+        let is_queue = details.as_ref().is_ok_and(|one| one.drops_acknowledged);
+        let skipped = match is_queue && self.records_skipped_entries() {
+            true => self.call_on(&row, "XINFO POLICY", &[]).await.map(skipped),
+            false => Ok(0),
         };
         let (stream, mut groups) = (Rc::new(Stream { row, details, skipped }), Vec::new());
         for row in rows {
@@ -53,6 +54,11 @@ impl Inspector {
             groups.push(self.group(&stream, row, info).await);
         }
         Some((stream, groups))
+    }
+
+    fn records_skipped_entries(&self) -> bool {
+        let level = lookup(&self.entry_info, "format_level").map_or(Level::NEWEST, Level);
+        level.has(Feature::Corrections)
     }
 
     /// A listing has only a stream's first few groups.
