@@ -196,9 +196,12 @@ impl EntryBlock {
         Some(live.map(|entry| (entry.id, entry.strings().map(Bytes::copy_from_slice).collect())).collect())
     }
 
-    /// Whether it has an entry with this ID, deleted or not.
-    pub fn contains(&self, id: EntryId) -> bool {
-        (self.first..=self.last).contains(&id) && self.unpack().is_some_and(|block| block.find(id).is_some())
+    /// The number of entries after `id` that are not deleted.
+    pub fn count_after(&self, id: EntryId) -> u64 {
+        if !(self.first..self.last).contains(&id) {
+            return if id < self.first { self.live.into() } else { 0 };
+        }
+        self.unpack().map_or(0, |block| block.iter().filter(|one| !one.deleted && one.id > id).count() as u64)
     }
 
     pub(crate) fn of(block: &Block, open: bool) -> EntryBlock {

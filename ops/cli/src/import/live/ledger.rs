@@ -21,6 +21,8 @@ const NAME_BYTES: usize = 100;
 const DOUBTFUL_MAX: usize = 16 << 10;
 /// The commands of one log entry.
 const STEP_WRITES: usize = 4096;
+/// The commands after which a key may hold another stream, or none.
+const REPLACING: [&str; 7] = ["DEL", "UNLINK", "RENAME", "RENAMENX", "MOVE", "COPY", "RESTORE"];
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -40,6 +42,8 @@ pub(super) struct Seen {
     pub(super) first: EntryId,
     /// A stream that was loaded from an older file has not reached it.
     pub(super) last: EntryId,
+    /// At least so many entries were ever added to the stream.
+    pub(super) added: u64,
 }
 
 /// Enters the keys that pass through it.
@@ -56,6 +60,10 @@ impl<S: Sink> Sink for Recorder<'_, S> {
         for change in &fragment.changes {
             if let Change::Block(block) = change {
                 self.0.record_entries(&name, block.first, block.last);
+            } else if let Change::Stream(info) = change
+                && let Some(seen) = self.0.seen.get_mut(&name)
+            {
+                seen.added = info.entries_added;
             }
         }
         self.1.push(fragment).await
@@ -85,7 +93,6 @@ impl Ledger {
                     names.filter(|name| self.may_have(name) || created.contains(name)).collect();
                 for name in names {
                     write.args.push(name.1.clone());
-                    self.seen.remove(&name);
                     deleted.insert(name);
                 }
                 continue;
@@ -124,11 +131,7 @@ impl Ledger {
         }
         // A step that fails may have been applied, so names are added before it and removed after it.
         created.iter().for_each(|name| self.insert(name));
-        for write in writes.iter().flatten().filter(|write| is(&write.args[0], "XADD")) {
-            if let Some(id) = added_id(&write.args) {
-                self.record_entries(&(write.database, write.args[1].clone()), id, id);
-            }
-        }
+        writes.iter().flatten().for_each(|write| self.track_streams(write));
         let failed = loader.run(writes).await.map_err(out_of_sync)?;
         deleted.iter().for_each(|name| self.remove(name));
         if self.doubtful.len() >= DOUBTFUL_MAX {
@@ -178,11 +181,22 @@ impl Ledger {
         self.seen.get(name).copied()
     }
 
+    fn track_streams(&mut self, write: &Write) {
+        if is(&write.args[0], "XADD")
+            && let Some(id) = added_id(&write.args)
+        {
+            self.record_entries(&(write.database, write.args[1].clone()), id, id);
+        } else if !self.seen.is_empty() && REPLACING.iter().any(|name| is(&write.args[0], name)) {
+            written_keys(write).iter().for_each(|name| _ = self.seen.remove(name));
+        }
+    }
+
     fn record_entries(&mut self, name: &Name, first: EntryId, last: EntryId) {
         if let Some(seen) = self.seen.get_mut(name) {
-            seen.last = last;
+            seen.added += u64::from(last > seen.last);
+            seen.last = seen.last.max(last);
         } else if let Some(name) = self.keys.get(name) {
-            self.seen.insert(name.clone(), Seen { first, last });
+            self.seen.insert(name.clone(), Seen { first, last, added: 1 });
         }
     }
 

@@ -1,8 +1,8 @@
 //! Replaces the imported keys with those of a new full sync.
 
-use super::Replication;
 use super::ledger::{Ledger, Recorder, run_all};
 use super::sync::out_of_sync;
+use super::{IGNORED_FOR_REDIS_6, Replication};
 use crate::import::file::Files;
 use crate::import::report::{Report, counted};
 use crate::import::{Request, functions};
@@ -34,8 +34,10 @@ struct Survey<'a> {
     rolled_back: Vec<Name>,
     /// The first ID and the length of the current stream.
     entries: (Option<EntryId>, u64),
-    /// Whether it has the last entry that was imported.
-    has_last: bool,
+    /// The number of its entries after the last one that was imported.
+    newer: u64,
+    /// Redis 6 does not count the entries that were ever added.
+    has_counters: bool,
     last_ids: Vec<Write>,
 }
 
@@ -45,10 +47,10 @@ impl Sink for Survey<'_> {
         for change in &fragment.changes {
             let (first, length) = self.entries;
             match change {
-                Change::Create(..) => (self.entries, self.has_last) = ((None, 0), false),
+                Change::Create(..) => (self.entries, self.newer) = ((None, 0), 0),
                 Change::Block(block) => {
                     self.entries = (Some(first.unwrap_or(block.first)), length + u64::from(block.live));
-                    self.has_last |= self.imported.seen(&name).is_some_and(|seen| block.contains(seen.last));
+                    self.newer += self.imported.seen(&name).map_or(0, |seen| block.count_after(seen.last));
                 }
                 Change::Stream(info) => {
                     let seen = self.imported.seen(&name);
@@ -57,13 +59,9 @@ impl Sink for Survey<'_> {
                     if info.entries_added == length && lacks_first {
                         self.recreated.push(name.clone());
                     }
-                    // Producers may have appended since the restart. Then the entry is missing without a deletion.
-                    let is_missing = |last: EntryId| {
-                        !self.has_last
-                            && first.is_some_and(|first| first < last)
-                            && info.max_deleted_id < last
-                    };
-                    if seen.is_some_and(|seen| info.last_id < seen.last || is_missing(seen.last)) {
+                    // Appends since the restart hide the loss from the last ID, but not from the counter.
+                    let is_short = |added: u64| self.has_counters && info.entries_added < added + self.newer;
+                    if seen.is_some_and(|seen| info.last_id < seen.last || is_short(seen.added)) {
                         self.rolled_back.push(name.clone());
                     }
                     let args = vec!["XSETID".into(), fragment.key.clone(), info.last_id.to_string().into()];
@@ -95,7 +93,8 @@ impl Resync {
             recreated: Vec::new(),
             rolled_back: Vec::new(),
             entries: (None, 0),
-            has_last: false,
+            newer: 0,
+            has_counters: request.ignored != IGNORED_FOR_REDIS_6,
             last_ids: Vec::new(),
         };
         let (mut report, mut ledger) = (Report::new(request, 0), Ledger::default());
@@ -139,7 +138,8 @@ impl Resync {
             let lacks_much = kept * 2 < had || self.recreated.iter().any(|name| origin.serves(&name.1));
             let is_lost = has == 0 || restarted && origin.started_empty || has_new_history && lacks_much;
             if had == 0 || !is_lost {
-                if has_new_history && let Some(name) = self.rolled_back.iter().find(served) {
+                let vanished = old.difference(new).filter(|name| imported.seen(name).is_some());
+                if has_new_history && let Some(name) = self.rolled_back.iter().chain(vanished).find(served) {
                     confirm_rollback(address, name).await?;
                 }
                 continue;

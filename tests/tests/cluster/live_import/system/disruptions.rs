@@ -45,16 +45,20 @@ async fn a_source_that_restarts_from_an_older_file_is_copied_again_unless_it_los
     let (cluster, mut weir, mut redis) = start_both("").await;
     redis.run("XADD s 1-1 f v").await;
     let running = follow(&cluster, &redis.url()).await;
-    redis.run("XADD s 2-1 f v\nSAVE\nXSETID s 9-1\nSET unsaved v\nWAIT 1 0").await;
+    redis.run("XADD s 7-1 f v\nXADD t 1-1 f v\nRENAME t s\nXADD s 2-1 f v\nXDEL s 2-1\nSAVE\nXSETID s 9-1\nSET unsaved v\nWAIT 1 0").await;
     let mut redis = redis.restart(&from_conda("redis-server")).await;
     ask_until(&mut weir, "GET unsaved", |value| value == "nil").await;
     redis.run("XADD s 3-1 f v").await;
     check(&cut_over(running).await, 0, "Made 1 more full sync");
     import(&cluster, &format!("{} --verify", redis.url()), 0, "1 identical").await;
 
-    for since_the_restart in ["", "XADD s 8-1 f v"] {
+    for (saved, since_the_restart) in
+        [("", ""), ("", "XADD s 8-1 f v"), ("XTRIM s MAXLEN 0", "XADD s 8-1 f v"), ("DEL s", "")]
+    {
+        redis.run("MSET a 1 b 1\nDEL s\nXADD s 1-1 f v").await;
         script(&mut weir, "DEL s => 1").await;
         let running = follow(&cluster, &format!("{} --yes", redis.url())).await;
+        redis.run(saved).await;
         redis.run("SAVE\nXADD s 5-1 f v\nWAIT 1 0").await;
         running.signal(Signal::Stop).expect("it is running");
         redis = redis.restart(&from_conda("redis-server")).await;
