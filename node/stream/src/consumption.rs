@@ -5,7 +5,6 @@ use crate::{
     Command, Element, HashEdit, ListEdit, Machine, ReadLimits, ReplyLimit, SetEdit, SortedSetEdit, Stamp,
     Stats, Xreadgroup,
 };
-use alloc::vec::Vec;
 
 /// The most that the group reads of one command deliver. It is half of the largest message between nodes.
 pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
@@ -52,21 +51,18 @@ impl DeliveryLimits {
         let share = self.total_bytes_max / command.cost().deliveries.max(1) as u64;
         let limit = ReplyLimit::new(usize::try_from(self.reply_bytes_max).unwrap_or(usize::MAX));
         let stamp = Stamp { now_ms: state.last_stamp_ms() };
-        let (mut state, mut earlier, mut exceeds) = (state.clone(), Vec::new(), false);
-        command.walk(&mut |element, context| {
-            let Element::Command(leaf) = element else { return };
-            if exceeds || leaf.is_wrapper() {
-                return;
-            }
+        let (mut state, writes) = (state.clone(), command.writes());
+        let last = writes.iter().rposition(|(_, write)| write.bare().own_cost().mixes_history);
+        writes[..last.map_or(0, |at| at + 1)].iter().any(|&(database, write)| {
+            let leaf = write.bare();
             if !leaf.own_cost().mixes_history {
                 // An amplifying write has not been checked against `maxmemory` yet. Only a copy can make a stream.
                 let is_copy =
                     matches!(leaf, Command::Copy { .. } | Command::CopyTo { .. } | Command::Restore { .. });
-                earlier.extend((is_copy || !leaf.own_cost().amplifies()).then_some((context.database, leaf)));
-                return;
-            }
-            for (database, write) in earlier.drain(..) {
-                state.apply(stamp, &write.clone().in_database(database), false);
+                if is_copy || !leaf.own_cost().amplifies() {
+                    state.apply(stamp, &write.clone().in_database(database), false);
+                }
+                return false;
             }
             // MAXSIZE counts less than twice the bytes that an entry has in a reply.
             let mut probe = leaf.clone();
@@ -75,11 +71,9 @@ impl DeliveryLimits {
             } else if let Command::Xreadgroup(read) = leaf {
                 probe = read.clone().within(Some(2 * share));
             }
-            let reply =
-                state.apply_within(stamp, &probe.in_database(context.database), Some(limit), false).reply;
-            exceeds = reply.is_too_large() || reply.size().payload_bytes as u64 > share;
-        });
-        exceeds
+            let reply = state.apply_within(stamp, &probe.in_database(database), Some(limit), false).reply;
+            reply.is_too_large() || reply.size().payload_bytes as u64 > share
+        })
     }
 
     fn narrow(&self, read: &Xreadgroup, claims: bool, asked: Option<u64>, stats: &Stats) -> Option<u64> {

@@ -2,7 +2,6 @@
 //! proposes the write, and apply never does.
 
 use crate::{Command, Database, Element, Growth, Machine, Stamp};
-use alloc::vec::Vec;
 
 /// A transaction or script that starts below `maxmemory` may go on with amplifying writes until it is this far above.
 const OVERDRAFT_BYTES: u64 = 16 << 20;
@@ -47,17 +46,13 @@ impl MemoryLimit {
     /// Whether an amplifying write within `command` would start beyond the overdraft, or a SORT end there. Runs the
     /// writes before it on a clone, and so may take long.
     pub fn is_overdrawn_by(&self, command: &Command, machine: &Machine) -> bool {
-        let mut leaves = Vec::new();
-        command.walk(&mut |element, context| match element {
-            Element::Command(leaf) if !leaf.is_wrapper() => leaves.push((context.database, leaf)),
-            _ => {}
-        });
-        let Some(last) = leaves.iter().rposition(|(_, leaf)| leaf.own_cost().amplifies()) else {
+        let leaves = command.writes();
+        let Some(last) = leaves.iter().rposition(|(_, leaf)| leaf.bare().own_cost().amplifies()) else {
             return false;
         };
         let mut machine = machine.clone();
         for &(database, leaf) in &leaves[..last] {
-            if self.refuses(database, leaf, &machine) {
+            if self.refuses(database, leaf.bare(), &machine) {
                 return true;
             }
             machine.apply(
@@ -66,7 +61,7 @@ impl MemoryLimit {
                 false,
             );
         }
-        self.refuses(leaves[last].0, leaves[last].1, &machine)
+        self.refuses(leaves[last].0, leaves[last].1.bare(), &machine)
     }
 
     /// Whether one write in the middle of a transaction or script goes beyond the overdraft.

@@ -2,6 +2,7 @@
 
 use crate::transfer::{LoadStep, Transfer};
 use crate::{Command, Database, Op, Query, ReadyAnswer};
+use alloc::vec::Vec;
 
 /// Matches the commands that never hold another.
 macro_rules! leaf {
@@ -102,6 +103,20 @@ impl Command {
             }
             Command::Transfer(_) | leaf!() => {}
         }
+    }
+
+    /// The single writes in the order of execution, for a trial on a clone. Each keeps its settings and reference mode.
+    pub(crate) fn writes(&self) -> Vec<(Database, &Command)> {
+        let (mut writes, mut outermost) = (Vec::new(), None);
+        self.walk(&mut |element, context| match element {
+            Element::Command(Command::InDatabase { .. }) => {}
+            Element::Command(command) if !command.bare().is_wrapper() => {
+                outermost.get_or_insert((context.database, command));
+                writes.extend(outermost.take_if(|_| !command.is_wrapper()));
+            }
+            _ => {}
+        });
+        writes
     }
 
     /// Lets `edit` change each write whose reply goes to a client. The others have run before, and must run alike.

@@ -60,9 +60,14 @@ fn a_read_of_new_and_pending_entries_is_sized_after_the_earlier_writes_of_its_tr
     shard.run(exec(vec![xadd("jobs", "1-0", "f v"), xgroup_create("jobs", "g", "0")]));
     let mut read = xreadgroup_call("g", "c", "jobs", ">");
     read.keys.push((key("held"), GroupReadId::After(EntryId::MIN)));
+    let trim = Command::Xtrim {
+        key: key("held"),
+        trim: Trim { to: TrimTo::MaxLen(0), approximate: false, limit: None },
+    };
+    let spares_pending = Command::WithRefs { refs: Refs::Acked, command: Box::new(trim) };
     for (claimed, refused) in [(1, false), (20, true)] {
         let claim = xautoclaim("held", "g", "c", 0, "0-0", claimed);
-        let transaction = exec(vec![claim, Command::Xreadgroup(read.clone())]);
+        let transaction = exec(vec![spares_pending.clone(), claim, Command::Xreadgroup(read.clone())]);
         assert_eq!(LIMITS.refuses(&transaction, &shard.machine), refused, "{claimed} claimed");
     }
 }
