@@ -249,7 +249,7 @@ impl Batcher {
         self.carried.stragglers.proposed(started);
         // Known before it can be applied.
         core.in_flight.lock().insert(nonce, proposal);
-        if !level_check::allows(core, &payload).await {
+        if !level_check::allows(|| core.level(), &payload).await {
             core.in_flight.lock().end(nonce, || Answer::Busy);
         } else if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
             let answer: fn() -> Answer = match refused {
