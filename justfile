@@ -77,7 +77,7 @@ check-targets:
 package *args: release-test
     ops/package {{args}}
 
-# Run `release-test`, then build the Debian package, the tarball and the image's context (--weir PATH --weir-sim PATH)
+# Run `release-test`, then build the Debian package, the tarball and the image's context (--weir PATH --weir-sim PATH packs those, untested)
 dist *args:
     ops/deploy/build {{args}}
 
