@@ -69,9 +69,9 @@ released-api *args:
 release-test *args:
     ops/release-test {{args}}
 
-# Type-check the server and the client for macOS, and the client for Windows
-check-targets:
-    ops/check-targets
+# Type-check the server and the client for macOS, and the client for Windows (--quick)
+check-targets *args:
+    ops/check-targets {{args}}
 
 # Package the crates, then install and test the server from its package
 package *args: release-test
