@@ -45,7 +45,7 @@ async fn a_source_that_restarts_from_an_older_file_is_copied_again_unless_it_los
     let (cluster, mut weir, mut redis) = start_both("").await;
     redis.run("XADD s 1-1 f v").await;
     let running = follow(&cluster, &redis.url()).await;
-    redis.run("XADD s 7-1 f v\nXADD t 1-1 f v\nRENAME t s\nXADD s 2-1 f v\nXDEL s 2-1\nSAVE\nXSETID s 9-1\nSET unsaved v\nWAIT 1 0").await;
+    redis.run("XADD s 7-1 f v\nXADD {s}t 1-1 f v\nRENAME {s}t s\nXADD s 2-1 f v\nXDEL s 2-1\nSAVE\nXSETID s 9-1\nSET unsaved v\nWAIT 1 0").await;
     let mut redis = redis.restart(&from_conda("redis-server")).await;
     ask_until(&mut weir, "GET unsaved", |value| value == "nil").await;
     redis.run("XADD s 3-1 f v").await;
