@@ -114,7 +114,7 @@ impl Command {
                 outermost.get_or_insert((context.database, command));
                 writes.extend(outermost.take_if(|_| !command.is_wrapper()));
             }
-            _ => {}
+            Element::Command(_) | Element::Query(_) | Element::Answer(_) => {}
         });
         writes
     }
