@@ -102,6 +102,14 @@ async fn expect_all_ready(cluster: &Cluster) {
     }
 }
 
+/// Each shard's leader learns separately, and later than the probes, that the other replicas have room again.
+async fn expect_writes_to_resume(cluster: &Cluster) {
+    for key in KEYS {
+        let set = format!("SET {{{key}}}probe");
+        eventually("writes resume", async || write(&cluster.addresses(), &set, 1, 1).await.is_ok()).await;
+    }
+}
+
 async fn ask_node(cluster: &Cluster, node: usize, command: &str) -> String {
     show(&connect(cluster, node).await.call(&words(command), PATIENCE).await.expect("a reply"))
 }
@@ -221,6 +229,7 @@ mod system {
             eventually("the files shrink", async || (0..3).all(|n| bytes_in(&cluster.data(n)) < 8 * MIB))
                 .await;
             expect_all_ready(&cluster).await;
+            expect_writes_to_resume(&cluster).await;
         }
     }
 
@@ -248,7 +257,7 @@ mod system {
             infos.iter().all(|info| info.matches("_status:ok").count() == 3)
         })
         .await;
-        eventually("writes resume", async || write(&cluster.addresses(), "SET a", 1, 1).await.is_ok()).await;
+        expect_writes_to_resume(&cluster).await;
         churn(&cluster, &["b"], 100_000, MIB, 32 * MIB).await;
     }
 
@@ -277,6 +286,7 @@ mod system {
         cluster.start_all().await.expect("ready");
         expect_all_ready(&cluster).await;
         assert_eq!(run(&cluster, "XLEN a").await, "10");
+        expect_writes_to_resume(&cluster).await;
         churn(&cluster, &KEYS, MIB, 6 * MIB, 64 * MIB).await;
     }
 
