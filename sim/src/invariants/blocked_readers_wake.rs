@@ -10,15 +10,23 @@ pub(crate) const NAME: &str = "blocked_readers_wake";
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(3);
 /// The timeout of reads after the faults. It is far longer than a stall, so that no new read hides a missed wake-up.
 pub(crate) const BLOCK_MS: u64 = 8000;
+/// A node may forward a read on a connection that the last fault broke. It notices that after 2 s, and replies UNKNOWN
+/// after `write-timeout-ms` more.
+const FORWARDED_READ_LOST_MAX: Duration = Duration::from_millis(7500);
 
 /// Follows successive states of a queue whose consumers only make blocking reads.
-#[derive(Default)]
 pub(crate) struct Watch {
     /// Since when a job has been available, and how many deliveries there had been by then.
     available: Option<(Duration, usize)>,
+    /// For readers on the plain port, the number of deliveries at the start. One more shows that a reader gets through.
+    forwarded_from: Option<usize>,
 }
 
 impl Watch {
+    pub(crate) fn new(forwarded: bool, deliveries: usize) -> Self {
+        Watch { available: None, forwarded_from: forwarded.then_some(deliveries) }
+    }
+
     pub(crate) fn check(
         &mut self,
         now: Duration,
@@ -29,7 +37,8 @@ impl Watch {
         let room = policy.pending_max == 0 || (state.work.pending.len() as u64) < policy.pending_max;
         let available = state.retries_waiting > 0 || room && state.has_undelivered();
         self.available.take_if(|(_, before)| !available || *before != deliveries);
-        if available && now - self.available.get_or_insert((now, deliveries)).0 > STALL_MAX {
+        let may_be_lost = self.forwarded_from == Some(deliveries) && now < FORWARDED_READ_LOST_MAX;
+        if available && now - self.available.get_or_insert((now, deliveries)).0 > STALL_MAX && !may_be_lost {
             let waiting = state.retries_waiting;
             return Err(format!(
                 "readers stayed blocked for {STALL_MAX:?} with jobs available ({waiting} retries)"
@@ -45,7 +54,7 @@ mod tests {
 
     /// Two observations of `state`, four seconds and `deliveries` apart.
     fn passes(pending_max: u64, state: &State, deliveries: usize) -> bool {
-        let (policy, mut watch) = (Policy { pending_max, ..Policy::default() }, Watch::default());
+        let (policy, mut watch) = (Policy { pending_max, ..Policy::default() }, Watch::new(false, 0));
         watch.check(Duration::ZERO, &policy, state, 0).unwrap();
         watch.check(Duration::from_secs(4), &policy, state, deliveries).is_ok()
     }
@@ -57,5 +66,16 @@ mod tests {
         let backlog =
             State { entries: history(&[1, 2], &[]).entries, work: group(1, &[1]), ..State::default() };
         assert!(passes(1, &backlog, 0) && !passes(2, &backlog, 0));
+    }
+
+    #[test]
+    fn forwarded_reads_get_longer_only_until_the_first_delivery() {
+        let (policy, retry) = (Policy::default(), State { retries_waiting: 1, ..State::default() });
+        let passes = |seconds, deliveries| {
+            let mut watch = Watch::new(true, 0);
+            watch.check(Duration::ZERO, &policy, &retry, deliveries).unwrap();
+            watch.check(Duration::from_secs(seconds), &policy, &retry, deliveries).is_ok()
+        };
+        assert!(passes(7, 0) && !passes(8, 0) && !passes(4, 1));
     }
 }

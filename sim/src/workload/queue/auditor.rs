@@ -40,13 +40,13 @@ pub(super) async fn run(me: &mut Worker, queue: &Queue, producer: &JoinHandle<()
         let pause_ms = me.stage.crowd.pause_ms_max * 2 + me.client.rng().random_range(20..100);
         sleep(Duration::from_millis(pause_ms)).await;
     }
-    let (since, mut watch) = (Instant::now(), blocked_readers_wake::Watch::default());
+    let deliveries =
+        || queue.history.borrow().events.iter().filter(|event| event.action == Action::Delivery).count();
+    let (since, mut watch) =
+        (Instant::now(), blocked_readers_wake::Watch::new(me.client.is_plain(), deliveries()));
     loop {
         state = audit(me, queue, &state).await?;
-        let events = &queue.history;
-        let deliveries =
-            events.borrow().events.iter().filter(|event| event.action == Action::Delivery).count();
-        named(blocked_readers_wake::NAME, watch.check(since.elapsed(), &queue.policy, &state, deliveries))?;
+        named(blocked_readers_wake::NAME, watch.check(since.elapsed(), &queue.policy, &state, deliveries()))?;
         if is_drained(queue, &state) || since.elapsed() > DRAIN_MAX {
             count_events(me, queue, &state);
             return check_end(queue, &state);
