@@ -21,8 +21,8 @@ const CRATES: [&str; 18] = [
     "node/cluster",
     "node/command",
     "node/config",
-    "ops/cli",
-    "ops/rdb",
+    "node/cli",
+    "node/rdb",
     "sim",
 ];
 

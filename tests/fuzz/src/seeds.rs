@@ -41,7 +41,7 @@ fn main() -> io::Result<()> {
 /// The files that real servers wrote, without the checksum, which the target adds.
 fn rdb_files() -> io::Result<Vec<Vec<u8>>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/rdb/tests/files"))? {
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/rdb/tests/files"))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "rdb") {
             let file = fs::read(path)?;

@@ -1,4 +1,4 @@
-//! `weir import FILE` and `weir export`, with the files that real servers wrote for `ops/rdb`.
+//! `weir import FILE` and `weir export`, with the files that real servers wrote for `node/rdb`.
 
 mod system;
 
@@ -8,7 +8,7 @@ use weir_harness::operator::{Output, Running};
 use weir_harness::process::{Cluster, weir_binary};
 use weir_harness::testing::{ask, script, start};
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/rdb/tests/files");
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/rdb/tests/files");
 const PLAIN: &str = "--plain-port {plain-port}";
 
 async fn connect_plain(cluster: &Cluster) -> Connection {
