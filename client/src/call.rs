@@ -1,10 +1,10 @@
 //! The retry loop of a call: routing, classifying replies, and backoff.
 
-use crate::client::Inner;
 use crate::command::{Args, Repeat, Unit};
 use crate::connection::{Broken, NotAfter, OpenError};
 use crate::error::{Error, ServerError};
 use crate::nodes::Lent;
+use crate::router::Router;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +35,13 @@ pub(crate) struct Limits {
     pub(crate) not_after: Option<NotAfter>,
 }
 
-impl Inner {
+impl Router {
     /// Runs a unit, following redirects and retrying, and returns one reply per command.
     pub(crate) async fn run(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Vec<Value>, Error> {
         Call::new(self, unit, limits).run().await
     }
 
-    /// Like [`Inner::run`], but uses dedicated connections, and returns the one on which the unit succeeded.
+    /// Like [`Router::run`], but uses dedicated connections, and returns the one on which the unit succeeded.
     pub(crate) async fn run_dedicated(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Lent, Error> {
         let mut call = Call { keep_connection: true, ..Call::new(self, unit, limits) };
         call.run().await?;
@@ -50,7 +50,7 @@ impl Inner {
 }
 
 struct Call<'a> {
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<Router>,
     unit: &'a Unit,
     limits: Limits,
     started: Instant,
@@ -73,7 +73,7 @@ enum Attempt {
 }
 
 impl<'a> Call<'a> {
-    fn new(inner: &'a Arc<Inner>, unit: &'a Unit, limits: Limits) -> Call<'a> {
+    fn new(inner: &'a Arc<Router>, unit: &'a Unit, limits: Limits) -> Call<'a> {
         Call {
             inner,
             unit,

@@ -2,12 +2,12 @@
 //!
 //! One task per slot reads that slot's streams into a shared bounded queue.
 
-use crate::client::{Client, jittered};
 use crate::commands::GroupStart;
 use crate::error::Error;
 use crate::reply::Streams;
 use crate::slot::key_slot;
 use crate::{Entry, EntryId};
+use crate::{client::Client, router::jittered};
 use bytes::Bytes;
 use futures_util::Stream;
 use std::collections::BTreeMap;

@@ -96,6 +96,7 @@ mod observe;
 mod options;
 mod producer;
 mod reply;
+mod router;
 #[cfg(feature = "serde")]
 mod serde_fields;
 mod slot;

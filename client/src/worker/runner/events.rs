@@ -3,8 +3,8 @@
 use super::policy::Mode;
 use super::{Event, Job, Runner, State};
 use crate::Entry;
-use crate::client::jittered;
 use crate::error::Error;
+use crate::router::jittered;
 use crate::worker::ids_of;
 use crate::worker::ops::{self, Whose};
 use std::sync::atomic::Ordering;

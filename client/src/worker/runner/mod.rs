@@ -7,9 +7,9 @@ mod policy;
 
 use super::ops::{self, Releases, Whose};
 use super::{Config, Delivery, Handler, Stop, Taken, WorkDone};
-use crate::client::{Client, jittered};
 use crate::error::Error;
 use crate::{Entry, EntryId, Nack, Policy};
+use crate::{client::Client, router::jittered};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use policy::Mode;
