@@ -2,15 +2,15 @@
 
 use anyhow::{Context, Result};
 
+use crate::load::target::Target;
 use crate::load::work::Work;
 use crate::load::{self, Load, Measured};
 use crate::plan::{Chapter, Plan};
 use crate::report::Report;
 use crate::servers::fleet::Fleet;
-use crate::servers::target::Target;
 use crate::servers::{Kind, Server};
+use crate::system::usage::{Usage, wait_for_idle_disk};
 use crate::targets;
-use crate::usage::{Usage, wait_for_idle_disk};
 
 /// The result of each round for each system, in the order of [`Fleet::lineup`].
 pub(crate) struct Rounds<T>(pub(crate) Vec<(Kind, Vec<T>)>);

@@ -1,47 +1,25 @@
 //! Measures three `weir` processes beside their peers and beside the machine's own limit, in one run on one machine,
 //! in rounds that take turns, and prints tables.
 
-mod backlog;
-mod bullmq;
-mod chart;
-mod commands;
+mod benchmarks;
 mod compare;
-mod complexity;
-mod cost;
-mod delivery;
-mod entries;
-mod figures;
-mod floor;
-mod guard;
-mod ideal;
-mod jetstream;
-mod lifecycle;
 mod load;
-mod memory;
-mod model;
-mod monitor;
-mod one_slot;
-mod page;
 mod plan;
 mod relay;
 mod report;
-mod retries;
-mod rss;
 mod servers;
-mod slow_link;
-mod stalls;
-mod sweep;
-mod syscalls;
+mod system;
 mod targets;
-mod usage;
-mod verdict;
-mod wire;
 
 use anyhow::{Context, Result, ensure};
+use benchmarks::{
+    backlog, bullmq, commands, complexity, cost, delivery, floor, guard, lifecycle, memory, model, one_slot,
+    retries, rss, slow_link, stalls, sweep,
+};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
 use plan::{Chapter, Plan};
-use report::Report;
+use report::{Report, chart, page};
 use servers::Kind;
 use servers::fleet::Fleet;
 use servers::peers::Programs;
@@ -131,7 +109,7 @@ enum Part {
     Retries(Box<retries::Retries>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
-    Ideal(ideal::Ideal),
+    Ideal(servers::ideal::Ideal),
 }
 
 // The load generator is one thread, so that it costs all servers the same. Open loops add one that sends on schedule.

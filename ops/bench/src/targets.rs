@@ -3,8 +3,8 @@
 use crate::compare::Rounds;
 use crate::load::work::Work;
 use crate::load::{Load, Measured};
+use crate::report::verdict::{Bound, Verdict};
 use crate::servers::Kind;
-use crate::verdict::{Bound, Verdict};
 
 /// What is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

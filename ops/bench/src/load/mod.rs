@@ -1,8 +1,12 @@
 //! A closed loop: every connection sends, waits for its replies, sends again.
 
+pub(crate) mod entries;
+pub(crate) mod jetstream;
 pub(crate) mod keys;
 pub(crate) mod open;
 pub(crate) mod speech;
+pub(crate) mod target;
+pub(crate) mod wire;
 pub(crate) mod work;
 
 use std::time::Duration;
@@ -14,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::servers::target::Target;
+use crate::load::target::Target;
 use speech::{Answer, Speech};
 use work::{Job, Work};
 

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::speech::{Answer, Speech};
 use super::{ANSWER_WITHIN, Connection, INPUT_BYTES, Measured};
-use crate::servers::target::Target;
+use crate::load::target::Target;
 
 /// Unacknowledged appends per connection. Further appends wait in the generator, and that time counts as latency.
 const IN_FLIGHT_MAX: u64 = 256;

@@ -14,7 +14,7 @@ pub(crate) enum Speech {
     Resp,
     /// The same, and each append is followed by `WAIT 1 0`.
     RespWait,
-    /// Length-prefixed bytes, as [`crate::ideal`] takes them.
+    /// Length-prefixed bytes, as [`crate::servers::ideal`] takes them.
     Frames,
     /// NATS' protocol; an append is a publication that a JetStream stream stores and answers.
     Nats,

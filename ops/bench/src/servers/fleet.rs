@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 
 use super::peers::Programs;
 use super::{Kind, Server, weir};
-use crate::Plan;
+use crate::plan::Plan;
 use crate::report::Report;
 
 /// Starts servers on demand and stops them as soon as a benchmark does not need them.

@@ -1,10 +1,10 @@
 //! What is measured: Weir, the machine's own limit, and the peers.
 
 pub(crate) mod fleet;
+pub(crate) mod ideal;
 pub(crate) mod nats;
 pub(crate) mod peers;
 pub(crate) mod redis;
-pub(crate) mod target;
 pub(crate) mod valkey;
 pub(crate) mod weir;
 
@@ -17,10 +17,10 @@ use weir_harness::connection::Connection;
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Process};
 
-use crate::Plan;
 use crate::load::speech::Speech;
+use crate::load::target::Target;
+use crate::plan::Plan;
 use peers::Programs;
-use target::Target;
 
 /// How long a peer may take until it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);

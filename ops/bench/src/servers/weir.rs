@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use weir_harness::process::{Cluster, ClusterOptions};
 
 use super::Kind;
-use crate::Plan;
+use crate::plan::Plan;
 
 pub(crate) const NODES: u16 = 3;
 

@@ -1,0 +1,19 @@
+//! The benchmarks.
+
+pub(crate) mod backlog;
+pub(crate) mod bullmq;
+pub(crate) mod commands;
+pub(crate) mod complexity;
+pub(crate) mod cost;
+pub(crate) mod delivery;
+pub(crate) mod floor;
+pub(crate) mod guard;
+pub(crate) mod lifecycle;
+pub(crate) mod memory;
+pub(crate) mod model;
+pub(crate) mod one_slot;
+pub(crate) mod retries;
+pub(crate) mod rss;
+pub(crate) mod slow_link;
+pub(crate) mod stalls;
+pub(crate) mod sweep;
