@@ -1,8 +1,9 @@
-//! Measures three `weir` processes beside their peers and beside the machine's own limit, in one run on one machine,
-//! in rounds that take turns, and prints tables.
+//! Compares three `weir` processes with other servers and with the limits of the machine, in alternating rounds.
 
 mod benchmarks;
 mod compare;
+mod driver;
+mod kind;
 mod load;
 mod plan;
 mod relay;
@@ -11,21 +12,22 @@ mod servers;
 mod system;
 mod targets;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use benchmarks::{
     backlog, bullmq, commands, complexity, cost, delivery, floor, guard, lifecycle, memory, model, one_slot,
     retries, rss, slow_link, stalls, sweep,
 };
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
+use driver::{Setup, run_parts, write};
+use kind::Kind;
 use plan::{Chapter, Plan};
 use report::{Report, chart, page};
-use servers::Kind;
 use servers::fleet::Fleet;
 use servers::peers::Programs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const EXAMPLES: &str = "Examples:
   weir-bench --quick
@@ -48,9 +50,8 @@ struct Arguments {
     /// Run one short round as a smoke test; the results are not representative.
     #[arg(long)]
     quick: bool,
-    /// Write all results to a JSON file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    setup: Setup,
     /// Write an HTML report with charts.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -78,12 +79,6 @@ struct Arguments {
     /// Run only the append and read workloads whose name contains this text, such as "XACK".
     #[arg(long, value_name = "TEXT", default_value = "")]
     named: String,
-    /// Directory for the servers' data, on the disk to be measured.
-    #[arg(long, default_value = "target/bench-data")]
-    dir: PathBuf,
-    /// Path to the weir binary (default: built in the same directory as weir-bench).
-    #[arg(long)]
-    weir: Option<PathBuf>,
     /// Compare appends and reads with this older weir binary, and fail on a regression of more than 10%.
     #[arg(long, value_name = "PROGRAM")]
     before: Option<PathBuf>,
@@ -96,9 +91,6 @@ struct Arguments {
     /// Number of rounds per measurement (default: 5, or 1 with `--quick`, or 11 with `--before`).
     #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     rounds: Option<usize>,
-    /// Extra arguments for `weir start`.
-    #[arg(last = true)]
-    node_arguments: Vec<String>,
 }
 
 #[derive(clap::Subcommand)]
@@ -133,8 +125,7 @@ async fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<()> {
     let quick = arguments.quick;
-    std::fs::create_dir_all(&arguments.dir)?;
-    let data = tempfile::tempdir_in(arguments.dir.canonicalize()?)?;
+    let data = arguments.setup.data_dir()?;
     let rounds = match (quick, arguments.before.is_some()) {
         (true, _) => 1,
         (false, true) => guard::ROUNDS,
@@ -156,10 +147,10 @@ async fn run(arguments: &Arguments) -> Result<()> {
         rates: arguments.rates.clone(),
         named: arguments.named.clone(),
         dir: data.path().to_owned(),
-        weir: arguments.weir.clone().map_or_else(weir_harness::process::weir_binary, Ok)?,
+        weir: arguments.setup.weir()?,
         before: arguments.before.clone(),
         against: arguments.against.clone(),
-        node_arguments: arguments.node_arguments.clone(),
+        node_arguments: arguments.setup.node_arguments.clone(),
     };
     ensure!(
         [Chapter::Appends, Chapter::Reads].iter().any(|chapter| !plan.works(*chapter).is_empty())
@@ -178,24 +169,20 @@ async fn run(arguments: &Arguments) -> Result<()> {
     report.versions = programs.versions(&plan.weir);
     let chapters = Chapter::value_variants().iter().filter(|chapter| **chapter != Chapter::Headline);
     let chapters: Vec<Chapter> = chapters.copied().filter(|chapter| plan.wants(*chapter)).collect();
-    let began = Instant::now();
-    for (n, &chapter) in chapters.iter().enumerate() {
-        let name = chapter.to_possible_value().context("a hidden chapter")?.get_name().to_owned();
-        eprintln!("[{} of {}, at {} s] {name}", n + 1, chapters.len(), began.elapsed().as_secs());
+    let mut failures = Vec::new();
+    run_parts(&chapters, &mut failures, async |chapter| {
         if !chapter.shares_servers() {
             fleet.stop();
         }
-        // A failure fails the run, but only after the other results have been measured and written.
-        if let Err(error) = Box::pin(measure(chapter, &plan, &programs, &mut fleet, &mut report)).await {
-            eprintln!("  {name} failed: {error:#}");
-            report.failures.push(format!("{name}: {error:#}"));
-            fleet.stop();
-        }
-    }
-    eprintln!("finished after {} s", began.elapsed().as_secs());
+        Box::pin(measure(chapter, &plan, &programs, &mut fleet, &mut report))
+            .await
+            .inspect_err(|_| fleet.stop())
+    })
+    .await;
+    report.failures = failures;
     report.floor_of_one_connection();
     print!("{report}");
-    write(arguments.json.as_deref(), || Ok(report.json()))?;
+    write(arguments.setup.json.as_deref(), || Ok(report.json()))?;
     write(arguments.html.as_deref(), || Ok(page::page(&report)))?;
     write(arguments.chart.as_deref().filter(|_| !report.sweep.is_empty()), || chart::svg(&report.sweep))?;
     ensure!(report.failures.is_empty(), "{}", report.failures.join("\n"));
@@ -233,9 +220,4 @@ async fn measure(
         Chapter::Complexity => complexity::measure(plan, programs, report, plan.large).await,
         Chapter::Stalls => stalls::measure(plan, report, plan.large).await,
     }
-}
-
-fn write(path: Option<&Path>, content: impl FnOnce() -> Result<String>) -> Result<()> {
-    let Some(path) = path else { return Ok(()) };
-    std::fs::write(path, content()?).with_context(|| path.display().to_string())
 }

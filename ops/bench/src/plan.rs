@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::load::Load;
-use crate::load::work::Work;
-use crate::servers::Kind;
+use crate::kind::Kind;
+use crate::load::{Load, work::Work};
 use crate::targets;
 
 /// A group of measurements.

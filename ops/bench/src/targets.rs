@@ -1,10 +1,9 @@
 //! What Weir wants to reach beside its peers. Only ratios within one run count: machines differ.
 
-use crate::compare::Rounds;
-use crate::load::work::Work;
-use crate::load::{Load, Measured};
+use crate::kind::Kind;
+use crate::load::{Load, Measured, work::Work};
+use crate::report::rounds::Rounds;
 use crate::report::verdict::{Bound, Verdict};
-use crate::servers::Kind;
 
 /// What is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,12 +7,11 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 
 use crate::compare::take_turns;
+use crate::kind::Kind;
 use crate::plan::Plan;
 use crate::report::verdict::{Bound, Verdict};
 use crate::report::{Report, Table, median};
-use crate::servers::fleet::Fleet;
-use crate::servers::peers::repository;
-use crate::servers::{Kind, Server};
+use crate::servers::{Server, fleet::Fleet, peers::repository};
 
 /// Jobs in a round for each second of `--seconds`, and in the warm-up.
 const JOBS: u64 = 3000;

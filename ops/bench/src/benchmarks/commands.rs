@@ -9,13 +9,11 @@ use weir_harness::connection::Connection;
 use weir_harness::ports::PLAIN_OFFSET;
 use weir_resp::Value;
 
-use crate::load::Load;
-use crate::load::target::Target;
+use crate::kind::Kind;
+use crate::load::{Load, target::Target};
 use crate::plan::Plan;
 use crate::report::{Report, Table, median};
-use crate::servers::peers::Programs;
-use crate::servers::redis::redis_benchmark;
-use crate::servers::{Kind, Server, weir};
+use crate::servers::{Server, peers::Programs, redis::redis_benchmark, weir};
 
 /// Tests of `redis-benchmark` in an order in which each finds what it needs.
 const TESTS: [&str; 13] = [

@@ -5,21 +5,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use tokio::time::Instant;
 use weir_harness::connection::{Connection, words};
 use weir_harness::process::{Cluster, ClusterOptions};
 use weir_resp::{Value, encode_command};
 
+use crate::load::wire::expect;
 use crate::plan::Plan;
-use crate::report::verdict::Verdict;
-use crate::report::{Cost, Report, median};
-use crate::servers::peers::Programs;
-use crate::servers::redis;
+use crate::report::{Cost, REDIS, Report, WEIR, median, verdict::Verdict};
+use crate::servers::{peers::Programs, redis};
 
-/// The servers as the table calls them.
-pub(crate) const WEIR: &str = "weir";
-pub(crate) const REDIS: &str = "redis";
 /// Calls of each command; the middle one counts.
 const CALLS: usize = 51;
 /// Commands that are sent together while a stream is filled.
@@ -154,13 +150,6 @@ pub(crate) async fn fill(connection: &mut Connection, size: Size) -> Result<()> 
     Ok(())
 }
 
-pub(crate) fn expect(reply: Value) -> Result<Value> {
-    match reply {
-        Value::Error(error) => Err(anyhow!("{}", String::from_utf8_lossy(&error))),
-        reply => Ok(reply),
-    }
-}
-
 /// A command, called again and again. In its text `{n}` is the number of the call, `{from 200}` the entry so many after the
 /// 200th, `{second}` the second entry that there is now, `{length-1}` one less than there are.
 struct Work {
@@ -244,15 +233,10 @@ fn commands(size: Size) -> Vec<Work> {
     list.iter().map(|(name, text)| Work { name, text: text.clone() }).collect()
 }
 
-/// Whether a cost grows: to more than twice, and by more than what a busy machine adds to a call. Three nanoseconds for each
-/// of 100,000 entries are as much.
-pub(crate) fn grows(small: f64, large: f64) -> bool {
-    large > 2.0 * small && large > small + 300.0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::grows;
 
     #[test]
     fn commands_of_a_small_stream_take_entries_of_their_own() {

@@ -7,21 +7,17 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::compare::take_turns;
-use crate::load::work::Work;
-use crate::load::{self, Load};
+use crate::kind::Kind;
+use crate::load::{self, Load, work::Work};
 use crate::plan::Plan;
 use crate::report::{Report, Table, median};
-use crate::servers::fleet::Fleet;
-use crate::servers::ideal::METRICS_OFFSET;
-use crate::servers::{Kind, Server};
+use crate::servers::ideal::{COMMANDS_METRIC, ENTRIES_METRIC, METRICS_OFFSET, SYNCS_METRIC};
+use crate::servers::{Server, fleet::Fleet};
 use crate::system::syscalls::{self, Counter};
 use crate::system::usage::{self, Usage};
 
 pub(crate) const LOADS: [Load; 2] =
     [Load { connections: 1, pipeline: 1 }, Load { connections: 50, pipeline: 1 }];
-pub(crate) const ENTRIES: &str = "weir_batch_commands_count";
-pub(crate) const COMMANDS: &str = "weir_batch_commands_sum";
-pub(crate) const SYNCS: &str = "weir_wal_fsync_seconds_count";
 
 /// The figures of [`counters`].
 const FIGURES: [&str; 6] =
@@ -78,7 +74,7 @@ async fn one_round(
     let (entries_after, after) = counters(server, &pids, plan)?;
     target.delete(&Work::Append.streams(load.connections)).await?;
     let entries = entries_after - entries_before;
-    ensure!(entries > 0.0, "{ENTRIES} did not grow");
+    ensure!(entries > 0.0, "{ENTRIES_METRIC} did not grow");
     let figures = after.iter().zip(before).map(|(after, before)| (after - before) / entries).collect();
     let calls = calls.map(|(all, kinds)| {
         let others = all - kinds.iter().sum::<f64>();
@@ -100,14 +96,14 @@ fn counters(server: &Server, pids: &[u32], plan: &Plan) -> Result<(f64, [f64; FI
     }
     let used = Usage::of(pids, &plan.dir)?;
     let totals = [
-        sum(&metrics, COMMANDS)?,
+        sum(&metrics, COMMANDS_METRIC)?,
         used.cpu_seconds * 1e6,
-        sum(&metrics, SYNCS)?,
+        sum(&metrics, SYNCS_METRIC)?,
         usage::context_switches(pids)?,
         used.disk_bytes,
         usage::read_and_write_calls(pids)?,
     ];
-    Ok((sum(&metrics, ENTRIES)?, totals))
+    Ok((sum(&metrics, ENTRIES_METRIC)?, totals))
 }
 
 /// The sum of all samples of a metric, whatever their labels.

@@ -7,15 +7,13 @@ use futures_util::future::try_join_all;
 use weir_harness::connection::{Connection, show, words};
 use weir_resp::Value;
 
-use crate::benchmarks::complexity::expect;
 use crate::compare::take_turns;
-use crate::load::Measured;
+use crate::kind::Kind;
 use crate::load::keys::{self, STREAMS};
 use crate::load::open::{self, Schedule};
-use crate::load::target::Target;
+use crate::load::{Measured, target::Target, wire::expect};
 use crate::plan::{Chapter, Plan};
 use crate::report::Report;
-use crate::servers::Kind;
 use crate::servers::fleet::Fleet;
 use crate::targets::Figure;
 

@@ -3,11 +3,10 @@
 use anyhow::Result;
 
 use crate::compare::work_in_turns;
+use crate::kind::Kind;
 use crate::load::Measured;
-use crate::plan::Chapter;
-use crate::plan::Plan;
+use crate::plan::{Chapter, Plan};
 use crate::report::median;
-use crate::servers::Kind;
 use crate::servers::fleet::Fleet;
 
 /// Rounds when nothing is chosen: of eleven, ten that fall are no accident.

@@ -10,16 +10,13 @@ use weir_harness::client::{ClusterClient, Fate, slot_map};
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
 
-use crate::benchmarks::complexity::expect;
-use crate::load::Load;
+use crate::kind::Kind;
 use crate::load::speech::{ENTRY_BYTES, Speech};
-use crate::load::target::Target;
+use crate::load::{Load, target::Target, wire::expect};
 use crate::plan::Plan;
-use crate::report::Report;
-use crate::report::verdict::Verdict;
-use crate::servers::peers::Programs;
+use crate::report::{Report, verdict::Verdict};
 use crate::servers::redis::{self, redis_benchmark};
-use crate::servers::{Kind, Server, weir};
+use crate::servers::{Server, peers::Programs, weir};
 use crate::system::usage::{Usage, resident_bytes};
 
 /// Appends as `redis-benchmark` measures them.

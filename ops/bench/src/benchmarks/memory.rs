@@ -9,11 +9,10 @@ use weir_harness::connection::{Connection, words};
 use weir_harness::process::{Cluster, ClusterOptions, Process};
 
 use crate::benchmarks::stalls::together;
+use crate::kind::Kind;
 use crate::plan::Plan;
-use crate::report::verdict::Verdict;
-use crate::report::{Report, Table};
-use crate::servers::peers::Programs;
-use crate::servers::{Kind, redis};
+use crate::report::{Report, Table, verdict::Verdict};
+use crate::servers::{peers::Programs, redis};
 use crate::system::usage::resident_bytes;
 
 const LIMIT: Duration = Duration::from_secs(60);

@@ -7,13 +7,10 @@
 use anyhow::Result;
 
 use crate::compare::measured;
-use crate::load::Load;
-use crate::load::work::Work;
+use crate::load::{Load, work::Work};
 use crate::plan::Plan;
-use crate::report::verdict::Verdict;
-use crate::report::{Report, Table, median};
-use crate::servers::peers::Programs;
-use crate::servers::{Server, weir};
+use crate::report::{Report, Table, median, verdict::Verdict};
+use crate::servers::{Server, peers::Programs, weir};
 
 const fn load(connections: usize, pipeline: usize) -> Load {
     Load { connections, pipeline }

@@ -6,14 +6,12 @@ use anyhow::Result;
 use weir_resp::encode_command;
 
 use crate::compare::{measured, measured_at, take_turns, work_in_turns};
+use crate::kind::Kind;
 use crate::load::speech::{ENTRY_BYTES, Speech};
-use crate::load::target::Target;
-use crate::load::work::Work;
-use crate::load::{Connection, Load, keys};
+use crate::load::{Connection, Load, keys, target::Target, work::Work};
 use crate::plan::Plan;
 use crate::report::verdict::{Bound, Verdict};
 use crate::report::{Report, Row, Table, median};
-use crate::servers::Kind;
 use crate::servers::fleet::Fleet;
 use crate::targets::Figure;
 

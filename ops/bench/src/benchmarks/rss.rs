@@ -10,15 +10,14 @@ use futures_util::future::try_join_all;
 use weir_harness::connection::{Connection, show};
 use weir_resp::{Value, encode_command};
 
-use crate::benchmarks::complexity::expect;
 use crate::compare::take_turns;
+use crate::kind::Kind;
 use crate::load::keys::{self, STREAMS};
-use crate::load::{self, speech::Speech};
+use crate::load::{self, speech::Speech, wire::expect};
 use crate::plan::Plan;
 use crate::report::verdict::{Bound, Verdict};
 use crate::report::{Report, Table, median};
-use crate::servers::fleet::Fleet;
-use crate::servers::{Kind, Server};
+use crate::servers::{Server, fleet::Fleet};
 use crate::system::usage::resident_bytes;
 
 const FIELDS: [&str; 5] = ["field0", "field1", "field2", "field3", "field4"];

@@ -14,6 +14,7 @@ use weir_harness::process::{Cluster, Host};
 
 use crate::benchmarks::floor;
 use crate::compare::take_turns;
+use crate::kind::Kind;
 use crate::load::keys::{self, STREAMS};
 use crate::load::open::{self, Schedule};
 use crate::load::target::Target;
@@ -21,8 +22,7 @@ use crate::plan::Plan;
 use crate::relay::Relay;
 use crate::report::Report;
 use crate::report::verdict::{Bound, Verdict};
-use crate::servers::fleet::Fleet;
-use crate::servers::{Kind, weir};
+use crate::servers::{fleet::Fleet, weir};
 
 const ROUND_TRIP: Duration = Duration::from_millis(80);
 /// Appends per second.

@@ -17,7 +17,8 @@ use weir_harness::process::{Cluster, ClusterOptions};
 use weir_harness::testing::http_get;
 use weir_resp::{Value, encode_command};
 
-use crate::benchmarks::complexity::{LARGE, Size, expect, fill};
+use crate::benchmarks::complexity::{LARGE, Size, fill};
+use crate::load::wire::expect;
 use crate::plan::Plan;
 use crate::report::Report;
 

@@ -7,9 +7,9 @@ use bytes::BytesMut;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::nats;
 use crate::load::entries::{Entry, Generator};
 use crate::load::wire::{PATIENCE, Wire};
-use crate::servers::nats;
 use crate::system::monitor::Monitor;
 
 pub(crate) struct Stream {
@@ -23,7 +23,7 @@ impl Stream {
     pub(crate) async fn fill(&self, entry: Entry, length: u64, monitor: &Monitor) -> Result<()> {
         let name = &self.name;
         let settings = json!({ "name": name, "subjects": [name], "storage": "file", "num_replicas": 3 });
-        let leader = retry(async || nats::made(self.first_port, name, &settings).await).await?;
+        let leader = retry(async || nats::create_stream(self.first_port, name, &settings).await).await?;
         let mut wire = connect(&self.address(leader), name).await?;
         let head = format!("PUB {name} _R.{name} {}\r\n", entry.bytes());
         let (mut generator, mut bytes, mut left) = (Generator::new(entry), Vec::new(), length);

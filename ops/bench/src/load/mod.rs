@@ -3,6 +3,7 @@
 pub(crate) mod entries;
 pub(crate) mod jetstream;
 pub(crate) mod keys;
+pub(crate) mod nats;
 pub(crate) mod open;
 pub(crate) mod speech;
 pub(crate) mod target;

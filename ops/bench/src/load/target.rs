@@ -79,7 +79,7 @@ impl Target {
         let seeds: Vec<String> = match self {
             Target::Single(address, Speech::Resp | Speech::RespWait) => vec![address.clone()],
             Target::Single(..) => return Ok(()),
-            Target::Nats(leaders) => return crate::servers::nats::purge(leaders).await,
+            Target::Nats(leaders) => return super::nats::purge(leaders).await,
             Target::Cluster(rows) => rows.iter().map(|(_, _, leader)| leader.clone()).collect(),
         };
         let mut client = ClusterClient::new(&seeds, Duration::from_secs(10));

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use weir_resp::{Value, decode_value};
 
 /// A server that makes no progress for this long fails the run.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,11 +29,28 @@ impl Wire {
         Ok(timeout(PATIENCE, self.stream.write_all(bytes)).await.context("the server does not read")??)
     }
 
+    pub(crate) async fn receive(&mut self) -> Result<Value> {
+        loop {
+            if let Some(value) = decode_value(&mut self.input)? {
+                return Ok(value);
+            }
+            self.fill().await?;
+        }
+    }
+
     /// Waits for more input.
     pub(crate) async fn fill(&mut self) -> Result<()> {
         self.input.reserve(INPUT_BYTES);
         let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
         ensure!(read.context("the server does not reply")?? > 0, "the server closed the connection");
         Ok(())
+    }
+}
+
+/// Fails on an error reply.
+pub(crate) fn expect(reply: Value) -> Result<Value> {
+    match reply {
+        Value::Error(error) => Err(anyhow!("{}", String::from_utf8_lossy(&error))),
+        reply => Ok(reply),
     }
 }

@@ -7,8 +7,8 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use crate::benchmarks::sweep::{Point, by_system};
-use crate::servers::Kind;
+use crate::kind::Kind;
+use crate::report::sweep::{Point, by_system};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 

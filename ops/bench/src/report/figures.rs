@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::report::median;
-use crate::report::verdict::Bound;
+use crate::report::{median, verdict::Bound};
 
 #[derive(Serialize)]
 struct Figure {

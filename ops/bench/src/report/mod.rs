@@ -3,6 +3,8 @@
 pub(crate) mod chart;
 pub(crate) mod figures;
 pub(crate) mod page;
+pub(crate) mod rounds;
+pub(crate) mod sweep;
 pub(crate) mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +12,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::benchmarks::complexity;
-use crate::benchmarks::sweep;
-use crate::compare::Rounds;
+use crate::kind::Kind;
 use crate::load::Measured;
-use crate::servers::Kind;
+use crate::report::rounds::Rounds;
 use verdict::Verdict;
 
 /// One row of the throughput table: medians over the rounds.
@@ -94,6 +94,16 @@ pub(crate) struct Cost {
     pub(crate) entries: String,
     /// Median microseconds.
     pub(crate) us: f64,
+}
+
+/// The values of [`Cost::server`].
+pub(crate) const WEIR: &str = "weir";
+pub(crate) const REDIS: &str = "redis";
+
+/// Whether a cost grows: to more than twice, and by more than what a busy machine adds to a call. Three nanoseconds for each
+/// of 100,000 entries are as much.
+pub(crate) fn grows(small: f64, large: f64) -> bool {
+    large > 2.0 * small && large > small + 300.0
 }
 
 /// Figures that are read side by side.
@@ -268,7 +278,7 @@ impl Report {
             }
         }
         let (Some(small), Some(large)) = (sizes.first(), sizes.last()) else { return Ok(()) };
-        let kinds = [complexity::WEIR, complexity::REDIS];
+        let kinds = [WEIR, REDIS];
         write!(f, "\n{:<40}", "median us of one call, entries:")?;
         for name in kinds {
             for size in &sizes {
@@ -289,7 +299,7 @@ impl Report {
             let grows = |server| {
                 let (small, large) =
                     (self.cost(&first.command, server, small), self.cost(&first.command, server, large));
-                small.zip(large).map(|(small, large)| complexity::grows(small, large))
+                small.zip(large).map(|(small, large)| grows(small, large))
             };
             writeln!(
                 f,

@@ -2,8 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::report::verdict::Outcome;
-use crate::report::{Report, Row};
+use crate::report::{Report, Row, verdict::Outcome};
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;color:#1c2733;background:#fff;max-width:60rem;margin:2rem auto;\
 padding:0 1rem}h1{font-size:1.5rem}h2{font-size:1.05rem;margin:2rem 0 .5rem}table{border-collapse:collapse;width:100%}\

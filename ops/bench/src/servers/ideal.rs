@@ -21,13 +21,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{LocalSet, spawn_local};
 
-use crate::benchmarks::cost;
-
 /// Size of the file: written with zeros before the start, then over and over, so that no sync has to write metadata.
 const FILE_BYTES: u64 = 64 << 20;
 
 /// Distance from a process's port to that of its counters, as for Weir's admin port.
 pub(crate) const METRICS_OFFSET: u16 = 20_000;
+pub(crate) const ENTRIES_METRIC: &str = "weir_batch_commands_count";
+pub(crate) const COMMANDS_METRIC: &str = "weir_batch_commands_sum";
+pub(crate) const SYNCS_METRIC: &str = "weir_wal_fsync_seconds_count";
 
 static BATCHES: AtomicU64 = AtomicU64::new(0);
 static COMMANDS: AtomicU64 = AtomicU64::new(0);
@@ -66,8 +67,7 @@ impl Ideal {
 fn serve_metrics(mut client: std::net::TcpStream) -> std::io::Result<()> {
     _ = client.read(&mut [0; 1024])?;
     let [batches, commands, syncs] = [&BATCHES, &COMMANDS, &SYNCS].map(|counter| counter.load(Relaxed));
-    let body =
-        format!("{} {batches}\n{} {commands}\n{} {syncs}\n", cost::ENTRIES, cost::COMMANDS, cost::SYNCS);
+    let body = format!("{ENTRIES_METRIC} {batches}\n{COMMANDS_METRIC} {commands}\n{SYNCS_METRIC} {syncs}\n");
     write!(client, "HTTP/1.0 200 OK\r\n\r\n{body}")
 }
 

@@ -3,11 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use anyhow::{Result, bail};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
 use weir_harness::ports::free_ports;
 use weir_harness::process::Process;
 
@@ -54,8 +52,7 @@ pub(crate) async fn start_with_port(
         });
         leaders.push(loop {
             // While the cluster forms there is nobody who could make a stream.
-            let made = made(client, &name, &settings).await;
-            match made {
+            match crate::load::nats::create_stream(client, &name, &settings).await {
                 Ok(leader) => break format!("127.0.0.1:{}", client + leader),
                 Err(error) if Instant::now() > deadline => {
                     bail!("no stream {name}: {error:#}\n{}", processes[0].tail())
@@ -65,57 +62,4 @@ pub(crate) async fn start_with_port(
         });
     }
     Ok((processes, client, leaders))
-}
-
-/// Makes a stream, unless it is there; the number of the server that leads it.
-pub(crate) async fn made(port: u16, name: &str, settings: &Value) -> Result<u16> {
-    let answer = request(port, &format!("$JS.API.STREAM.CREATE.{name}"), &settings.to_string()).await?;
-    if answer.get("error").is_some_and(|error| error["err_code"] != 10058) {
-        bail!("{answer}");
-    }
-    let info = request(port, &format!("$JS.API.STREAM.INFO.{name}"), "").await?;
-    let cluster = &info["cluster"];
-    let current =
-        cluster["replicas"].as_array().is_some_and(|all| all.iter().all(|one| one["current"] == true));
-    let leader = cluster["leader"].as_str().with_context(|| info.to_string())?;
-    anyhow::ensure!(current, "its replicas are not there yet");
-    Ok(leader.trim_start_matches('j').parse()?)
-}
-
-/// Removes all messages. `leaders` is what [`start`] returned.
-pub(crate) async fn purge(leaders: &[String]) -> Result<()> {
-    for (stream, leader) in leaders.iter().enumerate() {
-        let port = leader.rsplit(':').next().context("a port")?.parse()?;
-        let answer = request(port, &format!("$JS.API.STREAM.PURGE.s{stream}"), "").await?;
-        anyhow::ensure!(answer["success"] == true, "cannot purge stream s{stream}: {answer}");
-    }
-    Ok(())
-}
-
-/// One request and its answer.
-pub(crate) async fn request(port: u16, subject: &str, body: &str) -> Result<Value> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    // Concurrent requests must not receive each other's answers.
-    let inbox = format!("_R.bench{}", rand::random::<u64>());
-    let words = format!(
-        "CONNECT {{\"verbose\":false,\"headers\":false}}\r\nSUB {inbox} 1\r\nPUB {subject} {inbox} {}\r\n{body}\r\n",
-        body.len()
-    );
-    stream.write_all(words.as_bytes()).await?;
-    let mut input = Vec::new();
-    loop {
-        if let Some(answer) = message(&input) {
-            return Ok(serde_json::from_slice(answer)?);
-        }
-        let read = timeout(Duration::from_secs(3), stream.read_buf(&mut input)).await??;
-        anyhow::ensure!(read > 0, "NATS closed the connection: {}", String::from_utf8_lossy(&input));
-    }
-}
-
-/// The body of the first message in it, once it is there whole.
-fn message(input: &[u8]) -> Option<&[u8]> {
-    let start = input.windows(6).position(|bytes| bytes == b"\r\nMSG ")? + 2;
-    let end = start + input[start..].windows(2).position(|bytes| bytes == b"\r\n")?;
-    let length: usize = std::str::from_utf8(&input[start..end]).ok()?.rsplit(' ').next()?.parse().ok()?;
-    input.get(end + 2..end + 2 + length)
 }

@@ -10,7 +10,7 @@ use weir_harness::ports::free_ports;
 use weir_harness::process::Process;
 
 use super::{ANSWERS_WITHIN, answers, redis};
-use crate::benchmarks::complexity::expect;
+use crate::load::wire::expect;
 
 const PRIMARIES: usize = 3;
 

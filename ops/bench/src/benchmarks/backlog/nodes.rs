@@ -7,15 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use tokio::time::sleep;
 use weir_harness::connection::{Connection, show};
-use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
+use weir_harness::process::Cluster;
 use weir_resp::Value;
 
 use super::{Backlog, STREAMS, streams};
-use crate::benchmarks::complexity::expect;
-use crate::load::keys;
-use crate::load::target::Target;
-use crate::load::wire::PATIENCE;
-use crate::servers::weir::{NODES, leaders};
+use crate::load::{keys, target::Target, wire::PATIENCE, wire::expect};
 use crate::system::monitor::Monitor;
 
 /// The node that is restarted and replaced.
@@ -59,13 +55,8 @@ impl Info {
 
 impl Nodes {
     pub(super) async fn start(options: &Backlog, dir: &Path) -> Result<Nodes> {
-        let mut arguments = vec!["--maxmemory".to_owned(), options.maxmemory.clone()];
-        arguments.extend(options.node_arguments.iter().cloned());
-        let leaders = leaders(&arguments);
-        let weir = options.weir.clone().map_or_else(weir_binary, Ok)?;
-        let options =
-            ClusterOptions { weir, dir: dir.to_owned(), nodes: NODES, arguments, hosts: Vec::new() };
-        let mut cluster = Cluster::start(options).await?;
+        let arguments = ["--maxmemory".to_owned(), options.maxmemory.clone()];
+        let (mut cluster, leaders) = options.setup.start(dir, &arguments).await?;
         let monitor = Monitor::start(pids(&mut cluster)?);
         Ok(Nodes { cluster, monitor, keys: keys::spread(STREAMS), leaders })
     }

@@ -8,8 +8,7 @@ use futures_util::future::try_join_all;
 
 use super::nodes::{Nodes, STEADY, SUBJECT};
 use super::{Backlog, Lengths, Phase, STREAMS, replay, streams};
-use crate::report::figures::Figures;
-use crate::report::median;
+use crate::report::{figures::Figures, median};
 use crate::system::usage::{Usage, bytes_written, resident_bytes, wait_for_idle_disk};
 
 const RSS_MAX_MB: f64 = 512.0;

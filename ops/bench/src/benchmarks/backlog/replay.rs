@@ -9,8 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::{Backlog, STREAMS};
 use crate::load::open::{self, Schedule};
-use crate::load::target::Target;
-use crate::load::{Measured, keys};
+use crate::load::{Measured, keys, target::Target};
 use crate::report::figures::Figures;
 
 /// The producers run in slices, because the duration of the replay is not known in advance.

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::show;
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{Value, encode_command};
 
 use crate::load::entries::{Entry, Generator};
 use crate::load::target::Target;
@@ -36,15 +36,6 @@ impl<'a> Client<'a> {
     async fn open(seeds: &'a [String], key: &'a str) -> Result<Client<'a>> {
         let wire = Wire::open(&Target::cluster(seeds).await?.address_of(key)).await?;
         Ok(Client { seeds, key, wire, progressed: Instant::now() })
-    }
-
-    async fn receive(&mut self) -> Result<Value> {
-        loop {
-            if let Some(value) = decode_value(&mut self.wire.input)? {
-                return Ok(value);
-            }
-            self.wire.fill().await?;
-        }
     }
 
     /// Ends an exchange. After an error reply, reconnects to the current leader.
@@ -93,7 +84,7 @@ pub(super) async fn append(
         client.wire.send(&bytes).await?;
         let (mut added, mut error) = (0, None);
         for _ in 0..sent {
-            let reply = client.receive().await?;
+            let reply = client.wire.receive().await?;
             if let Value::Error(text) = &reply {
                 refused += u64::from(text.starts_with(b"OOM"));
                 error = Some(reply);
@@ -140,12 +131,12 @@ pub(super) async fn consume(
         client.wire.send(&bytes).await?;
         let mut error = None;
         if !pending.is_empty() {
-            match client.receive().await? {
+            match client.wire.receive().await? {
                 Value::Int(_) => pending.clear(),
                 other => error = Some(other),
             }
         }
-        match if count > 0 { Some(client.receive().await?) } else { None } {
+        match if count > 0 { Some(client.wire.receive().await?) } else { None } {
             None => {}
             Some(Value::NilArray) => break,
             Some(reply @ Value::Error(_)) => error = Some(reply),

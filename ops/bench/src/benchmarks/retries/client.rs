@@ -5,11 +5,10 @@ use std::ops::Range;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
 use weir_harness::connection::show;
-use weir_resp::{Value, decode_value, encode_command, value_end};
+use weir_resp::{Value, encode_command, value_end};
 
-use crate::benchmarks::complexity::expect;
 use crate::load::entries::{Entry, Generator};
-use crate::load::wire::Wire;
+use crate::load::{wire::Wire, wire::expect};
 use crate::system::monitor::Monitor;
 
 /// Commands or entries per round trip while loading.
@@ -75,12 +74,7 @@ impl Client {
 
     /// Fails on an error reply.
     pub(super) async fn receive(&mut self) -> Result<Value> {
-        loop {
-            if let Some(value) = decode_value(&mut self.wire.input)? {
-                return expect(value);
-            }
-            self.wire.fill().await?;
-        }
+        expect(self.wire.receive().await?)
     }
 
     /// Sends `count` commands that end with the fields of a new entry. `command` returns the words before the fields,

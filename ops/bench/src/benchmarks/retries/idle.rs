@@ -10,10 +10,8 @@ use tokio::time::sleep;
 
 use super::nodes::{Nodes, SETTLE};
 use super::{Retries, redelivery, timers};
-use crate::report::figures::Figures;
-use crate::report::verdict::Bound;
-use crate::system::monitor::Monitor;
-use crate::system::usage::ThreadTimes;
+use crate::report::{figures::Figures, verdict::Bound};
+use crate::system::{monitor::Monitor, usage::ThreadTimes};
 
 const WINDOWS: u32 = 5;
 /// The margin within which the CPU use counts as unchanged.

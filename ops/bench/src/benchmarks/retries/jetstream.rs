@@ -22,8 +22,7 @@ use crate::load::jetstream::{Stream, connect, receive, reply_subject, retry};
 use crate::load::wire::Wire;
 use crate::report::figures::Figures;
 use crate::servers::nats;
-use crate::system::monitor::Monitor;
-use crate::system::usage::wait_for_idle_disk;
+use crate::system::{monitor::Monitor, usage::wait_for_idle_disk};
 
 pub(super) async fn measure(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
     let peer = Servers::start(options, &dir.join("nats")).await?;

@@ -11,12 +11,13 @@ mod throughput;
 mod timers;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{ValueEnum, value_parser};
 
+use crate::driver::{Setup, run_parts};
 use crate::load::Load;
 use crate::report::figures::Figures;
 use crate::servers::peers::repository;
@@ -76,18 +77,8 @@ pub(crate) struct Retries {
     /// Duration of a throughput round, unless it runs out of entries (default: 400 for cost, 1000 for jetstream).
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(1..=600_000))]
     round_ms: Option<u64>,
-    /// Write all results, including each round, to a JSON file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// Directory for the servers' data, on the disk to be measured.
-    #[arg(long, default_value = "target/bench-data")]
-    dir: PathBuf,
-    /// Path to the weir binary (default: built in the same directory as weir-bench).
-    #[arg(long, value_name = "BIN")]
-    weir: Option<PathBuf>,
-    /// Extra arguments for `weir start`.
-    #[arg(last = true)]
-    node_arguments: Vec<String>,
+    #[command(flatten)]
+    setup: Setup,
 }
 
 fn positive() -> RangedU64ValueParser<usize> {
@@ -98,23 +89,12 @@ impl Retries {
     /// A part that fails does not stop the others, and fails the run after the results are written.
     pub(crate) async fn run(&self) -> Result<()> {
         self.validate()?;
-        std::fs::create_dir_all(&self.dir).with_context(|| self.dir.display().to_string())?;
-        let data = tempfile::tempdir_in(self.dir.canonicalize()?)?;
-        let (mut figures, mut errors) = (Figures::default(), Vec::new());
-        tokio::select! {
-            () = Box::pin(self.measure_all(data.path(), &mut figures, &mut errors)) => {}
-            _ = tokio::signal::ctrl_c() => errors.push("interrupted".to_owned()),
-        }
         let Retries { waiting, rate, seconds, streams, .. } = self;
         let title = format!("{waiting} waiting, {rate} due per second for {seconds} s, {streams} streams");
-        print!("{title}\n\n{figures}");
-        if let Some(path) = &self.json {
-            let error = (!errors.is_empty()).then(|| errors.join("\n"));
-            let all = serde_json::json!({ "title": title, "figures": figures, "error": error });
-            std::fs::write(path, format!("{all:#}\n")).with_context(|| path.display().to_string())?;
-        }
-        ensure!(errors.is_empty(), "{}", errors.join("\n"));
-        Ok(())
+        let measure = async |dir: &Path, figures: &mut Figures, errors: &mut Vec<String>| {
+            run_parts(&self.parts(), errors, async |part| self.measure(part, dir, figures).await).await;
+        };
+        self.setup.run(&title, measure).await
     }
 
     fn validate(&self) -> Result<()> {
@@ -129,19 +109,6 @@ impl Retries {
             self.streams
         );
         Ok(())
-    }
-
-    async fn measure_all(&self, dir: &Path, figures: &mut Figures, errors: &mut Vec<String>) {
-        let (parts, began) = (self.parts(), Instant::now());
-        for (n, part) in parts.iter().enumerate() {
-            let name = format!("{part:?}").to_lowercase();
-            eprintln!("[{} of {}, at {} s] {name}", n + 1, parts.len(), began.elapsed().as_secs());
-            if let Err(error) = self.measure(*part, dir, figures).await {
-                eprintln!("  {name} failed: {error:#}");
-                errors.push(format!("{name}: {error:#}"));
-            }
-        }
-        eprintln!("finished after {} s", began.elapsed().as_secs());
     }
 
     /// Each part has new servers.

@@ -6,14 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
 use weir_harness::connection::show;
-use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
+use weir_harness::process::Cluster;
 
 use super::Retries;
 use super::client::Client;
-use crate::load::keys;
-use crate::load::target::Target;
+use crate::load::{keys, target::Target};
 use crate::report::figures::Figures;
-use crate::servers::weir::{NODES, leaders};
+use crate::servers::weir::NODES;
 use crate::system::usage::resident_bytes;
 
 pub(super) const GROUP: &str = "g";
@@ -46,14 +45,9 @@ impl Memory {
 
 impl Nodes {
     pub(super) async fn start(options: &Retries, dir: &Path) -> Result<Nodes> {
-        let (keys, arguments) = (keys::spread(options.streams), options.node_arguments.clone());
-        let leaders = leaders(&arguments);
-        let weir = options.weir.clone().map_or_else(weir_binary, Ok)?;
-        let options =
-            ClusterOptions { weir, dir: dir.to_owned(), nodes: NODES, arguments, hosts: Vec::new() };
-        let mut cluster = Cluster::start(options).await?;
+        let (mut cluster, leaders) = options.setup.start(dir, &[]).await?;
         let pids = (0..cluster.len()).map(|node| Ok(cluster.process(node)?.pid())).collect::<Result<_>>()?;
-        Ok(Nodes { cluster, leaders, pids, keys })
+        Ok(Nodes { cluster, leaders, pids, keys: keys::spread(options.streams) })
     }
 
     /// Opens connections to the streams' leaders. Connection `n` is for stream `n % streams`.

@@ -7,8 +7,7 @@ use anyhow::Result;
 use futures_util::future::try_join_all;
 
 use crate::load::Load;
-use crate::report::figures::Figures;
-use crate::report::verdict::Bound;
+use crate::report::{figures::Figures, verdict::Bound};
 use crate::system::usage::ThreadTimes;
 
 /// One connection of a round.
