@@ -6,7 +6,6 @@ mod driver;
 mod kind;
 mod load;
 mod plan;
-mod relay;
 mod report;
 mod servers;
 mod system;

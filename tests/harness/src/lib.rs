@@ -12,6 +12,7 @@ pub mod disk;
 pub mod operator;
 pub mod ports;
 pub mod process;
+pub mod proxy;
 pub mod resources;
 pub mod slots;
 pub mod slow;

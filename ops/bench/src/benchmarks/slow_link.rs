@@ -9,8 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
+use tokio::{net::TcpListener, sync::oneshot, time::Instant};
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Host};
+use weir_harness::proxy::{Action, serve};
 
 use crate::benchmarks::floor;
 use crate::compare::take_turns;
@@ -19,7 +21,6 @@ use crate::load::keys::{self, STREAMS};
 use crate::load::open::{self, Schedule};
 use crate::load::target::Target;
 use crate::plan::Plan;
-use crate::relay::Relay;
 use crate::report::Report;
 use crate::report::verdict::{Bound, Verdict};
 use crate::servers::{fleet::Fleet, weir};
@@ -28,6 +29,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(80);
 /// Appends per second.
 const RATE: u32 = 100;
 const RELAY_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const RELAY_CHUNKS_MAX: usize = 4096;
 /// Distance from a node's client port to its peer port.
 const PEER_OFFSET: u16 = 10_000;
 /// Duration of the measurements of the round trip and of a sync.
@@ -37,7 +39,7 @@ const PROBE: Duration = Duration::from_millis(500);
 pub(crate) async fn measure(plan: &Plan, fleet: &Fleet<'_>, report: &mut Report) -> Result<()> {
     let mut probe = None;
     let round_trip_ms = floor::round_trip_ms(PROBE, |echo| {
-        Ok(probe.insert(Relay::start((RELAY_HOST, 0).into(), echo, ROUND_TRIP / 2)?).address)
+        Ok(probe.insert(Relay::start((RELAY_HOST, 0).into(), echo)?).address)
     })?;
     let sync_ms = floor::sync_ms(plan, weir::NODES.into(), PROBE)?;
     report.figure("slow link: round trip p50", round_trip_ms, "ms", "64 B through a relay");
@@ -88,7 +90,7 @@ impl DelayedCluster {
             // `--cluster` lists client ports, so those are relayed too.
             for port in [port, port + PEER_OFFSET] {
                 let node = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-                relays.push(Relay::start((RELAY_HOST, port).into(), node, ROUND_TRIP / 2)?);
+                relays.push(Relay::start((RELAY_HOST, port).into(), node)?);
             }
             seeds.push(format!("127.0.0.1:{port}"));
             options.hosts.push(Host {
@@ -101,5 +103,30 @@ impl DelayedCluster {
         }
         let nodes = Cluster::start(options).await?;
         Ok(DelayedCluster { kind, seeds, leaders, _nodes: nodes, _relays: relays, _dir: dir })
+    }
+}
+
+/// A delaying proxy on its own thread, so that it does not compete with the load generator. Stops when dropped.
+struct Relay {
+    address: SocketAddr,
+    _stop: oneshot::Sender<()>,
+}
+
+impl Relay {
+    fn start(from: SocketAddr, to: SocketAddr) -> Result<Relay> {
+        let listener = std::net::TcpListener::bind(from)?;
+        listener.set_nonblocking(true)?;
+        let (address, (_stop, stopped)) = (listener.local_addr()?, oneshot::channel());
+        let rules = || [|_| Action::DeliverAt(Instant::now() + ROUND_TRIP / 2); 2];
+        let relay = async move {
+            let listener = TcpListener::from_std(listener).expect("the runtime has an IO driver");
+            tokio::select! {
+                () = serve(&listener, to, RELAY_CHUNKS_MAX, rules) => {}
+                _ = stopped => {}
+            }
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::spawn(move || runtime.block_on(relay));
+        Ok(Relay { address, _stop })
     }
 }

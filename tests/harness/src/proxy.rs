@@ -1,0 +1,76 @@
+//! A TCP proxy that delays, discards or interrupts traffic. It never reorders the bytes of a connection.
+
+use std::{io, net::SocketAddr};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep_until};
+use tokio::{sync::mpsc, task::JoinSet};
+
+/// How the proxy treats a chunk of up to 16 KiB.
+#[derive(Debug, Clone, Copy)]
+pub enum Action {
+    /// Forward it at this time, rounded up to the timer's next millisecond.
+    DeliverAt(Instant),
+    /// Drop it and keep the connection open.
+    Discard,
+    /// Close the connection, and lose the chunks in flight.
+    Close,
+}
+
+/// Forwards connections to `server`. Dropping the future closes them all.
+///
+/// For each connection, `rules` returns one function for the client's chunks and one for the server's. They receive a
+/// chunk's length, or 0 at the end of the input. Each direction queues at most `chunks_max` chunks.
+pub async fn serve<R: FnMut(usize) -> Action + Send + 'static>(
+    listener: &TcpListener,
+    server: SocketAddr,
+    chunks_max: usize,
+    mut rules: impl FnMut() -> [R; 2],
+) {
+    let mut connections = JoinSet::new();
+    while let Ok((near, _)) = listener.accept().await {
+        while connections.try_join_next().is_some() {}
+        let [there, back] = rules();
+        connections.spawn(async move {
+            let far = TcpStream::connect(server).await?;
+            near.set_nodelay(true)?;
+            far.set_nodelay(true)?;
+            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            tokio::select! {
+                closed = forward(near_in, far_out, chunks_max, there) => closed,
+                closed = forward(far_in, near_out, chunks_max, back) => closed,
+            }
+        });
+    }
+}
+
+async fn forward(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    chunks_max: usize,
+    mut rule: impl FnMut(usize) -> Action,
+) -> io::Result<()> {
+    let (queue, mut chunks) = mpsc::channel(chunks_max);
+    let read = async move {
+        let mut buffer = vec![0; 16 << 10];
+        loop {
+            let count = from.read(&mut buffer).await?;
+            let due = match rule(count) {
+                Action::Close => return Err(io::ErrorKind::ConnectionAborted.into()),
+                _ if count == 0 => return io::Result::Ok(()),
+                Action::Discard => continue,
+                Action::DeliverAt(due) => due,
+            };
+            queue.send((due, buffer[..count].to_vec())).await.map_err(io::Error::other)?;
+        }
+    };
+    let write = async {
+        while let Some((due, chunk)) = chunks.recv().await {
+            sleep_until(due).await;
+            to.write_all(&chunk).await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(read, write).map(drop)
+}
