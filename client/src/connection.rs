@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use weir_env::time::{Instant, timeout, timeout_at};
 use weir_env::{BoxStream, Clock};
-use weir_resp::{Value, decode_value};
+use weir_resp::{ReadError, Value, decode_value};
 
 /// The target size of one batched write, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -203,7 +203,7 @@ async fn greet(
     if let Some(secure) = secure {
         stream = secure.connect(stream, addr).await.map_err(|error| not_secured(addr, error))?;
     }
-    let mut input = BytesMut::new();
+    let mut resp = weir_resp::Connection::new(stream);
     let mut hello = Args::default();
     hello.push("HELLO").push("3");
     if let Some((user, password)) = &options.user {
@@ -212,7 +212,7 @@ async fn greet(
     if let Some(name) = &options.name {
         hello.push("SETNAME").push(name);
     }
-    let mut reply = exchange(&mut stream, &mut input, &hello, addr).await?;
+    let mut reply = exchange(&mut resp, &hello, addr).await?;
     let knows_no_hello = |reply: &Value| {
         let text = reply.error().map(|text| String::from_utf8_lossy(text).to_ascii_lowercase());
         text.is_some_and(|text| text.starts_with("err unknown command") || text.starts_with("noproto"))
@@ -225,15 +225,15 @@ async fn greet(
                 auth.push("AUTH");
                 user.as_ref().map(|user| auth.push(user));
                 auth.push(password);
-                exchange(&mut stream, &mut input, &auth, addr).await?
+                exchange(&mut resp, &auth, addr).await?
             }
-            None => exchange(&mut stream, &mut input, Args::default().push("PING"), addr).await?,
+            None => exchange(&mut resp, Args::default().push("PING"), addr).await?,
         };
     }
     if options.database != 0 && reply.error().is_none() {
         let mut select = Args::default();
         select.push("SELECT").push_int(options.database);
-        reply = exchange(&mut stream, &mut input, &select, addr).await?;
+        reply = exchange(&mut resp, &select, addr).await?;
         if let Some(text) = reply.error().filter(|text| text.ends_with(b"in cluster mode")) {
             let remedy = format!("; {addr} has only database 0, so connect to a plain port");
             reply = Value::Error([text, remedy.as_bytes()].concat().into());
@@ -241,7 +241,7 @@ async fn greet(
     }
     match reply {
         Value::Error(text) => Err(refused(&text, options.user.is_some())),
-        Value::Map(_) | Value::Array(_) | Value::Simple(_) => Ok((stream, input)),
+        Value::Map(_) | Value::Array(_) | Value::Simple(_) => Ok((resp.stream, resp.input)),
         other => Err(OpenError::Never(Error::Protocol {
             addr: addr.to_string(),
             detail: format!("unexpected handshake reply: {}", shortened(&other)),
@@ -271,8 +271,7 @@ fn refused(text: &[u8], with_password: bool) -> OpenError {
 }
 
 async fn exchange(
-    stream: &mut BoxStream,
-    input: &mut BytesMut,
+    resp: &mut weir_resp::Connection<BoxStream>,
     args: &Args,
     addr: &str,
 ) -> Result<Value, OpenError> {
@@ -283,25 +282,17 @@ async fn exchange(
     };
     let mut frame = Vec::new();
     args.encode(&mut frame);
-    stream.write_all(&frame).await.map_err(later)?;
-    stream.flush().await.map_err(later)?;
-    loop {
-        if weir_tls::is_alert(input) {
-            return Err(not_secured(addr, weir_tls::Error::wants_tls()));
+    resp.write(&frame).await.map_err(later)?;
+    resp.receive().await.map_err(|error| match error {
+        ReadError::Io(error) => later(error),
+        ReadError::Closed => OpenError::Later(error.to_string()),
+        _ if weir_tls::is_alert(&resp.input) => not_secured(addr, weir_tls::Error::wants_tls()),
+        ReadError::Invalid(_) | ReadError::TooLong => {
+            let got = String::from_utf8_lossy(&resp.input[..resp.input.len().min(40)]);
+            let detail = format!("{error}, read {:?}", got.escape_debug().to_string());
+            OpenError::Never(Error::Protocol { addr: addr.to_owned(), detail })
         }
-        match decode_value(input) {
-            Ok(Some(value)) => return Ok(value),
-            Ok(None) => {}
-            Err(error) => {
-                let got = String::from_utf8_lossy(&input[..input.len().min(40)]).escape_debug().to_string();
-                let detail = format!("{error}, read {got:?}");
-                return Err(OpenError::Never(Error::Protocol { addr: addr.to_owned(), detail }));
-            }
-        }
-        if stream.read_buf(input).await.map_err(later)? == 0 {
-            return Err(OpenError::Later("connection closed by the server".into()));
-        }
-    }
+    })
 }
 
 struct Task {

@@ -4,13 +4,12 @@
 //! and while it has no leaders.
 
 use crate::endpoint::Endpoint;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use std::time::Duration;
 use std::{fmt, io};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_env::time::timeout;
 use weir_env::{BoxStream, Env};
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{ReadError, Value, encode_command};
 use weir_tls::{Dialer, Reason};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +65,8 @@ impl Connector {
     pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Failure> {
         let dialed = timeout(CONNECT_TIMEOUT, self.dial(address)).await;
         let stream = dialed.map_err(|_| unreachable(address, "timed out"))??;
-        let mut connection = Connection { address: address.to_owned(), stream, input: BytesMut::new() };
+        let resp = weir_resp::Connection::new(stream).read_bytes(16 << 10).reply_bytes_max(REPLY_BYTES_MAX);
+        let mut connection = Connection { address: address.to_owned(), resp };
         let (user, password) = (self.endpoint.user.as_deref(), self.endpoint.password.as_deref());
         if user.is_some() || password.is_some() {
             let auth = ["AUTH", user.unwrap_or("default"), password.unwrap_or_default()];
@@ -87,8 +87,7 @@ impl Connector {
 /// Must be dropped after a transient failure.
 pub(crate) struct Connection {
     address: String,
-    stream: BoxStream,
-    input: BytesMut,
+    resp: weir_resp::Connection<BoxStream>,
 }
 
 impl Connection {
@@ -118,24 +117,14 @@ impl Connection {
 
     async fn exchange(&mut self, request: &[u8]) -> Result<Value, Failure> {
         // If the write fails, the read reports why: the server may have sent its reason before it closed.
-        if self.stream.write_all(request).await.is_ok() {
-            let _ = self.stream.flush().await;
-        }
-        loop {
-            if weir_tls::is_alert(&self.input) {
-                return Err(Failure::Refused(format!("{} expects TLS: use a rediss:// URL", self.address)));
+        let _ = self.resp.write(request).await;
+        self.resp.receive().await.map_err(|error| match error {
+            _ if weir_tls::is_alert(&self.resp.input) => {
+                Failure::Refused(format!("{} expects TLS: use a rediss:// URL", self.address))
             }
-            match decode_value(&mut self.input) {
-                Ok(Some(value)) => return Ok(value),
-                Ok(None) if self.input.len() < REPLY_BYTES_MAX => self.input.reserve(16 << 10),
-                _ => return Err(self.wrong_protocol()),
-            }
-            match self.stream.read_buf(&mut self.input).await {
-                Ok(0) => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
-                Ok(_) => {}
-                Err(error) => return Err(self.broken(&error)),
-            }
-        }
+            ReadError::Invalid(_) | ReadError::TooLong => self.wrong_protocol(),
+            ReadError::Io(_) | ReadError::Closed => self.broken(&error.into_io()),
+        })
     }
 
     fn error_reply(&self, reply: &str) -> Failure {

@@ -1,10 +1,10 @@
 //! Sends commands over an in-process connection.
 
 use crate::error::ApiError;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use weir_resp::{Value, decode_value, encode_command};
+use tokio::io::DuplexStream;
+use weir_resp::{Connection, Value};
 use weir_stream::EntryId;
 
 /// Decoding starts over each time, so a longer reply is only tried when it has doubled or has paused for [`PAUSE`].
@@ -44,14 +44,11 @@ macro_rules! displayed_arguments {
 }
 displayed_arguments!(str, String, u8, u64, usize, EntryId);
 
-pub(crate) struct Link {
-    pipe: DuplexStream,
-    input: BytesMut,
-}
+pub(crate) struct Link(Connection<DuplexStream>);
 
 impl Link {
     pub(crate) fn new(pipe: DuplexStream) -> Self {
-        Self { pipe, input: BytesMut::new() }
+        Self(Connection::new(pipe).read_bytes(16 * 1024))
     }
 
     /// Returns the RESP2 reply. An error reply becomes an `Err`.
@@ -61,9 +58,7 @@ impl Link {
     }
 
     pub(crate) async fn send(&mut self, command: &[Bytes]) -> Result<(), ApiError> {
-        let mut request = Vec::new();
-        encode_command(command, &mut request);
-        self.pipe.write_all(&request).await.map_err(|_| closed())
+        self.0.send(command).await.map_err(|_| closed())
     }
 
     pub(crate) async fn receive(&mut self) -> Result<Value, ApiError> {
@@ -73,29 +68,21 @@ impl Link {
     /// Returns `None` for a reply that is much longer than `bytes_max`. The link is then unusable.
     pub(crate) async fn receive_within(&mut self, bytes_max: usize) -> Result<Option<Value>, ApiError> {
         loop {
-            let tried = self.input.len();
+            let tried = self.0.input.len();
             let decoded = match tried < SHORT_REPLY_BYTES {
-                true => decode_value(&mut self.input),
-                false => weir_env::in_place(|| decode_value(&mut self.input)),
+                true => self.0.try_receive(),
+                false => weir_env::in_place(|| self.0.try_receive()),
             };
             match decoded.map_err(|_| ApiError::unexpected_reply())? {
                 Some(Value::Error(text)) => return Err(ApiError::from_reply(&text)),
                 Some(reply) => return Ok(Some(reply)),
                 None if tried > bytes_max => return Ok(None),
-                None => self.read().await?,
+                None => self.0.fill().await.map_err(|_| closed())?,
             }
-            while tried >= SHORT_REPLY_BYTES && self.input.len() < 2 * tried {
-                let Ok(read) = weir_env::time::timeout(PAUSE, self.read()).await else { break };
-                read?;
+            while tried >= SHORT_REPLY_BYTES && self.0.input.len() < 2 * tried {
+                let Ok(read) = weir_env::time::timeout(PAUSE, self.0.fill()).await else { break };
+                read.map_err(|_| closed())?;
             }
-        }
-    }
-
-    async fn read(&mut self) -> Result<(), ApiError> {
-        self.input.reserve(16 * 1024);
-        match self.pipe.read_buf(&mut self.input).await {
-            Ok(1..) => Ok(()),
-            _ => Err(closed()),
         }
     }
 }

@@ -1,16 +1,14 @@
 //! The nodes that a candidate asks, and the discovery of their peer ports.
 
 use crate::candidate::Candidate;
-use bytes::BytesMut;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_cluster::bootstrap::{CALL_TIMEOUT, Hello, ask};
 use weir_cluster::identity::Phase;
 use weir_config::address::unbracketed;
 use weir_config::{Member, PEER_PORT_OFFSET, Seed};
 use weir_env::BoxStream;
 use weir_env::time::{Instant, sleep, timeout};
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{Connection, Value};
 
 /// A seed that does not reply is asked for its peer port this often.
 const DISCOVER_EVERY: Duration = Duration::from_millis(500);
@@ -132,17 +130,9 @@ async fn peer_port(candidate: &Candidate<'_>, seed: &Seed) -> Option<u16> {
     request_peer_port(stream).await
 }
 
-async fn request_peer_port(mut stream: BoxStream) -> Option<u16> {
-    let (mut request, mut input) = (Vec::new(), BytesMut::new());
-    encode_command(["WEIR", "PEERPORT"], &mut request);
-    stream.write_all(&request).await.ok()?;
-    stream.flush().await.ok()?;
-    while input.len() < REPLY_BYTES_MAX && stream.read_buf(&mut input).await.ok()? > 0 {
-        match decode_value(&mut input).ok()? {
-            Some(Value::Int(port)) => return port.try_into().ok(),
-            Some(_) => return None,
-            None => {}
-        }
-    }
-    None
+async fn request_peer_port(stream: BoxStream) -> Option<u16> {
+    let mut connection = Connection::new(stream).reply_bytes_max(REPLY_BYTES_MAX);
+    connection.send(&["WEIR", "PEERPORT"]).await.ok()?;
+    let Value::Int(port) = connection.receive().await.ok()? else { return None };
+    port.try_into().ok()
 }

@@ -3,16 +3,12 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use bytes::BytesMut;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use turmoil::net::TcpStream;
 use weir_checker::reply::{Fate, is_passing, parse_moved};
 use weir_client::key_slot;
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{Connection, ReadError, Value, encode_command};
 
 use crate::cluster::PLAIN_PORT;
 use crate::world::net::{Grid, dial};
@@ -26,7 +22,7 @@ pub(crate) struct Client {
     /// Where each slot was last found.
     leaders: BTreeMap<u16, String>,
     grid: Grid,
-    connections: BTreeMap<String, Connection>,
+    connections: BTreeMap<String, Connection<TcpStream>>,
     /// How long it waits for an answer.
     pub(crate) patience: Duration,
     readonly: bool,
@@ -38,11 +34,6 @@ pub(crate) struct Client {
     plain: bool,
     /// Selected on every connection, unless it is 0.
     database: u8,
-}
-
-struct Connection {
-    stream: TcpStream,
-    buffer: BytesMut,
 }
 
 impl Client {
@@ -273,15 +264,15 @@ impl Client {
         };
         let dialed = timeout(self.patience.min(CONNECT_MAX), dial(&self.grid, &to)).await;
         let stream = dialed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        let mut connection = Connection { stream, buffer: BytesMut::new() };
+        let mut connection = Connection::new(stream);
         let greeting = match self.database {
             0 => self.readonly.then(|| vec!["READONLY".to_owned()]),
             database => Some(vec!["SELECT".to_owned(), database.to_string()]),
         };
         if let Some(greeting) = greeting {
             let hello = async {
-                connection.send(&[greeting]).await?;
-                connection.receive().await
+                connection.send(&greeting).await?;
+                connection.receive().await.map_err(ReadError::into_io)
             };
             let answer = timeout(self.patience, hello).await;
             if matches!(answer.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??, Value::Error(_)) {
@@ -297,7 +288,9 @@ impl Client {
             return Err(Fate::Unreachable);
         }
         let Some(connection) = self.connections.get_mut(at) else { return Err(Fate::Unreachable) };
-        match timeout(self.patience, connection.send(commands)).await {
+        let mut request = Vec::with_capacity(256);
+        commands.iter().for_each(|command| encode_command(command, &mut request));
+        match timeout(self.patience, connection.write(&request)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
                 self.connections.remove(at);
@@ -329,37 +322,14 @@ impl Client {
     }
 }
 
-fn fate_of(answer: io::Result<Value>) -> Fate {
-    match answer {
+fn fate_of(answer: Result<Value, ReadError>) -> Fate {
+    match answer.map_err(ReadError::into_io) {
         Ok(Value::Error(text)) => {
             let text = String::from_utf8_lossy(&text).into_owned();
             if text.starts_with("UNKNOWN") { Fate::Unknown(text) } else { Fate::Refused(text) }
         }
         Ok(value) => Fate::Done(value),
         Err(error) => Fate::Unknown(error.to_string()),
-    }
-}
-
-impl Connection {
-    async fn send(&mut self, commands: &[Vec<impl AsRef<[u8]>>]) -> io::Result<()> {
-        let mut out = Vec::with_capacity(256);
-        for command in commands {
-            encode_command(command, &mut out);
-        }
-        self.stream.write_all(&out).await
-    }
-
-    async fn receive(&mut self) -> io::Result<Value> {
-        loop {
-            match decode_value(&mut self.buffer) {
-                Ok(Some(value)) => return Ok(value),
-                Ok(None) => {}
-                Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
-            }
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
     }
 }
 

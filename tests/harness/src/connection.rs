@@ -1,17 +1,12 @@
 //! One connection to one node.
 
-use bytes::BytesMut;
 use std::{io, time::Duration};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{ReadError, Value};
 
 /// A RESP connection. After any error it is useless: drop it.
 #[derive(Debug)]
-pub struct Connection {
-    stream: TcpStream,
-    input: BytesMut,
-}
+pub struct Connection(weir_resp::Connection<TcpStream>);
 
 impl Connection {
     /// Connects to `host:port`.
@@ -23,7 +18,7 @@ impl Connection {
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         stream.set_nodelay(true)?;
-        Ok(Connection { stream, input: BytesMut::with_capacity(16 * 1024) })
+        Ok(Connection(weir_resp::Connection::new(stream).read_bytes(16 * 1024)))
     }
 
     /// Writes one command and does not wait for its reply.
@@ -31,9 +26,7 @@ impl Connection {
     /// # Errors
     /// The connection broke; the command may still have arrived.
     pub async fn send<A: AsRef<[u8]>>(&mut self, command: &[A]) -> io::Result<()> {
-        let mut out = Vec::with_capacity(256);
-        encode_command(command, &mut out);
-        self.stream.write_all(&out).await
+        self.0.send(command).await
     }
 
     /// Writes bytes as they are.
@@ -41,7 +34,7 @@ impl Connection {
     /// # Errors
     /// The connection broke.
     pub async fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes).await
+        self.0.write(bytes).await
     }
 
     /// The next reply.
@@ -49,16 +42,7 @@ impl Connection {
     /// # Errors
     /// `UnexpectedEof`: the server closed; `InvalidData`: not RESP.
     pub async fn receive(&mut self) -> io::Result<Value> {
-        loop {
-            match decode_value(&mut self.input) {
-                Ok(Some(value)) => return Ok(value),
-                Ok(None) => {}
-                Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
-            }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
+        self.0.receive().await.map_err(ReadError::into_io)
     }
 
     /// One command and its reply, within `limit`.

@@ -192,9 +192,9 @@ impl Feed {
         let (mut applied, mut heard, mut acknowledged) =
             (self.applied.subscribe(), Instant::now(), None::<Instant>);
         loop {
-            if !wire.input.is_empty() {
-                self.store(&wire.input, position)?;
-                wire.input.clear();
+            if !wire.resp.input.is_empty() {
+                self.store(&wire.resp.input, position)?;
+                wire.resp.input.clear();
                 heard = Instant::now();
             } else if heard.elapsed() > SILENCE_MAX {
                 return Ok(wire.silent());

@@ -3,16 +3,15 @@
 use crate::endpoint::{Endpoint, TlsOptions, bracket_ipv6};
 use crate::terminal::printable;
 use anyhow::{Context, Result, anyhow, bail};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_client::FromValue;
 use weir_env::time::timeout;
 use weir_env::{BoxStream, Env};
-use weir_resp::{Value, decode_value, encode_command};
+use weir_resp::{Connection, Value, encode_command};
 use weir_tls::{Dialer, Reason};
 
 /// The variable that redis-cli reads.
@@ -50,8 +49,7 @@ pub(super) struct Refusal {
 
 pub(super) struct Wire {
     pub(super) address: String,
-    stream: BoxStream,
-    pub(super) input: BytesMut,
+    pub(super) resp: Connection<BoxStream>,
 }
 
 /// A reply to INFO.
@@ -86,7 +84,8 @@ impl Server {
         };
         let stream =
             dialed.map_err(|_| anyhow!("cannot connect to the source {address}: timed out{remedy}"))??;
-        let mut wire = Wire { address: address.clone(), stream, input: BytesMut::new() };
+        let resp = Connection::new(stream).read_bytes(READ_BYTES).reply_bytes_max(REPLY_BYTES_MAX);
+        let mut wire = Wire { address: address.clone(), resp };
         if user.is_some() || password.is_some() {
             let mut auth: Vec<&str> = ["AUTH"].into_iter().chain(user.as_deref()).collect();
             auth.push(password.as_deref().unwrap_or_default());
@@ -163,11 +162,7 @@ impl Wire {
 
     /// Sends encoded commands.
     pub(super) async fn write(&mut self, request: &[u8]) -> Result<()> {
-        let written = async {
-            self.stream.write_all(request).await?;
-            self.stream.flush().await
-        };
-        match timeout(SILENCE_MAX, written).await {
+        match timeout(SILENCE_MAX, self.resp.write(request)).await {
             Ok(result) => result.map_err(|error| self.broken(&error)),
             Err(_) => Err(self.silent()),
         }
@@ -177,16 +172,16 @@ impl Wire {
     pub(super) async fn reply<T: FromValue>(&mut self, command: &str) -> Result<T> {
         loop {
             self.skip_keep_alives();
-            if weir_tls::is_alert(&self.input) {
+            if weir_tls::is_alert(&self.resp.input) {
                 bail!("the source {} expects TLS: use a rediss:// URL", self.address);
             }
-            match decode_value(&mut self.input) {
+            match self.resp.try_receive() {
                 Ok(Some(Value::Error(text))) => {
                     let (address, command) = (self.address.clone(), command.to_owned());
                     return Err(Refusal { address, command, text: printable(&text) }.into());
                 }
                 Ok(Some(value)) => return T::from_value(value).map_err(|_| self.unexpected(command)),
-                Ok(None) if self.input.len() < REPLY_BYTES_MAX => self.fill().await?,
+                Ok(None) => self.fill().await?,
                 _ => bail!(
                     "the source {} does not speak the Redis protocol, or its reply to {command} is over 512 MiB",
                     self.address
@@ -197,18 +192,13 @@ impl Wire {
 
     /// Redis sends empty lines while it prepares a snapshot.
     pub(super) fn skip_keep_alives(&mut self) {
-        self.input.advance(self.input.iter().take_while(|byte| **byte == b'\n').count());
+        self.resp.input.advance(self.resp.input.iter().take_while(|byte| **byte == b'\n').count());
     }
 
-    /// Appends to `input`. Cancel safe.
+    /// Reads more input. Cancel safe.
     pub(super) async fn fill(&mut self) -> Result<()> {
-        if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
-            self.input.reserve(READ_BYTES);
-        }
-        match timeout(SILENCE_MAX, self.stream.read_buf(&mut self.input)).await {
-            Ok(Ok(0)) => Err(self.broken(&std::io::ErrorKind::UnexpectedEof.into())),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(self.broken(&error)),
+        match timeout(SILENCE_MAX, self.resp.fill()).await {
+            Ok(result) => result.map_err(|error| self.broken(&error.into_io())),
             Err(_) => Err(self.silent()),
         }
     }

@@ -120,12 +120,12 @@ async fn configure(wire: &mut Wire, command: &[&str]) -> Result<()> {
 async fn receive(wire: &mut Wire, meter: &Mutex<Throughput>) -> Result<File> {
     let header = loop {
         wire.skip_keep_alives();
-        if wire.input.starts_with(b"-") {
+        if wire.resp.input.starts_with(b"-") {
             wire.reply::<()>("PSYNC").await?;
         }
-        match wire.input.iter().position(|byte| *byte == b'\n') {
-            Some(end) => break wire.input.split_to(end + 1),
-            None if wire.input.len() > HEADER_BYTES_MAX => return Err(wire.unexpected("PSYNC")),
+        match wire.resp.input.iter().position(|byte| *byte == b'\n') {
+            Some(end) => break wire.resp.input.split_to(end + 1),
+            None if wire.resp.input.len() > HEADER_BYTES_MAX => return Err(wire.unexpected("PSYNC")),
             None => wire.fill().await?,
         }
     };
@@ -137,15 +137,15 @@ async fn receive(wire: &mut Wire, meter: &Mutex<Throughput>) -> Result<File> {
     loop {
         // Nothing follows the mark until the replica acknowledges the snapshot.
         let count = match mark {
-            Some(_) => wire.input.len().saturating_sub(MARK_BYTES),
-            None => left.min(wire.input.len() as u64) as usize,
+            Some(_) => wire.resp.input.len().saturating_sub(MARK_BYTES),
+            None => left.min(wire.resp.input.len() as u64) as usize,
         };
-        file.write_all(&wire.input[..count]).map_err(disk_error)?;
-        wire.input.advance(count);
+        file.write_all(&wire.resp.input[..count]).map_err(disk_error)?;
+        wire.resp.input.advance(count);
         left -= count as u64;
         meter.lock().advance(count as u64, 0);
-        if mark.is_some_and(|mark| wire.input == mark) {
-            wire.input.clear();
+        if mark.is_some_and(|mark| wire.resp.input == mark) {
+            wire.resp.input.clear();
             return Ok(file);
         }
         if left == 0 {
