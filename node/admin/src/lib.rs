@@ -8,6 +8,7 @@ mod slots;
 mod status;
 mod stream_query;
 mod streams;
+mod table;
 mod verification;
 
 pub use archive::{ArchiveStatus, ShardArchive};
@@ -21,4 +22,5 @@ pub use status::{
 };
 pub use stream_query::{SplitAt, StreamOrder, StreamQuery};
 pub use streams::{GroupRow, Split, StreamList, StreamRow, StreamTotals};
+pub use table::format_table;
 pub use verification::{Alarm, Verdict};

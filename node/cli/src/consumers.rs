@@ -2,9 +2,9 @@
 
 use crate::endpoint::{self, Endpoint};
 use crate::flags::{self, option};
+use crate::table::Table;
 use crate::terminal::{print, print_json, printable, rough_duration};
 use clap::{Arg, ArgMatches, Command};
-use std::io::IsTerminal;
 use std::time::Duration;
 use weir_client::{Client, ConsumerInfo};
 
@@ -13,9 +13,6 @@ const EXAMPLES: &str = "Examples:
   weir consumers orders billing --delete worker-7   # delete a retired consumer
   weir consumers orders billing --db 1              # a stream in database 1
   weir consumers orders billing --url redis://ops:secret@10.0.0.1:7001 --json";
-
-/// A longer name overflows its column instead of widening every row.
-const NAME_COLUMN_MAX: usize = 80;
 
 /// The subcommand and its flags.
 pub fn command() -> Command {
@@ -80,16 +77,12 @@ fn as_json(consumers: &[ConsumerInfo]) -> serde_json::Value {
 }
 
 fn as_table(consumers: &[ConsumerInfo]) -> String {
-    let names: Vec<_> = consumers.iter().map(|consumer| printable(&consumer.name)).collect();
-    let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0).clamp(8, NAME_COLUMN_MAX);
-    let head = format!("{:<width$}  {:>9}  {:>12}  {:>12}", "CONSUMER", "PENDING", "LAST ASKED", "LAST GOT");
-    let mut lines =
-        vec![if std::io::stdout().is_terminal() { format!("\x1b[1m{head}\x1b[0m") } else { head }];
-    for (consumer, name) in consumers.iter().zip(names) {
+    let mut table = Table::new(&["CONSUMER", ">  PENDING", ">  LAST ASKED", ">    LAST GOT"]);
+    for consumer in consumers {
         let got = consumer.inactive.map_or_else(|| "never".to_owned(), ago);
-        lines.push(format!("{name:<width$}  {:>9}  {:>12}  {got:>12}", consumer.pending, ago(consumer.idle)));
+        table.row([printable(&consumer.name), consumer.pending.to_string(), ago(consumer.idle), got]);
     }
-    lines.join("\n")
+    table.to_string()
 }
 
 fn ago(time: Duration) -> String {

@@ -53,22 +53,14 @@ impl Coverage {
         let mut points: Vec<&String> = self.faults.values().flat_map(BTreeMap::keys).collect();
         points.sort_unstable();
         points.dedup();
-        let first = self.faults.keys().map(String::len).max().unwrap_or(0).max(5);
-        let mut out = format!("{:first$}", "fault");
-        for point in &points {
-            out.push_str(&format!("  {point}"));
-        }
-        out.push('\n');
+        let mut rows = vec![vec!["fault".to_owned()]];
+        rows[0].extend(points.iter().copied().cloned());
         for fault in self.faults.keys() {
-            out.push_str(&format!("{fault:first$}"));
-            for point in &points {
-                let count = self.at(fault, point);
-                let shown = if count == 0 { "-".to_owned() } else { count.to_string() };
-                out.push_str(&format!("  {shown:>width$}", width = point.len()));
-            }
-            out.push('\n');
+            let counts = points.iter().map(|point| self.at(fault, point));
+            let cells = counts.map(|count| if count == 0 { "-".to_owned() } else { count.to_string() });
+            rows.push([fault.clone()].into_iter().chain(cells).collect());
         }
-        out
+        weir_admin::format_table(&rows, |column| column > 0)
     }
 
     /// Cells that can be reached and were not.

@@ -6,14 +6,11 @@ use super::run::{Failover, Measured};
 pub(super) fn render(measured: &[Measured]) -> String {
     let columns: Vec<_> = measured.iter().filter(|one| one.violation.is_none()).map(column).collect();
     let Some(first) = columns.first() else { return String::new() };
-    let label_width = first.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
-    let mut text = String::new();
-    for (row, (label, _)) in first.iter().enumerate() {
-        let cells: String = columns.iter().map(|column| format!("{:>10}", column[row].1)).collect();
-        text.push_str(format!("{label:<label_width$}{cells}").trim_end());
-        text.push('\n');
+    let mut rows: Vec<_> = first.iter().map(|(label, _)| vec![label.to_string()]).collect();
+    for column in &columns {
+        rows.iter_mut().zip(column).for_each(|(row, (_, value))| row.push(format!("{value:>8}")));
     }
-    text
+    weir_admin::format_table(&rows, |column| column > 0)
 }
 
 /// The label and the value of each row.

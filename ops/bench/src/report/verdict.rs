@@ -120,14 +120,7 @@ pub(crate) fn write_table(f: &mut fmt::Formatter<'_>, verdicts: &[Verdict]) -> f
         }
         rows.push(row);
     }
-    let width = |column| rows.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    for row in &rows {
-        let cells: Vec<String> =
-            row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        writeln!(f, "{}", cells.join("  ").trim_end())?;
-    }
-    Ok(())
+    f.write_str(&weir_admin::format_table(&rows, |_| false))
 }
 
 #[cfg(test)]

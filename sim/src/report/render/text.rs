@@ -48,13 +48,5 @@ fn table(table: Table) -> String {
     }
     let escaped = |row: &Vec<String>| row.iter().map(|cell| escape::terminal(cell)).collect::<Vec<_>>();
     let rows: Vec<_> = [&table.head].into_iter().chain(&table.rows).map(escaped).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..table.head.len()).map(width).collect();
-    lines(rows.iter().map(|row| {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, &width))| match column {
-            0 => format!("{cell:<width$}"),
-            _ => format!("  {cell:>width$}"),
-        });
-        cells.collect()
-    }))
+    weir_admin::format_table(&rows, |column| column > 0)
 }
