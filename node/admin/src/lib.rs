@@ -1,6 +1,7 @@
-//! Requests and replies of Weir's operator commands.
+//! Requests and replies of Weir's operator commands, and the code that the command line and the console share.
 
 mod archive;
+pub mod dlq;
 mod escape;
 mod name;
 mod operation;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use weir_env::Env;
-use weir_recover::{Condition, Recovery, Report, State};
+use weir_membership::recover::{Condition, Recovery, Report, State};
 
 const HELP: &str = "Use this only when a majority of a shard or of the nodes is lost for good: it can lose acknowledged \
     writes. Otherwise, start a new node with --replace.\n\nStop all nodes first. The first --dir becomes a cluster of \

@@ -9,7 +9,7 @@ use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use weir_admin::Name;
-use weir_dlq::{Filter, Policy, Scan, short_name};
+use weir_admin::dlq::{Filter, Policy, Scan, short_name};
 use weir_resp::Value;
 
 const PAGE_MAX: usize = 200;

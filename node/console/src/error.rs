@@ -81,8 +81,8 @@ impl ApiError {
     }
 }
 
-impl From<weir_dlq::UnexpectedReply> for ApiError {
-    fn from(_: weir_dlq::UnexpectedReply) -> Self {
+impl From<weir_admin::dlq::UnexpectedReply> for ApiError {
+    fn from(_: weir_admin::dlq::UnexpectedReply) -> Self {
         Self::unexpected_reply()
     }
 }

@@ -87,10 +87,10 @@ impl Link {
     }
 }
 
-impl weir_dlq::Connection for Link {
+impl weir_admin::dlq::Connection for Link {
     type Error = ApiError;
 
-    async fn call(&mut self, command: weir_dlq::Command) -> Result<Value, ApiError> {
+    async fn call(&mut self, command: weir_admin::dlq::Command) -> Result<Value, ApiError> {
         Link::call(self, &command.into_words()).await
     }
 }

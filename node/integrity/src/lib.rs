@@ -1,13 +1,3 @@
-//! Detects replicas that cannot be trusted although their files are intact.
-//!
-//! [`Witness`] fences a node whose data directory went back in time. [`Checksums`] raises an alarm when replicas have
-//! different states at the same log index.
+//! Re-exports [`weir_membership::integrity`] under its released name.
 
-mod blocking;
-mod checksums;
-mod codec;
-mod witness;
-
-pub use checksums::Checksums;
-pub use weir_admin::{Alarm, Verdict};
-pub use witness::Witness;
+pub use weir_membership::integrity::*;

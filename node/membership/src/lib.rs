@@ -7,6 +7,9 @@
 //! ```
 //!
 //! Every step can be repeated, and all state is in the map or in a Raft log, so work resumes after any failure.
+//!
+//! [`join`] makes a node a member, [`integrity`] detects members that cannot be trusted, and [`recover`] rebuilds a cluster
+//! that lost its majority. The first two log under their released targets, `weir_join` and `weir_integrity`.
 
 pub mod contacts;
 mod context;
@@ -17,11 +20,14 @@ mod fixtures;
 pub mod founding;
 mod gossip;
 mod intake;
+pub mod integrity;
+pub mod join;
 pub mod manifest;
 mod messages;
 mod operations;
 pub mod placement;
 mod reconcile;
+pub mod recover;
 mod resharding;
 mod service;
 pub mod status;

@@ -9,7 +9,7 @@ use anyhow::anyhow;
 use clap::ArgMatches;
 use indicatif::HumanCount;
 use serde_json::json;
-use weir_dlq::{Outcome, Replay, Report};
+use weir_admin::dlq::{Outcome, Replay, Report};
 
 pub(super) async fn replay(mut letters: DeadLetters, matches: &ArgMatches) -> anyhow::Result<()> {
     let (dry_run, all_groups) = (matches.get_flag("dry-run"), matches.get_flag("all-groups"));
@@ -105,7 +105,7 @@ pub(super) async fn purge(mut letters: DeadLetters, matches: &ArgMatches) -> any
             let mut pass = letters.start("deleting").await?;
             pass.total = Some(total);
             while let Some(page) = pass.next(&mut letters.link).await? {
-                deleted += weir_dlq::purge(&mut letters.link, &letters.key, &page).await?;
+                deleted += weir_admin::dlq::purge(&mut letters.link, &letters.key, &page).await?;
             }
             Ok(())
         };

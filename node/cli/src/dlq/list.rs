@@ -8,7 +8,7 @@ use clap::ArgMatches;
 use console::truncate_str;
 use serde::Serialize;
 use weir_admin::Name;
-use weir_dlq::{Letter, short_name};
+use weir_admin::dlq::{Letter, short_name};
 
 /// A longer list is printed as several tables, so that its size is not limited by memory.
 const TABLE_ROWS_MAX: usize = 1000;

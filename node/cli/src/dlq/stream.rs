@@ -9,8 +9,8 @@ use clap::ArgMatches;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
+use weir_admin::dlq::{Command, Connection, Filter, Letter, Policy, Scan};
 use weir_client::{Client, Value};
-use weir_dlq::{Command, Connection, Filter, Letter, Policy, Scan};
 use weir_env::time::Instant;
 
 /// The time limit of one command, with its retries.

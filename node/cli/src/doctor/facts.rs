@@ -7,10 +7,10 @@ use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
+use weir_admin::dlq::Policy;
 use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
-use weir_dlq::Policy;
 
 /// Why a fact is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]

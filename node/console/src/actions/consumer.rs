@@ -8,7 +8,7 @@ use crate::groups::all_consumers;
 use crate::link::{command, number};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
-use weir_dlq::Policy;
+use weir_admin::dlq::Policy;
 
 /// Deletes the consumer unless it has more than `ARGV[3]` pending entries, and returns their number.
 const DELETE_ATOMICALLY: &str = "

@@ -7,7 +7,7 @@ use crate::extract::{Body, entry_id};
 use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
-use weir_dlq::{Filter, Letter, Outcome, Replay, Report, Scan};
+use weir_admin::dlq::{Filter, Letter, Outcome, Replay, Report, Scan};
 use weir_stream::EntryId;
 
 /// The most entries that one action reads, and their size, so that it ends within the time limit of a request.
@@ -141,7 +141,7 @@ pub(crate) async fn purge(caller: Caller, Body(request): Body<Selection>) -> Rep
     let run = async {
         while let Some(page) = pass.next(&mut link).await? {
             count += match request.confirm {
-                true => weir_dlq::purge(&mut link, &key, &page).await?,
+                true => weir_admin::dlq::purge(&mut link, &key, &page).await?,
                 false => page.len() as u64,
             };
         }

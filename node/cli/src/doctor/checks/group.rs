@@ -9,8 +9,8 @@ use crate::terminal::key_name;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
+use weir_admin::dlq::Policy;
 use weir_client::{ConsumerInfo, PendingEntry};
-use weir_dlq::Policy;
 use weir_types::{hash_tag, key_slot};
 
 /// The Rust worker gives up after this many deliveries by default.

@@ -5,10 +5,10 @@ use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails, lookup};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use weir_admin::dlq::Policy;
 use weir_admin::{GroupRow, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
-use weir_dlq::Policy;
 use weir_env::time::sleep;
 
 /// The most groups that are inspected per stream.

@@ -1,0 +1,119 @@
+//! The format of a dead letter.
+
+use crate::Name;
+use crate::dlq::connection::{UnexpectedReply, array, string};
+use bytes::Bytes;
+use weir_resp::Value;
+use weir_types::{EntryId, parse_u64};
+
+/// The fields that the server and the Rust worker append, in this order.
+const TRAILER: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
+const SHORT_NAME_BYTES: usize = 256;
+
+/// An entry of a dead-letter stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Letter {
+    /// Its ID in the dead-letter stream.
+    pub id: EntryId,
+    /// The key of the source stream.
+    pub stream: Bytes,
+    /// The group that failed.
+    pub group: Bytes,
+    /// Its ID in the source stream.
+    pub source_id: EntryId,
+    /// How often the group received it.
+    pub deliveries: u64,
+    /// Why the group gave up.
+    pub reason: Bytes,
+    /// The fields of the source entry.
+    pub fields: Vec<(Bytes, Bytes)>,
+}
+
+impl Letter {
+    /// `None` unless the entry ends with the five fields. Earlier fields of the same names belong to the payload.
+    pub(crate) fn parse(Entry { id, mut fields }: Entry) -> Option<Letter> {
+        let trailer = fields.split_off(fields.len().checked_sub(TRAILER.len()).filter(|at| *at > 0)?);
+        if !trailer.iter().map(|(name, _)| name).eq(&TRAILER) {
+            return None;
+        }
+        let [stream, group, id_text, deliveries, reason] =
+            <[_; 5]>::try_from(trailer).ok()?.map(|(_, value)| value);
+        let source_id = EntryId::parse(&id_text, 0).ok().filter(|id| id_text == id.to_string())?;
+        Some(Letter {
+            id,
+            stream,
+            group,
+            source_id,
+            deliveries: parse_u64(&deliveries).ok()?,
+            reason,
+            fields,
+        })
+    }
+}
+
+/// A name or reason for display: cut after 256 bytes, and then followed by `...`.
+pub fn short_name(bytes: &[u8]) -> Name {
+    match bytes.split_at_checked(SHORT_NAME_BYTES) {
+        Some((start, [_, ..])) => Name([start, b"..."].concat()),
+        _ => bytes.into(),
+    }
+}
+
+/// Any stream entry.
+pub(crate) struct Entry {
+    pub(crate) id: EntryId,
+    pub(crate) fields: Vec<(Bytes, Bytes)>,
+}
+
+impl Entry {
+    /// Reads a reply like that of XRANGE.
+    pub(crate) fn list(reply: &Value) -> Result<Vec<Entry>, UnexpectedReply> {
+        let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
+        let entry = |row: &Value| match array(row)? {
+            [id, fields] => Ok(Entry {
+                id: EntryId::parse(string(id)?, 0).map_err(|_| UnexpectedReply)?,
+                fields: array(fields)?.chunks_exact(2).map(pair).collect::<Result<_, _>>()?,
+            }),
+            _ => Err(UnexpectedReply),
+        };
+        array(reply)?.iter().map(entry).collect()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.fields.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(words: &str) -> Option<Letter> {
+        let words: Vec<Bytes> = words.split(' ').map(|word| word.to_owned().into()).collect();
+        let fields = words.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+        Letter::parse(Entry { id: EntryId::MAX, fields })
+    }
+
+    #[test]
+    fn only_the_last_five_fields_describe_a_letter() {
+        let trailer = "dead-stream s dead-group g dead-id 1-2 dead-deliveries 3 dead-reason nack";
+        let letter = parse(&format!("dead-stream other {trailer}")).unwrap();
+        assert_eq!(
+            (&letter.stream[..], letter.source_id, letter.deliveries),
+            (&b"s"[..], EntryId::new(1, 2), 3)
+        );
+        assert_eq!(letter.fields, [("dead-stream".into(), "other".into())]);
+
+        let valid = format!("f v {trailer}");
+        for malformed in [
+            "f v".to_owned(),
+            trailer.to_owned(),
+            format!("{valid} f v"),
+            valid.replace("1-2", "-"),
+            valid.replace("1-2", "1"),
+            valid.replace(" 3 ", " many "),
+        ] {
+            assert_eq!(parse(&malformed), None, "{malformed}");
+        }
+    }
+}

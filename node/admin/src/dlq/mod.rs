@@ -1,0 +1,18 @@
+//! Lists, replays and purges dead letters, and reads group policies, for `weir dlq`, `weir doctor` and the console.
+//!
+//! Everything is done with ordinary commands on the caller's [`Connection`], so the caller's permissions apply. Any client
+//! that may write to a stream can add an entry that looks like a letter, so no field of a letter is trusted.
+
+mod connection;
+mod letter;
+mod policy;
+mod replay;
+mod report;
+mod scan;
+
+pub use connection::{Command, Connection, UnexpectedReply};
+pub use letter::{Letter, short_name};
+pub use policy::Policy;
+pub use replay::{Replay, purge};
+pub use report::{Outcome, Report, Row};
+pub use scan::{Filter, Scan};

@@ -1,0 +1,89 @@
+//! Replays and deletes letters.
+
+use crate::dlq::connection::{Command, Connection, UnexpectedReply, array, string, text};
+use crate::dlq::letter::Letter;
+use crate::dlq::report::{Outcome, Report};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use weir_resp::Value;
+use weir_types::key_slot;
+
+const SCRIPT: &str = concat!(include_str!("retention.lua"), include_str!("replay.lua"));
+
+/// Gives letters back to the groups that failed, and deletes them.
+///
+/// A script checks that a letter still exists, delivers it and deletes it, all in one log entry. A replay can therefore be
+/// interrupted, repeated, or run twice at once. A letter stays if its append could trim an entry that any group still needs.
+#[derive(Debug, Clone)]
+pub struct Replay {
+    /// The dead-letter stream.
+    pub key: Bytes,
+    /// Its database.
+    pub database: u8,
+    /// Whether a letter may be appended to a source stream that has other groups.
+    pub all_groups: bool,
+    /// Reports the outcomes, and changes nothing.
+    pub dry_run: bool,
+}
+
+impl Replay {
+    /// Replays a page of a [`Scan`](crate::dlq::Scan), and adds the outcomes to `report`. Use one report per scan.
+    ///
+    /// # Errors
+    /// A command failed. Some letters may have been replayed without being reported.
+    pub async fn run<C: Connection>(
+        &self,
+        connection: &mut C,
+        letters: &[Letter],
+        report: &mut Report,
+    ) -> Result<(), C::Error> {
+        let mut by_origin = BTreeMap::<_, Vec<_>>::new();
+        for letter in letters {
+            by_origin.entry((&letter.stream, &letter.group)).or_default().push(letter);
+        }
+        for ((stream, group), letters) in by_origin {
+            if self.database == 0 && key_slot(stream) != key_slot(&self.key) {
+                letters.iter().for_each(|letter| report.add(letter, Outcome::OtherSlot));
+                continue;
+            }
+            let flags = [self.dry_run, self.all_groups].map(|flag| text(u8::from(flag)));
+            let ids = letters.iter().map(|letter| text(letter.id));
+            let plan = report.plan(stream);
+            let script = Command {
+                name: "EVAL",
+                before: vec![SCRIPT.into(), text(2)],
+                keys: vec![self.key.clone(), stream.clone()],
+                after: [group.clone()].into_iter().chain(flags).chain([plan]).chain(ids).collect(),
+                writes: !self.dry_run,
+            };
+            let reply = connection.call(script).await?;
+            let [plan, outcomes] = array(&reply)? else { return Err(UnexpectedReply.into()) };
+            report.save_plan(stream, string(plan)?);
+            let outcomes =
+                array(outcomes).ok().filter(|all| all.len() == letters.len()).ok_or(UnexpectedReply)?;
+            for (letter, outcome) in letters.iter().zip(outcomes) {
+                report.add(letter, Outcome::named(string(outcome)?).ok_or(UnexpectedReply)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deletes a page of letters from the dead-letter stream `key`, and returns how many still existed.
+///
+/// # Errors
+/// XDEL failed.
+pub async fn purge<C: Connection>(
+    connection: &mut C,
+    key: &Bytes,
+    letters: &[Letter],
+) -> Result<u64, C::Error> {
+    if letters.is_empty() {
+        return Ok(0);
+    }
+    let ids = letters.iter().map(|letter| text(letter.id));
+    match connection.call(Command { writes: true, ..Command::read("XDEL", key, ids) }).await? {
+        Value::Int(deleted) => Ok(deleted.unsigned_abs()),
+        _ => Err(UnexpectedReply.into()),
+    }
+}

@@ -1,0 +1,319 @@
+//! Rollback detection. Every node keeps evidence of each peer's progress, and the peer checks itself against it.
+//!
+//! There are two kinds of evidence. A synced WAL position covers all groups and roles, but is up to one exchange old.
+//! A follower's acknowledgement is exact, but only its leader has it. Both are proofs, so one peer is enough.
+
+mod evidence;
+mod file;
+mod history;
+mod replicas;
+
+use crate::integrity::{blocking, codec};
+use bytes::Bytes;
+use evidence::{Evidence, Incarnation};
+use file::Record;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use history::Mark;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use weir_cluster::Error;
+use weir_cluster::identity::DataDir;
+use weir_cluster::level::Feature;
+use weir_cluster::local::Fence;
+use weir_cluster::rpc::Rpc;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, MissedTickBehavior, interval, timeout};
+use weir_env::{BoxFuture, Env};
+use weir_raft::{NodeId, Peers, Registry};
+use weir_store::{GroupId, LogPosition, Wal};
+
+const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
+/// Beyond this many groups per peer, most are removed shards, and the evidence of those that do not run here is dropped.
+const GROUPS_MAX: usize = 4096;
+/// Also bounds how long a silent peer delays a start.
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// Evidence is written at most this often, and only if it has changed.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Besides the bug that is about fencing, those whose effects a fence would hide from the checks under test.
+const DISABLED_BY: [Bug; 4] = [Bug::NoFence, Bug::VoteInMemory, Bug::NoSync, Bug::ReusedRaftId];
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    /// The receiver's last mark. It returns a new one only after checking this, so it cannot erase the evidence.
+    seen: Option<Mark>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Reply {
+    /// About the caller.
+    evidence: Evidence,
+    mark: Option<Mark>,
+    /// The WAL group of each running replica, by Raft group, where the two differ.
+    logs: BTreeMap<u32, u32>,
+}
+
+/// Exchanges evidence with all members, and fences this node if its data directory went back in time.
+pub struct Witness {
+    env: Env,
+    dir: Arc<DataDir>,
+    wal: Wal,
+    peers: Peers,
+    groups: Registry,
+    stop: Box<dyn Fn(String) + Send + Sync>,
+    run: u64,
+    /// Whether the history on disk includes this run.
+    run_stored: AtomicBool,
+    record: Mutex<Record>,
+    /// By peer and Raft group.
+    incarnations: Mutex<BTreeMap<(NodeId, u32), Incarnation>>,
+    /// The message for the operator.
+    fenced: OnceLock<String>,
+}
+
+impl Witness {
+    /// Loads the evidence of a member. `stop` must end the node; it is called after the fence is stored.
+    pub fn open(
+        env: Env,
+        dir: Arc<DataDir>,
+        wal: Wal,
+        peers: Peers,
+        groups: Registry,
+        stop: Box<dyn Fn(String) + Send + Sync>,
+    ) -> Arc<Witness> {
+        let identity = dir.read(|stored| stored.identity.clone());
+        let mut record = Record::load(&*env.disk, dir.path(), identity.cluster_id(), &identity.id);
+        let run = env.rng.u64();
+        record.history.begin(Mark { run, position: wal.recovered_position() });
+        Arc::new(Witness {
+            env,
+            dir,
+            wal,
+            peers,
+            groups,
+            stop,
+            run,
+            run_stored: AtomicBool::new(false),
+            record: Mutex::new(record),
+            incarnations: Mutex::default(),
+            fenced: OnceLock::new(),
+        })
+    }
+
+    /// Asks the peers in reach for their evidence. Must finish before any group starts.
+    ///
+    /// # Errors
+    /// The node is now fenced, or its snapshots cannot be read.
+    pub fn check_start(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let ask = |peer| async move { Some((peer, timeout(CALL_TIMEOUT, self.ask(peer)).await.ok()??)) };
+            for (peer, reply) in join_all(self.members().into_keys().map(ask)).await.into_iter().flatten() {
+                for (group, seen) in reply.evidence.acknowledged {
+                    if replicas::stored_lost(&self.env, &self.dir, &self.wal, GroupId(group), seen).await? {
+                        self.fence(peer, &replicas::describe(GroupId(group), seen));
+                    }
+                }
+            }
+            self.fenced.get().map_or(Ok(()), |message| Err(Error::Refused(message.clone())))
+        })
+    }
+
+    /// Exchanges and stores evidence until `closing` ends.
+    pub fn run(self: Arc<Self>, closing: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.keep_saved(closing) => {}
+                () = self.keep_exchanging() => {}
+            }
+        })
+    }
+
+    /// Handles [`Rpc::Witness`] from a verified member. Never waits for a group, as callers measure the round trip.
+    ///
+    /// # Errors
+    /// The request is malformed, or this node is fenced.
+    pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
+        let Request { seen } = codec::decode(payload)?;
+        self.check_mark(from, seen);
+        if let Some(message) = self.fenced.get() {
+            return Err(message.clone());
+        }
+        let mark = Mark { run: self.run, position: self.wal.synced_position() };
+        let logs = self.groups.all().into_iter().map(|group| (group.id().0, group.wal_group().0));
+        Ok(codec::encode(&Reply {
+            evidence: self.collect(from),
+            mark: self.run_stored.load(Ordering::Acquire).then_some(mark),
+            logs: logs.filter(|(group, log)| group != log).collect(),
+        }))
+    }
+
+    /// The names of the other members.
+    fn members(&self) -> BTreeMap<NodeId, String> {
+        self.dir.read(|stored| {
+            let mut members: BTreeMap<_, _> =
+                stored.local.contacts.iter().map(|contact| (contact.number, contact.name.clone())).collect();
+            if members.is_empty() {
+                let founders = stored.identity.founding.iter().flat_map(|founding| &founding.nodes);
+                members.extend((1..).zip(founders.map(|founder| founder.member.name.clone())));
+            }
+            members.remove(&stored.identity.number());
+            members
+        })
+    }
+
+    /// Adds the latest acknowledgements of `peer` to its evidence, and returns that.
+    fn collect(&self, peer: NodeId) -> Evidence {
+        let (incarnations, mut record) = (self.incarnations.lock(), self.record.lock());
+        let evidence = record.peers.entry(peer).or_default();
+        if evidence.acknowledged.len() > GROUPS_MAX {
+            evidence.acknowledged.retain(|id, _| self.groups.get(GroupId(*id)).is_some());
+        }
+        for group in self.groups.all() {
+            let Some(entry) = group.acknowledged_by(peer) else { continue };
+            let id = group.id().0;
+            let replica = incarnations.get(&(peer, id)).copied().unwrap_or_else(|| Incarnation::first(id));
+            evidence.record(id, replica, entry);
+        }
+        evidence.clone()
+    }
+
+    /// Runs one exchange per peer at a time, so that replies are in order and a silent peer delays no other.
+    async fn keep_exchanging(&self) {
+        let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut ticks = interval(EXCHANGE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                Some(peer) = running.next() => {
+                    busy.remove(&peer);
+                }
+                _ = ticks.tick() => {
+                    for peer in self.members().into_keys().filter(|peer| busy.insert(*peer)) {
+                        running.push(async move {
+                            self.exchange(peer).await;
+                            peer
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    async fn exchange(&self, peer: NodeId) {
+        let Some(reply) = self.ask(peer).await else { return };
+        for (id, seen) in reply.evidence.acknowledged {
+            if let Some(group) = self.groups.get(GroupId(id))
+                && replicas::running_lost(&group, seen).await
+            {
+                self.fence(peer, &replicas::describe(group.id(), seen));
+            }
+        }
+        for (id, log) in reply.logs {
+            let known = self.incarnations.lock().get(&(peer, id)).is_some_and(|known| known.log == log);
+            if !known
+                && let Some(group) = self.groups.get(GroupId(id))
+                && let Some(own) = group.own_progress().await
+            {
+                let after = LogPosition::new(own.term, own.last_index);
+                self.incarnations.lock().insert((peer, id), Incarnation { log, after });
+            }
+        }
+    }
+
+    /// Exchanges and checks marks. `None` if the peer is out of reach, fenced, or too old to know the call.
+    async fn ask(&self, peer: NodeId) -> Option<Reply> {
+        let seen = self.record.lock().peers.get(&peer).and_then(|evidence| evidence.mark);
+        let reply =
+            self.peers.call(peer, Rpc::Witness.number(), codec::encode(&Request { seen }), CALL_TIMEOUT);
+        let reply: Reply = codec::decode(&reply.await.ok()?).ok()?;
+        self.record.lock().peers.entry(peer).or_default().mark = reply.mark.or(seen);
+        self.check_mark(peer, reply.evidence.mark);
+        Some(reply)
+    }
+
+    fn check_mark(&self, peer: NodeId, seen: Option<Mark>) {
+        let lost =
+            seen.filter(|seen| self.record.lock().history.contradicts(*seen, self.wal.synced_position()));
+        if let Some(Mark { position: (segment, offset), .. }) = lost {
+            self.fence(peer, &format!("it sync WAL segment {segment} up to byte {offset}"));
+        }
+    }
+
+    /// Not async, so that a cancelled call cannot leave the node half fenced.
+    fn fence(&self, peer: NodeId, seen: &str) {
+        if DISABLED_BY.into_iter().any(planted) {
+            return;
+        }
+        self.fenced.get_or_init(|| {
+            // Peers get no more votes from here on. The groups stop last, as a stopped group ends the process.
+            let groups: Vec<_> =
+                self.groups.all().iter().filter_map(|g| self.groups.remove(g.id())).collect();
+            let peer = self.members().remove(&peer).unwrap_or_else(|| format!("node {peer}"));
+            let fence = Fence::RolledBack(format!("{peer} saw {seen}"));
+            let message = self.dir.read(|stored| fence.message(&stored.identity.name));
+            let stored = self.dir.update(|stored| {
+                stored.local.fenced.get_or_insert(fence);
+                // Release 0.1.0 would ignore the fence, so it must refuse the directory.
+                stored.identity.set_level(stored.identity.level().max(Feature::Membership.level()));
+            });
+            if let Err(error) = stored {
+                tracing::error!(
+                    target: "weir_integrity::witness",
+                    %error, "cannot store the fence; move the data directory aside before the next start"
+                );
+            }
+            (self.stop)(message.clone());
+            for group in groups {
+                self.env.spawn.spawn("fence", Box::pin(async move { group.shutdown().await }));
+            }
+            message
+        });
+    }
+
+    async fn keep_saved(&self, mut closing: BoxFuture<'static, ()>) {
+        let (mut saved, mut warned, mut closed) = (None, false, false);
+        while self.fenced.get().is_none() {
+            let record = self.current_record();
+            if saved.as_ref() != Some(&record) {
+                let (disk, dir) = (self.env.disk.clone(), self.dir.clone());
+                let save = move || record.save(&*disk, dir.path()).map(|()| record);
+                match blocking::run(&self.env, "witness", save).await {
+                    Some(Ok(record)) => {
+                        (saved, warned) = (Some(record), false);
+                        self.run_stored.store(true, Ordering::Release);
+                    }
+                    Some(Err(error)) if !warned => {
+                        warned = true;
+                        tracing::warn!(
+                            target: "weir_integrity::witness",
+                            %error, "cannot store the rollback evidence; retrying"
+                        );
+                    }
+                    _ => {}
+                }
+            }
+            if closed {
+                return;
+            }
+            closed = timeout(SAVE_INTERVAL, &mut closing).await.is_ok();
+        }
+    }
+
+    /// The record with the latest acknowledgements, and without former members.
+    fn current_record(&self) -> Record {
+        let members = self.members();
+        for peer in members.keys() {
+            self.collect(*peer);
+        }
+        self.incarnations.lock().retain(|(peer, _), _| members.contains_key(peer));
+        let mut record = self.record.lock();
+        record.peers.retain(|peer, _| members.contains_key(peer));
+        record.clone()
+    }
+}
