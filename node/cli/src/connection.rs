@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fmt, io};
 use weir_env::time::timeout;
 use weir_env::{BoxStream, Env};
-use weir_resp::{ReadError, Value, encode_command};
+use weir_resp::{ErrorKind, ReadError, Value, encode_command};
 use weir_tls::{Dialer, Reason};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,6 +27,8 @@ pub(crate) enum Failure {
     Unsupported(String),
     /// Repeating the request will not help.
     Refused(String),
+    /// Any other error reply. Repeating the request will not help.
+    Reply(ErrorKind, String),
 }
 
 impl Failure {
@@ -37,8 +39,11 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Unavailable(text) | Self::Unknown(text) | Self::Unsupported(text) | Self::Refused(text)) =
-            self;
+        let (Self::Unavailable(text)
+        | Self::Unknown(text)
+        | Self::Unsupported(text)
+        | Self::Refused(text)
+        | Self::Reply(_, text)) = self;
         f.write_str(text)
     }
 }
@@ -130,12 +135,13 @@ impl Connection {
     fn error_reply(&self, reply: &str) -> Failure {
         let address = &self.address;
         let (code, text) = reply.split_once(' ').unwrap_or(("", reply));
-        Failure::Refused(match code {
+        let kind = ErrorKind::of(reply);
+        let message = match code {
             "TRYAGAIN" | "LOADING" => return Failure::Unavailable(text.to_owned()),
             "UNKNOWN" => return Failure::Unknown(text.to_owned()),
-            "ERR" if text.starts_with("max number of clients") => return unreachable(address, text),
+            _ if kind == ErrorKind::TooManyClients => return unreachable(address, text),
             // The reply repeats the arguments, which may include the password.
-            "ERR" if text.starts_with("unknown command") => {
+            _ if kind == ErrorKind::UnknownCommand => {
                 return Failure::Unsupported(format!(
                     "{address} has no operator commands: it is not Weir, or runs a release from before format \
                      level 2. Restart it with this binary (docs/upgrades.md), or pass the --url of an upgraded node"
@@ -157,7 +163,8 @@ impl Connection {
             }
             "ERR" => text.to_owned(),
             _ => reply.to_owned(),
-        })
+        };
+        Failure::Reply(kind, message)
     }
 
     fn broken(&self, error: &io::Error) -> Failure {

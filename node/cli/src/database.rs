@@ -7,7 +7,7 @@ use crate::endpoint::Endpoint;
 use anyhow::ensure;
 use std::time::Duration;
 use weir_client::{Client, Options};
-use weir_resp::{Value, encode_command};
+use weir_resp::{ErrorKind, Value, encode_command};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -20,13 +20,13 @@ pub(crate) async fn connect(endpoint: Endpoint, database: u8, options: Options) 
         match request(&mut connection, &["CLUSTER", "SLOTS"]).await {
             Ok(_) => return Ok(Client::connect_with([address], options).await?),
             // This is a plain port, or the user may not read the slot map.
-            Err(Failure::Refused(_) | Failure::Unsupported(_)) => addresses.push(address.clone()),
+            Err(failure) if !failure.is_transient() => addresses.push(address.clone()),
             Err(failure) => return Err(failure.into()),
         }
     } else {
         match request(&mut connection, &["SELECT", &database.to_string()]).await {
             Ok(_) => addresses.push(address.clone()),
-            Err(Failure::Refused(why)) if why.ends_with("in cluster mode") => {}
+            Err(Failure::Reply(ErrorKind::ClusterMode, _)) => {}
             Err(failure) => return Err(failure.into()),
         }
     }

@@ -33,7 +33,7 @@ pub(crate) async fn policy(
 ) -> Result<Json<serde_json::Value>, ApiError> {
     let reply = caller.connect(of.db).await?.call(&command!["XINFO", "POLICY", of.key, of.group]).await;
     let policy = match reply {
-        Err(error) if Policy::is_unsupported(error.message()) => None,
+        Err(error) if error.kind.is_unsupported() => None,
         reply => Policy::parse(&reply?)?,
     };
     Ok(Json(json!({ "policy": policy })))
@@ -65,7 +65,7 @@ pub(crate) async fn timers(
     let count = extract::count(of.count, 10, PAGE_MAX)?;
     let mut link = caller.connect(of.db).await?;
     let total = match link.call(&command!["XSCHEDULE", "LEN", of.key]).await {
-        Err(error) if Policy::is_unsupported(error.message()) => 0,
+        Err(error) if error.kind.is_unsupported() => 0,
         reply => number(&reply?)?,
     };
     let parse = |row: &Value| match array(row)? {

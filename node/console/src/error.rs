@@ -3,17 +3,20 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
+use weir_resp::ErrorKind;
 
 #[derive(Debug)]
 pub(crate) struct ApiError {
     status: StatusCode,
     code: &'static str,
     message: String,
+    /// `Other` unless it comes from an error reply.
+    pub(crate) kind: ErrorKind,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into() }
+        Self { status, code, message: message.into(), kind: ErrorKind::Other }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -57,22 +60,19 @@ impl ApiError {
     /// Translates an error reply.
     pub(crate) fn from_reply(reply: &[u8]) -> Self {
         let text = String::from_utf8_lossy(reply);
-        match text.split(' ').next().unwrap_or_default() {
+        let kind = ErrorKind::of(&text);
+        let error = match text.split(' ').next().unwrap_or_default() {
             "NOAUTH" | "WRONGPASS" => {
                 Self::unauthenticated("wrong user name or password, or the user is disabled")
             }
-            "NOPERM" => Self::forbidden("no-permission", text),
-            "ERR" if text.starts_with("ERR ACL failure in script") => Self::forbidden("no-permission", text),
+            _ if kind == ErrorKind::NoPermission => Self::forbidden("no-permission", text),
             "NOGROUP" => Self::not_found(text),
-            "ERR" if text == "ERR no such key" => Self::not_found("no such stream"),
+            _ if kind == ErrorKind::NoSuchKey => Self::not_found("no such stream"),
             "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" | "LOADING" | "OOM" => Self::unavailable(text),
             "UNKNOWN" => Self::unknown(text),
             _ => Self::invalid(text),
-        }
-    }
-
-    pub(crate) fn message(&self) -> &str {
-        &self.message
+        };
+        Self { kind, ..error }
     }
 
     /// Appends to the message.

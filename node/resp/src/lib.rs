@@ -11,6 +11,7 @@
 mod connection;
 mod decode;
 mod encode;
+mod error_kind;
 mod inline;
 mod number;
 mod value;
@@ -18,6 +19,7 @@ mod value;
 pub use connection::{Connection, ReadError};
 pub use decode::{Decoder, Limits, ProtocolError};
 pub use encode::{Encoder, Proto, encode_command};
+pub use error_kind::ErrorKind;
 pub use inline::split as split_line;
 pub use number::parse_i64;
 pub use value::{DEPTH_MAX, Value, ValueError, decode_value, value_end};

@@ -3,7 +3,7 @@
 use crate::Name;
 use crate::dlq::connection::{UnexpectedReply, array};
 use serde::Serialize;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// A group's policy and its counters. A setting of 0 is off.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -69,6 +69,6 @@ impl Policy {
     /// Whether an error reply to `XINFO POLICY` means that the cluster has no policies yet.
     pub fn is_unsupported(error: &str) -> bool {
         let error = error.strip_prefix("ERR ").unwrap_or(error);
-        error.starts_with("unknown subcommand") || error.contains(" needs format level ")
+        ErrorKind::of(&format!("ERR {error}")).is_unsupported()
     }
 }

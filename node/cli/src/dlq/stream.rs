@@ -12,6 +12,7 @@ use weir_admin::Name;
 use weir_admin::dlq::{Command, Connection, Filter, Letter, Policy, Scan};
 use weir_client::{Client, Value};
 use weir_env::time::Instant;
+use weir_resp::ErrorKind;
 
 /// The time limit of one command, with its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -139,9 +140,9 @@ impl Connection for Link {
         let reply = if command.writes { raw.is_idempotent() } else { raw.is_read() }.query().await;
         reply.map_err(|error| {
             let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
-            match error.server().map(|error| error.code()) {
-                Some("WRONGTYPE") => anyhow!("{key} is not a stream: `weir streams` lists the streams"),
-                _ if text.contains("NOPERM") || text.contains("ACL failure") => anyhow!(
+            match error.server().map(|reply| ErrorKind::of(&reply.to_string())) {
+                Some(ErrorKind::WrongType) => anyhow!("{key} is not a stream: `weir streams` lists the streams"),
+                Some(ErrorKind::NoPermission) => anyhow!(
                     "{text}: listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd, \
                      on both the dead-letter and the source stream"
                 ),

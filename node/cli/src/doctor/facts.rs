@@ -11,10 +11,21 @@ use weir_admin::dlq::Policy;
 use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
+use weir_resp::ErrorKind;
 
 /// Why a fact is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Gap(pub(super) String);
+pub(super) struct Gap {
+    pub(super) reason: String,
+    /// `Other` unless it comes from an error reply.
+    pub(super) kind: ErrorKind,
+}
+
+impl Gap {
+    pub(super) fn new(reason: impl Into<String>) -> Gap {
+        Gap { reason: reason.into(), kind: ErrorKind::Other }
+    }
+}
 
 pub(super) type Fact<T> = Result<T, Gap>;
 
@@ -28,13 +39,15 @@ impl From<Failure> for Gap {
     fn from(failure: Failure) -> Gap {
         let text = failure.to_string();
         // All of `WEIR` would let a monitoring user remove nodes.
-        Gap(if text.contains("'weir|status'") && text.ends_with("+weir") { text + "|status" } else { text })
+        let reason =
+            if text.contains("'weir|status'") && text.ends_with("+weir") { text + "|status" } else { text };
+        Gap { reason, kind: if let Failure::Reply(kind, _) = failure { kind } else { ErrorKind::Other } }
     }
 }
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.reason)
     }
 }
 
@@ -85,7 +98,7 @@ impl Node {
 
     /// Whether other machines can connect to it.
     pub(super) fn is_exposed(&self) -> Fact<bool> {
-        let bound = parse_bind(&self.setting::<String>("bind")?).map_err(Gap)?;
+        let bound = parse_bind(&self.setting::<String>("bind")?).map_err(Gap::new)?;
         Ok(bound.iter().any(|address| !is_loopback(&address.host)))
     }
 
@@ -97,13 +110,13 @@ impl Node {
     /// The memory of its container or machine.
     pub(super) fn system_memory(&self) -> Fact<u64> {
         let bytes = self.field("system_memory_limit_bytes").or_else(|_| self.field("total_system_memory"))?;
-        if bytes == 0 { Err(Gap("the system does not report its memory".to_owned())) } else { Ok(bytes) }
+        if bytes == 0 { Err(Gap::new("the system does not report its memory")) } else { Ok(bytes) }
     }
 }
 
 pub(super) fn lookup<T: FromStr>(fields: &Fact<Fields>, name: &str) -> Fact<T> {
     let value = fields.as_ref()?.get(name).and_then(|value| value.parse().ok());
-    value.ok_or_else(|| Gap("the node runs an older release, or its system does not report this".to_owned()))
+    value.ok_or_else(|| Gap::new("the node runs an older release, or its system does not report this"))
 }
 
 pub(super) struct SlowCommand {

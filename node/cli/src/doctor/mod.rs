@@ -119,13 +119,13 @@ async fn examine_streams(
 ) {
     report.streams = listing.keyspace.totals.streams;
     for shard in &listing.missing_shards {
-        let why = Gap("the shard's leader is down, or runs an older release".to_owned());
+        let why = Gap::new("the shard's leader is down, or runs an older release");
         report.skip(checks::stream_codes().chain(checks::KEYSPACE_CODES), &format!("shard {shard}"), &why);
     }
     let started = Instant::now();
     for row in listing.worst {
         if started.elapsed() > INSPECTION_MAX {
-            let why = Gap("out of time: run it closer to the cluster, or lower --streams".to_owned());
+            let why = Gap::new("out of time: run it closer to the cluster, or lower --streams");
             return report.skip(checks::stream_codes(), "the remaining streams", &why);
         }
         if let Some((stream, groups)) = inspector.inspect(row).await {

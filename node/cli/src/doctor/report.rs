@@ -128,9 +128,9 @@ impl Report {
             return;
         }
         self.checked.retain(|code| !codes.contains(code));
-        let Some(gap) = self.not_checked.iter_mut().find(|gap| gap.reason == why.0) else {
+        let Some(gap) = self.not_checked.iter_mut().find(|gap| gap.reason == why.reason) else {
             let subjects = vec![subject.to_owned()];
-            return self.not_checked.push(NotChecked { reason: why.0.clone(), codes, subjects });
+            return self.not_checked.push(NotChecked { reason: why.reason.clone(), codes, subjects });
         };
         gap.codes.extend(codes);
         if gap.subjects.len() < LISTED_MAX && !gap.subjects.iter().any(|known| known == subject) {

@@ -49,7 +49,7 @@ impl Usage {
         });
         let highest =
             usages.filter(|usage| usage.limit_bytes > 0).max_by(|a, b| a.share().total_cmp(&b.share()));
-        highest.ok_or_else(|| Gap("WEIR STATUS did not report the nodes' memory and disk".to_owned()))
+        highest.ok_or_else(|| Gap::new("WEIR STATUS did not report the nodes' memory and disk"))
     }
 
     /// From 0 to about 1.

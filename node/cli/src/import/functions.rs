@@ -1,12 +1,13 @@
 //! The function libraries of an import.
 
+use crate::connection::Failure;
 use crate::terminal::printable;
 use crate::transfer::Target;
 use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 use weir_stream::{dump_functions, load_functions};
 
 /// Bounds the memory of an import. It is above what a cluster accepts.
@@ -86,10 +87,12 @@ impl Libraries {
 /// Runs a FUNCTION command that may have been run before.
 pub(super) async fn call(target: &Target, command: &[Bytes]) -> Result<()> {
     match target.call(command).await {
-        Err(error) if !error.to_string().contains("Library not found") => Err(anyhow!(
-            "`FUNCTION {}` failed in the cluster ({error}); --no-functions ignores it",
-            printable(&command[1])
-        )),
+        Err(error) if !matches!(error.downcast_ref(), Some(Failure::Reply(ErrorKind::NoSuchLibrary, _))) => {
+            Err(anyhow!(
+                "`FUNCTION {}` failed in the cluster ({error}); --no-functions ignores it",
+                printable(&command[1])
+            ))
+        }
         _ => Ok(()),
     }
 }

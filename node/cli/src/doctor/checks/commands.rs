@@ -27,7 +27,7 @@ fn is(arg: &[u8], word: &str) -> bool {
 /// Describes the recent slow calls that match, if there are enough of them.
 fn slow_calls(node: &Node, matches: impl Fn(&[bytes::Bytes]) -> bool) -> Fact<Option<String>> {
     if node.setting::<i64>("slowlog-log-slower-than").is_ok_and(|us| us < 0) {
-        return Err(Gap("the slow log is disabled: set slowlog-log-slower-than".to_owned()));
+        return Err(Gap::new("the slow log is disabled: set slowlog-log-slower-than"));
     }
     let since_s = (node.field::<u64>("server_time_usec")? / 1_000_000).saturating_sub(RECENT_S);
     let calls: Vec<&SlowCommand> =

@@ -76,7 +76,7 @@ pub(super) fn stream(facts: &Stream, groups: &[Group], context: &Context, report
         run(group::CHECKS, group, &subject, context, report);
     }
     if facts.row.group_count > groups.len() as u64 {
-        let why = Gap("only the groups with the largest backlog are inspected".to_owned());
+        let why = Gap::new("only the groups with the largest backlog are inspected");
         report.skip(codes_of(group::CHECKS), &subject.to_string(), &why);
     }
 }

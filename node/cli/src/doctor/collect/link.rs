@@ -23,10 +23,12 @@ impl Link {
         let mut request = Vec::new();
         encode_command(&args, &mut request);
         match self.0.as_mut().map_err(|why| why.clone())?.request(&request, REQUEST_TIMEOUT).await {
-            Ok(reply) => T::from_value(reply).map_err(|_| Gap(format!("cannot read the reply to {words}"))),
+            Ok(reply) => {
+                T::from_value(reply).map_err(|_| Gap::new(format!("cannot read the reply to {words}")))
+            }
             Err(Failure::Unknown(why)) => {
-                self.0 = Err(Gap(why.clone()));
-                Err(Gap(why))
+                self.0 = Err(Gap::new(why.clone()));
+                Err(Gap::new(why))
             }
             Err(failure) => Err(failure.into()),
         }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use weir_admin::{Name, StreamList, StreamRow};
 use weir_env::time::sleep;
+use weir_resp::ErrorKind;
 use weir_types::hash_tag;
 
 /// The least time between the two readings of a large lag.
@@ -52,15 +53,15 @@ impl Inspector {
     pub(super) async fn streams(&mut self, options: &str, rest: &[&[u8]]) -> Fact<StreamList> {
         let reply: Bytes =
             self.entry.call(&format!("WEIR STREAMS {options}"), rest).await.map_err(|why| {
-                match why.0.contains("unknown subcommand") {
-                    true => {
-                        Gap("the node in --url runs an older release, which cannot list streams".to_owned())
+                match why.kind {
+                    ErrorKind::UnknownSubcommand => {
+                        Gap::new("the node in --url runs an older release, which cannot list streams")
                     }
-                    false => why,
+                    _ => why,
                 }
             })?;
         serde_json::from_slice(&reply)
-            .map_err(|error| Gap(format!("cannot read the list of streams: {error}")))
+            .map_err(|error| Gap::new(format!("cannot read the list of streams: {error}")))
     }
 
     /// If most of `rows` in database 0 share a tag, counts its use among all streams.

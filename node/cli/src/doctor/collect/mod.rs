@@ -15,6 +15,7 @@ use link::Link;
 use std::collections::BTreeMap;
 use weir_admin::StreamRow;
 use weir_client::FromValue;
+use weir_resp::ErrorKind;
 
 /// Connections to the nodes of one cluster.
 pub(super) struct Inspector {
@@ -48,7 +49,7 @@ impl Inspector {
             links: BTreeMap::new(),
             leaders: BTreeMap::new(),
             plain_addresses: Vec::new(),
-            plain: Link(Err(Gap(no_plain_port.to_owned()))),
+            plain: Link(Err(Gap::new(no_plain_port))),
             selected: 0,
         })
     }
@@ -68,8 +69,7 @@ impl Inspector {
             return self.select(row.db).await?.call(words, &args).await;
         }
         let reply = self.leader(row.shard).await.call(words, &args).await;
-        let moved = reply.as_ref().err().and_then(|why| why.0.strip_prefix("MOVED ")?.split_once(' '));
-        let Some((_, address)) = moved else { return reply };
+        let Err(Gap { kind: ErrorKind::Moved(address), .. }) = &reply else { return reply };
         self.leaders.insert(row.shard, bracket_ipv6(address.to_owned()));
         self.leader(row.shard).await.call(words, &args).await
     }

@@ -45,13 +45,13 @@ impl Inspector {
     async fn visit(&self, member: &NodeStatus) -> (Node, Link) {
         let failed = |why: Gap| (Node::unknown(&member.name, &why), Link(Err(why)));
         if !member.up {
-            return failed(Gap("the node is down".to_owned()));
+            return failed(Gap::new("the node is down"));
         }
         let address = address_of(&self.connector, member);
         let mut link = Link::open(&self.connector, address).await;
         let info = link.info(SECTIONS).await;
         if info.as_ref().is_ok_and(|info| info.get("node_id") != Some(&member.id)) {
-            return failed(Gap(format!("{address} leads to another node from here")));
+            return failed(Gap::new(format!("{address} leads to another node from here")));
         }
         (read(&mut link, &member.name, info).await, link)
     }

@@ -10,6 +10,7 @@ use weir_admin::{GroupRow, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::sleep;
+use weir_resp::ErrorKind;
 
 /// The most groups that are inspected per stream.
 const GROUPS_MAX: usize = 50;
@@ -31,14 +32,14 @@ impl Inspector {
             return None;
         }
         let details = self.call_on(&row, "XINFO STREAM", &[]).await.and_then(details);
-        if is_gone(&details) {
+        if let Err(Gap { kind: ErrorKind::NoSuchKey | ErrorKind::WrongType, .. }) = details {
             return None;
         }
         let rows = self.group_rows(&mut row).await;
         let infos: Fact<Vec<GroupInfo>> = match row.group_count {
             0 => Ok(Vec::new()),
             1..=LIST_MAX => self.call_on(&row, "XINFO GROUPS", &[]).await,
-            _ => Err(Gap("the stream has too many groups to list".to_owned())),
+            _ => Err(Gap::new("the stream has too many groups to list")),
         };
         let is_queue = details.as_ref().is_ok_and(|one| one.drops_acknowledged);
         let skipped = match is_queue && self.records_skipped_entries() {
@@ -49,7 +50,7 @@ impl Inspector {
         for row in rows {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
-                info.ok_or_else(|| Gap("the group was deleted during the check".to_owned()))
+                info.ok_or_else(|| Gap::new("the group was deleted during the check"))
             });
             groups.push(self.group(&stream, row, info).await);
         }
@@ -82,7 +83,7 @@ impl Inspector {
         let consumers = match row.consumers {
             0 => Ok(Vec::new()),
             1..=LIST_MAX => self.call_on(&stream.row, "XINFO CONSUMERS", &[name]).await,
-            _ => Err(Gap("the group has too many consumers to list".to_owned())),
+            _ => Err(Gap::new("the group has too many consumers to list")),
         };
         let pending = match row.pending {
             0 => Ok(Vec::new()),
@@ -116,15 +117,11 @@ impl Inspector {
 
     async fn policy(&mut self, stream: &StreamRow, group: &[u8]) -> Fact<Option<Policy>> {
         match self.call_on(stream, "XINFO POLICY", &[group]).await {
-            Ok(reply) => Policy::parse(&reply).map_err(|why| Gap(why.to_string())),
-            Err(why) if Policy::is_unsupported(&why.0) => Ok(None),
+            Ok(reply) => Policy::parse(&reply).map_err(|why| Gap::new(why.to_string())),
+            Err(why) if why.kind.is_unsupported() => Ok(None),
             Err(why) => Err(why),
         }
     }
-}
-
-fn is_gone<T>(reply: &Fact<T>) -> bool {
-    reply.as_ref().is_err_and(|why| why.0 == "no such key" || why.0.starts_with("WRONGTYPE"))
 }
 
 fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {
@@ -140,7 +137,7 @@ fn details(reply: Value) -> Fact<StreamDetails> {
     let has_retention = ["retain-maxlen", "retain-duration", "retain-bytes"].into_iter().any(is_set);
     let drops_acknowledged = is_set("retain-unacked");
     let info =
-        StreamInfo::from_value(reply).map_err(|_| Gap("cannot read the reply to XINFO STREAM".to_owned()))?;
+        StreamInfo::from_value(reply).map_err(|_| Gap::new("cannot read the reply to XINFO STREAM"))?;
     let size = |entry: &Entry| {
         entry.fields.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum::<u64>()
     };

@@ -5,7 +5,7 @@ use super::server::{Refusal, field};
 use crate::import::Request;
 use crate::transfer::{Loader, Write};
 use anyhow::Result;
-use weir_resp::{Value, encode_command};
+use weir_resp::{ErrorKind, Value, encode_command};
 
 /// Groups that are corrected with one pipeline.
 const PIPELINE_GROUPS: usize = 1000;
@@ -35,7 +35,7 @@ pub(super) async fn correct(
             let groups =
                 match wire.reply::<Vec<Value>>("XINFO").await.map_err(anyhow::Error::downcast::<Refusal>) {
                     Ok(groups) => groups,
-                    Err(Ok(refusal)) if refusal.text.starts_with("NOPERM") => Vec::new(),
+                    Err(Ok(refusal)) if refusal.kind() == ErrorKind::NoPermission => Vec::new(),
                     // The stream has been deleted.
                     Err(Ok(_)) => continue,
                     Err(Err(error)) => return Err(error),

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use weir_env::Env;
-use weir_resp::{Value, encode_command};
+use weir_resp::{ErrorKind, Value, encode_command};
 use weir_stream::Database;
 
 /// The state of a Weir source that its DUMP lacks.
@@ -151,7 +151,7 @@ impl Scanner<'_> {
         let info: Value =
             match self.wire.call(&[b"XINFO", &b"STREAM"[..], key, b"FULL", b"COUNT", b"1"]).await {
                 Err(error)
-                    if error.downcast_ref::<Refusal>().is_some_and(|r| r.text.contains("no such key")) =>
+                    if error.downcast_ref::<Refusal>().is_some_and(|r| r.kind() == ErrorKind::NoSuchKey) =>
                 {
                     Value::Null
                 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use weir_client::FromValue;
 use weir_env::time::timeout;
 use weir_env::{BoxStream, Env};
-use weir_resp::{Connection, Value, encode_command};
+use weir_resp::{Connection, ErrorKind, Value, encode_command};
 use weir_tls::{Dialer, Reason};
 
 /// The variable that redis-cli reads.
@@ -44,7 +44,7 @@ pub(super) type Primaries = BTreeMap<String, Vec<(u64, u64)>>;
 pub(super) struct Refusal {
     address: String,
     command: String,
-    pub(super) text: String,
+    text: String,
 }
 
 pub(super) struct Wire {
@@ -92,7 +92,7 @@ impl Server {
             // The reply is not shown, because it may repeat the password.
             if let Err(error) = wire.call::<()>(&auth).await {
                 let Some(refusal) = error.downcast_ref::<Refusal>() else { return Err(error) };
-                if refusal.text.contains("without any password configured") {
+                if refusal.kind() == ErrorKind::NoPasswordSet {
                     bail!(
                         "the source {address} has no password: remove it from the URL, and unset {PASSWORD}"
                     );
@@ -239,6 +239,10 @@ impl Info {
 }
 
 impl Refusal {
+    pub(super) fn kind(&self) -> ErrorKind {
+        ErrorKind::of(&self.text)
+    }
+
     /// Whether the server lacks the command or does not let this user run it.
     pub(super) fn is_permanent(&self) -> bool {
         self.text.starts_with("NOPERM") || self.text.starts_with("ERR")

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use std::fs::File;
 use weir_admin::Status;
 use weir_cluster::level::{Feature, Level};
+use weir_resp::ErrorKind;
 
 const OMISSION: &str = "users, settings and cached scripts are not imported";
 
@@ -32,8 +33,8 @@ impl WeirSource {
         let reply = seed.connect().await?.call::<Bytes>(&["WEIR", "STATUS"]).await;
         let status: Status = match reply.map_err(anyhow::Error::downcast::<Refusal>) {
             Ok(json) => serde_json::from_slice(&json)?,
-            Err(Ok(refusal)) if refusal.text.starts_with("ERR unknown command") => return Ok(None),
-            Err(Ok(refusal)) if refusal.text.starts_with("NOPERM") => {
+            Err(Ok(refusal)) if refusal.kind() == ErrorKind::UnknownCommand => return Ok(None),
+            Err(Ok(refusal)) if refusal.kind() == ErrorKind::NoPermission => {
                 note("to copy all state, grant the source's user `+weir ~*`");
                 return Ok(None);
             }
