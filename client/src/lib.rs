@@ -79,6 +79,8 @@
 //!
 //! Background tasks run on the current Tokio runtime. The client accesses the network, clock and random
 //! numbers through [`Options::env`], so it can run unchanged in a simulator.
+
+#![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 mod arg;

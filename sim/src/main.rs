@@ -19,6 +19,8 @@
 //! | [`invariants`] | safety and liveness checks |
 //! | [`world`] | simulated clocks, network and disks |
 
+#![forbid(unsafe_code)]
+
 mod cli;
 mod cluster;
 mod faults;

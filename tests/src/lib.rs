@@ -3,6 +3,8 @@
 //! A [`workload`] records every call while [`faults`] kills and pauses nodes; [`weir_checker`] checks the history and
 //! [`report`] summarizes it. [`chaos`] adds network, disk and clock faults, using Linux namespaces.
 
+#![forbid(unsafe_code)]
+
 pub mod chaos;
 pub mod faults;
 mod moved;

@@ -1,5 +1,7 @@
 //! Requests and replies of Weir's operator commands, and the code that the command line and the console share.
 
+#![forbid(unsafe_code)]
+
 mod archive;
 pub mod dlq;
 mod escape;

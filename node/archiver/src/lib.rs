@@ -6,6 +6,8 @@
 //! replica retains the log that its successor would have to upload. Nothing here is on the request path, and no failure
 //! here affects writes. `weir-backup` has the formats.
 
+#![forbid(unsafe_code)]
+
 mod context;
 mod idle;
 mod log;

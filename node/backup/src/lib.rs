@@ -5,6 +5,8 @@
 //!
 //! Its IO goes through `object_store` instead of `weir-env`, so the simulator cannot run it.
 
+#![forbid(unsafe_code)]
+
 pub mod archive;
 pub mod backup;
 mod error;

@@ -2,6 +2,8 @@
 //!
 //! A command's result goes to standard output; questions and progress go to standard error.
 
+#![forbid(unsafe_code)]
+
 mod backup;
 mod change;
 mod connection;

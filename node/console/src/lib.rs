@@ -4,6 +4,8 @@
 //! sends ordinary commands, so ACL rules, forwarding and limits are those of the plain port. The server owns the socket,
 //! TLS and the other routes of the admin port.
 
+#![forbid(unsafe_code)]
+
 mod actions;
 mod assets;
 mod auth;

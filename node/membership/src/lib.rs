@@ -11,6 +11,8 @@
 //! [`join`] makes a node a member, [`integrity`] detects members that cannot be trusted, and [`recover`] rebuilds a cluster
 //! that lost its majority. The first two log under their released targets, `weir_join` and `weir_integrity`.
 
+#![forbid(unsafe_code)]
+
 pub mod contacts;
 mod context;
 mod coordinator;

@@ -1,5 +1,7 @@
 //! Counters, gauges and histograms on atomics. Recording never blocks and never allocates.
 
+#![forbid(unsafe_code)]
+
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -6,6 +6,8 @@
 //!
 //! All state is in the map and in the two shards' logs, so a new leader can always finish or restart the work.
 
+#![forbid(unsafe_code)]
+
 mod attempt;
 pub mod digest;
 mod driver;

@@ -3,6 +3,8 @@
 //! Both directions are blocking and streamed. This crate handles the file around the values: header, opcodes and
 //! checksum. The encodings of values are in [`weir_stream::dump`], which DUMP and RESTORE use too.
 
+#![forbid(unsafe_code)]
+
 mod format;
 mod read;
 mod write;

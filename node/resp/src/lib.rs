@@ -8,6 +8,8 @@
 //! Every length that arrives from outside has a bound with a name (see [`Limits`]); bytes are kept, never copied,
 //! and no input makes these functions panic.
 
+#![forbid(unsafe_code)]
+
 mod connection;
 mod decode;
 mod encode;

@@ -1,5 +1,7 @@
 //! Compares three `weir` processes with other servers and with the limits of the machine, in alternating rounds.
 
+#![forbid(unsafe_code)]
+
 mod benchmarks;
 mod compare;
 mod driver;

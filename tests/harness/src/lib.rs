@@ -4,6 +4,8 @@
 //! them, [`operator`] runs commands such as `weir status`, and [`disk`] wipes and restores their data.
 //! [`testing`] wraps these in short calls that panic on failure; start there to write a test.
 
+#![forbid(unsafe_code)]
+
 mod binaries;
 pub mod certificates;
 pub mod client;

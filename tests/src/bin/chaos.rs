@@ -4,6 +4,8 @@
 //! Exit status 0: no violation. 1: one, and its seed, round, history, logs and data are told. With `--planted` it is
 //! the other way round: 0 when the bug was caught. 2: usage.
 
+#![forbid(unsafe_code)]
+
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Parser, ValueEnum};
 use std::hash::{DefaultHasher, Hasher};

@@ -3,6 +3,8 @@
 //!
 //! Exit status 0: none twice, none missing, none out of order.
 
+#![forbid(unsafe_code)]
+
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use std::collections::BTreeMap;

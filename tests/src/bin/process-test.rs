@@ -2,6 +2,8 @@
 //!
 //! Exit status 0: no violation. Otherwise the history and the nodes' logs and data are kept and their place printed.
 
+#![forbid(unsafe_code)]
+
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use rand::{SeedableRng, rngs::StdRng};

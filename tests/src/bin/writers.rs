@@ -1,5 +1,7 @@
 //! The Rust load generators of `ops/client_load.py` and `ops/saturation.py`. They run until standard input closes.
 
+#![forbid(unsafe_code)]
+
 use anyhow::{Result, anyhow};
 use clap::Parser;
 use std::sync::Arc;

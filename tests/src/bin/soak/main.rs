@@ -1,5 +1,7 @@
 //! Soak test: three nodes with default settings on small volumes, under steady load, with a restart every minute.
 
+#![forbid(unsafe_code)]
+
 mod load;
 mod monitor;
 mod report;
