@@ -1,4 +1,4 @@
-"""The load of ops/calibrate on real nodes.
+"""The load of ops/bench/calibrate on real nodes.
 
 It follows the clients of `weir-sim report` (sim/src/report), including their timeouts and retries, because a failover
 gap depends on those as much as on the cluster.
@@ -11,6 +11,8 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
+
+from lib.dataset import encode
 
 SHARDS = 3
 SLOTS = 16384
@@ -45,14 +47,14 @@ class Client:
 
     def append(self, *words: str) -> bool:
         """Returns whether the XADD was acknowledged."""
-        request = f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)
+        request = encode(*map(str.encode, words))
         while True:
             if self.silent.issuperset(self.nodes):
                 self.silent.clear()
             node = self.leader or random.choice([node for node in self.nodes if node not in self.silent])
             self.leader = None
             try:
-                reply = self.call(node, request.encode())
+                reply = self.call(node, request)
             except OSError as error:
                 if isinstance(error, TimeoutError):
                     self.silent.add(node)

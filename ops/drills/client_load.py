@@ -3,19 +3,19 @@
 import argparse
 import contextlib
 import json
-import math
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import NamedTuple, cast
 
-from dataset import Dataset, spread_keys
+from lib.dataset import Dataset, spread_keys
+from lib.driver import ROOT, Failure, progress, workspace
+from lib.results import percentile, print_table, verdict
+from lib.testbed import Cluster, wait_until
 from redis import RedisCluster
-from testbed import Cluster, Failure, print_table, progress, wait_until, workspace
 
-CLIENTS = Path(__file__).resolve().parent.parent / "tests/clients"
+CLIENTS = ROOT / "tests/clients"
 STREAMS_PER_CLIENT = 6
 INTERVAL_MS = 10
 # Each step includes this much time after its last command, so that delayed effects count towards it.
@@ -100,7 +100,7 @@ def summarize(scenario: str, step: Step, client: str, acks: list[Ack]) -> Row:
     waits = sorted(ack.wait_ms for ack in acks if step.start <= ack.at < step.end)
     if not waits:
         raise Failure(f"{client} wrote nothing during the step {step.name!r}")
-    p999, longest = waits[math.ceil(len(waits) * 0.999) - 1], waits[-1]
+    p999, longest = percentile(waits, 0.999), waits[-1]
     met = (p999 <= P999_TARGET_MS and longest < MAX_TARGET_MS) if step.kind == "planned" else None
     return Row(scenario, step.name, step.kind, client, step.end - step.start, len(waits), p999, longest, met)
 
@@ -147,9 +147,9 @@ def report(rows: list[Row], options: argparse.Namespace) -> None:
         return
     table = [["scenario", "step", "kind", "client", "seconds", "writes", "p99.9 ms", "max ms", "target"]]
     for row in sorted(rows, key=lambda row: row.kind):
-        verdict = {None: "", True: "met", False: "MISSED"}[row.target_met]
+        target = "" if row.target_met is None else verdict(row.target_met)
         numbers = [f"{row.seconds:.1f}", str(row.writes), f"{row.p999_ms:.0f}", f"{row.max_ms:.0f}"]
-        table.append([row.scenario, row.step, row.kind, row.client, *numbers, verdict])
+        table.append([row.scenario, row.step, row.kind, row.client, *numbers, target])
     print_table(table, text_columns=4)
     print(f"\nTarget for planned steps: p99.9 at most {P999_TARGET_MS} ms, max below {MAX_TARGET_MS} ms.")
     print(f"{sum(row.writes for row in rows)} writes: none lost, duplicated or out of order.")

@@ -1,11 +1,11 @@
-"""Accounts for every job of ops/retry-drill, from the workers' logs and the server's final state."""
+"""Accounts for every job of ops/drills/retry-drill, from the workers' logs and the server's final state."""
 
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from testbed import Failure
+from lib.driver import Failure
 
 STREAM, GROUP, DEAD_LETTERS = "jobs", "workers", "{jobs}:dead"
 MAX_DELIVER = 3

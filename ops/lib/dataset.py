@@ -5,14 +5,18 @@ import math
 import random
 import socket
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from redis import Redis, RedisCluster
 from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
-from testbed import TIMEOUT_SECONDS, Failure
+
+from lib.driver import Failure
+from lib.testbed import TIMEOUT_SECONDS
 
 STREAMS = 6
 PIPELINE_BYTES = 1_000_000
+PIPELINE_COMMANDS = 2000
 TRANSIENT = (b"-MOVED", b"-TRYAGAIN", b"-CLUSTERDOWN", b"-UNKNOWN")
 
 
@@ -27,6 +31,16 @@ def spread_keys(prefix: str, count: int) -> list[str]:
 
 def encode(*words: bytes) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def send_all(port: int, remaining: Iterator[bytes]) -> None:
+    """Sends encoded commands in pipelines, and fails on any error reply."""
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection, connection.makefile("rb") as replies:
+        while batch := b"".join(itertools.islice(remaining, PIPELINE_COMMANDS)):
+            connection.sendall(batch + encode(b"PING"))
+            while (line := replies.readline()) != b"+PONG\r\n":
+                if not line or line.startswith(b"-"):
+                    raise Failure(f"loading failed: {line!r}")
 
 
 class Dataset:

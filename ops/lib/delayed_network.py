@@ -1,4 +1,4 @@
-"""Hosts in network namespaces whose IP packets all take the same time, for the scripts beside this file.
+"""Hosts in network namespaces whose IP packets all take the same time.
 
 Each host has a TUN device, and one relay process passes packets between the devices after a delay. Unlike with a TCP
 proxy, the handshakes, resets and retransmissions are the kernel's own. This needs no netem, and it is more precise than

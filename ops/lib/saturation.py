@@ -1,13 +1,23 @@
-"""A write load that is as fast as the server allows, for Weir or Redis."""
+"""Closed-loop loads that run as fast as the server allows, for Weir or Redis."""
 
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from testbed import Failure, wait_until
+from lib.driver import Failure
+from lib.testbed import wait_until
 
 BASELINE_SECONDS = 5
+
+
+def latencies_ms(call: Callable[[], object], seconds: float) -> list[float]:
+    """Repeats the call for this long, and at least once."""
+    end, latencies = time.monotonic() + seconds, list[float]()
+    while (start := time.monotonic()) < end or not latencies:
+        call()
+        latencies.append((time.monotonic() - start) * 1000)
+    return latencies
 
 
 class Writers:

@@ -1,26 +1,21 @@
-"""Shared by the load tests and benchmarks beside this file: a local cluster whose members change, and command-line helpers."""
+"""Local servers for drills and benchmarks: a Weir cluster whose members can change, and Redis."""
 
-import argparse
 import contextlib
 import os
+import shlex
 import shutil
-import signal
 import subprocess
-import sys
-import tempfile
 import time
+import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from local_cluster import Node, free_ports
-from redis.exceptions import RedisClusterException, RedisError
+from local_cluster import PLAIN, Node, free_ports
 
-NODES_MAX = 5
+from lib.driver import Failure
+
+ADMIN_PORT_OFFSET = 20000
 TIMEOUT_SECONDS = 300
-
-
-class Failure(Exception):
-    """A check or a step failed."""
 
 
 def wait_until(what: str, condition: Callable[[], bool], nodes: Sequence[Node] = ()) -> None:
@@ -41,11 +36,11 @@ def kill(node: Node) -> None:
 
 
 class Cluster:
-    """Nodes n1 to n5 on the loopback interface, addressed by number."""
+    """Nodes n1, n2 and so on, on the loopback interface, addressed by number."""
 
-    def __init__(self, weir: Path, directory: Path) -> None:
-        self.weir, self.directory = weir, directory
-        self.first_port = free_ports(NODES_MAX)
+    def __init__(self, weir: Path, directory: Path, nodes_max: int = 5, plain_ports: bool = False) -> None:
+        self.weir, self.directory, self.plain_ports = weir, directory, plain_ports
+        self.first_port = free_ports(nodes_max)
         self.running: dict[int, Node] = {}
 
     def close(self) -> None:
@@ -61,13 +56,16 @@ class Cluster:
     def spawn(self, number: int, *flags: str) -> None:
         name, port = f"n{number}", self.port(number)
         command = [str(self.weir), "start", "--name", name, "--dir", name, "--port", str(port), *flags]
+        if self.plain_ports:
+            command += ["--plain-port", str(port + PLAIN)]
         self.running[number] = Node(name, port, command, self.directory)
 
+    def members(self, count: int) -> str:
+        return ",".join(f"n{number}={self.address(number)}" for number in range(1, count + 1))
+
     def bootstrap(self, count: int, shards: int | None) -> None:
-        numbers = range(1, count + 1)
-        members = ",".join(f"n{number}={self.address(number)}" for number in numbers)
-        for number in numbers:
-            self.spawn(number, "--cluster", members, *(["--shards", str(shards)] if shards else []))
+        for number in range(1, count + 1):
+            self.spawn(number, "--cluster", self.members(count), *(["--shards", str(shards)] if shards else []))
         self.wait_healthy()
 
     def join(self, number: int, *flags: str) -> None:
@@ -104,56 +102,21 @@ class Cluster:
         wait_until("`weir status` succeeds", lambda: self.run("status").returncode == 0, nodes)
 
 
+def admin_page(client_port: int, path: str) -> str:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://127.0.0.1:{client_port + ADMIN_PORT_OFFSET}{path}", timeout=60) as reply:
+        return str(reply.read().decode())
+
+
 @contextlib.contextmanager
-def workspace(parent: Path | None) -> Iterator[Path]:
-    """A temporary directory. A failure keeps it and exits with 1."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    directory = Path(tempfile.mkdtemp(prefix="weir-testbed-", dir=parent)).resolve()
+def redis_server(server: Path, directory: Path, settings: str, port: int | None = None) -> Iterator[Node]:
+    """Runs Redis in a new directory."""
+    directory.mkdir()
+    port = port or free_ports(1)
+    command = [str(server), "--bind", "127.0.0.1", "--port", str(port), *shlex.split(settings)]
+    node = Node(directory.name, port, command, directory)
     try:
-        yield directory
-    except (Failure, OSError, RedisError, RedisClusterException, subprocess.TimeoutExpired) as error:
-        sys.exit(f"{Path(sys.argv[0]).name}: {error}\nlogs and data are kept in {directory}")
-    except KeyboardInterrupt:
-        sys.exit(f"interrupted; logs and data are kept in {directory}")
-    shutil.rmtree(directory)
-
-
-def positive(text: str) -> int:
-    if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
-    return int(text)
-
-
-def program(text: str) -> Path:
-    if found := shutil.which(text):
-        return Path(found).absolute()
-    raise argparse.ArgumentTypeError(f"cannot find the program {text!r}; run `ops/setup` and `just build`")
-
-
-def existing_directory(text: str) -> Path:
-    if not Path(text).is_dir():
-        raise argparse.ArgumentTypeError(f"{text!r} is not a directory")
-    return Path(text)
-
-
-def argument_parser(description: str | None) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    for name, purpose in (("weir", "the server to test"), ("writers", "the load generator")):
-        default = f"target/release/{name}"
-        parser.add_argument(f"--{name}", type=program, default=default, metavar="PATH", help=f"{purpose} ({default})")
-    parser.add_argument("--shards", type=positive, help="number of shards (one per initial node)")
-    parser.add_argument("--dir", type=existing_directory, help="where to put data and logs (the temporary directory)")
-    parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
-    return parser
-
-
-def progress(message: str) -> None:
-    print(time.strftime("%H:%M:%S"), message, file=sys.stderr, flush=True)
-
-
-def print_table(rows: Sequence[Sequence[str]], text_columns: int) -> None:
-    """Aligns the leading text columns to the left, and the others to the right."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        cells = (cell.ljust(widths[i]) if i < text_columns else cell.rjust(widths[i]) for i, cell in enumerate(row))
-        print("  ".join(cells).rstrip())
+        wait_until("Redis is ready", lambda: "Ready to accept connections" in node.out_path.read_text(), [node])
+        yield node
+    finally:
+        kill(node)

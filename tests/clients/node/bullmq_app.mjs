@@ -1,4 +1,4 @@
-// BullMQ with default settings. ops/frameworks describes the protocol.
+// BullMQ with default settings. ops/drills/frameworks describes the protocol.
 import { appendFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

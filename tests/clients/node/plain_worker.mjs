@@ -1,4 +1,4 @@
-// The ioredis worker of ops/retry-drill: plain_worker.mjs PORT CONSUMER
+// The ioredis worker of ops/drills/retry-drill: plain_worker.mjs PORT CONSUMER
 // An ordinary XREADGROUP and XACK loop that knows nothing about retries. It logs each step, and exits on any error.
 // Standard output must be a file, to which Node writes synchronously.
 import { Cluster } from "ioredis";

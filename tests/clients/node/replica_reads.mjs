@@ -1,4 +1,4 @@
-// A Node.js cluster client for ops/replica-reads. Its arguments, input and output are those of ../py/replica_reads.py.
+// A Node.js cluster client for ops/drills/replica-reads. Its arguments, input and output are those of ../py/replica_reads.py.
 import { createInterface } from "node:readline";
 
 const host = "127.0.0.1";

@@ -1,4 +1,4 @@
-"""The redis-py worker of ops/retry-drill: plain_worker.py PORT CONSUMER
+"""The redis-py worker of ops/drills/retry-drill: plain_worker.py PORT CONSUMER
 
 An ordinary XREADGROUP and XACK loop that knows nothing about retries. It logs each step, and exits on any error.
 """

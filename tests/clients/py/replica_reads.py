@@ -1,4 +1,4 @@
-"""A Python cluster client for ops/replica-reads: replica_reads.py LIBRARY READ_FROM KEYS.
+"""A Python cluster client for ops/drills/replica-reads: replica_reads.py LIBRARY READ_FROM KEYS.
 
 On the input line `new PORT`, a new client seeded with that port reads and scans all keys. On `first`, the first client
 reads them again. The output is one line of JSON: the number of primaries and scanned keys, or an error.

@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Sidekiq with default settings; it reads REDIS_URL itself. ops/frameworks describes the protocol.
+# Sidekiq with default settings; it reads REDIS_URL itself. ops/drills/frameworks describes the protocol.
 require "sidekiq"
 require "sidekiq/api"
 

@@ -1,4 +1,4 @@
-//! The Rust load generators of `ops/client_load.py` and `ops/saturation.py`. They run until standard input closes.
+//! The Rust load generators of `ops/drills/client_load.py` and `ops/lib/saturation.py`. They run until standard input closes.
 
 #![forbid(unsafe_code)]
 

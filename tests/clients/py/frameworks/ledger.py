@@ -1,4 +1,4 @@
-"""Reports to ops/frameworks, which describes the protocol."""
+"""Reports to ops/drills/frameworks, which describes the protocol."""
 
 import logging
 import os

@@ -42,6 +42,8 @@ async fn promtool_objects_only_to_the_names_in_milliseconds() {
 fn every_dashboard_query_returns_data_from_prometheus() {
     let mut drill = Command::new(workspace().join(".venv/bin/python3"));
     assert_succeeds(
-        drill.args(["ops/monitoring-drill", "--no-faults", "--weir"]).arg(weir_binary().expect("weir")),
+        drill
+            .args(["ops/drills/monitoring-drill", "--no-faults", "--weir"])
+            .arg(weir_binary().expect("weir")),
     );
 }
