@@ -1,0 +1,88 @@
+"""The steps of `just nightly`. They add to the checks of `just ci`, and each can run alone.
+
+Steps share three builds of the whole workspace: `dev` (that of `just ci`), `ci` and `release`. Avoid `cargo -p` in a
+step: it selects other features, and so compiles most crates again.
+"""
+
+from typing import NamedTuple
+
+
+class Step(NamedTuple):
+    id: str
+    minutes_max: int
+    purpose: str
+    command: str
+
+
+UNLINKED = "CARGO_TARGET_DIR=target/lint CARGO_PROFILE_DEV_OPT_LEVEL=0 JEMALLOC_OVERRIDE=/dev/null"
+INSTALL_TEST = "the_readme_installs"
+# These run only when --only names them.
+ON_REQUEST = {"coverage"}
+
+
+def step(name: str, minutes_max: int, purpose: str, *commands: str) -> Step:
+    return Step(name, minutes_max, purpose, " && ".join(commands))
+
+
+def steps(first_seed: int) -> list[Step]:
+    """The time limits assume that `build` has run."""
+    return [
+        step("deny", 5, "licences, bans and sources of dependencies", "just deny"),
+        step("docs", 10, "rustdoc gives no warnings", f"{UNLINKED} just lint-docs"),
+        step("targets", 10, "type checks for macOS and Windows", "just check-targets"),
+        step("api", 20, "code written against each release compiles", f"{UNLINKED} just released-api"),
+        step("build", 70, "the shared builds", "just build build-hooks", "just profile=dev build",
+             "cargo test --workspace --tests --no-run"),
+        step("miscompiled", 15, "a known compiler bug does not affect the release build",
+             "just build", "ops/release/find-miscompiled target/release/deps/*.rlib"),
+        step("release", 70, "formats, upgrades, the corpus and traces, with the installed server",
+             "just build", "cargo install --locked --force --path node/server --root target/release-test",
+             "just release-test target/release-test/bin/weir target/release/weir-sim"),
+        step("package", 25, "the server installs from its crates, within the size limit", "just --no-deps package"),
+        # It installs three times, and `release` tests the optimized binary.
+        step("install", 25, "the README's install commands, without optimization",
+             f"CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off just profile=dev test-long {INSTALL_TEST}"),
+        step("deploy", 20, "the Debian package, the image and the chart", "just deploy-test"),
+        # `planted` covers the skipped tests.
+        step("system", 20, "the system tests, with those too slow for each commit", "just test-system --skip _bugs_are_detected"),
+        step("long", 40, "the long cluster tests", "just build-hooks",
+             f'WEIR_BIN="$PWD/target/ci/weir" just profile=dev test-long --skip upgrade:: --skip {INSTALL_TEST}'),
+        step("model", 10, "the state machine agrees with the reference model",
+             f"WEIR_MODEL_SEED={first_seed} WEIR_MODEL_COMMANDS=400000 cargo test --workspace --test machine reference"),
+        step("seeds", 35, "30 simulator seeds per scenario", f"just sim-seeds all {first_seed}..{first_seed + 30}"),
+        step("planted", 15, "the simulator detects each planted bug", "just planted"),
+        step("scale", 20, "30 simulated nodes; predictions match real nodes", "just scale", "just calibrate"),
+        step("fuzz", 20, "30 seconds per fuzz target", "just fuzz --seconds 30"),
+        step("differential", 20, "the same replies as Redis and Valkey", "just differential-night 50000 20000",
+             "just differential-database 50000 --seed $RANDOM"),
+        step("clients", 25, "the corpus and all client libraries through failovers",
+             "just compat-failovers", "just client-lives", "just replica-reads"),
+        step("frameworks", 15, "job frameworks through failovers", "just frameworks --jobs 1000", "just bullmq-drain"),
+        step("chaos", 20, "real processes under network, disk and clock faults",
+             "just chaos --rounds 30 --seed $RANDOM --json target/chaos.json",
+             "just chaos --nodes 5 --rounds 10 --seed $RANDOM",
+             "just chaos --membership --rounds 12 --seed $RANDOM",
+             "just chaos --rounds 8 --seed 3 --planted all"),
+        step("failovers", 15, "histories, exactly-once appends and retries, with the release build",
+             "just process-test 60 --seed $RANDOM", "just exactly-once --appends 200000 --failovers 10",
+             "just retry-drill --jobs 50000 --rounds 6"),
+        step("membership", 15, "nodes and slots move under load", "just membership-load", "just reshard-load",
+             "just replace-bench --mb 200", "just migrate-bench --mb 100", "just migrate-bench --mb 100 --one-stream"),
+        step("transfer", 10, "restore from S3, cut-over from Redis, import and export",
+             "just backup-drill", "just cutover --mb 50", "just transfer-bench --mb 20 200"),
+        step("alerts", 20, "alerts fire and clear", "just monitoring-drill"),
+        # A shorter run does not check growth.
+        step("soak", 15, "disk and memory use stay flat", "just soak --minutes 9"),
+        step("bench", 15, "the benchmarks run", "just bench --quick --json target/bench.json", "just console-cost --rounds 1",
+             "just scrape-bench --streams 10000 --keys 200000 --seconds 5", "just stream-listing --streams 100000"),
+        step("coverage", 240, "200 seeds per scenario reach every fault at every point (only with --only)",
+             f"just sim-seeds all {first_seed}..{first_seed + 200} --coverage"),
+    ]
+
+
+def select(first_seed: int, only: list[str]) -> list[Step]:
+    """Returns the named steps in their usual order. Raises ValueError for an unknown id."""
+    known, wanted = steps(first_seed), {name for names in only for name in names.split(",")}
+    if unknown := wanted - {one.id for one in known}:
+        raise ValueError(f"unknown step {min(unknown)!r}; `just nightly --list` shows the steps")
+    return [one for one in known if (one.id in wanted if only else one.id not in ON_REQUEST)]
