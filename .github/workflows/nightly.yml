@@ -1,0 +1,35 @@
+name: Nightly
+on:
+  schedule:
+    - cron: "17 1 * * *"
+    # The simulator's fault coverage.
+    - cron: "17 9 * * 0"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Tests mount volumes and create namespaces.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - name: Cache the released binaries for the upgrade tests
+        uses: actions/cache@v4
+        with:
+          path: target/tmp/weir-*
+          key: releases-${{ hashFiles('tests/tests/cluster/upgrade/rolling.rs') }}
+      - run: just nightly ${{ github.event.schedule == '17 9 * * 0' && '--only coverage' || '' }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: results
+          if-no-files-found: ignore
+          path: |
+            target/*.json
+            target/fuzz/found

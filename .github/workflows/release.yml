@@ -1,0 +1,54 @@
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  linux:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Tests mount volumes and create namespaces.
+      options: --privileged --init
+    env:
+      # For buildah: overlay mounts do not nest.
+      STORAGE_DRIVER: vfs
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: ops/setup deploy
+      - run: just dist
+      - run: just image chart
+      - uses: actions/upload-artifact@v4
+        with:
+          name: linux
+          path: target/dist/weir*
+          if-no-files-found: error
+  macos:
+    runs-on: macos-15
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update stable && brew install just
+      - run: just archive
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/dist/weir*
+          if-no-files-found: error
+  draft:
+    needs: [linux, macos]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          merge-multiple: true
+      - run: sha256sum weir* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." weir* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
