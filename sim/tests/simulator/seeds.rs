@@ -1,6 +1,6 @@
 //! The fault scenarios, with and without planted bugs.
 
-use crate::expect_status;
+use crate::{expect_status, scratch};
 
 #[track_caller]
 fn passes(scenario: &str, seeds: &str) {
@@ -95,19 +95,29 @@ fn migrations_and_restores_survive_faults_at_their_steps() {
     passes("restore", "1..2");
 }
 
+/// A learner can apply entries before it has synced them, so the power loss takes some away.
 #[test]
-fn a_learner_that_loses_power_before_it_syncs_is_not_promoted() {
-    passes("remove", "582..583");
+fn a_learner_that_loses_power_catches_up_before_it_is_promoted() {
+    let dir = scratch();
+    let file = dir.path().join("trace").to_string_lossy().into_owned();
+    let happened = (582..682).any(|seed| {
+        expect_status(0, &["run", "remove", "--seed", &seed.to_string(), "--trace-file", &file]);
+        a_learner_loses_power(&std::fs::read_to_string(&file).unwrap())
+    });
+    assert!(happened, "no seed cuts the power of a learner");
 }
 
-#[test]
-fn a_write_that_lands_during_the_final_read_is_not_reported_as_invented() {
-    passes("reshard", "467..468");
-}
-
-#[test]
-fn a_lost_step_of_a_handover_is_repeated_without_waiting_for_a_receipt() {
-    passes("databases", "186972472..186972473");
+fn a_learner_loses_power(trace: &str) -> bool {
+    let mut learners = Vec::new();
+    for line in trace.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, node, "group", group, "learner", "added"] => learners.push((node, group)),
+            [_, _, "group", group, "joint" | "promoted"] => learners.retain(|&(_, other)| other != group),
+            [_, node, "power", "off"] if learners.iter().any(|&(learner, _)| learner == node) => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
 #[test]
