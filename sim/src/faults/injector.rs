@@ -25,6 +25,9 @@ use crate::{
 
 /// Answers may be late for this long after a fault is over: elections, reconnects, what gathered meanwhile.
 const AFTERMATH: Duration = Duration::from_millis(2500);
+/// A cut that loses packets can break one direction of a peer connection while replies still arrive in the other. Commands
+/// forwarded on it wait until the receiver closes it, after 6 s of silence.
+const AFTERMATH_OF_LOSS: Duration = Duration::from_millis(6500);
 
 /// What is done when a fault's time is over.
 #[derive(Debug)]
@@ -75,6 +78,8 @@ pub(crate) struct Injector {
     lost_links: Vec<u64>,
     /// How long replies may be late after a fault.
     pub(crate) aftermath: Duration,
+    /// Whether the clients use the plain port.
+    pub(crate) forwarded: bool,
     /// When the latest fault that may cost a leader began.
     pub(crate) last_fault: Option<Duration>,
     pub(crate) coverage: Coverage,
@@ -103,6 +108,7 @@ impl Injector {
             lost_nodes: BTreeSet::new(),
             lost_links: Vec::new(),
             aftermath: AFTERMATH,
+            forwarded: false,
             last_fault: None,
             coverage: Coverage::default(),
         }
@@ -225,6 +231,9 @@ impl Injector {
         if !matches!(fault, Fault::ClockJump { .. }) {
             self.disturbed(now, end);
             self.last_fault = Some(now);
+        }
+        if self.forwarded && matches!(fault, Fault::Cut { how: Loss::Lost, .. }) {
+            self.recorder.disturbed(now, end + AFTERMATH_OF_LOSS);
         }
         let done = self.carry_out(fault, now, end, cluster);
         if !done {

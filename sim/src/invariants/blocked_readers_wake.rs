@@ -10,9 +10,9 @@ pub(crate) const NAME: &str = "blocked_readers_wake";
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(3);
 /// The timeout of reads after the faults. It is far longer than a stall, so that no new read hides a missed wake-up.
 pub(crate) const BLOCK_MS: u64 = 8000;
-/// A node may forward a read on a connection that the last fault broke. It notices that after 2 s, and replies UNKNOWN
-/// after `write-timeout-ms` more.
-const FORWARDED_READ_LOST_MAX: Duration = Duration::from_millis(7500);
+/// A node may forward a read on a connection that the last fault broke. Noticing that takes 2 to 6 s, and UNKNOWN follows
+/// `write-timeout-ms` later, so the client's own timeout may come first.
+const FORWARDED_READ_LOST_MAX: Duration = Duration::from_millis(BLOCK_MS + 1500);
 
 /// Follows successive states of a queue whose consumers only make blocking reads.
 pub(crate) struct Watch {
@@ -76,6 +76,6 @@ mod tests {
             watch.check(Duration::ZERO, &policy, &retry, deliveries).unwrap();
             watch.check(Duration::from_secs(seconds), &policy, &retry, deliveries).is_ok()
         };
-        assert!(passes(7, 0) && !passes(8, 0) && !passes(4, 1));
+        assert!(passes(9, 0) && !passes(10, 0) && !passes(4, 1));
     }
 }

@@ -255,6 +255,7 @@ impl Run {
             self.stage.cuts.clone(),
             self.stage.recorder.clone(),
         );
+        self.injector.forwarded = self.stage.crowd.plain;
         if let Some(conditions) = self.stage.conditions {
             self.injector.aftermath = conditions.failover_max();
         }
