@@ -224,6 +224,13 @@ impl Injector {
         self.recorder.disturbed(from, to + self.aftermath);
     }
 
+    /// Allows late replies just before a removed node exits: its peers already refuse the commands that it forwards.
+    pub(crate) fn note_removal(&self, exited: Duration) {
+        if self.forwarded {
+            self.recorder.disturbed(exited.saturating_sub(Duration::from_secs(1)), exited);
+        }
+    }
+
     pub(crate) fn inject(&mut self, fault: &Fault, cluster: &mut Cluster) {
         cluster.world.trace.line("world", format_args!("fault: {fault}"));
         let now = cluster.world.now();

@@ -249,7 +249,7 @@ impl Operator {
         let Some(stored) = stored(&host.disk) else { return Ok(false) };
         let tampered = machine.tampered.get() == Some(stored.identity.number());
         match &stored.local.fenced {
-            Some(Fence::Removed) if !self.goal.includes(index) => {}
+            Some(Fence::Removed) if !self.goal.includes(index) => injector.note_removal(cluster.world.now()),
             Some(Fence::RolledBack(evidence)) => {
                 no_false_alarms::check(&host.name, false, Some(evidence), tampered)
                     .map_err(|text| cluster.violation(no_false_alarms::NAME, text))?
