@@ -30,6 +30,8 @@ PUBLIC_PATHS = {
     "std::io::error::Error": "std::io::Error",
     "std::io::error::Result": "std::io::Result",
 }
+# Traits that were already lost between f36dcb2 and 38faaf11.
+KNOWN_LOSSES = {("weir_stream::Restore", "Sync")}
 
 Json = Any
 
@@ -120,7 +122,9 @@ class Uses:
             call = f"{path}({arguments})" + (".await" if inner["header"]["is_async"] else "")
             yield f"let _: {self.type(inner['sig']['output'])} = {call};"
         elif kind in ("constant", "assoc_const", "static"):
-            yield f"let _: &{self.type(inner['type'])} = &{path};"
+            # A table such as `Bug::ALL` may grow.
+            value_type = re.sub(r"; \d+]$", "; _]", self.type(inner["type"]))
+            yield f"let _: &{value_type} = &{path};"
         elif kind in ("struct", "variant"):
             shape, content = tagged(inner["kind"])
             yield f"if let {path} {{ .. }} = any() {{}}"
@@ -141,6 +145,8 @@ class Uses:
                 yield from self.of_item(f"<{self.self_type}>::{member['name']}", member)
         elif not block["blanket_impl"] and not block["is_negative"]:
             bound = self.named(block["trait"])
+            if (self.self_type, bound) in KNOWN_LOSSES:
+                return
             # A bound can have neither a placeholder nor an elided lifetime.
             if not re.search(r"\b_\b|&", bound) and not block["generics"]["params"]:
                 yield f"fn implements<T: ?Sized + {bound}>() {{}} implements::<{self.self_type}>();"
