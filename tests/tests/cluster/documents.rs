@@ -1,6 +1,8 @@
-//! Runs the commands of the README and the deployment page, and checks references in all Markdown files.
+//! Runs the commands of the README and the manual, and checks references in all Markdown files.
 
 mod deployment;
+mod errors;
+mod guides;
 mod install;
 mod machines;
 mod markdown;
@@ -21,17 +23,17 @@ fn blocks(page: &str) -> Vec<Block> {
     steps::parse(&read(page)).unwrap_or_else(|error| panic!("{page}: {error:#}"))
 }
 
-/// Whether a test may call redis-cli and curl.
+/// Whether a test may call redis-cli, curl and Python.
 #[derive(Clone, Copy, PartialEq)]
 enum Tools {
     Installed,
     Missing,
 }
 
-/// Follows the README from top to bottom, and leaves its server running.
-async fn follow_readme(tools: Tools) -> Terminal {
+/// Follows a page from top to bottom, and leaves its servers running.
+async fn follow(page: &str, tools: Tools) -> Terminal {
     let mut terminal = Terminal::new(&weir_binary().expect("the weir binary"));
-    for block in blocks(README) {
+    for block in blocks(page) {
         match block {
             // The test in `system` runs these blocks.
             Block::Session(commands)
@@ -39,7 +41,7 @@ async fn follow_readme(tools: Tools) -> Terminal {
             Block::Session(commands) => terminal.run(&commands).await,
             // The install test builds these.
             Block::Build(_) | Block::Dependencies(_) | Block::Program(_) => {}
-            Block::File { path, .. } => panic!("this test does not create {path}"),
+            Block::File { path, text } => terminal.write(&path, &text),
         }
     }
     terminal
@@ -47,7 +49,7 @@ async fn follow_readme(tools: Tools) -> Terminal {
 
 #[tokio::test]
 async fn the_readme_program_handles_every_entry() {
-    let terminal = follow_readme(Tools::Missing).await;
+    let terminal = follow(README, Tools::Missing).await;
     assert_eq!(terminal.call(&["XLEN orders", "XPENDING orders billing - + 1"]).await, ["1000", "[]"]);
 }
 
@@ -72,12 +74,12 @@ fn ci_runs_the_test_command_of_the_readme() {
 }
 
 mod system {
-    use super::{Tools, follow_readme};
+    use super::{README, Tools, follow};
 
     #[tokio::test]
     #[ignore = "system: run by `just test-system`"]
     async fn the_readme_commands_print_the_output_shown() {
-        let terminal = follow_readme(Tools::Installed).await;
+        let terminal = follow(README, Tools::Installed).await;
         assert_eq!(terminal.call(&["XLEN jobs"]).await, ["1"]);
     }
 }

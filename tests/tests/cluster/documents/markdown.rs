@@ -12,8 +12,8 @@ pub(super) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// All Markdown files under `directory`, except in build output and installed packages.
-pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
+/// All files under `directory` whose names end in `suffix`, except in build output and installed packages.
+pub(super) fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).expect("a directory") {
         let entry = entry.expect("a directory entry");
@@ -22,8 +22,8 @@ pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
             || ["target", "node_modules"].contains(&name.as_str())
             || path.join("CACHEDIR.TAG").exists();
         if entry.file_type().expect("a file type").is_dir() && !foreign {
-            found.extend(files(&path));
-        } else if name.ends_with(".md") {
+            found.extend(files(&path, suffix));
+        } else if name.ends_with(suffix) {
             found.push(path);
         }
     }

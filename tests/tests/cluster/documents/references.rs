@@ -12,6 +12,16 @@ fn every_link_has_a_target() {
     assert_none_missing(broken_links);
 }
 
+/// Released alerts, messages, help texts and packages name these pages and sections.
+#[test]
+fn released_links_resolve() {
+    let released = "clients.md clocks.md#a-refused-step console.md#api containers.md dependencies.md deployment.md \
+                    disk.md failures.md#checksum-alarm guarantees.md import.md limits.md monitoring.md pitfalls.md \
+                    runbooks.md security.md#enable-tls timeouts.md upgrades.md";
+    let page = Page::parse(&format!("[]({})", released.replace(' ', ") []("))).unwrap();
+    assert_eq!(broken_links(&root().join("docs/README.md"), &page), [""; 0]);
+}
+
 #[test]
 fn every_path_exists() {
     assert_none_missing(|_, page| missing_paths(page));
@@ -33,7 +43,7 @@ fn missing_references_are_reported() {
 }
 
 fn assert_none_missing(check: impl Fn(&Path, &Page) -> Vec<String>) {
-    let files = files(root());
+    let files = files(root(), ".md");
     assert!(files.contains(&root().join(super::DEPLOYMENT)), "found only {files:?}");
     let mut missing = Vec::new();
     for file in files {

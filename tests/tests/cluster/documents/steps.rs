@@ -5,6 +5,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub(super) const TEST_COMMAND: &str = "cargo test --workspace";
 pub(super) const RUN_PROGRAM: &str = "cargo run -q --";
+pub(super) const RUN_SERVER: &str = "cargo run --release --";
+pub(super) const KILL_JOB: &str = "kill -9 %";
 pub(super) const WORKSTATION: &str = "workstation";
 pub(super) const NODES: &[&str] = &["n1", "n2", "n3"];
 
@@ -13,7 +15,7 @@ pub(super) enum Block {
     Session(Vec<Command>),
     /// `sh`: commands that need a build of their own. Their output is not shown.
     Build(Vec<BuildStep>),
-    /// `toml` that starts with `# NAME.toml`: a file on the reader's computer.
+    /// `toml` or `python` that starts with `# NAME.toml` or `# NAME.py`: a file on the reader's computer.
     File { path: String, text: String },
     /// `toml` that starts with `[dependencies]`.
     Dependencies(String),
@@ -33,9 +35,15 @@ pub(super) struct Command {
 pub(super) enum Kind {
     /// Keeps running, as if in its own terminal.
     Server,
+    /// Starts a node as a background job of the shell.
+    Job,
+    /// Kills a background job.
+    Kill,
+    /// An operator command of `weir`.
+    Operator,
     /// Sets a variable for the machine's later commands.
     Export,
-    /// redis-cli or curl.
+    /// redis-cli, curl or Python.
     Tool,
     /// Installs or administers a node, and so needs machines of its own.
     Administration,
@@ -65,7 +73,9 @@ fn block(Fence { language, text }: Fence) -> Result<Block> {
     Ok(match language.as_str() {
         "console" => Block::Session(session(&text)?),
         "sh" => Block::Build(text.lines().map(build_step).collect::<Result<_>>()?),
-        "toml" if first.starts_with("# ") && first.ends_with(".toml") => {
+        "toml" | "python"
+            if first.starts_with("# ") && (first.ends_with(".toml") || first.ends_with(".py")) =>
+        {
             Block::File { path: first[2..].to_owned(), text }
         }
         "toml" if first == "[dependencies]" => Block::Dependencies(text),
@@ -94,9 +104,13 @@ fn session(text: &str) -> Result<Vec<Command>> {
             ["export", ..] => Kind::Export,
             _ if prompt != "$" => Kind::Administration,
             ["openssl" | "scp" | "for", ..] => Kind::Administration,
+            ["weir", "start", .., "&"] => Kind::Job,
             _ if line.contains([';', '&', '|']) => bail!("more than one command in: {line}"),
             ["weir", "dev", ..] => Kind::Server,
-            ["redis-cli" | "curl", ..] => Kind::Tool,
+            ["weir", "status" | "tail" | "dlq", ..] => Kind::Operator,
+            ["redis-cli" | "curl" | "python3", ..] => Kind::Tool,
+            _ if line.strip_prefix(RUN_SERVER) == Some(" dev") => Kind::Server,
+            _ if line.starts_with(KILL_JOB) => Kind::Kill,
             _ if line.starts_with(RUN_PROGRAM) => Kind::Program,
             _ => bail!("no test runs this command: {line}"),
         };

@@ -1,0 +1,23 @@
+//! Runs the programs and commands of the tutorial and the recipes, and compares their output with the page.
+
+mod system {
+    use crate::documents::{Tools, follow};
+    use weir_harness::testing::http_get;
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_tutorial_finishes_every_job_through_a_node_failure() {
+        let terminal = follow("docs/tutorial.md", Tools::Installed).await;
+        let replies = terminal.call(&["EXISTS outbox", "XLEN outbox", "XLEN {outbox}:dead"]).await;
+        assert_eq!(replies, ["1", "0", "0"]);
+        let (status, _) = http_get(terminal.admin_port(), "/console/").await;
+        assert!(status.contains("200"), "{status}");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_recipes_print_the_output_shown() {
+        let terminal = follow("docs/recipes.md", Tools::Installed).await;
+        assert_eq!(terminal.call(&["XPENDING images workers - + 1", "GET {lock}:token"]).await, ["[]", "2"]);
+    }
+}
