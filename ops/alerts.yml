@@ -1,4 +1,4 @@
-# Prometheus alerting rules for Weir. See docs/monitoring.md; each alert has a section in docs/runbooks.md.
+# Prometheus alerting rules for Weir. Each alert has a section in docs/runbooks.md.
 # Rules use the `_ms` metrics where both units exist, so that they also cover nodes that run release 0.1.0.
 groups:
   - name: weir

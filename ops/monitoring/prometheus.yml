@@ -1,4 +1,4 @@
-# An example Prometheus configuration for one Weir cluster. See docs/monitoring.md.
+# An example Prometheus configuration for one Weir cluster. See docs/runbooks.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

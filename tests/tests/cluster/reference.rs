@@ -21,7 +21,7 @@ const CLI_INTRO: &str = "# Command-line reference
 
 <!-- Generated from `--help` by `just reference`. Do not edit. -->
 
-[`weir`](#weir) is the server and [`weir-sim`](#weir-sim) is the [simulator](../simulation.md).
+[`weir`](#weir) is the server and [`weir-sim`](#weir-sim) is the [simulator](../internals/simulation.md).
 ";
 
 const METRICS_INTRO: &str = "# Metrics reference
@@ -29,14 +29,14 @@ const METRICS_INTRO: &str = "# Metrics reference
 <!-- Generated from /metrics of a running cluster by `just reference`. Do not edit. -->
 
 Each node serves these metrics in the Prometheus text format at `/metrics` on its admin port.
-See [Monitoring](../monitoring.md) for probes and alerts.
+See [Monitoring](../runbooks.md) for probes and alerts.
 
 - Only a shard's leader reports the metrics with a `follower` or `stream` label.
   [`metrics-streams-max`](settings.md#metrics-streams-max) limits the streams, groups and consumers listed.
-- Metrics with a `scope` label are maxima from the leader's last [scan](../monitoring.md#many-streams), over `all`
+- Metrics with a `scope` label are maxima from the leader's last [scan](../runbooks.md#many-streams), over `all`
   streams of the shard or over the `unlisted` ones.
 - `db` is added for databases other than 0, and `stream_hash`, `group_hash` or `consumer_hash` for
-  [binary and very long names](../monitoring.md#labels).
+  [binary and very long names](../runbooks.md#labels).
 - Series with a `command` or `kind` label appear after the first such command or error.
 - `shard=\"meta\"` is the Raft group that stores the cluster map.
 - Each histogram has `_bucket` (with an `le` label), `_sum` and `_count` series.

@@ -1,4 +1,4 @@
-//! The limits of docs/limits.md, from both sides and in every context.
+//! The limits of docs/compatibility.md, from both sides and in every context.
 
 use crate::context::{Context, Nodes, Route, TAG, info_field};
 use crate::observe::Differences;

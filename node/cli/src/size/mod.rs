@@ -1,4 +1,4 @@
-//! `weir size`: MAXLEN, memory and disk for a workload. `docs/go-live.md` explains the formulas.
+//! `weir size`: MAXLEN, memory and disk for a workload. `docs/internals/storage.md` explains the formulas.
 
 mod measure;
 

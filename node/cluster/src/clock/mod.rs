@@ -2,7 +2,7 @@
 //!
 //! While slewing, cluster time gains or loses at most a tenth on real time. It steps only forward, and only with a
 //! majority of the wall clocks (`step.rs`). A node far from its peers' median follows the median instead of its own wall
-//! clock, and gives no stamp before it has heard a peer's. See `docs/clocks.md`.
+//! clock, and gives no stamp before it has heard a peer's. See `docs/guarantees.md`.
 
 mod step;
 

@@ -46,7 +46,7 @@ fn every_alert_has_a_runbook_and_a_test_case() {
 fn every_metric_and_threshold_that_is_named_exists() {
     let (rules, declared) = (read(ALERTS), declared_metrics(&workspace().join("node")));
     let thresholds: BTreeSet<_> = sections(&rules, "- record: ").map(|(name, _)| name).collect();
-    for path in [ALERTS, DASHBOARD, RUNBOOKS, "docs/monitoring.md"].into_iter().chain(CASES) {
+    for path in [ALERTS, DASHBOARD, RUNBOOKS].into_iter().chain(CASES) {
         let text = read(path);
         assert!(text.contains("weir_"), "{path}");
         for name in words_with(&text, "weir_") {
