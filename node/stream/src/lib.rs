@@ -1,112 +1,89 @@
-//! The replicated state machine: streams, consumer groups and the keyspace around them.
+//! The replicated state machine of one shard, for all data types.
 //!
-//! The promise of this crate: **same log, same state, on every node.** [`Machine::apply`] is a pure
-//! function of the state, a [`Stamp`] that the leader fixed before proposing, and a [`Command`].
-//! The crate is `no_std` plus `alloc`, so a clock, a socket, a thread or a random source has no name
-//! here, and nothing iterates over an unordered map.
+//! Replicas that apply the same log have the same state. [`Machine::apply`] is a pure function of the state, a
+//! [`Command`], and a [`Stamp`] with the time that the leader chose. [`Machine::query`] serves reads. The crate is
+//! `no_std`, so it cannot use a clock, socket, thread or random source, and it never iterates over an unordered map.
 //!
-//! Time is always passed in: `stamp.now_ms` for writes, `now_ms` for queries.
+//! # Map
 //!
-//! Reading order: `command.rs` (what can be asked), `machine.rs` (one match for writes, one for reads), then a
-//! command in `write/` or `read/`. State, from outside in: `databases.rs` > `keyspace.rs` > `item.rs` > `stream.rs` > `block.rs` for entries
-//! and `group.rs` > `pending.rs` for delivery. All of it lies in `cow_map.rs`, so a clone is O(1) and no command
-//! copies more than the path to what it changes; `snapshot.rs` turns such a clone into bytes.
+//! A module imports only from those below it. Those above `machine` add methods to [`Machine`].
 //!
-//! Deliberately absent: waiting (the server parks readers and asks again after a wake), protocol versions,
-//! argument syntax, and anything that could fail other than by a refusal that all replicas share.
+//! | Layer | Module | Job |
+//! |---|---|---|
+//! | Requests | `leader` | checks and trial runs before a write is proposed |
+//! | | `apply` | entry point for a committed write: ownership, expiry, dispatch, transactions |
+//! | | [`delivery`] | writes for group policies, timers and dead letters |
+//! | | [`transfer`] | commands for slot migration, restore and import |
+//! | | `write` | the other write commands |
+//! | | `read` | entry point for a query, and the read commands |
+//! | Whole state | `inspect` | statistics of streams, groups and consumers |
+//! | | [`dump`] | the public interface to Redis' serialization format |
+//! | | `snapshot` | the state as bytes, and back |
+//! | | `machine` | the [`Machine`] type, and the [`Outcome`] of a write |
+//! | | `keyspace` | databases, slots and keys |
+//! | Output | `reply` | replies, error replies and their size limits |
+//! | | `rdb` | encodes and decodes values in Redis' format |
+//! | Data types | `values` | a key with its value; hashes, lists, sets and sorted sets |
+//! | | `stream` | a stream: entries, groups, pending lists and queue state |
+//! | | [`cold`] | the index of stream blocks that are on disk |
+//! | Input | `command` | [`Command`] and [`Query`], their encoding, and facts about them |
+//! | Foundation | `containers` | the copy-on-write map, packed strings and entry blocks |
+//! | | `base` | varints, floats, glob patterns and other helpers |
+//!
+//! To follow an XADD, read `command/streams.rs`, `apply/mod.rs`, `apply/dispatch.rs`, `write/streams/xadd.rs` and
+//! `stream/entry_store.rs`. `command/mod.rs` explains how to add a command.
+//!
+//! Other crates parse arguments, encode RESP and keep blocked clients. Apply cannot fail: an error is a [`Reply`].
 #![no_std]
+#![forbid(unsafe_code)]
 
 extern crate alloc;
 
-mod awaited;
-mod bits;
-mod block;
-mod budget;
-mod cause;
-mod codec;
+mod apply;
+mod base;
 pub mod cold;
-mod collection;
 mod command;
-mod consumption;
-mod cow_map;
-mod databases;
+mod containers;
 pub mod delivery;
-mod draw;
 pub mod dump;
-mod entry_store;
-mod event;
-mod event_lifecycle;
-mod facts;
-mod figures;
-mod format;
-mod garbage;
-pub mod glob;
-mod group;
-mod group_view;
-mod hash;
-mod idempotence;
-mod item;
-mod keys;
+mod inspect;
 mod keyspace;
-mod lcs;
-mod list;
-mod lookups;
+mod leader;
 mod machine;
-mod memory;
-mod memory_limit;
-mod number;
-mod outcome;
-mod packed;
-mod pending;
+mod rdb;
 mod read;
-pub mod receipt;
-mod refs;
-mod refusal;
 mod reply;
-mod reply_buffer;
-mod reply_size;
-mod retention;
-mod scope;
-mod set;
-mod slot_set;
 mod snapshot;
-mod sorted_set;
-mod stamp;
 mod stream;
-mod stream_settings;
-mod summary;
 pub mod transfer;
-mod trial;
-mod trim;
-mod unit;
-mod varint;
+mod values;
 mod write;
 
-pub use awaited::{Awaited, Ready};
-pub use cause::Cause;
-pub use codec::DecodeError;
-pub use command::*;
-pub use consumption::{DELIVERY_BYTES_MAX, DeliveryLimits};
-pub use dump::{Dump, DumpError, dump_functions, load as load_dump, load_functions};
-pub use event::{Event, EventClass};
-pub use facts::{Added, Context, Cost, Element, Growth, Impact, ImpactVisitor};
-pub use figures::{AGES_MS, ConsumerStats, Ghosts, GroupStats, StreamStats};
-pub use format::Format;
-pub use garbage::Garbage;
-pub use group_view::{ConsumerView, GroupView};
-pub use keys::Keys;
-pub use lcs::Lcs;
-pub use lookups::Lookups;
-pub use machine::{Answer, Machine, Stats};
-pub use memory_limit::{Forecast, MemoryLimit};
-pub use number::Extended;
-pub use outcome::{Effect, Effects, Outcome};
-pub use read::{cursor_position, scan_position, short_cursor};
-pub use reply::{Entries, EntryRef, FieldIter, Refusal, Reply};
-pub use reply_size::{ReplyLimit, ReplyMeter, ReplySize};
+pub use base::{Extended, glob};
+pub use command::{
+    AddId, AddOnly, Added, Aggregate, Awaited, Batch, BitEdit, BitField, BitOperation, BitQuery, BitRange,
+    Bounded, ClaimTime, Combination, Combine, Command, CommonPart, Condition, Context, Cost, DecodeError,
+    Element, End, ExpireCondition, ExpireWhen, FieldAction, FieldCondition, Format, GroupChange, GroupReadId,
+    GroupStart, Growth, HashEdit, HashQuery, Idempotent, Impact, ImpactVisitor, Increment, IncrementWithin,
+    KeepUntil, Key, Keys, ListEdit, ListQuery, MemberBound, MemberRange, NackMode, Op, Overflow,
+    PendingRange, Query, ReadId, ReadLimits, ReadyAnswer, Refs, ScanPage, ScoreBound, ScoreEnd, Set,
+    SetCondition, SetEdit, SetMany, SetOperation, SetQuery, Settings, Sort, SortedSetEdit, SortedSetQuery,
+    Span, Stamp, StreamSettings, StringEdit, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup, receipt,
+};
+pub use dump::load as load_dump;
+pub use inspect::{
+    AGES_MS, ConsumerStats, ConsumerView, Ghosts, GroupStats, GroupSummary, GroupView, StreamStats,
+    StreamSummary,
+};
+pub use keyspace::Garbage;
+pub use leader::{DeliveryLimits, Forecast, MemoryLimit, Ready, Trial, Tried};
+pub use machine::{Effect, Effects, Event, EventClass, Lookups, Machine, Outcome};
+pub use rdb::{Dump, DumpError, dump_functions, load_functions};
+pub use read::{Answer, cursor_position, scan_position, short_cursor};
+pub use reply::{
+    Cause, DELIVERY_BYTES_MAX, Entries, EntryRef, FieldIter, Lcs, Refusal, Reply, ReplyLimit, ReplyMeter,
+    ReplySize,
+};
 pub use snapshot::{Resolve, Restore, RestoreError, Snapshot};
-pub use stamp::Stamp;
-pub use stream_settings::StreamSettings;
-pub use summary::{GroupSummary, StreamSummary};
-pub use trial::{Trial, Tried};
+pub use values::Stats;
 pub use weir_types::{Database, EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};

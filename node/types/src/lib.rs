@@ -3,6 +3,7 @@
 //! The replicated state machine depends on this crate, so it is `no_std` and deterministic.
 //! [`Database`], [`EntryId`], [`Slot`] and [`SlotRange`] are stored on disk: their serialized form must not change.
 #![no_std]
+#![forbid(unsafe_code)]
 
 mod database;
 mod entry_id;

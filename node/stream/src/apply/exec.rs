@@ -1,12 +1,13 @@
-//! EXEC: applies every write of a transaction, and collects replies up to the reply limit.
+//! Transactions and scripts: checks their conditions, applies their writes, and collects replies up to the limit.
 
-use crate::machine::{Machine, ready};
-use crate::reply_size::UNMEASURED_BYTES_MAX;
-use crate::unit::Unit;
-use crate::{
-    Command, Cost, DELIVERY_BYTES_MAX, Database, Op, Refusal, Reply, ReplyLimit, ReplyMeter, ReplySize,
+use crate::command::{Command, Condition, Cost, Key, Op, Touch};
+use crate::machine::{Machine, Unit};
+use crate::reply::{
+    DELIVERY_BYTES_MAX, Refusal, Reply, ReplyLimit, ReplyMeter, ReplySize, UNMEASURED_BYTES_MAX, ready,
 };
 use alloc::vec::Vec;
+use core::mem::replace;
+use weir_types::Database;
 
 /// A write's reply up to this size is kept even past the limit, so that the client learns the outcome.
 const KEPT_BYTES_MAX: usize = 1024;
@@ -46,7 +47,7 @@ impl Machine {
                 Op::Command(command) => self.execute(unit, command).unwrap_or_else(Reply::Error),
                 Op::Query(_) if discards => Reply::None,
                 Op::Query(query) => {
-                    let reply = self.look_within(unit.now_ms, query, limit);
+                    let reply = self.read_within(unit.now_ms, query, limit);
                     unit.lookups += self.lookups(query, &reply);
                     reply
                 }
@@ -89,9 +90,62 @@ impl Machine {
     fn reads_fit(&self, now_ms: u64, ops: &[Op], total: ReplyMeter) -> bool {
         ops.iter().all(|op| {
             let Op::Query(query) = op else { return true };
-            let reply = self.look_within(now_ms, query, total.limit());
+            let reply = self.read_within(now_ms, query, total.limit());
             !reply.is_too_large() && total.add(reply.size().memory_bytes())
         })
+    }
+
+    pub(crate) fn script(
+        &mut self,
+        unit: &mut Unit,
+        at_ms: u64,
+        seen: &[(Key, u64)],
+        writes: &[Op],
+    ) -> Reply {
+        if seen.iter().any(|(key, state)| self.keyspace.state_of(key) != *state) {
+            return Reply::NilArray;
+        }
+        // The replies are known: the script has had them.
+        let (now_ms, want_reply) = (unit.now_ms, unit.want_reply);
+        (unit.now_ms, unit.want_reply) = (at_ms, false);
+        self.exec(unit, writes);
+        (unit.now_ms, unit.want_reply) = (now_ms, want_reply);
+        Reply::Ok
+    }
+
+    pub(crate) fn checked(
+        &mut self,
+        unit: &mut Unit,
+        conditions: &[Condition],
+        command: &Command,
+    ) -> Result<Reply, Refusal> {
+        // A fingerprint is that of the state with its due keys, and the versions of keys are those without.
+        let is_fingerprint = |condition: &&Condition| matches!(condition, Condition::Fingerprint(..));
+        if !conditions.iter().filter(is_fingerprint).all(|one| self.holds(one)) {
+            return Ok(Reply::NilArray);
+        }
+        if let Command::Script { at_ms, seen, .. } = command {
+            // At the batch's later time, a script that uses many expiring keys would never count.
+            let now_ms = replace(&mut unit.now_ms, *at_ms);
+            self.expire_due(unit, |visit| {
+                seen.iter().try_for_each(|(key, _)| visit(Touch::Key(Database::ZERO, key)))?;
+                conditions.iter().try_for_each(|condition| visit(condition.touch()))
+            });
+            unit.now_ms = now_ms;
+        }
+        match conditions.iter().all(|one| is_fingerprint(&one) || self.holds(one)) {
+            true => self.execute(unit, command),
+            false => Ok(Reply::NilArray),
+        }
+    }
+
+    pub(crate) fn holds(&self, condition: &Condition) -> bool {
+        let keys = |database: &Database| self.keyspace.database(*database);
+        match condition {
+            Condition::Version(database, key, was) => keys(database).map_or(0, |k| k.version_of(key)) == *was,
+            Condition::State(database, key, was) => keys(database).map_or(0, |k| k.state_of(key)) == *was,
+            Condition::Fingerprint(database, was) => keys(database).map_or(0, |k| k.fingerprint()) == *was,
+        }
     }
 }
 

@@ -2,14 +2,13 @@
 //!
 //! They follow from a command's own events and from which of its keys existed before it, so commands do not emit them.
 
-use crate::item::Item;
-use crate::machine::Machine;
-use crate::scope::Touch;
-use crate::unit::Unit;
-use crate::{Command, Database, Effect, Event, EventClass, HashEdit, Refusal, Reply};
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use crate::command::{Command, HashEdit, Touch};
+use crate::machine::{Effect, Event, EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::values::Item;
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::ops::ControlFlow;
+use weir_types::Database;
 
 /// Events of commands that replace a value in place.
 const STORES: [&str; 9] = [

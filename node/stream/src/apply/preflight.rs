@@ -1,9 +1,8 @@
 //! Measures the reply of a write that can return the same entries many times, before that reply is built.
 
-use crate::machine::Machine;
-use crate::reply_size::UNMEASURED_BYTES_MAX;
-use crate::unit::Unit;
-use crate::{Command, GroupReadId, Key, ReplyMeter};
+use crate::command::{Command, GroupReadId, Key};
+use crate::machine::{Machine, Unit};
+use crate::reply::{ReplyMeter, UNMEASURED_BYTES_MAX};
 
 impl Machine {
     /// Whether the reply to `command` exceeds the unit's limit. Applies the command to a clone, but only if an estimate

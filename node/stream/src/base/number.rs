@@ -4,8 +4,7 @@
 //! numbers, so that every replica gets the same on every processor.
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use alloc::{format, vec};
+use alloc::{format, vec, vec::Vec};
 use core::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
@@ -372,6 +371,12 @@ impl Big {
         let highest = nines.pop().unwrap_or(0);
         nines.iter().rev().fold(highest.to_string(), |text, nine| text + &format!("{nine:09}"))
     }
+}
+
+/// The number that a string spells in its one usual form.
+pub(crate) fn canonical_int(text: &[u8]) -> Option<i64> {
+    let number: i64 = core::str::from_utf8(text).ok()?.parse().ok()?;
+    (format!("{number}").as_bytes() == text).then_some(number)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! A set of hash slots, such as those that a shard serves.
 
-use crate::{Reply, SLOT_COUNT, Slot, SlotRange};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
+use weir_types::{SLOT_COUNT, Slot, SlotRange};
 
 /// Slots, as sorted ranges that do not touch. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -88,20 +87,6 @@ impl SlotSet {
             left.extend(first.map(|first| SlotRange { first, last: range.last }));
         }
         SlotSet::new(left)
-    }
-
-    /// Reads the reply to [`Query::OwnedSlots`](crate::Query::OwnedSlots).
-    pub fn from_reply(reply: &Reply) -> Option<SlotSet> {
-        let Reply::Array(bounds) = reply else { return None };
-        let slot =
-            |bound: &Reply| if let Reply::Int(n) = bound { (*n).try_into().ok().map(Slot) } else { None };
-        let range = |pair: &[Reply]| Some(SlotRange { first: slot(&pair[0])?, last: slot(pair.get(1)?)? });
-        bounds.chunks(2).map(range).collect::<Option<_>>().map(SlotSet::new)
-    }
-
-    pub(crate) fn to_reply(&self) -> Reply {
-        let bounds = self.ranges.iter().flat_map(|range| [range.first, range.last]);
-        Reply::Array(bounds.map(|slot| Reply::Int(slot.0.into())).collect())
     }
 }
 

@@ -1,15 +1,14 @@
 //! Consecutive cold blocks of one stream.
 
-use super::outline::{DELETED, Outline};
-use super::{Access, Payload};
-use crate::EntryId;
-use crate::memory::{allocated, struct_bytes};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::outline::DELETED;
+use super::{Access, Outline, Payload};
+use crate::base::{allocated, struct_bytes};
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// The most blocks in an extent. A lookup scans their outlines.
-pub(super) const BLOCKS_MAX: u32 = 128;
+pub(crate) const BLOCKS_MAX: u32 = 128;
 /// An allowance for the memory behind the payload's handle.
 const HANDLE_BYTES: u64 = 96;
 
@@ -45,7 +44,7 @@ impl Extent {
     }
 
     /// An extent without blocks, which must get one that starts with `first`.
-    pub(super) fn new(first: EntryId, payload: Arc<dyn Payload>) -> Extent {
+    pub(crate) fn new(first: EntryId, payload: Arc<dyn Payload>) -> Extent {
         Extent { first, last: first, live: 0, blocks: 0, bytes: 0, index: Vec::new(), payload }
     }
 
@@ -80,13 +79,13 @@ impl Extent {
     }
 
     /// Adds a block after the last one.
-    pub(super) fn push(&mut self, outline: &Outline<'_>) {
+    pub(crate) fn push(&mut self, outline: &Outline<'_>) {
         outline.put(self.first.ms, &mut self.index);
         (self.live, self.blocks) = (self.live + outline.live(), self.blocks + 1);
         (self.bytes, self.last) = (self.bytes + outline.len() as u64, outline.last());
     }
 
-    pub(super) fn finished(mut self) -> Arc<Extent> {
+    pub(crate) fn finished(mut self) -> Arc<Extent> {
         self.index.shrink_to_fit();
         Arc::new(self)
     }

@@ -6,7 +6,6 @@
 //!
 //! Which blocks are cold is local to a replica. It changes no outcome and no byte of a self-contained snapshot.
 
-mod deferred;
 mod extent;
 mod offload;
 mod outline;
@@ -17,14 +16,15 @@ pub use extent::Extent;
 pub use offload::{Packed, Run, Store, Stretch};
 pub use replicas::BlockName;
 
-pub(crate) use deferred::Deferred;
+pub(crate) use extent::BLOCKS_MAX;
+pub(crate) use offload::{Place, pack};
+pub(crate) use outline::{Mark, Outline};
 pub(crate) use piece::{BlockRef, Found, Piece, PieceRef};
+pub(crate) use replicas::stored_bytes;
 
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::any::Any;
-use core::fmt;
+use core::{any::Any, fmt};
 
 /// The immutable bytes of an extent's blocks, wherever they are stored.
 pub trait Payload: Any + Send + Sync {

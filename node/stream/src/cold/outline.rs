@@ -18,11 +18,11 @@
 //! | bit 3 | its number of fields follows |
 //! | bit 0 | it is deleted |
 
-use crate::EntryId;
-use crate::block::Block;
-use crate::varint::{self, put_str, put_u64, take_u64};
+use crate::base::varint::{self, put_str, put_u64, take_u64};
+use crate::containers::Block;
 use alloc::vec::Vec;
 use twox_hash::XxHash3_64;
+use weir_types::EntryId;
 
 pub(super) const DELETED: u8 = 1;
 const LENGTH: u8 = 2;
@@ -34,13 +34,13 @@ const STEP_EXPLICIT: u8 = 15;
 /// What is known of a block without its bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Outline<'a> {
-    pub(super) first: EntryId,
-    pub(super) offset: usize,
+    pub(crate) first: EntryId,
+    pub(crate) offset: usize,
     /// More than [`Outline::len`] if XSETID has cut entries off since the block was stored.
-    pub(super) stored_len: usize,
-    pub(super) hash: u64,
-    pub(super) names_len: usize,
-    pub(super) marks: &'a [u8],
+    pub(crate) stored_len: usize,
+    pub(crate) hash: u64,
+    pub(crate) names_len: usize,
+    pub(crate) marks: &'a [u8],
 }
 
 /// One entry of an [`Outline`].
@@ -49,11 +49,11 @@ pub(crate) struct Mark {
     pub(crate) id: EntryId,
     pub(crate) deleted: bool,
     /// Its offset and length in the block.
-    pub(super) at: usize,
+    pub(crate) at: usize,
     pub(super) len: usize,
     /// Total length of its names and values.
-    pub(super) strings_len: usize,
-    pub(super) fields: usize,
+    pub(crate) strings_len: usize,
+    pub(crate) fields: usize,
     /// The offset of its head byte in the marks.
     pub(super) head_at: usize,
 }

@@ -1,12 +1,9 @@
 //! Views that treat resident and cold blocks alike.
 
-use super::outline::{Mark, Outline};
-use super::{Extent, Scanner};
-use crate::EntryId;
-use crate::block::{Block, EntryView};
-use alloc::borrow::Cow;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::{Extent, Load, Mark, Outline, Scanner};
+use crate::containers::{Block, EntryView};
+use alloc::{borrow::Cow, sync::Arc, vec::Vec};
+use weir_types::EntryId;
 
 /// A sealed part of a stream.
 #[derive(Clone)]
@@ -186,7 +183,7 @@ impl<'a> BlockRef<'a> {
     }
 
     /// The block with its bytes. `None` if they are unreadable.
-    pub(crate) fn load(self, read: super::Load<'_>) -> Option<Cow<'a, Block>> {
+    pub(crate) fn load(self, read: Load<'_>) -> Option<Cow<'a, Block>> {
         match self {
             BlockRef::Resident(block) => Some(Cow::Borrowed(block)),
             BlockRef::Cold(extent, outline) => outline.to_block(&read(extent)?).map(Cow::Owned),

@@ -1,11 +1,6 @@
-//! What blocked commands wait for, and whether it is there.
+//! What a blocking command waits for.
 
-use crate::collection::Typed;
-use crate::keys::Keys;
-use crate::list::List;
-use crate::machine::Machine;
-use crate::sorted_set::SortedSet;
-use crate::{Added, Command, Key, ListEdit, Refusal, Reply, SortedSetEdit};
+use super::{Added, Command, Keys, ListEdit, SortedSetEdit};
 use bytes::Bytes;
 
 /// What a command waits for at its keys.
@@ -35,22 +30,6 @@ impl Awaited {
             Awaited::Member => kind == Added::Members,
         }
     }
-}
-
-/// What a parked command would find.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Ready {
-    /// It goes on waiting.
-    Nothing,
-    /// Enough for so many commands; counting stops soon after [`Ready::ENOUGH`].
-    For(u64),
-    /// Key or group are gone: the wait ends with this reply.
-    Gone(Reply),
-}
-
-impl Ready {
-    /// More than this need not be counted.
-    pub const ENOUGH: u64 = 4096;
 }
 
 impl Command {
@@ -97,57 +76,5 @@ impl Command {
             }
             _ => self.keys(),
         }
-    }
-}
-
-impl Machine {
-    /// What a command parked on `key` would find now, asked after a wake. A key that is due is neither hidden nor shown:
-    /// it waits for the logged expiry.
-    pub fn ready(&self, now_ms: u64, key: &Key, awaited: &Awaited) -> Ready {
-        if self.is_due(key, now_ms) {
-            return Ready::Nothing;
-        }
-        let slot = self.keyspace.selected().slot_of(key);
-        if !self.owned.contains(slot) {
-            return Ready::Gone(Reply::Error(Refusal::NotOwned(slot)));
-        }
-        let count = match awaited {
-            Awaited::Entries { group, claim_min_idle_ms } => {
-                match self.count_deliverable(now_ms, key, group, *claim_min_idle_ms) {
-                    Ok(count) => count,
-                    Err(refusal) => return Ready::Gone(Reply::Error(refusal)),
-                }
-            }
-            // A key of another type is as good as none.
-            Awaited::Elements(wanted) => self.members::<List>(key) / wanted.max(&1),
-            Awaited::Member => self.members::<SortedSet>(key),
-        };
-        if count == 0 { Ready::Nothing } else { Ready::For(count) }
-    }
-
-    fn members<T: Typed>(&self, key: &Key) -> u64 {
-        self.keyspace.len_of::<T>(key).ok().flatten().unwrap_or(0)
-    }
-
-    /// Entries that wait for a reader of the group.
-    fn count_deliverable(
-        &self,
-        now_ms: u64,
-        key: &Key,
-        group: &[u8],
-        claim: Option<u64>,
-    ) -> Result<u64, Refusal> {
-        let stream = self.keyspace.stream(key)?;
-        let found = stream.and_then(|stream| Some((&stream.entries, stream.groups.get(group)?)));
-        let (entries, group) = found.ok_or_else(|| Refusal::no_group_to_read(key, group))?;
-        Ok(group.deliverable(entries, now_ms, claim, Ready::ENOUGH))
-    }
-
-    /// When a reader of `group` parked on `key` that takes over pending entries of this age will find one, as things
-    /// are: Unix milliseconds.
-    pub fn claim_due_ms(&self, key: &Key, group: &[u8], min_idle_ms: u64) -> Option<u64> {
-        let (stream, group) = self.group(key, group).ok()?;
-        let (_, oldest) = group.claimable(&stream.entries, u64::MAX, 0).next()?;
-        Some(if oldest.is_released() { 0 } else { oldest.delivered_ms.saturating_add(min_idle_ms) })
     }
 }

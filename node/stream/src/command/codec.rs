@@ -3,10 +3,9 @@
 //! Positions of variants and fields are permanent within a version. A node refuses a version that it does not
 //! know; a new one is written only after every node can read it.
 
-use crate::format::newest;
-use crate::{Batch, Command};
-use alloc::vec;
-use alloc::vec::Vec;
+use super::format::newest;
+use super::{Batch, Command};
+use alloc::{vec, vec::Vec};
 use core::fmt;
 
 /// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A

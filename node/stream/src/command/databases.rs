@@ -1,8 +1,9 @@
 //! The arguments of commands that concern whole databases. The order of fields and variants is part of format level 4.
 
-use crate::{Database, Key};
+use super::Key;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use weir_types::Database;
 
 /// What has to be unchanged for [`Command::Checked`](crate::Command::Checked) to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,16 @@
-//! The commands and queries of format levels 6 and 7. The order of variants and fields is permanent.
+//! The commands, queries and stored records of format levels 6 and 7. The order of variants and fields is permanent.
 
-use crate::keys::Keys;
-use crate::{EntryId, ExpireWhen, Format, Key};
-use alloc::vec::Vec;
+use super::{Command, ExpireWhen, Format, Key, Keys};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use weir_types::EntryId;
+
+/// The most delays in BACKOFF.
+pub const BACKOFF_STEPS_MAX: usize = 64;
+
+/// The longest token.
+pub const TOKEN_BYTES_MAX: usize = 1024;
 
 /// A write that concerns policies, timers or `RETAIN-UNACKED`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,7 +38,7 @@ pub enum DeliveryCommand {
     Sweep { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>> },
     /// Proposed by the leader: moves the entries that are still exhausted to `target`. Replies with their number.
     DeadLetter { key: Key, group: Bytes, target: Key, letters: Vec<Letter> },
-    /// Proposed by the leader: switches the shard to [`Rules::Corrected`](super::Rules::Corrected). Needs format level 7.
+    /// Proposed by the leader: switches the shard to [`Rules::Corrected`](crate::delivery::Rules::Corrected). Needs format level 7.
     CorrectRules,
     /// XSCHEDULE ADD with REPLACE. Replies 1. Needs format level 7.
     Reschedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
@@ -151,4 +157,74 @@ impl DeliveryQuery {
         | Self::Skipped { key }) = self;
         key
     }
+}
+
+impl Command {
+    /// The command that switches a shard to [`Rules::Corrected`](crate::delivery::Rules::Corrected) for good.
+    pub fn correct_rules() -> Command {
+        Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
+    }
+}
+
+/// The settings of XGROUP POLICY. 0 turns one off. The order of fields is part of format level 6.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    /// How long a consumer has to acknowledge an entry.
+    pub ack_wait_ms: u64,
+    /// The delay after each failed attempt. The last one repeats, and an empty list means no delay.
+    pub backoff_ms: Vec<u64>,
+    /// The most deliveries of an entry.
+    pub max_deliver: u64,
+    /// Where an entry goes after its last attempt.
+    pub dead_letter: Option<Key>,
+    /// The length of the pending list at which no new entries are delivered.
+    pub max_pending: u64,
+    /// The idle time after which a consumer is removed.
+    pub consumer_ttl_ms: u64,
+}
+
+/// A policy with its replicated counters. The order of fields is part of format level 6.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyState {
+    /// The settings.
+    pub policy: Policy,
+    /// When consumers are next checked against their TTL, in Unix milliseconds.
+    pub check_consumers_ms: u64,
+    /// Retries that `>` has delivered.
+    pub redelivered: u64,
+    /// Entries that were moved to the dead-letter stream.
+    pub dead_lettered: u64,
+    /// Pending entries that were given up because they had left the stream.
+    pub dropped: u64,
+}
+
+/// A timer in a snapshot or a fragment. The order of fields is part of format level 6.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerRecord {
+    /// Unique within the stream.
+    pub token: Bytes,
+    /// When it is due or, without fields, when it fired. In Unix milliseconds.
+    pub at_ms: u64,
+    /// Orders the timers that are due in the same millisecond.
+    pub sequence: u64,
+    /// The names and values of the entry. Empty once it has fired.
+    pub fields: Vec<Bytes>,
+}
+
+impl TimerRecord {
+    /// The size of its token and fields.
+    pub fn bytes(&self) -> usize {
+        self.token.len() + self.fields.iter().map(|field| field.len() + 1).sum::<usize>()
+    }
+}
+
+/// How far a stream was searched for entries to drop. The order of fields is part of format level 6.
+///
+/// A finished entry up to `checked` that is still there is pending in some group, and its acknowledgement drops it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnackedScan {
+    /// The last entry that was examined.
+    pub checked: EntryId,
+    /// Whether all cursors have passed entries after `checked`.
+    pub behind: bool,
 }

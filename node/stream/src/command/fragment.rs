@@ -2,13 +2,12 @@
 //!
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
-use crate::block::Block;
-use crate::delivery::{PolicyState, TimerRecord, UnackedScan};
-use crate::packed::Run;
-use crate::{Database, EntryId, Format, Key, Slot};
+use super::{Format, Key, PolicyState, TimerRecord, UnackedScan};
+use crate::containers::{Block, Run};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use weir_types::{Database, EntryId, Slot};
 
 /// Changes to one key, in order.
 ///
@@ -148,7 +147,7 @@ impl ListRun {
     }
 }
 
-/// Consecutive entries of a stream, in the layout of `block.rs`.
+/// Consecutive entries of a stream, in the layout of `containers/block.rs`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryBlock {
     /// The ID of the first entry, deleted or not.
@@ -165,7 +164,7 @@ pub struct EntryBlock {
 
 impl EntryBlock {
     /// Stands for a cold block that could not be read. It never leaves this crate.
-    pub(super) const UNREADABLE: EntryBlock = EntryBlock {
+    pub(crate) const UNREADABLE: EntryBlock = EntryBlock {
         first: EntryId::MIN,
         last: EntryId::MIN,
         live: 0,
@@ -353,7 +352,7 @@ impl Fragment {
 }
 
 /// What one element weighs besides its bytes. A megabyte of weight then takes a few milliseconds to apply.
-pub(super) const ELEMENT_WEIGHT: usize = 128;
+pub(crate) const ELEMENT_WEIGHT: usize = 128;
 const ELEMENT_BYTES: usize = 24;
 
 impl Change {

@@ -1,6 +1,7 @@
 //! What can be asked of a hash.
 
-use crate::{ExpireCondition, ExpireWhen, Extended, KeepUntil};
+use super::{Cost, ExpireCondition, ExpireWhen, Growth, KeepUntil};
+use crate::base::Extended;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,25 @@ impl HashEdit {
             | HashEdit::GetExpire { fields, .. }
             | HashEdit::Expire { fields, .. }
             | HashEdit::Persist { fields } => fields.iter().map(|field| field.len() + 8).sum(),
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub(super) fn cost(&self) -> Cost {
+        let cost = Cost::new(self.weight(), self.grows());
+        match self {
+            Self::GetExpire { until, .. } => cost.consuming(until.may_have_passed()),
+            Self::GetRemove { .. } => cost.consuming(true),
+            // HIMPORT SET sends no field names.
+            Self::Replace { .. } => cost.with(Growth::Value(cost.weight as u64)),
+            Self::Set { .. }
+            | Self::SetNew { .. }
+            | Self::Remove { .. }
+            | Self::Increment { .. }
+            | Self::IncrementFloat { .. }
+            | Self::SetExpire { .. }
+            | Self::Expire { .. }
+            | Self::Persist { .. } => cost,
         }
     }
 }

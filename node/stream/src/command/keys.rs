@@ -1,6 +1,6 @@
 //! An iterator over the keys of a command or query.
 
-use crate::{GroupReadId, Key, Op, ReadId};
+use super::{GroupReadId, Key, Op, ReadId};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::slice;
@@ -63,6 +63,17 @@ impl<'a> Iterator for Keys<'a> {
                 }
                 **now = ops.next()?.keys();
             },
+        }
+    }
+}
+
+impl Op {
+    /// The keys that the element names.
+    pub fn keys(&self) -> Keys<'_> {
+        match self {
+            Op::Command(command) => command.keys(),
+            Op::Query(query) => query.keys(),
+            Op::Answer(_) => Keys(Inner::None),
         }
     }
 }

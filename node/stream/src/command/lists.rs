@@ -1,5 +1,6 @@
 //! What can be asked of lists.
 
+use super::Cost;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -62,6 +63,20 @@ impl ListEdit {
             | ListEdit::Move { .. }
             | ListEdit::MoveMany { .. }
             | ListEdit::Trim { .. } => 0,
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub(super) fn cost(&self) -> Cost {
+        let cost = Cost::new(self.weight(), self.grows());
+        match self {
+            Self::Pop { .. } | Self::PopAny { .. } => cost.consuming(true),
+            Self::Move { .. } | Self::MoveMany { .. } => cost.needing_memory(true),
+            Self::Push { .. }
+            | Self::Set { .. }
+            | Self::Insert { .. }
+            | Self::Remove { .. }
+            | Self::Trim { .. } => cost,
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The database of a command or query, and what it touches in each database.
 
-use crate::{Command, Condition, Database, Key, Op, Query, SLOT_COUNT, Slot, Sort};
+use super::{Command, Condition, Key, Op, Query, Sort};
 use alloc::boxed::Box;
 use core::ops::ControlFlow::{self, Break, Continue};
+use weir_types::{Database, SLOT_COUNT, Slot};
 
 /// Something that a command or query depends on.
 #[derive(Clone, Copy)]

@@ -1,5 +1,6 @@
 //! What can be asked of sets.
 
+use super::{Cost, Growth};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,16 @@ impl SetEdit {
             }
             SetEdit::Move { member } => member.len() + 8,
             SetEdit::Pop { .. } | SetEdit::Store { .. } => 8,
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub(super) fn cost(&self) -> Cost {
+        let cost = Cost::new(self.weight(), self.grows());
+        match self {
+            Self::Pop { .. } => cost.consuming(true),
+            Self::Store { .. } => cost.with(Growth::Derived),
+            Self::Add { .. } | Self::Remove { .. } | Self::Move { .. } | Self::Take { .. } => cost,
         }
     }
 }

@@ -3,15 +3,15 @@
 //! They change the outcome of apply, so each command that depends on them carries them through the log. Commands carry
 //! nothing while the settings have their defaults.
 
-use crate::delivery::DeliveryCommand;
-use crate::idempotence::Idempotence;
-use crate::machine::Machine;
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{Command, GroupChange, Refusal, Reply, Settings};
+use super::{Command, DeliveryCommand, GroupChange};
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
+
+/// How long a deduplication record is kept, unless XCFGSET changes it.
+pub(crate) const IDMP_DURATION_S_DEFAULT: u32 = 100;
+
+/// The deduplication records kept per producer, unless XCFGSET changes it.
+pub(crate) const IDMP_MAXSIZE_DEFAULT: u32 = 100;
 
 /// Overrides for one command. The order of fields is part of format level 4.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ impl StreamSettings {
     pub fn new(blocks: Settings, shard: Settings, idmp: (u32, u32)) -> StreamSettings {
         StreamSettings {
             blocks: (blocks != shard).then_some(blocks),
-            idmp: (idmp != Idempotence::DEFAULTS).then_some(idmp),
+            idmp: (idmp != (IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT)).then_some(idmp),
         }
     }
 
@@ -60,26 +60,17 @@ impl Command {
     }
 }
 
-impl Machine {
-    pub(crate) fn execute_with_settings(
-        &mut self,
-        unit: &mut Unit,
-        settings: &StreamSettings,
-        command: &Command,
-    ) -> Result<Reply, Refusal> {
-        let own = self.settings;
-        (self.settings, unit.idmp) = (settings.blocks.unwrap_or(own), settings.idmp);
-        let result = self.execute(unit, command);
-        (self.settings, unit.idmp) = (own, None);
-        result
-    }
+/// Settings that change what a command does; replicated, never read from a node's configuration in apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// `stream-node-max-entries`; 0 = no bound.
+    pub stream_node_max_entries: u32,
+    /// `stream-node-max-bytes`; 0 = no bound.
+    pub stream_node_max_bytes: u32,
 }
 
-impl Unit {
-    /// An empty stream, for a command that creates one.
-    pub(crate) fn new_stream(&self) -> Arc<Stream> {
-        let idempotence =
-            self.idmp.map(|(duration_s, maxsize)| Arc::new(Idempotence::new(duration_s, maxsize)));
-        Arc::new(Stream { idempotence, ..Stream::default() })
+impl Default for Settings {
+    fn default() -> Self {
+        Settings { stream_node_max_entries: 100, stream_node_max_bytes: 4096 }
     }
 }

@@ -1,5 +1,6 @@
 //! What can be asked of sorted sets.
 
+use super::{Cost, Growth};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -153,6 +154,16 @@ impl SortedSetEdit {
             }
             SortedSetEdit::StoreCombined(combination) => combination.weights.len() * 8 + 8,
             SortedSetEdit::Pop { .. } | SortedSetEdit::PopFirst { .. } => 8,
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub(super) fn cost(&self) -> Cost {
+        let cost = Cost::new(self.weight(), self.grows());
+        match self {
+            Self::Pop { .. } | Self::PopFirst { .. } => cost.consuming(true),
+            Self::StoreRange(_) | Self::StoreCombined(_) => cost.with(Growth::Derived),
+            Self::Add { .. } | Self::Increment { .. } | Self::Remove { .. } | Self::RemoveSpan(..) => cost,
         }
     }
 }

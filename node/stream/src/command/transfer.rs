@@ -1,11 +1,11 @@
 //! The log entries that move data. The order of fields and variants is part of format level 3.
 
-use super::Fragment;
-use crate::format::newest;
-use crate::{Command, Database, Format, SlotRange};
-use alloc::string::String;
-use alloc::vec::Vec;
+use super::format::newest;
+use super::fragment::Fragment;
+use super::{Command, Format};
+use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
+use weir_types::{Database, SlotRange};
 
 /// A step of a slot migration or a load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -19,9 +19,9 @@ pub enum Transfer {
     Stage { attempt: Attempt, sequence: u64, fragments: Vec<Fragment> },
     /// At the source: stops serving the offered slots.
     Freeze { attempt: u64 },
-    /// At the destination: serves the staged slots. This commits the migration. Returns a [`Decision`](super::Decision).
+    /// At the destination: serves the staged slots. This commits the migration. Returns a [`Decision`](crate::transfer::Decision).
     Activate { attempt: Attempt, sequence: u64, handover: Handover },
-    /// At the destination: discards the attempt, unless it was activated first. Returns a [`Decision`](super::Decision).
+    /// At the destination: discards the attempt, unless it was activated first. Returns a [`Decision`](crate::transfer::Decision).
     Abort { attempt: Attempt },
     /// At the source: serves the slots again. Only for an attempt that the destination has aborted.
     Thaw { attempt: u64 },
@@ -63,7 +63,7 @@ pub struct Handover {
 /// A step of a load. A step that is refused changes nothing, and does not use up its sequence number.
 ///
 /// Slots cannot leave a shard while it has a load. The leader ends a load that has been idle for
-/// [`LOAD_IDLE_MS_MAX`](super::LOAD_IDLE_MS_MAX); an empty `Stage` keeps it alive.
+/// [`LOAD_IDLE_MS_MAX`](crate::transfer::LOAD_IDLE_MS_MAX); an empty `Stage` keeps it alive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum LoadStep {
@@ -117,5 +117,18 @@ impl Transfer {
             | Self::Flush => Format::Transfers,
         };
         contents.max(Format::Transfers)
+    }
+}
+
+impl Command {
+    /// The time to which this command raises the shard's clock, whatever the timestamp of its batch.
+    ///
+    /// A handover carries each shard's time to the other, so that its steps are in order at any point in time.
+    pub fn stamp_floor_ms(&self) -> u64 {
+        match self {
+            Command::Transfer(Transfer::Activate { handover, .. }) => handover.stamp_ms,
+            Command::Transfer(Transfer::Close { activated_ms, .. }) => activated_ms.unwrap_or(0),
+            _ => 0,
+        }
     }
 }

@@ -16,9 +16,9 @@
 //! A string is a varint length and its bytes. A varint is LEB128: seven bits a byte, lowest first.
 //! The buffer is stored in snapshots as it is, so this layout is part of the snapshot format.
 
-use crate::EntryId;
-use crate::varint::{self, put_str, put_u64};
+use crate::base::varint::{self, put_str, put_u64};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 const DELETED: u8 = 1;
 const BLOCK_NAMES: u8 = 2;

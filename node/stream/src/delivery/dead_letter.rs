@@ -1,16 +1,13 @@
 //! Moves exhausted entries to their group's dead-letter stream.
 
-use super::{Cause, DeliveryCommand, EXHAUSTED, Letter};
-use crate::group::Group;
+use crate::command::{AddId, Command, DeliveryCommand, Key, Letter, Refs, Xadd};
 use crate::keyspace::Agenda;
-use crate::machine::{Machine, int};
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{AddId, Command, Database, Entries, EntryId, Key, Refs, Refusal, Reply, Xadd};
-use alloc::boxed::Box;
-use alloc::string::ToString;
-use alloc::vec::Vec;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Entries, Refusal, Reply, int};
+use crate::stream::{Cause, EXHAUSTED, Group};
+use alloc::{boxed::Box, string::ToString, vec::Vec};
 use bytes::Bytes;
+use weir_types::{Database, EntryId};
 
 /// The fields that follow a dead letter's own. The Rust client's `Worker` writes the same.
 const ORIGIN: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
@@ -38,12 +35,6 @@ impl DueLetters {
         let DueLetters { key, group, target, .. } = self;
         let command = DeliveryCommand::DeadLetter { key, group, target, letters: letters.collect() };
         Command::Delivery(Box::new(command)).in_database(self.database)
-    }
-}
-
-impl Stream {
-    pub(crate) fn has_letters(&self) -> bool {
-        self.delivery.as_ref().is_some_and(|delivery| !delivery.groups.letters.is_empty())
     }
 }
 

@@ -1,36 +1,9 @@
 //! Which rules apply follows, and the logged command that changes them. See ADR 0041.
 
-use super::DeliveryCommand;
-use crate::machine::Machine;
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{Command, Key};
-use alloc::boxed::Box;
+use crate::command::Key;
+use crate::machine::{Machine, Unit};
+use crate::stream::{Rules, Stream};
 use alloc::vec::Vec;
-
-/// The rules by which a shard applies its log. They are replicated state, so every entry replays as it first ran.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Rules {
-    /// Format levels 1 to 6.
-    #[default]
-    Original,
-    /// Format level 7.
-    Corrected,
-}
-
-impl Rules {
-    /// Whether the corrections of format level 7 apply.
-    pub fn is_corrected(self) -> bool {
-        self == Rules::Corrected
-    }
-}
-
-impl Command {
-    /// The command that switches a shard to [`Rules::Corrected`] for good.
-    pub fn correct_rules() -> Command {
-        Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
-    }
-}
 
 impl Machine {
     /// The rules in force.

@@ -1,11 +1,9 @@
 //! Statistics of single groups and consumers, for callers that choose which of them to report.
 
-use crate::Key;
-use crate::delivery::PolicyStats;
-use crate::figures::{AGES_MS, CHUNKS_OPENED};
-use crate::group::{Consumer, Group};
-use crate::stream::EntryStore;
-use crate::summary::StreamSummary;
+use super::stats::CHUNKS_OPENED;
+use super::{AGES_MS, StreamSummary};
+use crate::command::Key;
+use crate::stream::{Consumer, EntryStore, Group, PolicyStats};
 
 /// A borrowed consumer group. Its methods are O(1) unless they say otherwise.
 #[derive(Clone, Copy)]

@@ -1,10 +1,10 @@
 //! Streams, groups and consumers in numbers: for metrics, and for whoever looks for what holds the memory.
 
-use crate::group::Consumer;
+use crate::command::Key;
 use crate::machine::Machine;
-use crate::stream::Stream;
-use crate::{EntryId, Key};
+use crate::stream::{Consumer, Stream};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// Ages by which pending entries are counted, the youngest first.
 pub const AGES_MS: [u64; 4] = [60_000, 300_000, 900_000, 3_600_000];

@@ -1,9 +1,11 @@
 //! A walk over all streams and their groups, for listings and totals.
 
-use crate::figures::{StreamStats, stream_details};
+use super::StreamStats;
+use super::stats::stream_details;
+use crate::command::Key;
 use crate::machine::Machine;
 use crate::stream::Stream;
-use crate::{EntryId, Key};
+use weir_types::EntryId;
 
 /// The most blocks whose entries are counted for one group, when deletions hide its lag.
 const LAG_BLOCKS_MAX: usize = 64;

@@ -4,10 +4,10 @@
 //! a due deadline turns reads into writes, and decides what older log entries do.
 
 use super::{Indexed, Keyspace, SlotData};
-use crate::cow_map::CowMap;
-use crate::key_slot;
+use crate::containers::CowMap;
 use crate::stream::Stream;
 use bytes::Bytes;
+use weir_types::key_slot;
 
 /// A kind of work. Each has its own index.
 #[derive(Clone, Copy)]

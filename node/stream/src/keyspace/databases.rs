@@ -1,13 +1,12 @@
 //! The keyspaces of a shard, one per database.
 
-use crate::garbage::Garbage;
-use crate::keyspace::Keyspace;
-use crate::slot_set::SlotSet;
-use crate::{Database, Slot, Stats};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::{Garbage, Keyspace};
+use crate::base::SlotSet;
+use crate::values::Stats;
+use alloc::{sync::Arc, vec::Vec};
 use core::mem::{replace, take};
 use core::ops::{Deref, DerefMut};
+use weir_types::{Database, Slot};
 
 /// Dereferences to the keyspace of the selected database, so commands need not know about databases.
 ///

@@ -1,20 +1,16 @@
 //! Large values on their way out, dropped in slices where nobody waits.
 
-use crate::collection::Typed;
-use crate::cow_map::{CowMap, Debris, Order};
-use crate::delivery::TimerDebris;
-use crate::group::{Consumer, Group};
-use crate::idempotence::{Producer, Producers, Record};
-use crate::item::{Item, Value};
-use crate::keyspace::{Keyspace, SlotData};
-use crate::packed::{Run, Runs};
-use crate::pending::PendingDebris;
-use crate::stream::{Blocks, Stream};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::{Keyspace, SlotData};
+use crate::cold::Piece;
+use crate::containers::{CowMap, Debris, Order, Run, Runs};
+use crate::stream::{
+    Blocks, Consumer, Group, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
+};
+use crate::values::{Item, Typed, Value};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
+use weir_types::EntryId;
 
 /// A large value on its way out. Free it in slices off the apply path; dropping it at once is correct too,
 /// only slow.
@@ -26,7 +22,7 @@ enum Heap {
     Slots(Debris<u16, SlotData>),
     Keys(Debris<Item, ()>),
     Deadlines(Debris<(u64, Bytes), ()>),
-    Blocks(Debris<crate::EntryId, crate::cold::Piece>),
+    Blocks(Debris<EntryId, Piece>),
     Groups(Debris<Bytes, Arc<Group>>),
     Consumers(Debris<Bytes, Consumer>),
     Names(Debris<u32, Bytes>),

@@ -1,22 +1,28 @@
-//! A shard's keys of one database: slot > key > value, so that a slot can be counted, listed and cut out whole.
+//! The keys of a shard. [`Databases`] has one [`Keyspace`] per database.
+//!
+//! A keyspace groups its keys by slot, so that a whole slot can be counted, listed or moved. It also indexes their
+//! deadlines and background work (`agenda`). A large value that is removed becomes [`Garbage`], to be freed later.
 
 mod agenda;
+mod databases;
+mod garbage;
+
+pub use garbage::Garbage;
 
 pub(crate) use agenda::Agenda;
+pub(crate) use databases::Databases;
 
-use crate::collection::Typed;
-use crate::cow_map::{CowMap, Pair, Start};
-use crate::draw::Draw;
-use crate::item::{Head, Item, Value};
-use crate::slot_set::SlotSet;
+use crate::base::{Draw, SlotSet};
+use crate::command::Key;
+use crate::containers::{CowMap, Pair, Start};
+use crate::reply::Refusal;
 use crate::stream::{EntryStore, Stream};
-use crate::{Key, Refusal, Slot, Stats, key_slot};
+use crate::values::{Head, Item, Stats, Typed, Value};
 use agenda::{AGENDAS, Agendas};
-use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use alloc::{borrow::Cow, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use core::convert::Infallible;
+use weir_types::{Slot, key_slot};
 
 /// Keys of one slot. An item has its key in itself.
 pub(crate) type SlotKeys = CowMap<Item, ()>;
@@ -235,7 +241,7 @@ impl Keyspace {
         self.change_item(key, |item, next| item.change(key, next, change))
     }
 
-    /// Changes an item in place. `change` answers whether it gave the item the next version, or `None` if it did nothing.
+    /// Changes an item in place. `change` returns whether it gave the item the next version, or `None` if it did nothing.
     fn change_item<R>(
         &mut self,
         key: &[u8],
@@ -253,7 +259,7 @@ impl Keyspace {
         Some(answer)
     }
 
-    /// Puts a value in, under a new version; answers what was there.
+    /// Puts a value in, under a new version; returns what was there.
     pub(crate) fn put(&mut self, key: &[u8], value: Value, deadline_ms: Option<u64>) -> Option<Item> {
         self.version += 1;
         self.put_item(Item::new(Head { key, deadline_ms, version: self.version }, value))
@@ -265,7 +271,7 @@ impl Keyspace {
         self.put_item(Item::of_string(Head { key, deadline_ms, version: self.version }, value))
     }
 
-    /// Puts an item in as it is; answers what was there.
+    /// Puts an item in as it is; returns what was there.
     pub(crate) fn put_item(&mut self, item: Item) -> Option<Item> {
         let (after, slot) = (Indexed::of(&item), key_slot(item.key()).0);
         let data = match self.slots.get_mut(&slot) {
@@ -463,44 +469,6 @@ impl Keyspace {
         data.indexed().replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
         self.agendas.remove_slot(slot, &data);
-    }
-}
-
-impl Stats {
-    const ZERO: Stats = Stats {
-        keys: 0,
-        streams: 0,
-        entries: 0,
-        groups: 0,
-        consumers: 0,
-        pending: 0,
-        memory_bytes: 0,
-        ending: 0,
-        ending_in_part: 0,
-        sealed_bytes: 0,
-        cold_bytes: 0,
-        timers: 0,
-        retries: 0,
-        exhausted: 0,
-    };
-
-    pub(crate) fn replace(&mut self, before: &Stats, after: &Stats) {
-        let swap =
-            |sum: &mut u64, before: u64, after: u64| *sum = sum.wrapping_sub(before).wrapping_add(after);
-        swap(&mut self.keys, before.keys, after.keys);
-        swap(&mut self.streams, before.streams, after.streams);
-        swap(&mut self.entries, before.entries, after.entries);
-        swap(&mut self.groups, before.groups, after.groups);
-        swap(&mut self.consumers, before.consumers, after.consumers);
-        swap(&mut self.pending, before.pending, after.pending);
-        swap(&mut self.memory_bytes, before.memory_bytes, after.memory_bytes);
-        swap(&mut self.ending, before.ending, after.ending);
-        swap(&mut self.ending_in_part, before.ending_in_part, after.ending_in_part);
-        swap(&mut self.sealed_bytes, before.sealed_bytes, after.sealed_bytes);
-        swap(&mut self.cold_bytes, before.cold_bytes, after.cold_bytes);
-        swap(&mut self.timers, before.timers, after.timers);
-        swap(&mut self.retries, before.retries, after.retries);
-        swap(&mut self.exhausted, before.exhausted, after.exhausted);
     }
 }
 

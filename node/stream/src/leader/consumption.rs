@@ -1,13 +1,10 @@
 //! Sizes destructive reads before they are proposed. Once one is applied, dropping its reply would lose data.
 
-use crate::item::Item;
-use crate::{
-    Command, Element, HashEdit, ListEdit, Machine, ReadLimits, ReplyLimit, SetEdit, SortedSetEdit, Stamp,
-    Stats, Xreadgroup,
-};
+use crate::command::{Command, Element, HashEdit, ListEdit, SetEdit, SortedSetEdit, Stamp, Xreadgroup};
+use crate::machine::Machine;
+use crate::reply::{DELIVERY_BYTES_MAX, ReplyLimit};
+use crate::values::{Item, Stats};
 
-/// The most that the group reads of one command deliver. It is half of the largest message between nodes.
-pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
 /// Small entries are about this many times larger in a reply than in their blocks.
 const EXPANSION: u64 = 4;
 
@@ -90,17 +87,6 @@ impl DeliveryLimits {
             claims.then_some(self.reply_bytes_max),
         ];
         bounds.into_iter().flatten().min()
-    }
-}
-
-impl Xreadgroup {
-    /// The command for this read with an optional MAXSIZE.
-    pub fn within(self, max_size: Option<u64>) -> Command {
-        let limits = ReadLimits { max_count: None, max_size };
-        match max_size {
-            Some(_) => Command::XreadgroupWithin { read: self, claim_min_idle_ms: None, limits },
-            None => Command::Xreadgroup(self),
-        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Which commands take long to apply. The server moves other tasks off their thread.
 
-use crate::delivery::DeliveryCommand;
+use crate::command::{
+    Command, DeliveryCommand, GroupChange, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit, Transfer,
+    database_wide, divisible, simple,
+};
 use crate::machine::Machine;
-use crate::read::long::STEP_BYTES;
-use crate::transfer::Transfer;
-use crate::{Command, GroupChange, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit};
+use crate::read::STEP_BYTES;
 
 /// Changing more elements than this takes several milliseconds.
 const MANY: u64 = 8192;
@@ -92,38 +93,12 @@ impl Machine {
                 command.keys().count() as u64
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
-            Command::Xadd(..)
-            | Command::Xdel { .. }
-            | Command::Xsetid { .. }
+            simple!()
+            | divisible!()
+            | database_wide!()
             | Command::Xgroup { .. }
-            | Command::Xack { .. }
-            | Command::Xclaim(..)
-            | Command::Set(..)
-            | Command::Rename { .. }
-            | Command::Expire { .. }
-            | Command::Persist { .. }
-            | Command::ExpireDue { .. }
-            | Command::SetOwnedSlots { .. }
-            | Command::Configure(..)
-            | Command::Flush
-            | Command::TouchConsumer { .. }
-            | Command::Xcfgset { .. }
-            | Command::Xidmprecord { .. }
-            | Command::Xdelex { .. }
-            | Command::Xackdel { .. }
-            | Command::Xnack(..)
-            | Command::Copy { .. }
             | Command::EditString { .. }
-            | Command::Restore { .. }
-            | Command::Retain { .. }
-            | Command::ExpireRecords { .. }
-            | Command::Move { .. }
-            | Command::CopyTo { .. }
-            | Command::SwapDatabases(..)
-            | Command::FlushAll
-            | Command::Receipts(..)
-            | Command::RetainBytes { .. }
-            | Command::Transfer(..) => 1,
+            | Command::Transfer(_) => 1,
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Predicts whether a write fits `maxmemory`. The setting differs between nodes, so a leader checks it before it
 //! proposes the write, and apply never does.
 
-use crate::{Command, Database, Element, Growth, Machine, Stamp};
+use crate::command::{Command, Element, Growth, Stamp};
+use crate::machine::Machine;
+use weir_types::Database;
 
 /// A transaction or script that starts below `maxmemory` may go on with amplifying writes until it is this far above.
 const OVERDRAFT_BYTES: u64 = 16 << 20;

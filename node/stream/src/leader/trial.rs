@@ -1,22 +1,18 @@
-//! Commands tried on a copy of the state: what a script does before anybody knows whether it will count.
+//! Speculative execution: runs the commands of a script on a clone of the state.
 //!
-//! A trial remembers how the keys that it touched were. [`Command::Script`] repeats its writes at the same time if they
-//! still are like that, so every reply that the script got is the true one.
+//! A trial records the versions of the keys that it touches. [`Command::Script`] repeats its writes with the same
+//! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
+use super::{DeliveryLimits, MemoryLimit};
 use crate::cold::Access;
-use crate::machine::{Machine, ready};
-use crate::scope::{Touch, Visitor};
-use crate::stream_settings::StreamSettings;
-use crate::unit::Unit;
-use crate::{
-    Command, Condition, Cost, Database, DeliveryLimits, Key, Lookups, MemoryLimit, Op, Query, Refusal, Reply,
-    SetEdit, Slot, Stamp,
+use crate::command::{
+    Command, Condition, Cost, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
 };
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::machine::{Lookups, Machine};
+use crate::reply::{Refusal, Reply, ready};
+use alloc::{boxed::Box, collections::BTreeMap, vec, vec::Vec};
 use core::ops::ControlFlow;
+use weir_types::{Database, Slot};
 
 /// See the module.
 pub struct Trial {
@@ -178,7 +174,7 @@ impl Trial {
         self.machine.stats().memory_bytes as usize + self.key_bytes
     }
 
-    /// What the command answers after all that was tried before.
+    /// What the command returns after all that was tried before.
     pub fn write(&mut self, mut command: Command) -> Reply {
         if self.declines_long && self.machine.is_long_write(&command) {
             return self.decline();
@@ -197,7 +193,7 @@ impl Trial {
         self.filled(reply, bytes_max)
     }
 
-    /// What the query answers after all that was tried before.
+    /// What the query returns after all that was tried before.
     pub fn read(&mut self, query: &Query) -> Reply {
         if self.declines_long && self.machine.is_long(query) {
             return self.decline();
@@ -371,25 +367,5 @@ impl Tried {
         } else {
             Command::Checked { conditions, command: Box::new(script) }
         }
-    }
-}
-
-impl Machine {
-    pub(crate) fn script(
-        &mut self,
-        unit: &mut Unit,
-        at_ms: u64,
-        seen: &[(Key, u64)],
-        writes: &[Op],
-    ) -> Reply {
-        if seen.iter().any(|(key, state)| self.keyspace.state_of(key) != *state) {
-            return Reply::NilArray;
-        }
-        // The replies are known: the script has had them.
-        let (now_ms, want_reply) = (unit.now_ms, unit.want_reply);
-        (unit.now_ms, unit.want_reply) = (at_ms, false);
-        self.exec(unit, writes);
-        (unit.now_ms, unit.want_reply) = (now_ms, want_reply);
-        Reply::Ok
     }
 }

@@ -1,13 +1,17 @@
-//! What applying a command leaves behind: a reply for the client and work for the shell.
+//! The result of a write: a reply for the client, and effects for the server to carry out.
 
-use crate::{Database, Event, Garbage, Lookups, Reply, Slot};
+use crate::command::Key;
+use crate::keyspace::Garbage;
+use crate::reply::Reply;
 use bytes::Bytes;
+use core::ops::AddAssign;
 use smallvec::SmallVec;
+use weir_types::{Database, Slot};
 
 /// Result of one applied command.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What the client is answered. `Reply::None` when the caller asked for no reply.
+    /// The reply to the client, or `Reply::None` if the caller asked for none.
     pub reply: Reply,
     /// Work that the state machine itself must not do. In order; act after the whole unit (command or EXEC).
     pub effects: Effects,
@@ -21,19 +25,75 @@ pub type Effects = SmallVec<[Effect; 1]>;
 /// Something the server has to act on after apply. The list is closed: nothing else leaves the machine.
 #[derive(Debug)]
 pub enum Effect {
-    /// Readers parked on `key` must look again: entries came, the key went, its type changed, a group went.
-    /// Emitted once a key and unit.
+    /// Wake the clients that are blocked on this key: it got entries, was deleted or replaced, or lost a group. Emitted
+    /// once per key and unit.
     Wake(Bytes),
-    /// All parked readers must look again: every key went.
+    /// Wake all blocked clients, after a flush or a swap of databases.
     WakeAll,
     /// A large value left the state; dropping it takes long, so it is dropped in slices elsewhere.
     Garbage(Garbage),
-    /// Something became of a key, if events were asked for.
+    /// A keyspace notification, if they were requested.
     Event(Event),
-    /// The shard stopped serving a slot: parked readers of its keys must be sent elsewhere.
+    /// The shard stopped serving a slot: blocked readers of its keys must be sent elsewhere.
     SlotMoved(Slot),
     /// A migration froze slots: readers that are blocked on their keys must be sent elsewhere.
     SlotsLeft,
     /// As [`Effect::Wake`], in a database other than 0.
     WakeIn(Database, Bytes),
+}
+
+/// A keyspace notification.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// Its class.
+    pub class: EventClass,
+    /// Its name in Redis.
+    pub name: &'static str,
+    /// The key.
+    pub key: Key,
+    /// The key's database.
+    pub database: Database,
+}
+
+/// The class of an event, by which `notify-keyspace-events` selects it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EventClass {
+    /// Keys of any type.
+    Generic,
+    /// Strings.
+    String,
+    /// Lists.
+    List,
+    /// Sets.
+    Set,
+    /// Hashes.
+    Hash,
+    /// Sorted sets.
+    SortedSet,
+    /// Keys that expired.
+    Expired,
+    /// Streams.
+    Stream,
+    /// Keys that were created.
+    New,
+    /// Keys whose whole value was replaced.
+    Overwritten,
+    /// Keys whose value was replaced by one of another type.
+    TypeChanged,
+}
+
+/// How many keys existed, and how many did not. Not part of the replicated state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lookups {
+    /// Keys that existed.
+    pub hits: u64,
+    /// Keys that did not.
+    pub misses: u64,
+}
+
+impl AddAssign for Lookups {
+    fn add_assign(&mut self, more: Lookups) {
+        self.hits += more.hits;
+        self.misses += more.misses;
+    }
 }

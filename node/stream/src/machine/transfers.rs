@@ -1,73 +1,69 @@
 //! A shard's replicated state of migrations and loads. The order of fields and variants is part of format level 3.
 
-use super::{Following, Slice, Transfer};
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{Command, Database, Refusal, Reply, SlotRange};
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use crate::command::Following;
+use crate::keyspace::{Databases, Garbage};
+use crate::values::Stats;
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
+use weir_types::{Database, SlotRange};
 
 /// Snapshots store the slices after the served keys, in the order of [`Transfers::slices`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Transfers {
     /// The shard counts as initialized even without slots.
-    pub(super) founded: bool,
+    pub(crate) founded: bool,
     /// The number of the last attempt that this shard offered.
-    pub(super) attempts: u64,
+    pub(crate) attempts: u64,
     /// The last migration that this shard closed. Earlier ones can no longer be offered.
-    pub(super) closed: u64,
-    pub(super) outgoing: Option<Outgoing>,
+    pub(crate) closed: u64,
+    pub(crate) outgoing: Option<Outgoing>,
     /// The latest attempt of each source. It is kept for good, so that a late entry cannot revive it.
-    pub(super) incoming: BTreeMap<u32, Incoming>,
-    pub(super) loads: BTreeMap<u64, Load>,
+    pub(crate) incoming: BTreeMap<u32, Incoming>,
+    pub(crate) loads: BTreeMap<u64, Load>,
     /// The latest loads that have ended, so that a late `Open` cannot revive them.
-    pub(super) ended_loads: Vec<u64>,
+    pub(crate) ended_loads: Vec<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Outgoing {
-    pub(super) migration: u64,
-    pub(super) ranges: Vec<SlotRange>,
+pub(crate) struct Outgoing {
+    pub(crate) migration: u64,
+    pub(crate) ranges: Vec<SlotRange>,
     /// The slots are not served, and their keys are in `keys`.
-    pub(super) frozen: bool,
+    pub(crate) frozen: bool,
     #[serde(skip)]
-    pub(super) keys: Slice,
+    pub(crate) keys: Slice,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Incoming {
-    pub(super) attempt: u64,
-    pub(super) stage: Stage,
+pub(crate) struct Incoming {
+    pub(crate) attempt: u64,
+    pub(crate) stage: Stage,
     #[serde(skip)]
-    pub(super) keys: Slice,
+    pub(crate) keys: Slice,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     Staging { next: u64 },
     Activated { stamp_ms: u64 },
     Aborted,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Load {
+pub(crate) struct Load {
     /// The sequence number of the next step.
-    pub(super) next: u64,
-    pub(super) pause: Pause,
-    pub(super) active_ms: u64,
+    pub(crate) next: u64,
+    pub(crate) pause: Pause,
+    pub(crate) active_ms: u64,
     /// The latest `Run` step that had errors, and their positions and texts, for a repeat of that step.
-    pub(super) errors: (u64, Vec<(u32, String)>),
+    pub(crate) errors: (u64, Vec<(u32, String)>),
     #[serde(skip)]
-    pub(super) keys: Slice,
+    pub(crate) keys: Slice,
 }
 
 /// Where a load pauses expiry. The first two variants have the encoding of the flag that levels 3 to 6 store.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) enum Pause {
+pub(crate) enum Pause {
     #[default]
     Nowhere,
     Everywhere,
@@ -84,7 +80,7 @@ impl Pause {
     }
 
     /// Whether two loads could apply each write of one source twice. Only a following import pauses expiry.
-    pub(super) fn conflicts_with(&self, other: &Pause) -> bool {
+    pub(crate) fn conflicts_with(&self, other: &Pause) -> bool {
         match (self, other) {
             (Pause::Nowhere, _) | (_, Pause::Nowhere) => false,
             (Pause::Everywhere, _) | (_, Pause::Everywhere) => true,
@@ -118,62 +114,25 @@ impl Transfers {
     }
 }
 
-impl Command {
-    /// The time to which this command raises the shard's clock, whatever the timestamp of its batch.
-    ///
-    /// A handover carries each shard's time to the other, so that its steps are in order at any point in time.
-    pub fn stamp_floor_ms(&self) -> u64 {
-        match self {
-            Command::Transfer(Transfer::Activate { handover, .. }) => handover.stamp_ms,
-            Command::Transfer(Transfer::Close { activated_ms, .. }) => activated_ms.unwrap_or(0),
-            _ => 0,
-        }
-    }
-}
+/// A set of keys with their values. It shares memory with the state that it was taken from, and cloning is O(1).
+#[derive(Clone, Default)]
+pub struct Slice(pub(crate) Databases);
 
-impl Machine {
-    /// Whether the shard has applied its first entries. It may still own no slots.
-    pub fn is_founded(&self) -> bool {
-        !self.owned.is_empty() || self.transfers.founded
+impl Slice {
+    /// What it holds.
+    pub fn stats(&self) -> Stats {
+        self.0.total()
     }
 
-    pub(crate) fn transfer(&mut self, unit: &mut Unit, transfer: &Transfer) -> Result<Reply, Refusal> {
-        match transfer {
-            Transfer::Found => {
-                self.transfers_mut().founded = true;
-                Ok(Reply::Ok)
-            }
-            Transfer::Offer { migration, ranges } => self.offer(*migration, ranges),
-            Transfer::Stage { attempt, sequence, fragments } => {
-                self.stage(unit, *attempt, *sequence, fragments)
-            }
-            Transfer::Freeze { attempt } => self.freeze(unit, *attempt),
-            Transfer::Activate { attempt, sequence, handover } => {
-                self.activate(unit, *attempt, *sequence, handover)
-            }
-            Transfer::Abort { attempt } => self.abort(unit, *attempt),
-            Transfer::Thaw { attempt } => self.thaw(*attempt),
-            Transfer::Close { migration, activated_ms } => {
-                self.close(unit, *migration, activated_ms.is_some())
-            }
-            Transfer::Load { id, sequence, step } => self.load(unit, *id, *sequence, step),
-            Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
-            Transfer::FlushAll => self.flush_all(unit).map(|_| self.owned.to_reply()),
-            Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
-        }
+    /// What it holds of each database that has keys.
+    pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
+        self.0.in_use().map(|(database, keys)| (database, keys.stats()))
     }
 
-    pub(super) fn transfers_mut(&mut self) -> &mut Transfers {
-        Arc::make_mut(&mut self.transfers)
+    /// Gives it up, to be freed where nobody waits.
+    pub fn discard(self) -> Garbage {
+        self.0.discard()
     }
-}
-
-pub(super) fn discard(unit: &mut Unit, keys: Slice) {
-    unit.discard((keys.stats().keys > 0).then(|| keys.discard()));
-}
-
-pub(super) fn refused(why: &str) -> Refusal {
-    Refusal::Text(format!("ERR {why}"))
 }
 
 #[cfg(test)]

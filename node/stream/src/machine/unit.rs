@@ -1,26 +1,27 @@
-//! One unit of work: a command, or all of an EXEC. Gathers what the server has to act on afterwards.
+//! The context of one command or transaction while it is applied.
 
-use crate::garbage::Garbage;
-use crate::item::Item;
-use crate::machine::Machine;
-use crate::{
-    Database, Effect, Effects, EntryId, Event, EventClass, Key, Lookups, Reply, ReplyLimit, ReplyMeter,
-};
-use alloc::vec::Vec;
+use super::{Effect, Effects, Event, EventClass, Lookups, Machine};
+use crate::command::Key;
+use crate::keyspace::Garbage;
+use crate::reply::{Reply, ReplyLimit, ReplyMeter};
+use crate::stream::{Idempotence, Stream};
+use crate::values::Item;
+use alloc::{sync::Arc, vec::Vec};
 use smallvec::SmallVec;
+use weir_types::{Database, EntryId};
 
-/// What a unit knows and what it leaves behind.
+/// The inputs and the collected effects of one command or transaction.
 pub(crate) struct Unit {
     /// Replicated time of the unit, Unix milliseconds.
     pub(crate) now_ms: u64,
-    /// Whether a client waits here; without one no reply is built, but the state changes all the same.
+    /// Whether to build a reply. It has no effect on the state.
     pub(crate) want_reply: bool,
     /// Counts the values that the current command copies into its reply and could copy again and again. Values that
     /// it consumes (pops, first deliveries) are not counted: dropping those would lose data.
     pub(crate) meter: ReplyMeter,
-    /// Whether anybody listens to events.
+    /// Whether to emit keyspace notifications.
     pub(crate) want_events: bool,
-    /// Whether this is an EXEC: what one command added, a later one may take away.
+    /// Whether this is a transaction, in which a command may remove the entries that an earlier one added.
     pub(crate) in_exec: bool,
     /// The selected database.
     pub(crate) database: Database,
@@ -28,9 +29,9 @@ pub(crate) struct Unit {
     pub(crate) idmp: Option<(u32, u32)>,
     /// The keys that were read for the client.
     pub(crate) lookups: Lookups,
-    /// Keys whose readers have to look again.
+    /// Keys whose blocked clients must be woken.
     wakes: SmallVec<[(Database, Key); 1]>,
-    /// Keys that got entries, with the first id: readers look again if something of it is left at the end.
+    /// Keys that got entries, with the first new ID. Their readers are woken if such an entry is left at the end.
     added: Vec<(Database, Key, EntryId)>,
     pub(crate) effects: Effects,
 }
@@ -52,12 +53,12 @@ impl Unit {
         }
     }
 
-    /// Readers of `key` have to look again after the unit.
+    /// Wakes the clients that are blocked on `key`, once the unit is done.
     pub(crate) fn wake(&mut self, key: &Key) {
         self.wakes.push((self.database, key.clone()));
     }
 
-    /// An entry came; `may_be_gone`: the same command may have trimmed it away again.
+    /// Records an append. `may_be_gone` means that the same command may have trimmed the entry.
     pub(crate) fn entry_added(&mut self, key: &Key, id: EntryId, may_be_gone: bool) {
         if may_be_gone || self.in_exec {
             match self.added.last_mut() {
@@ -75,7 +76,7 @@ impl Unit {
         self.effects.push(effect);
     }
 
-    /// Tells what became of a key.
+    /// Emits a keyspace notification, if they are enabled.
     pub(crate) fn event(&mut self, class: EventClass, name: &'static str, key: &Key) {
         if self.want_events {
             self.effects.push(Effect::Event(Event {
@@ -99,7 +100,7 @@ impl Unit {
         self.discard(Garbage::of_item(item));
     }
 
-    /// Everything the server has to act on.
+    /// Returns the effects, wake-ups first.
     pub(crate) fn finish(mut self, machine: &Machine) -> Effects {
         for (database, key, id) in core::mem::take(&mut self.added) {
             let stream =
@@ -124,5 +125,12 @@ impl Unit {
     /// Builds the reply if a client waits.
     pub(crate) fn reply(&self, build: impl FnOnce() -> Reply) -> Reply {
         if self.want_reply { build() } else { Reply::None }
+    }
+
+    /// An empty stream, for a command that creates one.
+    pub(crate) fn new_stream(&self) -> Arc<Stream> {
+        let idempotence =
+            self.idmp.map(|(duration_s, maxsize)| Arc::new(Idempotence::new(duration_s, maxsize)));
+        Arc::new(Stream { idempotence, ..Stream::default() })
     }
 }

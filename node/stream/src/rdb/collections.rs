@@ -1,12 +1,10 @@
 //! Decodes lists, sets and sorted sets, in every form that Redis has written since 5.
 
-use super::decode::{Part, Visitor};
 use super::listpack::{self, Element, signed};
-use super::rdb::Input;
 use super::types::{
     INTSET, LISTPACK_SET, LISTPACK_SORTED_SET, LISTPACKS, SORTED_SET, ZIPLIST, ZIPLIST_SORTED_SET, ZIPLISTS,
 };
-use super::{DumpError, ziplist};
+use super::{DumpError, Input, Part, Visitor, ziplist};
 use alloc::vec::Vec;
 
 /// Of a node that holds one large element and nothing else, and of one that holds a listpack.

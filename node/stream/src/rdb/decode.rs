@@ -1,14 +1,11 @@
 //! The streaming decoder of values, for RESTORE and for RDB files.
 
-use super::rdb::Input;
 use super::types::{Kind, StreamForm};
-use super::{DumpError, collections, hashes, streams};
-use crate::EntryId;
-use crate::transfer::{AppendRecord, ConsumerInfo, Deduplication, PendingEntry, StreamInfo};
-use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use super::{DumpError, Input, collections, hashes, streams};
+use crate::command::fragment::{AppendRecord, ConsumerInfo, Deduplication, PendingEntry, StreamInfo};
+use alloc::{borrow::Cow, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// What a value's meaning depends on besides its own bytes.
 #[derive(Debug, Default)]

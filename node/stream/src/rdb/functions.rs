@@ -1,7 +1,7 @@
 //! What FUNCTION DUMP answers: the texts of libraries, each behind a byte that says so, and the footer of any payload.
 
-use super::rdb::{Input, Reader, put_string};
-use super::{DumpError, put_footer, sound};
+use super::primitives::Reader;
+use super::{DumpError, Input, put_footer, put_string, sound};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -4,14 +4,13 @@
 //! since. Fields that end came with Redis 7.4 and, in another way, with Valkey 9; forms that have the names of all fields
 //! before the values with HIMPORT of Redis 8.10.
 
-use super::decode::{Dialect, Part, Visitor};
 use super::listpack::{self, Element, Elements};
-use super::rdb::{Input, Reader};
+use super::primitives::Reader;
 use super::types::{
     HASH, HASH_ENDING, HASH_ENDING_LISTPACK, HASH_ENDING_RC, HASH_LISTPACK, HASH_TEMPLATE,
     HASH_TEMPLATE_LISTPACK, HASH_TEMPLATE_LISTPACK_REF, HASH_TEMPLATE_REF, HASH_ZIPLIST, HASH_ZIPMAP,
 };
-use super::{DumpError, ziplist};
+use super::{Dialect, DumpError, Input, Part, Visitor, ziplist};
 use alloc::vec::Vec;
 
 /// Where a zipmap ends, and what stands in front of a length of four bytes.

@@ -4,10 +4,8 @@
 //! the length of both once more for walking back; then `0xff`.
 
 use super::DumpError;
-use crate::write::strings::canonical_int;
-use alloc::borrow::Cow;
-use alloc::format;
-use alloc::vec::Vec;
+use crate::base::canonical_int;
+use alloc::{borrow::Cow, format, vec::Vec};
 
 const HEAD: usize = 6;
 const END: u8 = 0xff;

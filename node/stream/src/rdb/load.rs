@@ -1,40 +1,17 @@
 //! Builds the value of a payload, for RESTORE.
 
-use super::decode::{Part, Visitor, decode};
-use super::rdb::{Reader, UNPACKED_MAX};
+use super::primitives::{Reader, UNPACKED_MAX};
 use super::types::{HASH_TEMPLATE_LISTPACK_REF, HASH_TEMPLATE_REF, Kind};
-use super::{DumpError, open_payload};
-use crate::Settings;
-use crate::collection::Typed;
-use crate::group::{Consumer, Group};
-use crate::hash::{END_MS_MAX, Hash};
-use crate::idempotence::{Idempotence, Record};
-use crate::item::Value;
-use crate::list::List;
-use crate::machine::Machine;
-use crate::pending::{NOBODY, Nack};
-use crate::set::SetValue;
-use crate::sorted_set::SortedSet;
-use crate::stream::Stream;
-use crate::transfer::{AppendRecord, ConsumerInfo, PendingEntry};
+use super::{DumpError, Part, Visitor, decode, open_payload};
+use crate::command::Settings;
+use crate::command::fragment::{AppendRecord, ConsumerInfo, PendingEntry};
+use crate::stream::{Consumer, Group, Idempotence, NOBODY, Nack, Record, Stream};
+use crate::values::{END_MS_MAX, Hash, List, SetValue, SortedSet, Typed, Value};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The value of a payload in the form in which it goes into the log, for [`crate::Command::Restore`].
-///
-/// # Errors
-/// [`DumpError`]: nothing can be restored from it.
-pub fn load(payload: &[u8]) -> Result<Bytes, DumpError> {
-    let value = value(payload)?;
-    let mut alone = Machine::new();
-    alone.keyspace.put(&[], value, None);
-    let (mut snapshot, mut bytes) = (alone.snapshot(), Vec::new());
-    while snapshot.next_chunk(usize::MAX, &mut bytes) {}
-    Ok(bytes.into())
-}
-
-fn value(payload: &[u8]) -> Result<Value, DumpError> {
+/// Builds the value in a DUMP payload.
+pub(crate) fn decode_value(payload: &[u8]) -> Result<Value, DumpError> {
     let (dialect, body) = open_payload(payload)?;
     let (&number, rest) = body.split_first().ok_or(DumpError::Value)?;
     let kind = match (number, Kind::of(number)) {

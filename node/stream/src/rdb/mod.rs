@@ -1,25 +1,23 @@
-//! Single values in the format of Redis: what DUMP answers and RESTORE takes.
+//! Encodes and decodes single values in Redis' RDB format. [`crate::dump`] exports the public part.
 //!
-//! A payload is a type byte, the value as Redis' database files have it, the version of that format (two bytes) and
-//! the CRC64 of all before it (eight bytes), lowest byte first. `rdb.rs` knows numbers and strings, `listpack.rs` the
-//! runs in which streams and small values lie, `ziplist.rs` what they were before; `save.rs` writes values.
-//! [`decode`] streams a value as [`Part`]s, from which `load.rs` builds it for RESTORE and `weir-rdb` makes fragments.
+//! A DUMP payload is a type byte, the value, the RDB version (two bytes) and a CRC64 of all that (eight bytes), both
+//! little-endian. `primitives.rs` handles numbers and strings, and `listpack.rs` and `ziplist.rs` Redis' compact encodings.
+//! `save.rs` writes a value. `decode.rs` streams one as [`Part`]s, from which `load.rs` builds it for RESTORE.
 //!
-//! Written is the oldest form that holds the value, so that every server that could hold it reads it:
+//! A value is written in the oldest form that can hold it, so that as many servers as possible can read it:
 //!
 //! | value | type | version | read by |
 //! |---|---|---|---|
 //! | string | 0 | 10 | Redis from 7.0, Valkey |
 //! | list, set, hash | 1, 2, 4 | 10 | the same |
 //! | sorted set | 5 | 10 | the same |
-//! | hash with fields that end | 24 | 12 | Redis from 7.4 |
-//! | stream | 19 | 10 | the same. It has no time of a consumer's last delivery: that becomes the time it was last seen |
-//! | stream that remembers producers | 26 | 13 | Redis from 8.6 |
-//! | stream with entries that were given back | 27 | 14 | Redis from 8.8 |
+//! | stream | 19 | 10 | the same. A consumer's active time is lost, and becomes its seen time |
+//! | hash with expiring fields | 24 | 12 | Redis from 7.4 |
+//! | stream with deduplication state | 26 | 13 | Redis from 8.6 |
+//! | stream with entries released by XNACK | 27 | 14 | Redis from 8.8 |
 //!
-//! Read are all of these, the streams of Redis 5 (type 15) and 7.2 (21), and the forms in which Redis keeps small lists,
-//! sets and sorted sets: ziplists up to 6.2 (10, 12, 14), listpacks (17, 18, 20) and runs of numbers (11). A payload never
-//! goes into the log: what it holds does, as the snapshot of a shard with that one value.
+//! The decoder also reads the streams of Redis 5 (type 15) and 7.2 (21), ziplists (10, 12, 14), listpacks (17, 18, 20)
+//! and intsets (11). A payload never goes into the log: RESTORE logs a snapshot of a shard with that one value.
 
 mod collections;
 mod decode;
@@ -27,7 +25,7 @@ mod functions;
 mod hashes;
 mod listpack;
 mod load;
-mod rdb;
+mod primitives;
 mod save;
 mod streams;
 pub mod types;
@@ -36,22 +34,22 @@ mod ziplist;
 pub use decode::{Dialect, Part, Visitor, decode};
 pub use functions::{dump_functions, load_functions};
 pub use listpack::BackLengths;
-pub(crate) use listpack::fit_listpack;
-pub use load::load;
-pub use rdb::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
+pub use primitives::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
 pub use save::put_node;
 pub use streams::default_deduplication;
 
+pub(crate) use listpack::fit_listpack;
+pub(crate) use load::decode_value;
+
 use crate::cold::{Access, Load, Unreadable};
-use crate::collection::Collection;
-use crate::item::Value;
+use crate::values::{Collection, END_MS_MAX, Value};
 use alloc::vec::Vec;
 use core::fmt;
 use crc::{CRC_64_REDIS, Crc, Table};
 use types::{VALKEY_VERSION, VERSION_MAX};
 
 /// The latest deadline that a hash field can have, in Unix milliseconds.
-pub const FIELD_DEADLINE_MS_MAX: u64 = crate::hash::END_MS_MAX;
+pub const FIELD_DEADLINE_MS_MAX: u64 = END_MS_MAX;
 
 /// The checksum of payloads and files.
 pub static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);

@@ -5,8 +5,8 @@
 
 use super::DumpError;
 use super::listpack::signed;
-use crate::EntryId;
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// Most bytes that a payload may become: packed bytes may stand for ninety times as many.
 pub(super) const UNPACKED_MAX: usize = 512 << 20;

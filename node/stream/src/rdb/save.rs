@@ -1,22 +1,18 @@
 //! Values to payloads.
 
-use super::listpack::{BackLengths, Listpack};
-use super::put_footer;
-use super::rdb::{put_id, put_number, put_raw_id, put_string, put_time_ms};
+use super::listpack::Listpack;
 use super::streams::MASTER_FIELDS;
 use super::types::{
     HASH, HASH_ENDING, LIST, SET, SORTED_SET, STREAM_2, STREAM_4, STREAM_5, STRING, StreamForm,
 };
-use crate::EntryId;
-use crate::block::{Block, EntryView};
+use super::{BackLengths, put_footer, put_id, put_number, put_raw_id, put_string, put_time_ms};
 use crate::cold::{Load, PieceRef, Scanner, Unreadable};
-use crate::collection::Collection;
-use crate::group::Group;
-use crate::idempotence::Idempotence;
-use crate::item::Value;
-use crate::stream::Stream;
-use crate::transfer::EntryBlock;
+use crate::command::fragment::EntryBlock;
+use crate::containers::{Block, EntryView};
+use crate::stream::{Group, Idempotence, Stream};
+use crate::values::{Collection, Value};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// Number of entries read that is not known.
 const NOT_KNOWN: u64 = u64::MAX;

@@ -1,18 +1,14 @@
 //! Decodes streams with their groups and idempotence records.
 
-use super::DumpError;
-use super::decode::{Part, Visitor};
 use super::listpack::{Element, Elements};
-use super::rdb::{Input, Reader};
+use super::primitives::Reader;
 use super::types::StreamForm;
-use crate::EntryId;
-use crate::idempotence::Idempotence;
-use crate::stream::EntryStore;
-use crate::transfer::{AppendRecord, ConsumerInfo, Deduplication, PendingEntry, StreamInfo};
-use alloc::borrow::Cow;
-use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
+use super::{DumpError, Input, Part, Visitor};
+use crate::command::fragment::{AppendRecord, ConsumerInfo, Deduplication, PendingEntry, StreamInfo};
+use crate::stream::{EntryStore, Idempotence};
+use alloc::{borrow::Cow, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// Flags of an entry in a listpack.
 const DELETED: i64 = 1;

@@ -1,7 +1,9 @@
 //! GETBIT, BITCOUNT, BITPOS and BITFIELD_RO.
 
-use crate::machine::{Machine, int};
-use crate::{BitField, BitQuery, BitRange, Key, Refusal, Reply, bits};
+use crate::command::{BitField, BitQuery, BitRange, Key};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, int};
+use crate::values::bits;
 
 impl Machine {
     pub(crate) fn read_bits(&self, key: &Key, query: &BitQuery) -> Result<Reply, Refusal> {

@@ -1,7 +1,7 @@
 //! How much one read may still answer: MAXCOUNT and MAXSIZE, over all its streams.
 
-use crate::ReadLimits;
 use crate::cold::Found;
+use crate::command::ReadLimits;
 
 /// Bytes of an entry in an answer beside its strings, and of each string beside its bytes, roughly.
 const ENTRY: u64 = 32;

@@ -1,16 +1,10 @@
 //! Unions, intersections and differences of sorted sets and sets.
 
-use super::SortedSet;
-use super::span::Members;
-use crate::collection::Collection;
+use crate::command::{Aggregate, Combination, Key, SetOperation};
 use crate::keyspace::Keyspace;
-use crate::set::SetValue;
-use crate::{Aggregate, Combination, Key, Refusal, SetOperation};
-use alloc::borrow::Cow;
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::btree_map::Entry;
-use alloc::vec::Vec;
+use crate::reply::Refusal;
+use crate::values::{Collection, Members, SetValue, SortedSet};
+use alloc::{borrow::Cow, boxed::Box, collections::BTreeMap, collections::btree_map::Entry, vec::Vec};
 
 /// What a key brings into a combination.
 enum Source<'a> {

@@ -1,12 +1,12 @@
 //! OBJECT ENCODING: in the words of Redis, by its rules and defaults, from the value as it is. Nothing here is stored that
 //! way.
 
-use crate::collection::Collection;
-use crate::dump;
-use crate::item::Value;
+use crate::base::canonical_int;
+use crate::command::Key;
 use crate::machine::Machine;
-use crate::write::strings::canonical_int;
-use crate::{Key, Reply};
+use crate::rdb::fit_listpack;
+use crate::reply::Reply;
+use crate::values::{Collection, Value};
 use bytes::Bytes;
 
 /// The longest string that Redis keeps beside its key.
@@ -43,9 +43,7 @@ impl Machine {
                 b"listpack"
             }
             Value::SortedSet(_) => b"skiplist",
-            Value::List(list) if dump::fit_listpack(list.elements.iter_from(0), LIST_BYTES_MAX) => {
-                b"listpack"
-            }
+            Value::List(list) if fit_listpack(list.elements.iter_from(0), LIST_BYTES_MAX) => b"listpack",
             Value::List(_) => b"quicklist",
             Value::Hash(hash) => hash.encoding().as_bytes(),
         }))

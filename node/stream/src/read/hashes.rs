@@ -1,15 +1,13 @@
 //! Looks at hashes.
 
 use super::scan::scan_members;
-use crate::collection::Collection;
-use crate::draw::Draw;
-use crate::hash::{Field, Hash};
-use crate::machine::{Machine, int};
-use crate::{HashQuery, Key, Refusal, Reply, ReplyMeter, glob};
+use crate::base::{Draw, glob};
+use crate::command::{HashQuery, Key};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::values::{Collection, Field, Hash};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::ToString;
-use alloc::vec;
-use alloc::vec::Vec;
+use alloc::{string::ToString, vec, vec::Vec};
 use bytes::Bytes;
 
 fn bulk(bytes: &[u8]) -> Reply {
@@ -27,7 +25,7 @@ pub(crate) fn metered_value(field: Option<Field<'_>>, meter: &ReplyMeter) -> Rep
 }
 
 impl Machine {
-    pub(crate) fn look_at_hash(
+    pub(crate) fn read_hash(
         &self,
         now_ms: u64,
         key: &Key,

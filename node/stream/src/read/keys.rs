@@ -1,21 +1,13 @@
-//! GET, EXISTS, TYPE, TTL, DUMP and the queries about slots.
+//! Reads of strings, of keys of any type, and of slots.
 
-use crate::collection::Collection;
-use crate::item::{Item, Value};
-use crate::machine::{Machine, int};
-use crate::{Dump, Key, Refusal, Reply, ReplyMeter, Slot};
+use crate::command::{CommonPart, Key};
+use crate::machine::Machine;
+use crate::rdb::Dump;
+use crate::reply::{Lcs, Refusal, Reply, ReplyMeter, int};
+use crate::values::Item;
+use alloc::{format, string::String};
 use bytes::Bytes;
-
-impl Value {
-    /// As TYPE answers it.
-    pub(crate) fn type_name(&self) -> &'static str {
-        match self {
-            Value::String(_) => "string",
-            Value::Stream(_) => "stream",
-            other => other.collection().map_or("none", Collection::type_name),
-        }
-    }
-}
+use weir_types::Slot;
 
 impl Machine {
     pub(crate) fn get(&self, key: &Key) -> Result<Reply, Refusal> {
@@ -76,4 +68,17 @@ impl Machine {
         let key = |item: &Item| Reply::Bulk(Bytes::copy_from_slice(item.key()));
         Reply::Array(keys.take(count).map(|(item, ())| key(item)).collect())
     }
+
+    pub(crate) fn lcs(&self, first: &Key, second: &Key, want: CommonPart) -> Result<Reply, Refusal> {
+        let string = |key| match self.string_bytes(key) {
+            Ok(value) => Ok(value.unwrap_or_default()),
+            Err(_) => Err(Refusal::no_strings()),
+        };
+        Ok(Reply::Lcs(Lcs { first: string(first)?, second: string(second)?, want }))
+    }
+}
+
+/// XXH3 of a string, as DIGEST returns it.
+pub(crate) fn digest(value: &[u8]) -> String {
+    format!("{:016x}", twox_hash::XxHash3_64::oneshot(value))
 }

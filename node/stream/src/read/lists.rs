@@ -1,12 +1,13 @@
 //! Looks at lists.
 
-use crate::list::List;
-use crate::machine::{Machine, int};
-use crate::{Key, ListQuery, Refusal, Reply, ReplyMeter};
+use crate::command::{Key, ListQuery};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::values::List;
 use alloc::boxed::Box;
 
 impl Machine {
-    pub(crate) fn look_at_list(
+    pub(crate) fn read_list(
         &self,
         key: &Key,
         query: &ListQuery,

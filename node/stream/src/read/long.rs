@@ -1,14 +1,14 @@
 //! Which queries are long. The server answers those apart from others, on a clone, so that nobody waits behind them.
 
 use super::cursor_position;
-use crate::delivery::DeliveryQuery;
-use crate::item::Item;
-use crate::list::List;
+use crate::command::{
+    BitQuery, DeliveryQuery, HashQuery, Key, ListQuery, PendingRange, Query, ReadId, SetQuery,
+    SortedSetQuery, Span, is_point_read,
+};
 use crate::machine::Machine;
 use crate::stream::{EntryStore, Stream};
-use crate::{
-    BitQuery, EntryId, HashQuery, Key, ListQuery, PendingRange, Query, ReadId, SetQuery, SortedSetQuery, Span,
-};
+use crate::values::{Item, List};
+use weir_types::EntryId;
 
 /// Going through more than this takes a millisecond or so.
 const MANY: u64 = 4096;
@@ -85,7 +85,7 @@ impl Machine {
             // It may pass over the keys of a slot, which are many if they share a hash tag.
             Query::RandomKey => self.keyspace.stats().keys,
             Query::WithSlots(query) => self.steps(query),
-            query if looks_at_places(query) => query.keys().count() as u64,
+            query if is_point_read(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),
         }
     }
@@ -108,47 +108,6 @@ impl Machine {
     pub(crate) fn value_steps(&self, key: &Key) -> u64 {
         let (items, bytes) = self.keyspace.get(key).map_or((0, 0), Item::extent);
         items + bytes / STEP_BYTES
-    }
-}
-
-/// Whether it looks at single places of its keys' values, however large those are.
-fn looks_at_places(query: &Query) -> bool {
-    match query {
-        Query::Xlen { .. }
-        | Query::XinfoStream { .. }
-        | Query::Get { .. }
-        | Query::GetMany { .. }
-        | Query::GetRange { .. }
-        | Query::Bits { query: BitQuery::Get { .. }, .. }
-        | Query::Strlen { .. }
-        | Query::Exists { .. }
-        | Query::Versions { .. }
-        | Query::HaveGroup { .. }
-        | Query::Type { .. }
-        | Query::Ttl { .. }
-        | Query::Encoding { .. }
-        | Query::RefCount { .. }
-        | Query::MemoryUsage { .. }
-        | Query::DiskUsage { .. }
-        | Query::CountKeysInSlot { .. }
-        // The server looks for what they have in common while it answers.
-        | Query::Lcs { .. }
-        | Query::KeyCount => true,
-        Query::Hash { query, .. } => !matches!(
-            query,
-            HashQuery::All | HashQuery::Fields | HashQuery::Values | HashQuery::Scan { .. }
-        ),
-        Query::Sets { query, .. } => {
-            matches!(query, SetQuery::Count | SetQuery::Has { .. } | SetQuery::HasEach { .. })
-        }
-        Query::SortedSets { query, .. } => !matches!(
-            query,
-            SortedSetQuery::Combined { .. }
-                | SortedSetQuery::IntersectionLength { .. }
-                | SortedSetQuery::Scan { .. }
-        ),
-        Query::List { query, .. } => !matches!(query, ListQuery::Position { .. }),
-        _ => false,
     }
 }
 

@@ -2,32 +2,14 @@
 //!
 //! As in Redis, a key of the wrong type is a hit, and a write counts only the keys that it reads as a source.
 
-use crate::keys::Keys;
-use crate::machine::Machine;
-use crate::{
-    BitEdit, Command, Database, Query, Refusal, Reply, SetCondition, SetEdit, SortedSetEdit, StringEdit,
-};
-use core::ops::AddAssign;
+use crate::command::{BitEdit, Command, Keys, Query, SetCondition, SetEdit, SortedSetEdit, StringEdit};
+use crate::machine::{Lookups, Machine};
+use crate::reply::{Refusal, Reply};
 use core::slice;
-
-/// How many keys existed, and how many did not. Not part of the replicated state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Lookups {
-    /// Keys that existed.
-    pub hits: u64,
-    /// Keys that did not.
-    pub misses: u64,
-}
+use weir_types::Database;
 
 const HIT: Lookups = Lookups { hits: 1, misses: 0 };
 const MISS: Lookups = Lookups { hits: 0, misses: 1 };
-
-impl AddAssign for Lookups {
-    fn add_assign(&mut self, more: Lookups) {
-        self.hits += more.hits;
-        self.misses += more.misses;
-    }
-}
 
 impl Machine {
     /// The lookups of a query that this state has given `reply` to. Most replies show the result, so that the key need not

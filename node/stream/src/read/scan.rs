@@ -1,11 +1,12 @@
 //! SCAN: keys in an order that depends on nothing but their names, so that a cursor means the same on every node, and
 //! whatever comes and goes in between. SSCAN and its like do the same with the members of one value.
 
-use crate::item::Item;
-use crate::machine::{Machine, int};
-use crate::read::sets::bulk;
-use crate::{Reply, SLOT_COUNT, key_slot};
+use super::sets::bulk;
+use crate::machine::Machine;
+use crate::reply::{Reply, int};
+use crate::values::Item;
 use alloc::vec::Vec;
+use weir_types::{SLOT_COUNT, key_slot};
 
 /// Bits of a position below the slot.
 const HASH_BITS: u32 = 48;

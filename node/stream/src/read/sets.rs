@@ -1,16 +1,13 @@
 //! Looks at sets.
 
 use super::scan::scan_members;
-use crate::collection::Collection;
-use crate::draw::Draw;
-use crate::machine::{Machine, int};
-use crate::set::SetValue;
-use crate::{Combine, Key, Refusal, Reply, ReplyMeter, SetQuery, glob};
-use alloc::borrow::Cow;
+use crate::base::{Draw, glob};
+use crate::command::{Combine, Key, SetQuery};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::values::{Collection, SetValue};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::ToString;
-use alloc::vec;
-use alloc::vec::Vec;
+use alloc::{borrow::Cow, string::ToString, vec, vec::Vec};
 use bytes::Bytes;
 
 pub(super) fn bulk(member: &[u8]) -> Reply {
@@ -18,7 +15,7 @@ pub(super) fn bulk(member: &[u8]) -> Reply {
 }
 
 impl Machine {
-    pub(crate) fn look_at_sets(
+    pub(crate) fn read_sets(
         &self,
         now_ms: u64,
         keys: &[Key],

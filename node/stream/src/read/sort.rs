@@ -1,10 +1,9 @@
 //! SORT: elements in another order, or what stands at keys that they name.
 
-use crate::hash::Hash;
-use crate::item::Value;
+use crate::command::{Key, Sort};
 use crate::machine::Machine;
-use crate::reply_size::ELEMENT_BYTES;
-use crate::{Key, Refusal, Reply, ReplyMeter, Sort};
+use crate::reply::{ELEMENT_BYTES, Refusal, Reply, ReplyMeter};
+use crate::values::{Hash, Value};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;

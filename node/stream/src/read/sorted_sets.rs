@@ -2,9 +2,11 @@
 
 use super::scan::scan_members;
 use super::sets::{bulk, scanned};
-use crate::machine::{Machine, int};
-use crate::sorted_set::SortedSet;
-use crate::{Key, Refusal, Reply, ReplyMeter, SortedSetQuery, glob};
+use crate::base::glob;
+use crate::command::{Key, SortedSetQuery};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::values::SortedSet;
 use alloc::vec;
 use bytes::Bytes;
 
@@ -33,7 +35,7 @@ fn score(set: Option<&SortedSet>, member: &[u8]) -> Reply {
 }
 
 impl Machine {
-    pub(crate) fn look_at_sorted_sets(
+    pub(crate) fn read_sorted_sets(
         &self,
         now_ms: u64,
         keys: &[Key],

@@ -1,13 +1,14 @@
 //! KEYS, SCAN and RANDOMKEY in a database that one shard holds. Keys that are due are left out.
 
-use super::scan::{cursor_position, short_cursor};
-use crate::draw::Draw;
-use crate::item::Item;
+use super::sets::bulk;
+use super::{cursor_position, short_cursor};
+use crate::base::{Draw, glob};
+use crate::command::ScanPage;
 use crate::machine::Machine;
-use crate::reply_size::ELEMENT_BYTES;
-use crate::{Reply, ReplyMeter, SLOT_COUNT, ScanPage, glob};
-use alloc::string::ToString;
-use alloc::vec;
+use crate::reply::{ELEMENT_BYTES, Reply, ReplyMeter};
+use crate::values::Item;
+use alloc::{string::ToString, vec};
+use weir_types::SLOT_COUNT;
 
 impl Machine {
     pub(crate) fn keys_matching(&self, now_ms: u64, pattern: &[u8], meter: &ReplyMeter) -> Reply {
@@ -37,7 +38,7 @@ impl Machine {
             keys.iter().skip(skip).chain(keys.iter().take(skip))
         });
         let found = items.find(|(item, ())| !item.is_due(now_ms));
-        found.map_or(Reply::NilBulk, |(item, ())| super::sets::bulk(item.key()))
+        found.map_or(Reply::NilBulk, |(item, ())| bulk(item.key()))
     }
 }
 

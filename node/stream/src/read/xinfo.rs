@@ -1,17 +1,14 @@
 //! XINFO STREAM, STREAM FULL, GROUPS and CONSUMERS.
 
 use crate::cold::Found;
-use crate::group::{Consumer, Group};
-use crate::idempotence::Idempotence;
-use crate::machine::{Machine, int};
-use crate::pending::Nack;
-use crate::retention::Retention;
-use crate::stream::{EntryStore, Stream};
-use crate::{Entries, EntryId, Key, Refusal, Reply, ReplyMeter};
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::command::Key;
+use crate::machine::Machine;
+use crate::reply::{Entries, Refusal, Reply, ReplyMeter, int};
+use crate::stream::{Consumer, EntryStore, Group, Idempotence, Nack, Retention, Stream};
+use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 impl Machine {
     fn known_stream(&self, key: &Key) -> Result<&Stream, Refusal> {

@@ -1,13 +1,12 @@
 //! XPENDING, summary and extended. Changes nothing.
 
-use crate::group::Group;
-use crate::machine::{Machine, int};
-use crate::pending::Nack;
-use crate::{EntryId, Key, PendingRange, Refusal, Reply};
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::vec;
+use crate::command::{Key, PendingRange};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply, int};
+use crate::stream::{Group, Nack};
+use alloc::{boxed::Box, format, vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xpending(

@@ -1,8 +1,11 @@
 //! XLEN, XRANGE and XREVRANGE.
 
-use crate::machine::{Machine, int};
-use crate::{Entries, EntryId, Key, Refusal, Reply, ReplyMeter};
+use crate::cold::Found;
+use crate::command::Key;
+use crate::machine::Machine;
+use crate::reply::{Entries, Refusal, Reply, ReplyMeter, int};
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xlen(&self, key: &Key) -> Result<Reply, Refusal> {
@@ -24,7 +27,7 @@ impl Machine {
         if left == 0 {
             return Ok(Reply::NilArray);
         }
-        let visit = |entry: crate::cold::Found<'_>| {
+        let visit = |entry: Found<'_>| {
             if !meter.push_entry(&mut list, &entry) {
                 return ControlFlow::Break(());
             }

@@ -1,11 +1,14 @@
 //! XREAD without its waiting, which is the server's.
 
-use crate::budget::Budget;
+use super::Budget;
+use crate::cold::Found;
+use crate::command::{Key, ReadId, ReadLimits};
 use crate::machine::Machine;
+use crate::reply::{Entries, Refusal, Reply, ReplyMeter};
 use crate::stream::EntryStore;
-use crate::{Entries, EntryId, Key, ReadId, ReadLimits, Refusal, Reply, ReplyMeter};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 impl Machine {
     /// All keys are type-checked before anything is read. Streams with nothing new are left out.
@@ -29,6 +32,23 @@ impl Machine {
         }
         Ok(if answer.is_empty() { Reply::NilArray } else { Reply::Streams(answer) })
     }
+
+    /// Resolves `$`, and `+` on an empty stream, to the IDs after which a blocked reader waits.
+    pub fn resolve_read(&self, keys: &[(Key, ReadId)]) -> Vec<(Key, ReadId)> {
+        let resolve = |(key, id): &(Key, ReadId)| {
+            let stream = self.keyspace.stream(key).ok().flatten();
+            let id = match (id, stream) {
+                (ReadId::Last, stream) => {
+                    ReadId::After(stream.map_or(EntryId::MIN, |stream| stream.entries.last_id))
+                }
+                (ReadId::LastEntry, Some(stream)) if stream.entries.len > 0 => ReadId::LastEntry,
+                (ReadId::LastEntry, _) => ReadId::After(EntryId::MIN),
+                (after, _) => *after,
+            };
+            (key.clone(), id)
+        };
+        keys.iter().map(resolve).collect()
+    }
 }
 
 fn read(entries: &EntryStore, from: ReadId, count: u64, budget: &mut Budget, meter: &ReplyMeter) -> Entries {
@@ -40,7 +60,7 @@ fn read(entries: &EntryStore, from: ReadId, count: u64, budget: &mut Budget, met
         ReadId::LastEntry => (Some(EntryId::MIN), true),
     };
     let Some(start) = start else { return list };
-    let visit = |entry: crate::cold::Found<'_>| {
+    let visit = |entry: Found<'_>| {
         if !meter.push_entry(&mut list, &entry) {
             return ControlFlow::Break(());
         }

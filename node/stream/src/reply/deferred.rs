@@ -1,15 +1,13 @@
 //! Replies that refer to cold entries, and their completion outside apply.
 
-use super::outline::Mark;
-use super::{Extent, Load, Scanner, Unreadable};
-use crate::block::Block;
-use crate::item::Value;
-use crate::reply::{DEFERRED, put_strings};
+use super::entries::{DEFERRED, put_strings};
+use super::{Entries, Reply};
+use crate::cold::{Extent, Load, Mark, Scanner, Unreadable};
+use crate::containers::{Block, Start};
+use crate::rdb::Dump;
 use crate::stream::EntryStore;
-use crate::{Entries, Reply};
-use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::values::Value;
+use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
 
@@ -77,7 +75,7 @@ impl Entries {
             return;
         };
         let Some(last) = deferred.extents.last() else { return };
-        let following = entries.sealed.iter_from(crate::cow_map::Start::Beyond(&last.first));
+        let following = entries.sealed.iter_from(Start::Beyond(&last.first));
         let count = deferred.extents.len().clamp(AHEAD_MIN, AHEAD_MAX);
         deferred.ahead = following.take(count).filter_map(|(_, piece)| piece.extent().cloned()).collect();
     }
@@ -135,7 +133,7 @@ impl Reply {
         match self {
             Reply::Entries(list) => of_list(list),
             Reply::Streams(streams) => streams.iter().flat_map(|(_, list)| of_list(list)).collect(),
-            Reply::Dump(crate::Dump(Value::Stream(stream))) => stream.entries.extents().cloned().collect(),
+            Reply::Dump(Dump(Value::Stream(stream))) => stream.entries.extents().cloned().collect(),
             Reply::Array(items) => items.iter().flat_map(Reply::cold_extents).collect(),
             Reply::Map(pairs) => pairs.iter().flat_map(|(_, value)| value.cold_extents()).collect(),
             _ => Vec::new(),

@@ -1,33 +1,20 @@
 //! LCS: the longest common subsequence of two strings.
 
-use crate::machine::{Machine, int};
-use crate::{CommonPart, Key, Refusal, Reply};
-use alloc::string::ToString;
-use alloc::vec;
-use alloc::vec::Vec;
+use super::{Refusal, Reply, int};
+use crate::command::CommonPart;
+use alloc::{string::ToString, vec, vec::Vec};
 use bytes::Bytes;
 
-/// Two strings on their way to be compared. That takes as many steps as their lengths multiplied, so it is left to
-/// whoever sends the answer.
+/// Two strings to compare. That takes quadratic time, so it is done when the reply is sent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lcs {
-    first: Bytes,
-    second: Bytes,
-    want: CommonPart,
+    pub(crate) first: Bytes,
+    pub(crate) second: Bytes,
+    pub(crate) want: CommonPart,
 }
 
 /// Bytes that Redis may take for it, four for each pair of places.
 const MEMORY_MAX: u64 = 512 << 20;
-
-impl Machine {
-    pub(crate) fn lcs(&self, first: &Key, second: &Key, want: CommonPart) -> Result<Reply, Refusal> {
-        let string = |key| match self.string_bytes(key) {
-            Ok(value) => Ok(value.unwrap_or_default()),
-            Err(_) => Err(Refusal::no_strings()),
-        };
-        Ok(Reply::Lcs(Lcs { first: string(first)?, second: string(second)?, want }))
-    }
-}
 
 /// Where a piece of the subsequence begins in both strings, and its length.
 type Piece = (usize, usize, usize);
@@ -38,7 +25,7 @@ impl Lcs {
         self.first.len().min(self.second.len())
     }
 
-    /// The answer.
+    /// The reply.
     pub fn reply(&self) -> Reply {
         let cells = (self.first.len() as u64 + 1).saturating_mul(self.second.len() as u64 + 1);
         if cells.saturating_mul(4) > MEMORY_MAX {

@@ -1,8 +1,20 @@
-//! The texts of refusals, spelled once. They are Redis' own, since clients match on them.
+//! Error replies. Their texts are those of Redis, because clients match on them.
 
-use crate::{Cause, Refusal};
+use super::Reply;
 use alloc::format;
 use alloc::string::{String, ToString};
+use weir_types::Slot;
+
+/// Why a command was refused. `Display` spells the exact text with its prefix (`ERR`, `WRONGTYPE`, `NOGROUP` ...).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// The shard does not own the slot (or no longer): the server returns `MOVED`. Nothing was done.
+    NotOwned(Slot),
+    /// Any other error, with its full text.
+    Text(String),
+    /// An error that the server acts on.
+    Known(Cause),
+}
 
 impl Refusal {
     fn fixed(text: &str) -> Refusal {
@@ -174,6 +186,24 @@ impl Refusal {
     pub(crate) fn busy_key() -> Refusal {
         Self::fixed("BUSYKEY Target key name already exists.")
     }
+
+    /// Decodes an error line from another node.
+    pub fn decode(line: String) -> Refusal {
+        match Cause::ALL.into_iter().find(|cause| cause.text() == line) {
+            Some(cause) => Refusal::Known(cause),
+            None => Refusal::Text(line),
+        }
+    }
+}
+
+impl core::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match self {
+            Refusal::NotOwned(slot) => write!(f, "MOVED {} ", slot.0),
+            Refusal::Text(text) => f.write_str(text),
+            Refusal::Known(cause) => f.write_str(cause.text()),
+        }
+    }
 }
 
 /// A name inside an error line: line breaks would end the line, so they become spaces. A byte of zero ends what Redis
@@ -181,4 +211,55 @@ impl Refusal {
 fn shown(name: &[u8]) -> String {
     let end = name.iter().position(|byte| *byte == 0).unwrap_or(name.len());
     String::from_utf8_lossy(&name[..end]).replace(['\r', '\n'], " ")
+}
+
+/// An error that code tells apart from others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The key holds another type.
+    WrongType,
+    /// The key does not exist.
+    NoSuchKey,
+    /// The node is above `maxmemory`.
+    OutOfMemory,
+    /// A blocked client was unblocked with an error.
+    Unblocked,
+    /// The reply to a read exceeds the limit.
+    ReplyTooLarge,
+    /// The reply to a write exceeds the limit.
+    ReplyDropped,
+}
+
+impl Cause {
+    const ALL: [Cause; 6] = [
+        Cause::WrongType,
+        Cause::NoSuchKey,
+        Cause::OutOfMemory,
+        Cause::Unblocked,
+        Cause::ReplyTooLarge,
+        Cause::ReplyDropped,
+    ];
+
+    /// The error line. It is also the cause's encoding between nodes, and so must not change.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Cause::WrongType => "WRONGTYPE Operation against a key holding the wrong kind of value",
+            Cause::NoSuchKey => "ERR no such key",
+            Cause::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
+            Cause::Unblocked => "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+            Cause::ReplyTooLarge => {
+                "ERR reply too large: request less data per command, or raise client-output-buffer-limit"
+            }
+            Cause::ReplyDropped => {
+                "UNKNOWN reply too large, but the command may have been applied: request less data per \
+                 command, or raise client-output-buffer-limit"
+            }
+        }
+    }
+}
+
+impl From<Cause> for Reply {
+    fn from(cause: Cause) -> Reply {
+        Reply::Error(Refusal::Known(cause))
+    }
 }

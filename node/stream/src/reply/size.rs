@@ -3,11 +3,12 @@
 //! A short command can name one large value thousands of times. The limit is local to the node that builds the reply:
 //! it never influences what a command does to the state.
 
+use super::{Cause, Entries, Refusal, Reply};
 use crate::cold::Found;
-use crate::{Cause, Entries, Refusal, Reply};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
+use weir_types::EntryId;
 
 /// Approximate protocol framing of one element.
 const FRAMING_BYTES: usize = 6;
@@ -16,6 +17,9 @@ pub(crate) const ELEMENT_BYTES: usize = 32;
 
 /// A read that grows past this is measured before any more of it is built.
 pub(crate) const UNMEASURED_BYTES_MAX: usize = 16 << 20;
+
+/// The most that the group reads of one command deliver. It is half of the largest message between nodes.
+pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
 
 /// Upper bound on the size of one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +130,7 @@ impl ReplyMeter {
 }
 
 fn entry_bytes<'a>(strings: impl Iterator<Item = &'a [u8]>) -> usize {
-    size_of::<crate::EntryId>() + strings.map(|string| FRAMING_BYTES + string.len()).sum::<usize>()
+    size_of::<EntryId>() + strings.map(|string| FRAMING_BYTES + string.len()).sum::<usize>()
 }
 
 /// The size of a reply. A shared value counts each time it occurs.
@@ -181,8 +185,7 @@ impl Reply {
 
     fn largest_value_bytes(&self) -> usize {
         let largest_entry = |list: &Entries| {
-            let cold =
-                list.deferred.as_ref().map(|deferred| size_of::<crate::EntryId>() + deferred.largest_bytes);
+            let cold = list.deferred.as_ref().map(|deferred| size_of::<EntryId>() + deferred.largest_bytes);
             list.walk(true).filter_map(|entry| entry.fields).map(entry_bytes).max().max(cold)
         };
         let mut largest = None;

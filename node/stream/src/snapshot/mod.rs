@@ -12,7 +12,7 @@
 //! | 1 | shard | last stamp, both settings, number of slot ranges, first and last of each, last version of a key |
 //! | 2 | string | key, deadline?, value, version |
 //! | 3 | stream | key, deadline?, last id, max deleted id, entries added, version, version of all of it, then most entries and seconds if it has bounds, and most bytes if it has that one; its blocks and groups follow |
-//! | 4 | block | 1 if open, first id, last id, count, live, the block's buffer (layout in `block.rs`) |
+//! | 4 | block | 1 if open, first id, last id, count, live, the block's buffer (layout in `containers/block.rs`) |
 //! | 5 | group | name, last delivered id, entries read?, next consumer number; its consumers and rows follow |
 //! | 6 | consumer | name, number, seen, active? |
 //! | 7 | rows | number, then id, owner, delivered, deliveries of each |
@@ -20,8 +20,8 @@
 //! | 9 | idempotence | duration in seconds, maximum, ids added, duplicates; before the stream's blocks, if it has any |
 //! | 10 | idempotent ids | producer, number, then idempotent id, entry id, time of each; oldest first |
 //! | 11 | collection | key, deadline?, version, type (1 hash, 2 set, 3 sorted set, 4 list); its runs follow |
-//! | 12 | run | bound, number of items, their bytes (layout in `packed/`) |
-//! | 13 | transfers | the state of migrations and loads, in postcard (`transfer/state.rs`); after the shard record |
+//! | 12 | run | bound, number of items, their bytes (layout in `containers/packed/`) |
+//! | 13 | transfers | the state of migrations and loads, in postcard (`machine/transfers.rs`); after the shard record |
 //! | 14 | section | as the end record, for the keys so far; the keys of the next staged or frozen slice follow |
 //! | 15 | database | its number, if not 0; its keys follow, up to the next such record or the end of the section |
 //! | 16 | extent | first id, address of the payload, index (layout in `cold/outline.rs`); in place of cold blocks |
@@ -45,23 +45,17 @@ mod restore;
 
 pub use restore::{Resolve, Restore, RestoreError};
 
-use crate::block::Block;
+use crate::base::varint::{put_str, put_u64};
 use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
-use crate::collection::Collection;
-use crate::cow_map::{CowMap, Start};
-use crate::databases::Databases;
-use crate::delivery::TimerRecord;
-use crate::group::{Consumer, Group};
-use crate::idempotence::{Idempotence, Producer};
-use crate::item::{Head, Item, Value};
+use crate::command::{Key, TimerRecord};
+use crate::containers::{Block, CowMap, Start};
+use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::pending::Nack;
-use crate::retention::Retention;
-use crate::stream::{EntryStore, Stream};
-use crate::varint::{put_str, put_u64};
-use crate::{EntryId, Key};
+use crate::stream::{Consumer, EntryStore, Group, Idempotence, Nack, Producer, Retention, Stream};
+use crate::values::{Collection, Head, Item, Value};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 const MAGIC: &[u8] = b"WEIRSHRD";
 const VERSION: u8 = 6;
@@ -629,4 +623,21 @@ fn put_rows(out: &mut Vec<u8>, group: Option<&Group>, from: EntryId) -> Option<E
         put_u64(out, nack.deliveries);
     }
     Some(last)
+}
+
+impl Machine {
+    /// A frozen view for a self-contained snapshot, which reads the cold blocks. O(1).
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot::of(self.clone())
+    }
+
+    /// Builds a machine from the chunks of a snapshot.
+    pub fn restore() -> Restore {
+        Restore::new()
+    }
+
+    /// A hash of the replicated state, equal on replicas that have applied the same index. It walks the whole state.
+    pub fn state_hash(&self) -> u64 {
+        self.snapshot().hash()
+    }
 }

@@ -5,25 +5,18 @@ use super::{
     ROWS, RUN, SECTION, SHARD, SKIPPED, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED,
     VERSION_CORRECTIONS, VERSION_MIN,
 };
-use crate::block::Block;
+use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
-use crate::databases::Databases;
-use crate::delivery::{IdRange, Rules, TimerRecord};
-use crate::group::{Consumer, Group};
-use crate::idempotence::{Idempotence, Record};
-use crate::item::{Head, Item, Value};
+use crate::command::{Key, Settings, TimerRecord};
+use crate::containers::{Block, Run};
+use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::packed::Run;
-use crate::pending::Nack;
-use crate::retention::Retention;
-use crate::slot_set::SlotSet;
-use crate::stream::Stream;
-use crate::{Database, EntryId, Key, Settings, Slot, SlotRange, varint};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Rules, Stream};
+use crate::values::{Head, Item, Value};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
+use weir_types::{Database, EntryId, Slot, SlotRange};
 
 /// Bytes that do not make a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

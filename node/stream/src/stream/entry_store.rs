@@ -1,13 +1,11 @@
 //! The entries of a stream: blocks in memory, extents for those on disk, and the counters behind IDs and lag.
 
-use crate::block::{Block, OVERHEAD_BYTES};
 use crate::cold::{BlockRef, Extent, Found, Piece, PieceRef};
-use crate::cow_map::{CowMap, Start};
-use crate::{EntryId, Settings};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::cell::Cell;
-use core::ops::ControlFlow;
+use crate::command::Settings;
+use crate::containers::{Block, CowMap, OVERHEAD_BYTES, Start};
+use alloc::{sync::Arc, vec::Vec};
+use core::{cell::Cell, ops::ControlFlow};
+use weir_types::EntryId;
 
 /// The sealed pieces of a stream, by [`PieceRef::first`].
 pub(crate) type Blocks = CowMap<EntryId, Piece>;

@@ -1,12 +1,12 @@
 //! A consumer group: its cursor, its consumers and its pending entries.
 
-use crate::EntryId;
-use crate::cow_map::CowMap;
-use crate::delivery::PolicyState;
-use crate::pending::{Nack, PendingList};
-use crate::stream::EntryStore;
+use super::pending::PendingList;
+use super::{EntryStore, Nack};
+use crate::command::PolicyState;
+use crate::containers::CowMap;
 use alloc::boxed::Box;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// Reads a stream together, each entry going to one member.
 ///

@@ -4,17 +4,13 @@
 //! stream's maximum, or when the settings change. An expired record is never found. Each add frees a few of them, and
 //! the leader frees the rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
 
-use crate::cow_map::{CowMap, Start};
-use crate::stream::Stream;
-use crate::{EntryId, Idempotent, Refusal};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::Stream;
+use crate::command::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT, Idempotent};
+use crate::containers::{CowMap, Start};
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
-/// Seconds that a record is kept, unless XCFGSET says otherwise.
-const DURATION_S_DEFAULT: u32 = 100;
-/// Records kept of a producer, unless XCFGSET says otherwise.
-const MAXSIZE_DEFAULT: u32 = 100;
 /// Most records of one stream, whatever the number of producers.
 const RECORDS_MAX: u64 = 1_000_000;
 /// Most memory that the records of one stream may take, in bytes.
@@ -66,13 +62,13 @@ pub(crate) struct Record {
 
 impl Default for Idempotence {
     fn default() -> Self {
-        Idempotence::new(DURATION_S_DEFAULT, MAXSIZE_DEFAULT)
+        Idempotence::new(IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT)
     }
 }
 
 impl Idempotence {
     /// Duration and maximum size of a stream without settings of its own.
-    pub(crate) const DEFAULTS: (u32, u32) = (DURATION_S_DEFAULT, MAXSIZE_DEFAULT);
+    pub(crate) const DEFAULTS: (u32, u32) = (IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT);
 
     pub(crate) fn new(duration_s: u32, maxsize: u32) -> Idempotence {
         Idempotence {
@@ -90,7 +86,7 @@ impl Idempotence {
     /// Whether it is as that of a stream that never remembered anything.
     pub(crate) fn is_untouched(&self) -> bool {
         let settings = (self.duration_s, self.maxsize);
-        settings == (DURATION_S_DEFAULT, MAXSIZE_DEFAULT)
+        settings == (IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT)
             && (self.records, self.added, self.duplicates) == (0, 0, 0)
     }
 
@@ -110,19 +106,14 @@ impl Idempotence {
         at_ms.saturating_add(u64::from(self.duration_s) * 1000) <= now_ms
     }
 
-    /// Makes sure that `add` can be remembered.
-    ///
-    /// # Errors
-    /// The stream remembers as much as it may.
-    pub(crate) fn make_room(&mut self, add: &Idempotent, now_ms: u64) -> Result<(), Refusal> {
+    /// Frees a few expired records, and returns whether there is room for a record of `add`.
+    #[must_use]
+    pub(crate) fn make_room(&mut self, add: &Idempotent, now_ms: u64) -> bool {
         self.forget_old(now_ms, FORGOTTEN_AT_ONCE);
         let producer = self.producers.get(&add.producer[..]);
         let replaces = producer.is_some_and(|known| known.records.len() >= self.maxsize as usize);
         let new = cost(&add.iid) + if producer.is_none() { cost_of_producer(&add.producer) } else { 0 };
-        if self.bytes + new > BYTES_MAX || (self.records >= RECORDS_MAX && !replaces) {
-            return Err(Refusal::idempotence_is_full());
-        }
-        Ok(())
+        self.bytes + new <= BYTES_MAX && (self.records < RECORDS_MAX || replaces)
     }
 
     /// When the oldest record can be freed. Rounded up to a whole second, so that a busy stream rarely moves in the index.

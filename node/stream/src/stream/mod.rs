@@ -1,14 +1,34 @@
-//! A stream: entries in blocks, the counters behind ids and lag, and its consumer groups.
+//! The stream data type. Its commands are in `write/streams`, `read` and `delivery`.
+//!
+//! A [`Stream`] has entries (`entry_store`), consumer groups (`group`) with their pending lists (`pending`),
+//! deduplication records (`idempotence`), retention limits (`retention`), and the state of retries and timers (`queue`).
 
-pub(crate) use crate::entry_store::{Blocks, EntryStore};
+mod entry_store;
+mod group;
+mod idempotence;
+mod offload;
+mod pending;
+mod queue;
+mod retention;
+mod trim;
 
-use crate::cow_map::CowMap;
-use crate::delivery::{Delivery, GroupFacts};
-use crate::group::Group;
-use crate::idempotence::Idempotence;
-use crate::retention::Retention;
+pub use queue::{PolicyStats, Rules};
+
+pub(crate) use entry_store::{Blocks, EntryStore};
+pub(crate) use group::{Consumer, Group};
+pub(crate) use idempotence::{Idempotence, Producer, Producers, Record};
+pub(crate) use pending::{DELIVERIES_MAX, NOBODY, Nack, PendingDebris, one_more};
+pub(crate) use queue::{
+    Cause, Claim, EXHAUSTED, IdRange, Ledger, NO_IDS, TimerDebris, Timers, ids_after,
+    released_without_entries,
+};
+pub(crate) use retention::Retention;
+
+use crate::containers::CowMap;
 use alloc::sync::Arc;
 use bytes::Bytes;
+use queue::{Delivery, GroupFacts};
+use weir_types::EntryId;
 
 /// A value of type stream.
 #[derive(Clone, Default)]
@@ -95,5 +115,10 @@ impl Stream {
     pub(crate) fn pending_bytes(&self) -> u64 {
         const ROW: u64 = 24;
         self.pending * ROW
+    }
+
+    /// Whether any group has the entry pending or has not read it.
+    pub(crate) fn is_held(&self, id: EntryId) -> bool {
+        self.groups.iter().any(|(_, group)| group.needs(id))
     }
 }

@@ -4,16 +4,15 @@
 //! Two small indices point to chunks rather than to rows, which is what keeps a row at some 22 bytes: for
 //! each owner the chunks that hold rows of it, and the chunks by the oldest delivery inside. Rows that were
 //! given back (XNACK) belong to nobody and have no age; they stand in a list of their own, in the order of their
-//! release, or under a policy in the order of their retries (`delivery/retry.rs`).
+//! release, or under a policy in the order of their retries (`queue/retry.rs`).
 
-use crate::EntryId;
-use crate::cow_map::{CowMap, Debris, Iter, Start, differences};
-use crate::delivery::EXHAUSTED;
+use super::EXHAUSTED;
+use crate::containers::{CowMap, Debris, Iter, Start, differences};
 use alloc::collections::{BTreeMap, BinaryHeap};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{sync::Arc, vec::Vec};
 use core::cmp::{Ordering, Reverse};
 use core::mem;
+use weir_types::EntryId;
 
 /// Most rows in a chunk.
 const CHUNK_MAX: usize = 64;

@@ -1,8 +1,7 @@
-//! What a stream keeps by itself: bounds on its entries, their age and their size, so that nobody has to trim it.
+//! The limits on length, age and size to which a stream is trimmed automatically.
 
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{EntryId, Refs, Settings, Trim, TrimTo};
+use super::Stream;
+use weir_types::EntryId;
 
 /// Bounds of one stream; 0 = none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    fn duration_ms(self) -> u64 {
+    pub(crate) fn duration_ms(self) -> u64 {
         u64::from(self.duration_s) * 1000
     }
 }
@@ -31,31 +30,11 @@ impl Stream {
     }
 
     /// The first ID of the oldest block that the limit on bytes keeps, if the stream is above that limit.
-    fn first_block_within_bytes(&self) -> Option<EntryId> {
+    pub(crate) fn first_block_within_bytes(&self) -> Option<EntryId> {
         let limit = Some(self.retention.bytes).filter(|limit| *limit > 0)?;
         let mut surplus = self.entries.stored_bytes().checked_sub(limit)?;
         let mut goes = |bytes: u64| surplus.checked_sub(bytes).map(|left| surplus = left).is_some();
         let piece = self.entries.pieces().find(|piece| !goes(piece.bytes()))?;
         piece.blocks().find(|block| !goes(block.bytes())).map(|block| block.first())
-    }
-
-    /// Removes what the bounds do not allow; answers how many entries went.
-    pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings) -> u64 {
-        let maxlen = self.retention.maxlen;
-        let mut removed = 0;
-        if maxlen > 0 && self.entries.len > maxlen {
-            let trim = Trim { to: TrimTo::MaxLen(maxlen), approximate: true, limit: None };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
-        }
-        if let Some(first) = self.first_block_within_bytes() {
-            let trim = Trim { to: TrimTo::MinId(first), approximate: true, limit: Some(0) };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
-        }
-        if self.next_trim_ms().is_some_and(|at_ms| at_ms <= unit.now_ms) {
-            let oldest = EntryId::new(unit.now_ms.saturating_sub(self.retention.duration_ms()), 0);
-            let trim = Trim { to: TrimTo::MinId(oldest), approximate: false, limit: None };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
-        }
-        removed
     }
 }

@@ -1,9 +1,10 @@
 //! MAXLEN and MINID, exact and approximate.
 
+use super::{Blocks, EntryStore};
 use crate::cold::PieceRef;
-use crate::stream::{Blocks, EntryStore};
-use crate::{EntryId, Settings, Trim, TrimTo};
+use crate::command::{Settings, Trim, TrimTo};
 use core::cell::Cell;
+use weir_types::EntryId;
 
 impl Trim {
     /// Most entries that this trim may remove.

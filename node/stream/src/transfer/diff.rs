@@ -1,25 +1,19 @@
 //! Turns keys, or the difference between two versions of them, into [`Change`]s.
 
-use super::fragment::ELEMENT_WEIGHT;
-use super::{
-    AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, HashField, Header, Initial, ListRun,
-    PendingEntry, StreamInfo,
-};
-use crate::EntryId;
 use crate::cold::{BlockRef, Piece, Scanner};
-use crate::cow_map::{CowMap, Pair, differences};
-use crate::delivery::{Ledger, TimerRecord, Timers};
-use crate::group::Group;
-use crate::idempotence::{Idempotence, Producer, Record};
-use crate::item::{Item, Value};
+use crate::command::TimerRecord;
+use crate::command::fragment::{
+    AppendRecord, Change, ConsumerInfo, Deduplication, ELEMENT_WEIGHT, EntryBlock, HashField, Header,
+    Initial, ListRun, PendingEntry, StreamInfo,
+};
+use crate::containers::{CowMap, Pair, differences};
 use crate::keyspace::Keyspace;
-use crate::list::List;
-use crate::stream::{EntryStore, Stream};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use crate::stream::{EntryStore, Group, Idempotence, Ledger, Producer, Record, Stream, Timers};
+use crate::values::{Item, List, Value};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::iter::{empty, from_fn, once};
+use weir_types::EntryId;
 
 /// The weight at which a change with many elements is cut.
 const CHANGE_WEIGHT: usize = if cfg!(test) { 512 } else { 32 << 10 };

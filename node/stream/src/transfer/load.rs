@@ -1,17 +1,16 @@
 //! The steps of a restore or an import: numbered, so that a client can repeat them safely after a failover.
 
-use super::state::{Load, Pause, discard, refused};
-use super::{Following, LoadStep, Slice};
-use crate::item::{Item, Value};
+use super::{discard, refused};
+use crate::command::{Command, Following, Key, LoadStep};
 use crate::keyspace::Keyspace;
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{Command, Database, EventClass, Key, Refusal, Reply, ReplyLimit, ReplyMeter};
-use alloc::format;
+use crate::machine::transfers::{Load, Pause, Slice};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, ReplyLimit, ReplyMeter, int};
+use crate::values::{Item, Value};
 use alloc::string::{String, ToString};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{format, sync::Arc, vec::Vec};
 use core::mem::replace;
+use weir_types::Database;
 
 /// The leader ends a load after this long without a step.
 pub const LOAD_IDLE_MS_MAX: u64 = 60_000;
@@ -34,11 +33,6 @@ pub struct LoadState {
 }
 
 impl Machine {
-    /// Whether a load is open, other than an import that follows its source for an unlimited time.
-    pub(crate) fn is_restoring(&self) -> bool {
-        self.transfers.loads.values().any(|load| load.pause == Pause::Nowhere)
-    }
-
     /// The imports that follow a source. `None` is one from before format level 7, which pauses all databases.
     pub fn followed(&self) -> impl Iterator<Item = Option<&Following>> {
         self.transfers.loads.values().filter_map(|load| match &load.pause {
@@ -64,7 +58,7 @@ impl Machine {
         Reply::Ok
     }
 
-    /// The loads whose clients have gone, for [`Transfer::EndLoad`](super::Transfer::EndLoad).
+    /// The loads whose clients have gone, for [`Transfer::EndLoad`](crate::transfer::Transfer::EndLoad).
     pub fn idle_loads(&self, now_ms: u64) -> Vec<u64> {
         let idle = |load: &Load| now_ms.saturating_sub(load.active_ms) > LOAD_IDLE_MS_MAX;
         self.transfers.loads.iter().filter(|(_, load)| idle(load)).map(|(id, _)| *id).collect()

@@ -3,13 +3,16 @@
 //! The destination's log decides each attempt: whichever of `Activate` and `Abort` comes first. The source freezes its
 //! slots before it asks for activation, and thaws them only after an abort. So at most one shard serves a slot.
 
-use super::state::{Incoming, Outgoing, Stage, discard, refused};
-use super::{Attempt, Fragment, Handover, Slice, SlotSet};
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{Effect, Refusal, Reply, SlotRange};
+use super::{discard, refused};
+use crate::base::SlotSet;
+use crate::command::fragment::Fragment;
+use crate::command::{Attempt, Handover};
+use crate::machine::transfers::{Incoming, Outgoing, Slice, Stage};
+use crate::machine::{Effect, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
 use alloc::vec::Vec;
 use core::mem::{replace, take};
+use weir_types::SlotRange;
 
 /// The destination's final word on an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,23 +6,69 @@
 //!
 //! `docs/adr/0029-slot-migration.md` explains the protocol.
 
-mod command;
 mod diff;
-mod fragment;
 mod load;
 mod migrate;
 mod patch;
 mod reset;
 mod slice;
-mod state;
 
-pub use crate::slot_set::SlotSet;
-pub use command::{Attempt, Following, Handover, LoadStep, Transfer};
-pub use fragment::{
+pub use crate::base::SlotSet;
+pub use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, Fragment, HashField, Header, Initial,
     ListRun, PendingEntry, StreamInfo, decode, encode,
 };
+pub use crate::command::{Attempt, Following, Handover, LoadStep, Transfer};
+pub use crate::machine::transfers::Slice;
 pub use load::{LOAD_IDLE_MS_MAX, LOADS_MAX, LoadState};
 pub use migrate::{Decision, Offered};
-pub use slice::Slice;
-pub(crate) use state::Transfers;
+
+use crate::machine::transfers::Transfers;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use alloc::{format, sync::Arc};
+
+impl Machine {
+    /// Whether the shard has applied its first entries. It may still own no slots.
+    pub fn is_founded(&self) -> bool {
+        !self.owned.is_empty() || self.transfers.founded
+    }
+
+    pub(crate) fn transfer(&mut self, unit: &mut Unit, transfer: &Transfer) -> Result<Reply, Refusal> {
+        match transfer {
+            Transfer::Found => {
+                self.transfers_mut().founded = true;
+                Ok(Reply::Ok)
+            }
+            Transfer::Offer { migration, ranges } => self.offer(*migration, ranges),
+            Transfer::Stage { attempt, sequence, fragments } => {
+                self.stage(unit, *attempt, *sequence, fragments)
+            }
+            Transfer::Freeze { attempt } => self.freeze(unit, *attempt),
+            Transfer::Activate { attempt, sequence, handover } => {
+                self.activate(unit, *attempt, *sequence, handover)
+            }
+            Transfer::Abort { attempt } => self.abort(unit, *attempt),
+            Transfer::Thaw { attempt } => self.thaw(*attempt),
+            Transfer::Close { migration, activated_ms } => {
+                self.close(unit, *migration, activated_ms.is_some())
+            }
+            Transfer::Load { id, sequence, step } => self.load(unit, *id, *sequence, step),
+            Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
+            Transfer::FlushAll => self.flush_all(unit).map(|_| self.owned.to_reply()),
+            Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
+        }
+    }
+
+    pub(super) fn transfers_mut(&mut self) -> &mut Transfers {
+        Arc::make_mut(&mut self.transfers)
+    }
+}
+
+pub(super) fn discard(unit: &mut Unit, keys: Slice) {
+    unit.discard((keys.stats().keys > 0).then(|| keys.discard()));
+}
+
+pub(super) fn refused(why: &str) -> Refusal {
+    Refusal::Text(format!("ERR {why}"))
+}

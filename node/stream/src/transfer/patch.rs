@@ -1,22 +1,16 @@
 //! Applies [`Change`]s. They may come from a file, so nothing in them is trusted.
 
-use super::{Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
-use crate::EntryId;
 use crate::cold::{BlockRef, Extent, Piece, PieceRef};
-use crate::cow_map::CowMap;
-use crate::delivery::BACKOFF_STEPS_MAX;
-use crate::group::{Consumer, Group};
-use crate::hash::END_MS_MAX;
-use crate::idempotence::Record;
-use crate::item::{Head, Item, Value};
+use crate::command::BACKOFF_STEPS_MAX;
+use crate::command::fragment::{
+    Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo,
+};
+use crate::containers::{CowMap, Run};
 use crate::keyspace::Keyspace;
-use crate::packed::Run;
-use crate::pending::{NOBODY, Nack};
-use crate::retention::Retention;
-use crate::stream::{EntryStore, Stream};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
+use crate::values::{END_MS_MAX, Head, Item, Value};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use weir_types::EntryId;
 
 type Applied = Result<(), &'static str>;
 

@@ -1,8 +1,8 @@
 //! The offline repair of a shard after its cluster lost the majority.
 
-use super::SlotSet;
-use super::state::Transfers;
+use crate::base::SlotSet;
 use crate::machine::Machine;
+use crate::machine::transfers::Transfers;
 
 impl Machine {
     /// Makes the shard serve exactly `slots`, frozen ones included, deletes all other keys, and forgets every migration

@@ -1,29 +1,18 @@
 //! Keys outside the served keyspace: a view of some slots, or keys that are being staged.
 
-use super::{Change, EntryBlock, Fragment, SlotSet, diff, patch};
+use super::{diff, patch};
+use crate::base::SlotSet;
 use crate::cold::Unreadable;
-use crate::databases::Databases;
-use crate::keyspace::Keyspace;
+use crate::command::Key;
+use crate::command::fragment::{Change, EntryBlock, Fragment};
+use crate::keyspace::{Databases, Keyspace};
 use crate::machine::Machine;
-use crate::{Database, Garbage, Key, Slot, Stats};
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-
-/// A set of keys with their values. It shares memory with the state that it was taken from, and cloning is O(1).
-#[derive(Clone, Default)]
-pub struct Slice(pub(crate) Databases);
+use crate::machine::transfers::Slice;
+use crate::values::Stats;
+use alloc::{collections::BTreeMap, vec::Vec};
+use weir_types::{Database, Slot};
 
 impl Slice {
-    /// What it holds.
-    pub fn stats(&self) -> Stats {
-        self.0.total()
-    }
-
-    /// What it holds of each database that has keys.
-    pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
-        self.0.in_use().map(|(database, keys)| (database, keys.stats()))
-    }
-
     /// All keys in order of database, slot and key, in chunks of about `weight_max` ([`Fragment::weight`]).
     /// Cold blocks are read on the way. After an error the remaining chunks are useless.
     pub fn chunks(
@@ -55,12 +44,7 @@ impl Slice {
         })
     }
 
-    /// Gives it up, to be freed where nobody waits.
-    pub fn discard(self) -> Garbage {
-        self.0.discard()
-    }
-
-    /// See [`Handover::totals`](super::Handover::totals).
+    /// See [`Handover::totals`](crate::transfer::Handover::totals).
     pub(super) fn totals(&self) -> [u64; 6] {
         let Stats { keys, entries, groups, consumers, pending, ending, .. } = self.stats();
         [keys, entries, groups, consumers, pending, ending]

@@ -1,8 +1,7 @@
 //! Bit arithmetic on byte strings. Bits past the end of a string read as zero.
 
-use crate::{BitField, BitOperation, BitRange, Overflow};
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::command::{BitField, BitOperation, BitRange, Overflow};
+use alloc::{vec, vec::Vec};
 use core::ops::{Range, RangeInclusive};
 
 impl BitField {

@@ -1,14 +1,9 @@
 //! A hash: values by field. A field may end by itself.
 
-use crate::collection::{Collection, Typed};
-use crate::cow_map::Start;
-use crate::item::Value;
-use crate::memory::struct_bytes;
-use crate::packed::{PackedMap, Run, Runs};
-use crate::varint;
-use alloc::borrow::Cow;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use super::{Collection, Typed, Value};
+use crate::base::{struct_bytes, varint};
+use crate::containers::{PackedMap, Run, Runs, Start};
+use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
 /// A value of type hash.

@@ -9,23 +9,13 @@
 //! and four bytes; the key; the deadline, eight bytes, if there is one; the number of items, as the length of the key, unless
 //! it is a string; the string or the run. Only in memory: snapshots have a format of their own.
 
-use crate::Stats;
-use crate::collection::{Collection, Typed};
-use crate::cow_map::Order;
-use crate::hash::Hash;
-use crate::list::List;
-use crate::memory::{allocated, joined, struct_bytes};
-use crate::packed::Run;
-use crate::set::SetValue;
-use crate::sorted_set::SortedSet;
+use super::{Collection, Hash, List, SetValue, SortedSet, Stats, Typed};
+use crate::base::{allocated, joined, struct_bytes};
+use crate::containers::{Order, Run};
 use crate::stream::Stream;
-use alloc::borrow::Cow;
-use alloc::boxed::Box;
-use alloc::sync::Arc;
+use alloc::{borrow::Cow, boxed::Box, sync::Arc};
 use bytes::Bytes;
-use core::borrow::Borrow;
-use core::cmp::Ordering;
-use core::mem;
+use core::{borrow::Borrow, cmp::Ordering, mem};
 
 /// What a key holds, by itself.
 #[derive(Clone)]
@@ -582,6 +572,15 @@ impl Value {
             Value::List(Arc::default()),
         ];
         all.into_iter().find(|value| value.collection().is_some_and(|one| one.kind() == kind))
+    }
+
+    /// As TYPE returns it.
+    pub(crate) fn type_name(&self) -> &'static str {
+        match self {
+            Value::String(_) => "string",
+            Value::Stream(_) => "stream",
+            other => other.collection().map_or("none", Collection::type_name),
+        }
     }
 }
 

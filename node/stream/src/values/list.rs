@@ -1,10 +1,9 @@
 //! A list: strings in the order in which they were put there.
 
-use crate::End;
-use crate::collection::{Collection, Typed};
-use crate::item::Value;
-use crate::memory::struct_bytes;
-use crate::packed::{PackedList, Run, Runs};
+use super::{Collection, Typed, Value};
+use crate::base::struct_bytes;
+use crate::command::End;
+use crate::containers::{PackedList, Run, Runs};
 use alloc::sync::Arc;
 use bytes::Bytes;
 use core::ops::Range;

@@ -1,9 +1,8 @@
 //! A set: members without order among them; here they lie in the order of their bytes.
 
-use crate::collection::{Collection, Typed};
-use crate::item::Value;
-use crate::memory::struct_bytes;
-use crate::packed::{PackedMap, Run, Runs};
+use super::{Collection, Typed, Value};
+use crate::base::struct_bytes;
+use crate::containers::{PackedMap, Run, Runs};
 use alloc::sync::Arc;
 use bytes::Bytes;
 

@@ -1,13 +1,11 @@
 //! SETBIT, BITFIELD and BITOP.
 
 use super::strings::STRING_MAX;
-use crate::item::Value;
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{BitEdit, BitField, BitOperation, EventClass, FieldAction, Key, Overflow, Refusal, Reply, bits};
-use alloc::collections::BTreeMap;
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::command::{BitEdit, BitField, BitOperation, FieldAction, Key, Overflow};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::values::{Value, bits};
+use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::iter::repeat_n;
 
 /// The most spare capacity of a growing string. It keeps ascending offsets from reallocating on every write.

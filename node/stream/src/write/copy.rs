@@ -1,9 +1,10 @@
 //! COPY.
 
-use crate::machine::Machine;
+use crate::command::Key;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::Reply;
 use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{Database, EventClass, Key, Reply};
+use weir_types::Database;
 
 impl Machine {
     pub(crate) fn copy(&mut self, unit: &mut Unit, from: &Key, to: (Database, &Key), replace: bool) -> Reply {

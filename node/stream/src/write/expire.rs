@@ -1,8 +1,8 @@
 //! EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT and PERSIST.
 
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{EventClass, ExpireCondition, ExpireWhen, Key, Refusal, Reply};
+use crate::command::{ExpireCondition, ExpireWhen, Key};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
 
 impl Machine {
     pub(crate) fn expire(

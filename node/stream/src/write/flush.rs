@@ -1,9 +1,9 @@
 //! FLUSHDB and FLUSHALL. Ownership and settings stay.
 
-use crate::garbage::Garbage;
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{Database, Effect, Refusal, Reply};
+use crate::keyspace::Garbage;
+use crate::machine::{Effect, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use weir_types::Database;
 
 impl Machine {
     /// Deletes the shard's keys of the selected database.

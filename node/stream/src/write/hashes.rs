@@ -1,17 +1,14 @@
 //! Changes of hashes.
 
-use super::strings::canonical_int;
-use crate::collection::Collection;
-use crate::hash::{END_MS_MAX, Field, Hash};
-use crate::machine::{Machine, int};
-use crate::read::hashes::{metered_value, value_or_nil};
-use crate::unit::Unit;
-use crate::{
-    ExpireCondition, ExpireWhen, Extended, FieldCondition, HashEdit, KeepUntil, Key, Refusal, Reply,
-};
-use alloc::collections::BTreeMap;
-use alloc::string::ToString;
-use alloc::vec::Vec;
+use super::events::EditEvents;
+use super::expire::deadline;
+use crate::base::{Extended, canonical_int};
+use crate::command::{ExpireCondition, ExpireWhen, FieldCondition, HashEdit, KeepUntil, Key};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::read::{metered_value, value_or_nil};
+use crate::reply::{Refusal, Reply, int};
+use crate::values::{Collection, END_MS_MAX, Field, Hash};
+use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 use bytes::Bytes;
 
 impl Machine {
@@ -171,6 +168,33 @@ fn expire(hash: &mut Hash, field: &[u8], end_ms: u64, condition: ExpireCondition
         Some(_) => {
             move_end(hash, field, Some(end_ms), now_ms);
             if end_ms <= now_ms { 2 } else { 1 }
+        }
+    }
+}
+
+impl EditEvents for HashEdit {
+    const CLASS: EventClass = EventClass::Hash;
+
+    fn events(&self, _place: usize, now_ms: u64) -> &'static [&'static str] {
+        let is_past = |when| deadline(when, now_ms).is_ok_and(|at| at <= now_ms);
+        match self {
+            HashEdit::Set { .. } | HashEdit::SetNew { .. } | HashEdit::Replace { .. } => &["hset"],
+            HashEdit::Remove { .. } | HashEdit::GetRemove { .. } => &["hdel"],
+            HashEdit::Increment { .. } => &["hincrby"],
+            HashEdit::IncrementFloat { .. } => &["hincrbyfloat"],
+            HashEdit::SetExpire { until: Some(KeepUntil::Deadline(when)), .. } => match is_past(*when) {
+                true => &["hset", "hdel"],
+                false => &["hset", "hexpire"],
+            },
+            HashEdit::SetExpire { .. } => &["hset"],
+            HashEdit::GetExpire { until: KeepUntil::Forever, .. } | HashEdit::Persist { .. } => &["hpersist"],
+            HashEdit::GetExpire { until: KeepUntil::Deadline(when), .. } | HashEdit::Expire { when, .. } => {
+                if is_past(*when) {
+                    &["hdel"]
+                } else {
+                    &["hexpire"]
+                }
+            }
         }
     }
 }

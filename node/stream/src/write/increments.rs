@@ -1,12 +1,11 @@
 //! INCRBYFLOAT and INCREX.
 
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::write::expire::deadline;
-use crate::write::strings::canonical_int;
-use crate::{Bounded, EventClass, Extended, Increment, IncrementWithin, KeepUntil, Key, Refusal, Reply};
-use alloc::string::ToString;
-use alloc::vec;
+use super::expire::deadline;
+use crate::base::{Extended, canonical_int};
+use crate::command::{Bounded, Increment, IncrementWithin, KeepUntil, Key};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use alloc::{string::ToString, vec};
 use bytes::Bytes;
 
 impl Machine {

@@ -1,8 +1,8 @@
 //! DEL, UNLINK and RENAME.
 
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{EventClass, Key, Refusal, Reply};
+use crate::command::Key;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
 
 impl Machine {
     pub(crate) fn del(&mut self, unit: &mut Unit, keys: &[Key]) -> Result<Reply, Refusal> {
@@ -40,5 +40,25 @@ impl Machine {
             unit.event(EventClass::Generic, "rename_to", to);
         }
         Ok(if only_if_absent { Reply::Int(1) } else { Reply::Ok })
+    }
+
+    /// Deletes a key and emits the `del` event. Returns whether it existed.
+    pub(crate) fn delete_key(&mut self, unit: &mut Unit, key: &Key) -> bool {
+        let removed = self.remove_key(unit, key);
+        if removed {
+            unit.event(EventClass::Generic, "del", key);
+        }
+        removed
+    }
+
+    /// Removes a key without an event. Returns whether it existed.
+    pub(crate) fn remove_key(&mut self, unit: &mut Unit, key: &Key) -> bool {
+        match self.keyspace.remove(key) {
+            Some(item) => {
+                unit.removed(key, item);
+                true
+            }
+            None => false,
+        }
     }
 }

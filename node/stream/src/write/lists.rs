@@ -1,11 +1,11 @@
 //! Changes of lists.
 
-use crate::list::List;
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{End, Key, ListEdit, Refusal, Reply};
-use alloc::borrow::Cow;
-use alloc::vec::Vec;
+use super::events::EditEvents;
+use crate::command::{End, Key, ListEdit};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::values::List;
+use alloc::{borrow::Cow, vec::Vec};
 use bytes::Bytes;
 
 impl Machine {
@@ -143,4 +143,35 @@ impl Machine {
 
 fn array(elements: Vec<Bytes>) -> Reply {
     Reply::Array(elements.into_iter().map(Reply::Bulk).collect())
+}
+
+impl EditEvents for ListEdit {
+    const CLASS: EventClass = EventClass::List;
+
+    fn events(&self, place: usize, _now_ms: u64) -> &'static [&'static str] {
+        let pushed = |end| if end == End::Left { &["lpush"] } else { &["rpush"] };
+        let popped = |end| if end == End::Left { &["lpop"] } else { &["rpop"] };
+        match *self {
+            ListEdit::Push { end, .. } => pushed(end),
+            ListEdit::Pop { end, .. } | ListEdit::PopAny { end, .. } => popped(end),
+            ListEdit::Move { from, .. } | ListEdit::MoveMany { from, .. } if place == 0 => popped(from),
+            ListEdit::Move { to, .. } | ListEdit::MoveMany { to, .. } => pushed(to),
+            ListEdit::Set { .. } => &["lset"],
+            ListEdit::Insert { .. } => &["linsert"],
+            ListEdit::Remove { .. } => &["lrem"],
+            ListEdit::Trim { .. } => &["ltrim"],
+        }
+    }
+
+    fn moves(&self) -> bool {
+        matches!(self, ListEdit::Move { .. } | ListEdit::MoveMany { .. })
+    }
+
+    fn rotates(&self) -> bool {
+        matches!(self, ListEdit::MoveMany { .. })
+    }
+
+    fn is_always_reported(&self) -> bool {
+        matches!(self, ListEdit::Trim { .. })
+    }
 }

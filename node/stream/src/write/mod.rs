@@ -1,34 +1,23 @@
-//! The apply half of each command, one file a command.
+//! The write commands, by data type. `apply` has already checked slot ownership and deleted expired keys.
+//!
+//! Each command changes the keyspace, records wake-ups and events in its `Unit`, and returns a reply.
 
 mod bits;
+mod collections;
 mod copy;
 mod databases;
-mod exec;
-pub(crate) mod expire;
-mod expire_records;
+mod events;
+mod expire;
 mod flush;
 mod hashes;
 mod increments;
 mod keys;
 mod lists;
-mod long;
-mod preflight;
 mod restore;
-pub(crate) mod set;
+mod set;
 mod sets;
 mod slots;
 mod sort;
 mod sorted_sets;
-pub(crate) mod strings;
-mod xack;
-mod xadd;
-mod xautoclaim;
-mod xcfgset;
-mod xclaim;
-mod xdel;
-mod xdelex;
-mod xgroup;
-mod xnack;
-mod xreadgroup;
-mod xsetid;
-mod xtrim;
+mod streams;
+mod strings;

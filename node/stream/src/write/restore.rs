@@ -1,10 +1,10 @@
 //! RESTORE.
 
 use super::expire::deadline;
-use crate::item::Value;
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{EventClass, ExpireWhen, Key, Refusal, Reply};
+use crate::command::{ExpireWhen, Key};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::values::Value;
 use alloc::sync::Arc;
 
 impl Machine {

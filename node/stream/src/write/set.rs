@@ -1,20 +1,14 @@
 //! SET.
 
 use super::expire::deadline;
-use crate::item::Item;
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{EventClass, Refusal, Reply, Set, SetCondition};
-use alloc::format;
-use alloc::string::String;
+use crate::command::{Set, SetCondition};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::read::digest;
+use crate::reply::{Refusal, Reply};
+use crate::values::Item;
 use bytes::Bytes;
 
 const DIGEST_DIGITS: usize = 16;
-
-/// XXH3 of a string, as DIGEST answers it.
-pub(crate) fn digest(value: &[u8]) -> String {
-    format!("{:016x}", twox_hash::XxHash3_64::oneshot(value))
-}
 
 impl SetCondition {
     /// Whether it looks at the old value.

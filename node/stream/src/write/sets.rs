@@ -1,11 +1,11 @@
 //! Changes of sets.
 
-use crate::collection::Collection;
-use crate::draw::Draw;
-use crate::machine::{Machine, int};
-use crate::set::SetValue;
-use crate::unit::Unit;
-use crate::{Key, Refusal, Reply, SetEdit};
+use super::events::EditEvents;
+use crate::base::Draw;
+use crate::command::{Combine, Key, SetEdit};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::values::{Collection, SetValue};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -87,5 +87,26 @@ impl Machine {
             self.edit(unit, to, |set: &mut SetValue| set.insert(member))?;
         }
         Ok(Reply::Int(1))
+    }
+}
+
+impl EditEvents for SetEdit {
+    const CLASS: EventClass = EventClass::Set;
+
+    fn events(&self, place: usize, _now_ms: u64) -> &'static [&'static str] {
+        match self {
+            SetEdit::Add { .. } => &["sadd"],
+            SetEdit::Remove { .. } => &["srem"],
+            SetEdit::Pop { .. } | SetEdit::Take { .. } => &["spop"],
+            SetEdit::Move { .. } if place == 0 => &["srem"],
+            SetEdit::Move { .. } => &["sadd"],
+            SetEdit::Store { how: Combine::Intersect } => &["sinterstore"],
+            SetEdit::Store { how: Combine::Unite } => &["sunionstore"],
+            SetEdit::Store { how: Combine::Subtract } => &["sdiffstore"],
+        }
+    }
+
+    fn replaces(&self) -> bool {
+        matches!(self, SetEdit::Store { .. })
     }
 }

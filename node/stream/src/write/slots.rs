@@ -1,10 +1,10 @@
 //! The slots that the shard serves from here on. Keys of slots that left stay until they are cut out: they are
 //! out of reach, and whoever takes the slot over may still copy them.
 
-use crate::machine::Machine;
-use crate::slot_set::SlotSet;
-use crate::unit::Unit;
-use crate::{Effect, Refusal, Reply, SLOT_COUNT, Slot, SlotRange};
+use crate::base::SlotSet;
+use crate::machine::{Effect, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use weir_types::{SLOT_COUNT, Slot, SlotRange};
 
 impl Machine {
     pub(crate) fn set_owned_slots(

@@ -1,9 +1,10 @@
 //! SORT with STORE.
 
-use crate::list::List;
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{Key, Refusal, Reply, ReplyLimit, ReplyMeter, Sort};
+use super::events::EditEvents;
+use crate::command::{Key, Sort};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, ReplyLimit, ReplyMeter, int};
+use crate::values::List;
 
 impl Machine {
     /// Whether sorting `from` would produce more than `bytes_max`. Does not build the result.
@@ -29,5 +30,17 @@ impl Machine {
         let length = list.elements.len();
         self.store(unit, to, list);
         Ok(int(length))
+    }
+}
+
+impl EditEvents for Sort {
+    const CLASS: EventClass = EventClass::List;
+
+    fn events(&self, _place: usize, _now_ms: u64) -> &'static [&'static str] {
+        &["sortstore"]
+    }
+
+    fn replaces(&self) -> bool {
+        true
     }
 }

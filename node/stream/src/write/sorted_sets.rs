@@ -1,13 +1,12 @@
 //! Changes of sorted sets.
 
-use crate::collection::Collection;
-use crate::machine::{Machine, int};
-use crate::read::sorted_sets::listed;
-use crate::sorted_set::SortedSet;
-use crate::unit::Unit;
-use crate::{AddOnly, Key, Refusal, Reply, ScoreEnd, SortedSetEdit, Span};
-use alloc::vec;
-use alloc::vec::Vec;
+use super::events::EditEvents;
+use crate::command::{AddOnly, Key, ScoreEnd, SetOperation, SortedSetEdit, Span};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::read::listed;
+use crate::reply::{Refusal, Reply, int};
+use crate::values::{Collection, SortedSet};
+use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use core::iter;
 
@@ -156,4 +155,33 @@ fn increment(set: &mut SortedSet, by: f64, member: &[u8], only: AddOnly) -> Resu
     }
     set.insert(member, new);
     Ok(Reply::Double(new))
+}
+
+impl EditEvents for SortedSetEdit {
+    const CLASS: EventClass = EventClass::SortedSet;
+
+    fn events(&self, _place: usize, _now_ms: u64) -> &'static [&'static str] {
+        match self {
+            SortedSetEdit::Add { .. } => &["zadd"],
+            SortedSetEdit::Increment { .. } => &["zincr"],
+            SortedSetEdit::Remove { .. } => &["zrem"],
+            SortedSetEdit::RemoveSpan(Span::Ranks(..)) => &["zremrangebyrank"],
+            SortedSetEdit::RemoveSpan(Span::Scores(..)) => &["zremrangebyscore"],
+            SortedSetEdit::RemoveSpan(Span::Members(..)) => &["zremrangebylex"],
+            SortedSetEdit::Pop { end, .. } | SortedSetEdit::PopFirst { end, .. } => match end {
+                ScoreEnd::Min => &["zpopmin"],
+                ScoreEnd::Max => &["zpopmax"],
+            },
+            SortedSetEdit::StoreRange(_) => &["zrangestore"],
+            SortedSetEdit::StoreCombined(combination) => match combination.operation {
+                SetOperation::Union => &["zunionstore"],
+                SetOperation::Intersection => &["zinterstore"],
+                SetOperation::Difference => &["zdiffstore"],
+            },
+        }
+    }
+
+    fn replaces(&self) -> bool {
+        matches!(self, SortedSetEdit::StoreRange(_) | SortedSetEdit::StoreCombined(_))
+    }
 }

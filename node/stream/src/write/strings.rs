@@ -1,29 +1,18 @@
 //! Plain strings beyond SET: APPEND, SETRANGE, INCRBY, GETDEL, GETEX, MSET, MSETNX and MSETEX.
 
 use super::expire::deadline;
-use crate::item::{Item, Value};
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{EventClass, KeepUntil, Key, Refusal, Reply, SetMany, StringEdit};
-use alloc::format;
-use alloc::vec::Vec;
+use crate::base::canonical_int;
+use crate::command::{KeepUntil, Key, SetMany, StringEdit};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::values::{Item, Value};
+use alloc::{format, vec::Vec};
 use bytes::Bytes;
 
 /// Longest string, as in Redis.
 pub(super) const STRING_MAX: u64 = 512 << 20;
 
 impl Machine {
-    /// The string at `key`.
-    pub(crate) fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Refusal> {
-        self.keyspace.get(key).map(|item| item.string().ok_or_else(Refusal::wrong_type)).transpose()
-    }
-
-    /// As [`Machine::string`], to be kept.
-    pub(crate) fn string_bytes(&self, key: &[u8]) -> Result<Option<Bytes>, Refusal> {
-        let string = |item: &Item| item.string_bytes().ok_or_else(Refusal::wrong_type);
-        self.keyspace.get(key).map(string).transpose()
-    }
-
     pub(crate) fn edit_string(
         &mut self,
         unit: &mut Unit,
@@ -163,10 +152,4 @@ impl Machine {
         }
         Ok(Reply::Int(1))
     }
-}
-
-/// The number that a string spells in its one usual form.
-pub(crate) fn canonical_int(text: &[u8]) -> Option<i64> {
-    let number: i64 = core::str::from_utf8(text).ok()?.parse().ok()?;
-    (format!("{number}").as_bytes() == text).then_some(number)
 }

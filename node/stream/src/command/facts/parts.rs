@@ -1,63 +1,21 @@
-//! Commands that can be done a piece at a time.
+//! Splits commands with many IDs over several log entries.
 
-use crate::{Command, EntryId, Xclaim, Xnack};
+use super::writes::{bulk, modifier, transaction};
+use super::{database_wide, simple};
+use crate::command::{Command, Xclaim, Xnack};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// Matches the commands that take one log entry whatever their size. Transactions and scripts are atomic.
 macro_rules! indivisible {
     () => {
-        Command::Xadd(..)
-            | Command::Xtrim { .. }
-            | Command::Xsetid { .. }
-            | Command::Xgroup { .. }
-            | Command::Xreadgroup(..)
-            | Command::Xautoclaim { .. }
-            | Command::Del { .. }
-            | Command::Set(..)
-            | Command::Rename { .. }
-            | Command::Expire { .. }
-            | Command::Persist { .. }
-            | Command::ExpireDue { .. }
-            | Command::Exec(..)
-            | Command::SetOwnedSlots { .. }
-            | Command::Configure(..)
-            | Command::Flush
-            | Command::TouchConsumer { .. }
-            | Command::Xcfgset { .. }
-            | Command::Xidmprecord { .. }
-            | Command::WithRefs { .. }
-            | Command::XreadgroupWithin { .. }
-            | Command::ExecWatched { .. }
-            | Command::Copy { .. }
-            | Command::EditString { .. }
-            | Command::SetMany { .. }
-            | Command::Restore { .. }
-            | Command::EditHash { .. }
-            | Command::EditSet { .. }
-            | Command::EditSortedSet { .. }
-            | Command::EditList { .. }
-            | Command::Sort { .. }
-            | Command::SetManyIf(..)
-            | Command::Script { .. }
-            | Command::Retain { .. }
-            | Command::Transfer(..)
-            | Command::EditBits { .. }
-            | Command::ExpireRecords { .. }
-            | Command::Checked { .. }
-            | Command::Move { .. }
-            | Command::CopyTo { .. }
-            | Command::SwapDatabases(..)
-            | Command::FlushAll
-            | Command::WithSettings { .. }
-            | Command::Receipts(..)
-            | Command::RetainBytes { .. }
-            | Command::Delivery(..)
+        simple!() | bulk!() | database_wide!() | transaction!() | modifier!() | Command::Transfer(_)
     };
 }
 
 impl Command {
-    /// How many ids it names, if it does the same in parts: the answers of parts, in their order, make up its own. 0 otherwise.
+    /// The number of its IDs if it can be split into parts whose replies combine into its own. Otherwise 0.
     pub fn divisible_ids(&self) -> usize {
         match self {
             Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => ids.len(),
@@ -69,8 +27,8 @@ impl Command {
         }
     }
 
-    /// Its parts of at most `ids_max` ids; itself alone if it cannot be divided. That is so also with a text among the ids that
-    /// is none: then nothing may be done.
+    /// Splits it into parts of at most `ids_max` IDs. A command with an invalid ID stays whole, because it must fail
+    /// without any effect.
     pub fn into_parts(self, ids_max: usize) -> Vec<Command> {
         let are_ids = |ids: &[Bytes]| ids.iter().all(|id| EntryId::parse(id, 0).is_ok());
         match self {

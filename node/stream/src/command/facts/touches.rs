@@ -1,9 +1,11 @@
 //! Everything that a command or query depends on, with its database. Apply checks ownership and expires keys in this
 //! order, so a change here is a change of format.
 
-use crate::scope::{Touch, Visitor};
-use crate::{Command, Database, Keys, Op, Query, Slot};
+use super::writes::bulk;
+use super::{divisible, simple};
+use crate::command::{Command, Keys, Op, Touch, Visitor};
 use core::ops::ControlFlow::{self, Continue};
+use weir_types::{Database, Slot};
 
 impl Command {
     /// Visits everything that it touches if `selected` is the selected database.
@@ -39,102 +41,7 @@ impl Command {
                 visit(Touch::AnyKey(selected))?;
                 named(self.keys(), selected, visit)
             }
-            Command::Xadd(..)
-            | Command::Xdel { .. }
-            | Command::Xtrim { .. }
-            | Command::Xsetid { .. }
-            | Command::Xgroup { .. }
-            | Command::Xreadgroup(..)
-            | Command::Xack { .. }
-            | Command::Xclaim(..)
-            | Command::Xautoclaim { .. }
-            | Command::Del { .. }
-            | Command::Set(..)
-            | Command::Rename { .. }
-            | Command::Expire { .. }
-            | Command::Persist { .. }
-            | Command::ExpireDue { .. }
-            | Command::SetOwnedSlots { .. }
-            | Command::Configure(..)
-            | Command::TouchConsumer { .. }
-            | Command::Xcfgset { .. }
-            | Command::Xidmprecord { .. }
-            | Command::Xdelex { .. }
-            | Command::Xackdel { .. }
-            | Command::Xnack(..)
-            | Command::XreadgroupWithin { .. }
-            | Command::Copy { .. }
-            | Command::EditString { .. }
-            | Command::SetMany { .. }
-            | Command::Restore { .. }
-            | Command::EditHash { .. }
-            | Command::EditSet { .. }
-            | Command::EditSortedSet { .. }
-            | Command::EditList { .. }
-            | Command::Sort { .. }
-            | Command::SetManyIf(..)
-            | Command::Retain { .. }
-            | Command::Transfer(..)
-            | Command::EditBits { .. }
-            | Command::ExpireRecords { .. }
-            | Command::Receipts(..)
-            | Command::RetainBytes { .. }
-            | Command::Delivery(..) => named(self.keys(), selected, visit),
-        }
-    }
-}
-
-impl Query {
-    pub(crate) fn visit<'a>(&'a self, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
-        match self {
-            Query::InDatabase { database, query } => {
-                visit(Touch::Whole(*database))?;
-                query.visit(*database, visit)
-            }
-            Query::Draw { query, .. } => query.visit(selected, visit),
-            Query::KeyCount | Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => {
-                visit(Touch::AnyKey(selected))
-            }
-            Query::Sort { sort, .. } if sort.has_patterns() => {
-                visit(Touch::AnyKey(selected))?;
-                named(self.keys(), selected, visit)
-            }
-            Query::Xlen { .. }
-            | Query::Xrange { .. }
-            | Query::Xread { .. }
-            | Query::Xpending { .. }
-            | Query::XinfoStream { .. }
-            | Query::XinfoGroups { .. }
-            | Query::XinfoConsumers { .. }
-            | Query::Get { .. }
-            | Query::Exists { .. }
-            | Query::Type { .. }
-            | Query::Ttl { .. }
-            | Query::Dump { .. }
-            | Query::CountKeysInSlot { .. }
-            | Query::GetKeysInSlot { .. }
-            | Query::XreadWithin { .. }
-            | Query::Versions { .. }
-            | Query::GetMany { .. }
-            | Query::Strlen { .. }
-            | Query::GetRange { .. }
-            | Query::Encoding { .. }
-            | Query::RefCount { .. }
-            | Query::MemoryUsage { .. }
-            | Query::Scan { .. }
-            | Query::HaveGroup { .. }
-            | Query::Digest { .. }
-            | Query::Hash { .. }
-            | Query::Sets { .. }
-            | Query::SortedSets { .. }
-            | Query::List { .. }
-            | Query::Sort { .. }
-            | Query::Lcs { .. }
-            | Query::OwnedSlots
-            | Query::WithSlots(..)
-            | Query::Bits { .. }
-            | Query::DiskUsage { .. }
-            | Query::Delivery(..) => named(self.keys(), selected, visit),
+            simple!() | bulk!() | divisible!() | Command::Transfer(_) => named(self.keys(), selected, visit),
         }
     }
 }
@@ -149,6 +56,6 @@ impl Op {
     }
 }
 
-fn named<'a>(mut keys: Keys<'a>, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
+pub(super) fn named<'a>(mut keys: Keys<'a>, selected: Database, visit: Visitor<'a, '_>) -> ControlFlow<Slot> {
     keys.try_for_each(|key| visit(Touch::Key(selected, key)))
 }

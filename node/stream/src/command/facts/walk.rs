@@ -1,57 +1,15 @@
 //! The walk through commands that hold other commands.
 
-use crate::transfer::{LoadStep, Transfer};
-use crate::{Command, Database, Op, Query, ReadyAnswer};
+use super::writes::{bulk, modifier, transaction};
+use super::{database_wide, divisible, simple};
+use crate::command::{Command, LoadStep, Op, Query, ReadyAnswer, Transfer};
 use alloc::vec::Vec;
+use weir_types::Database;
 
 /// Matches the commands that never hold another.
 macro_rules! leaf {
     () => {
-        Command::Xadd(..)
-            | Command::Xdel { .. }
-            | Command::Xtrim { .. }
-            | Command::Xsetid { .. }
-            | Command::Xgroup { .. }
-            | Command::Xreadgroup(..)
-            | Command::Xack { .. }
-            | Command::Xclaim(..)
-            | Command::Xautoclaim { .. }
-            | Command::Del { .. }
-            | Command::Set(..)
-            | Command::Rename { .. }
-            | Command::Expire { .. }
-            | Command::Persist { .. }
-            | Command::ExpireDue { .. }
-            | Command::SetOwnedSlots { .. }
-            | Command::Configure(..)
-            | Command::Flush
-            | Command::TouchConsumer { .. }
-            | Command::Xcfgset { .. }
-            | Command::Xidmprecord { .. }
-            | Command::Xdelex { .. }
-            | Command::Xackdel { .. }
-            | Command::Xnack(..)
-            | Command::XreadgroupWithin { .. }
-            | Command::Copy { .. }
-            | Command::EditString { .. }
-            | Command::SetMany { .. }
-            | Command::Restore { .. }
-            | Command::EditHash { .. }
-            | Command::EditSet { .. }
-            | Command::EditSortedSet { .. }
-            | Command::EditList { .. }
-            | Command::Sort { .. }
-            | Command::SetManyIf(..)
-            | Command::Retain { .. }
-            | Command::EditBits { .. }
-            | Command::ExpireRecords { .. }
-            | Command::Move { .. }
-            | Command::CopyTo { .. }
-            | Command::SwapDatabases(..)
-            | Command::FlushAll
-            | Command::Receipts(..)
-            | Command::RetainBytes { .. }
-            | Command::Delivery(..)
+        simple!() | bulk!() | divisible!() | database_wide!()
     };
 }
 
@@ -145,18 +103,13 @@ impl Command {
             Command::InDatabase { command, .. }
             | Command::WithRefs { command, .. }
             | Command::WithSettings { command, .. } => command.bare(),
-            Command::Exec(_)
-            | Command::ExecWatched { .. }
-            | Command::Script { .. }
-            | Command::Checked { .. }
-            | Command::Transfer(_)
-            | leaf!() => self,
+            transaction!() | Command::Transfer(_) | leaf!() => self,
         }
     }
 
     /// Whether it only holds other commands.
     pub(crate) fn is_wrapper(&self) -> bool {
-        matches!(self, wrapper!())
+        matches!(self, transaction!() | modifier!() | Command::InDatabase { .. })
     }
 }
 

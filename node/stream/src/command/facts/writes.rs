@@ -1,8 +1,107 @@
-//! The keys that a command or query names, in whichever database.
+//! The facts of each [`Command`]: its class, keys, format level, cost, and impact on blocked clients.
+//!
+//! A class is a macro that expands to a pattern, so the matches that use it stay exhaustive. Every variant except
+//! `InDatabase` and `Transfer` is in exactly one class.
 
-use crate::keys::{Inner, Keys};
-use crate::{Command, Op, Query, SetMany};
+use super::cost::FIXED_BYTES;
+use super::{Added, Context, Cost, Growth, Impact, ImpactVisitor};
+use crate::command::keys::Inner;
+use crate::command::{
+    AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, Key, Keys,
+    ListEdit, SetEdit, SetMany, SortedSetEdit, Trim, TrimTo,
+};
 use alloc::boxed::Box;
+use bytes::Bytes;
+
+const ID_BYTES: usize = 16;
+
+/// A trim that keeps this many entries is assumed to keep those that were just added.
+const HARMLESS_MAXLEN_MIN: u64 = 100;
+
+/// Commands that use only the keys they name, and take little time whatever those keys hold.
+macro_rules! simple {
+    () => {
+        Command::Xadd { .. }
+            | Command::Xsetid { .. }
+            | Command::Set { .. }
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure { .. }
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::Copy { .. }
+            | Command::Restore { .. }
+            | Command::Retain { .. }
+            | Command::ExpireRecords { .. }
+            | Command::Receipts { .. }
+            | Command::RetainBytes { .. }
+    };
+}
+
+/// Commands that may process many elements. `leader/long_writes.rs` estimates how many.
+macro_rules! bulk {
+    () => {
+        Command::Xtrim { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup { .. }
+            | Command::XreadgroupWithin { .. }
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::SetMany { .. }
+            | Command::SetManyIf { .. }
+            | Command::EditString { .. }
+            | Command::EditBits { .. }
+            | Command::EditHash { .. }
+            | Command::EditSet { .. }
+            | Command::EditSortedSet { .. }
+            | Command::EditList { .. }
+            | Command::Sort { .. }
+            | Command::Delivery { .. }
+    };
+}
+
+/// Commands with a list of IDs that `parts.rs` can split over several log entries.
+macro_rules! divisible {
+    () => {
+        Command::Xdel { .. }
+            | Command::Xdelex { .. }
+            | Command::Xack { .. }
+            | Command::Xackdel { .. }
+            | Command::Xclaim { .. }
+            | Command::Xnack { .. }
+    };
+}
+
+/// Commands that use a whole database, or a second one. `touches.rs` says which.
+macro_rules! database_wide {
+    () => {
+        Command::Flush
+            | Command::FlushAll
+            | Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases { .. }
+    };
+}
+
+/// Transactions and scripts.
+macro_rules! transaction {
+    () => {
+        Command::Exec { .. } | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. }
+    };
+}
+
+/// Wrappers that add options to one command.
+macro_rules! modifier {
+    () => {
+        Command::WithRefs { .. } | Command::WithSettings { .. }
+    };
+}
+
+pub(crate) use {bulk, database_wide, divisible, modifier, simple, transaction};
 
 impl Command {
     /// The keys that the command names; none for the commands that concern the whole shard.
@@ -63,63 +162,273 @@ impl Command {
             | Command::Transfer(_) => Inner::None,
         })
     }
-}
 
-impl Query {
-    /// The keys that the query names; none for queries about slots or the whole shard.
-    pub fn keys(&self) -> Keys<'_> {
-        Keys(match self {
-            Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } => Inner::Read(keys.iter()),
-            Query::Draw { query, .. } | Query::InDatabase { query, .. } => return query.keys(),
-            Query::Exists { keys }
-            | Query::Versions { keys }
-            | Query::GetMany { keys }
-            | Query::Sets { keys, .. }
-            | Query::SortedSets { keys, .. }
-            | Query::HaveGroup { keys, .. } => Inner::Many(keys.iter()),
-            Query::Delivery(query) => Inner::One(query.key()),
-            Query::Lcs { keys: (first, second), .. } => Inner::Two(first, second),
-            Query::Xlen { key }
-            | Query::Xrange { key, .. }
-            | Query::Xpending { key, .. }
-            | Query::XinfoStream { key, .. }
-            | Query::XinfoGroups { key }
-            | Query::XinfoConsumers { key, .. }
-            | Query::Bits { key, .. }
-            | Query::Digest { key }
-            | Query::Get { key }
-            | Query::Hash { key, .. }
-            | Query::List { key, .. }
-            | Query::Sort { key, .. }
-            | Query::Strlen { key }
-            | Query::GetRange { key, .. }
-            | Query::Encoding { key }
-            | Query::RefCount { key }
-            | Query::MemoryUsage { key }
-            | Query::DiskUsage { key }
-            | Query::Type { key }
-            | Query::Ttl { key, .. }
-            | Query::Dump { key } => Inner::One(key),
-            Query::CountKeysInSlot { .. }
-            | Query::GetKeysInSlot { .. }
-            | Query::KeyCount
-            | Query::OwnedSlots
-            | Query::Keys { .. }
-            | Query::ScanPage(_)
-            | Query::RandomKey
-            | Query::WithSlots(_)
-            | Query::Scan { .. } => Inner::None,
-        })
-    }
-}
-
-impl Op {
-    /// The keys that the element names.
-    pub fn keys(&self) -> Keys<'_> {
+    pub(super) fn own_format(&self) -> Format {
         match self {
-            Op::Command(command) => command.keys(),
-            Op::Query(query) => query.keys(),
-            Op::Answer(_) => Keys(Inner::None),
+            Command::Delivery(command) => command.format(),
+            Command::RetainBytes { .. } => Format::ColdStreams,
+            Command::WithSettings { .. } => Format::StreamSettings,
+            Command::InDatabase { .. }
+            | Command::Checked { .. }
+            | Command::Move { .. }
+            | Command::CopyTo { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll => Format::Databases,
+            Command::Transfer(transfer) => transfer.format(),
+            Command::Receipts(_) => Format::Receipts,
+            Command::EditBits { .. } => Format::Bits,
+            Command::ExpireRecords { .. } => Format::RecordExpiry,
+            Command::Exec(_)
+            | Command::ExecWatched { .. }
+            | Command::Script { .. }
+            | Command::WithRefs { .. }
+            | Command::Xadd(_)
+            | Command::Xdel { .. }
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(_)
+            | Command::Xack { .. }
+            | Command::Xclaim(_)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(_)
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(_)
+            | Command::Flush
+            | Command::TouchConsumer { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xidmprecord { .. }
+            | Command::Xdelex { .. }
+            | Command::Xackdel { .. }
+            | Command::Xnack(_)
+            | Command::XreadgroupWithin { .. }
+            | Command::Copy { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::Restore { .. }
+            | Command::EditHash { .. }
+            | Command::EditSet { .. }
+            | Command::EditSortedSet { .. }
+            | Command::EditList { .. }
+            | Command::Sort { .. }
+            | Command::SetManyIf(_)
+            | Command::Retain { .. } => Format::First,
         }
     }
+
+    /// Excludes the commands within it.
+    pub(crate) fn own_cost(&self) -> Cost {
+        let versioned = |key: &Key| key.len() + 16;
+        let cost = match self {
+            Command::InDatabase { .. } => return Cost::plain(0),
+            Command::Exec(_) | Command::WithRefs { .. } | Command::WithSettings { .. } => {
+                return Cost::plain(FIXED_BYTES);
+            }
+            Command::ExecWatched { watched, .. } | Command::Script { seen: watched, .. } => {
+                return Cost::plain(
+                    FIXED_BYTES + watched.iter().map(|(key, _)| versioned(key)).sum::<usize>(),
+                );
+            }
+            Command::Checked { conditions, .. } => {
+                let weight = |condition: &Condition| match condition {
+                    Condition::Version(_, key, _) | Condition::State(_, key, _) => versioned(key),
+                    Condition::Fingerprint(..) => 16,
+                };
+                return Cost::plain(conditions.iter().map(weight).sum());
+            }
+            Command::Xadd(add) => {
+                let once = match &add.id {
+                    AddId::Once(once) => once.producer.len() + once.iid.len(),
+                    AddId::Auto | AddId::AutoSeq(_) | AddId::Given(_) => 0,
+                };
+                Cost::storing(strings(&add.fields) + once)
+            }
+            Command::Xidmprecord { add, .. } => Cost::storing(add.producer.len() + add.iid.len()),
+            Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => {
+                let delivers = read.delivers_new();
+                let cost = Cost::plain(read.group.len() + read.consumer.len()).consuming(delivers);
+                let mixes_history = delivers && read.keys.iter().any(|(_, from)| !from.is_new());
+                Cost { deliveries: delivers.into(), mixes_history, ..cost }
+            }
+            Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => Cost::plain(ids.len() * ID_BYTES),
+            Command::Xack { group, ids, .. } | Command::Xackdel { group, ids, .. } => {
+                Cost::plain(group.len() + strings(ids))
+            }
+            Command::Xclaim(claim) => {
+                Cost::plain(claim.group.len() + claim.consumer.len() + claim.ids.len() * ID_BYTES)
+            }
+            Command::Xautoclaim { group, consumer, .. } | Command::TouchConsumer { group, consumer, .. } => {
+                Cost::plain(group.len() + consumer.len())
+            }
+            Command::Xnack(nack) => {
+                Cost::new(nack.group.len() + nack.ids.len() * ID_BYTES, nack.force).needing_memory(false)
+            }
+            Command::Xsetid { .. } => Cost::plain(0).needing_memory(true),
+            Command::Xgroup { group, change, .. } => match change {
+                GroupChange::Create { .. } => Cost::storing(group.len()),
+                GroupChange::CreateConsumer { consumer } => Cost::storing(group.len() + consumer.len()),
+                GroupChange::DelConsumer { consumer } => Cost::plain(group.len() + consumer.len()),
+                GroupChange::SetId { .. } | GroupChange::Destroy => Cost::plain(group.len()),
+            },
+            Command::Set(set) => Cost::storing(set.value.len() + set.condition.weight()).consuming(set.get),
+            Command::SetMany { pairs, .. } | Command::SetManyIf(SetMany { pairs, .. }) => {
+                Cost::storing(strings(pairs.iter().map(|(_, value)| value)))
+            }
+            // The client's payload may have been compressed.
+            Command::Restore { value, .. } => {
+                Cost::plain(value.len()).with(Growth::Value(value.len() as u64))
+            }
+            Command::Copy { .. } | Command::CopyTo { .. } => Cost::plain(0).with(Growth::Derived),
+            Command::Sort { sort, .. } => Cost::plain(sort.weight()).with(Growth::Derived),
+            Command::EditBits { edit, .. } => Cost::plain(edit.weight()).with(match edit {
+                BitEdit::Set { .. } | BitEdit::Fields(_) => Growth::Value(edit.padded_len()),
+                BitEdit::Combine(_) => Growth::Derived,
+            }),
+            Command::EditString { edit, .. } => edit.cost(),
+            Command::EditHash { edit, .. } => edit.cost(),
+            Command::EditSet { edit, .. } => edit.cost(),
+            Command::EditSortedSet { edit, .. } => edit.cost(),
+            Command::EditList { edit, .. } => edit.cost(),
+            Command::Delivery(command) => Cost::new(command.weight(), command.grows()),
+            Command::Transfer(transfer) => transfer.cost(),
+            Command::Xtrim { .. }
+            | Command::Del { .. }
+            | Command::Rename { .. }
+            | Command::Expire { .. }
+            | Command::Persist { .. }
+            | Command::ExpireDue { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(..)
+            | Command::Flush
+            | Command::Xcfgset { .. }
+            | Command::Retain { .. }
+            | Command::ExpireRecords { .. }
+            | Command::Move { .. }
+            | Command::SwapDatabases(..)
+            | Command::FlushAll
+            | Command::Receipts(..)
+            | Command::RetainBytes { .. } => Cost::plain(0),
+        };
+        Cost { weight: FIXED_BYTES + cost.weight + strings(self.keys()), ..cost }
+    }
+
+    pub(super) fn own_impacts(&self, context: Context, anywhere: &mut ImpactVisitor<'_>) {
+        let adds =
+            |kind, count, certain| Impact::Adds { kind, count, certain: certain && !context.conditional };
+        let mut visit = |key: &Key, impact| anywhere(Some((context.database, key)), impact);
+        let mut on_all = |impact| self.keys().for_each(|key| visit(key, impact));
+        match self {
+            transaction!() | modifier!() | Command::InDatabase { .. } => {}
+            Command::Flush | Command::FlushAll => anywhere(None, Impact::Takes),
+            Command::SwapDatabases(..) => anywhere(None, Impact::Replaces),
+            Command::Move { key, database } => {
+                visit(key, Impact::Takes);
+                anywhere(Some((*database, key)), Impact::Replaces);
+            }
+            Command::CopyTo { to, database, .. } => anywhere(Some((*database, to)), Impact::Replaces),
+            Command::Xadd(add) => on_all(adds(Added::Entries, 1, add.id == AddId::Auto && !add.no_mkstream)),
+            Command::EditList { keys, edit } => match edit {
+                ListEdit::Push { elements, only_if_present, .. } => {
+                    on_all(adds(Added::Elements, elements.len() as u64, !only_if_present));
+                }
+                ListEdit::Insert { .. } => on_all(adds(Added::Elements, 1, false)),
+                ListEdit::Move { .. } | ListEdit::MoveMany { .. } => {
+                    let count = if let ListEdit::MoveMany { count, .. } = edit { *count } else { 1 };
+                    let impacts = [Impact::Takes, adds(Added::Elements, count, false)];
+                    keys.iter().zip(impacts).for_each(|(key, impact)| visit(key, impact));
+                }
+                ListEdit::Pop { .. }
+                | ListEdit::PopAny { .. }
+                | ListEdit::Set { .. }
+                | ListEdit::Remove { .. }
+                | ListEdit::Trim { .. } => on_all(Impact::Takes),
+            },
+            Command::EditSortedSet { keys, edit } => match edit {
+                // A member may be named twice.
+                SortedSetEdit::Add { members, only, .. } => {
+                    let certain = members.len() == 1 && only.present != Some(true);
+                    on_all(adds(Added::Members, members.len() as u64, certain));
+                }
+                SortedSetEdit::Increment { only, .. } => {
+                    on_all(adds(Added::Members, 1, only.present != Some(true)));
+                }
+                SortedSetEdit::StoreRange(_) | SortedSetEdit::StoreCombined(_) => {
+                    keys.iter().take(1).for_each(|key| visit(key, Impact::Replaces));
+                }
+                SortedSetEdit::Remove { .. }
+                | SortedSetEdit::RemoveSpan(..)
+                | SortedSetEdit::Pop { .. }
+                | SortedSetEdit::PopFirst { .. } => on_all(Impact::Takes),
+            },
+            Command::Rename { from, to, .. } => {
+                visit(from, Impact::Takes);
+                visit(to, Impact::Replaces);
+            }
+            Command::Copy { to, .. } | Command::Sort { to, .. } => visit(to, Impact::Replaces),
+            // A reader whose group was deleted must get its error, not an entry of the new group.
+            Command::Xgroup { change: GroupChange::Create { .. }, .. } | Command::Restore { .. } => {
+                on_all(Impact::Replaces)
+            }
+            // Readers with CLAIM wait for released entries.
+            Command::Xnack(nack) => on_all(adds(Added::Released, nack.ids.len() as u64, false)),
+            Command::Delivery(command) => match &**command {
+                // Blocked readers share the log entry of the timers that they wait for.
+                DeliveryCommand::Sweep { key, .. } => visit(key, adds(Added::Entries, 1, false)),
+                DeliveryCommand::DeadLetter { target, letters, .. } => {
+                    visit(target, adds(Added::Entries, letters.len() as u64, false));
+                }
+                DeliveryCommand::Schedule { .. }
+                | DeliveryCommand::Reschedule { .. }
+                | DeliveryCommand::CorrectRules
+                | DeliveryCommand::Cancel { .. } => {}
+                DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => {
+                    on_all(Impact::Takes)
+                }
+            },
+            Command::EditSet { edit, .. } if !matches!(edit, SetEdit::Store { .. }) => {}
+            Command::Xtrim { trim: Trim { to: TrimTo::MaxLen(HARMLESS_MAXLEN_MIN..), .. }, .. }
+            | Command::Expire { when: ExpireWhen::In(1..), .. }
+            | Command::ExpireDue { .. }
+            | Command::Persist { .. }
+            | Command::EditHash { .. }
+            | Command::Xack { .. }
+            | Command::Xackdel { .. }
+            | Command::Xidmprecord { .. }
+            | Command::SetOwnedSlots { .. }
+            | Command::Configure(_)
+            | Command::Transfer(_)
+            | Command::ExpireRecords { .. }
+            | Command::Receipts(_)
+            | Command::TouchConsumer { .. } => {}
+            Command::Xdel { .. }
+            | Command::Xtrim { .. }
+            | Command::Xsetid { .. }
+            | Command::Xgroup { .. }
+            | Command::Xreadgroup(..)
+            | Command::Xclaim(..)
+            | Command::Xautoclaim { .. }
+            | Command::Del { .. }
+            | Command::Set(..)
+            | Command::Expire { .. }
+            | Command::Xcfgset { .. }
+            | Command::Xdelex { .. }
+            | Command::XreadgroupWithin { .. }
+            | Command::EditString { .. }
+            | Command::SetMany { .. }
+            | Command::EditSet { .. }
+            | Command::SetManyIf(..)
+            | Command::Retain { .. }
+            | Command::EditBits { .. }
+            | Command::RetainBytes { .. } => on_all(Impact::Takes),
+        }
+    }
+}
+
+fn strings<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    all.into_iter().map(|string| string.len() + 8).sum()
 }

@@ -8,13 +8,10 @@ mod diff;
 
 pub(crate) use diff::{Pair, differences};
 
-use crate::EntryId;
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::borrow::Borrow;
-use core::fmt;
+use core::{borrow::Borrow, fmt};
+use weir_types::EntryId;
 
 /// Most children or pairs in a node. Small in the tests of this crate, so that their trees are deep.
 const NODE_MAX: usize = if cfg!(test) { 6 } else { 32 };

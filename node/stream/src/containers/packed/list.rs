@@ -1,10 +1,11 @@
 //! A sequence of strings, packed: cheap at both ends, and by position at the cost of a look at each run between it and the
 //! nearer end.
 
-use super::run::{Run, Strings};
-use super::{Filling, Runs, merge};
-use crate::cow_map::{CowMap, Iter, IterBack, Start};
-use crate::varint;
+use super::run::Strings;
+use super::{Filling, Run, Runs, merge};
+use crate::base::varint;
+use crate::containers::cow_map::IterBack;
+use crate::containers::{CowMap, Iter, Start};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;

@@ -1,11 +1,11 @@
 //! An ordered map from strings to strings, packed.
 
-use super::run::{Pairs, Run};
-use super::{Filling, Runs, merge};
-use crate::cow_map::{CowMap, Iter, IterBack, Start, differences};
-use crate::varint;
-use alloc::boxed::Box;
-use alloc::vec::Vec;
+use super::run::Pairs;
+use super::{Filling, Run, Runs, merge};
+use crate::base::varint;
+use crate::containers::cow_map::IterBack;
+use crate::containers::{CowMap, Iter, Start, differences};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::ops::Range;
 

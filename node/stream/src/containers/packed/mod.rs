@@ -1,8 +1,7 @@
-//! Hashes, sets, sorted sets and lists lie in these: strings packed into runs of a few kilobytes.
+//! The storage of hashes, lists, sets and sorted sets: strings packed into runs of a few kilobytes.
 //!
-//! A run is one allocation for dozens of strings, so a member costs little more than its bytes, in small and in large
-//! values alike. Runs lie in a [`CowMap`], so a clone is O(1) and a change copies one run. A value of one run does without
-//! the map.
+//! A run is one allocation for dozens of strings, so a member costs little more than its bytes. Runs are kept in a
+//! [`CowMap`], so a clone is O(1) and a change copies one run. A value with a single run has no map.
 
 mod list;
 mod map;
@@ -12,8 +11,8 @@ pub(crate) use list::PackedList;
 pub(crate) use map::PackedMap;
 pub(crate) use run::Run;
 
-use crate::cow_map::{CowMap, Order, Start};
-use crate::memory::allocated;
+use super::{CowMap, Order, Start};
+use crate::base::allocated;
 use alloc::boxed::Box;
 use core::mem::size_of;
 

@@ -1,9 +1,7 @@
 //! A run: strings one after the other, each behind its length.
 
-use crate::memory::{fill, joined};
-use crate::varint;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use crate::base::{fill, joined, varint};
+use alloc::{sync::Arc, vec::Vec};
 use core::ops::Range;
 
 /// Strings in one allocation. What an item is, one string or a pair of them, is up to the owner.

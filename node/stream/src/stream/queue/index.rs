@@ -1,8 +1,7 @@
 //! Sums and due times of a stream's groups, so that no command has to visit all of them.
 
-use crate::cow_map::CowMap;
-use crate::group::Group;
-use crate::stream::Stream;
+use crate::containers::CowMap;
+use crate::stream::{Group, Stream};
 use bytes::Bytes;
 
 /// What the index holds about one group with a policy.
@@ -27,7 +26,7 @@ pub(crate) struct GroupIndex {
     /// (next timeout or check of consumers, group)
     pub(super) sweeps: CowMap<(u64, Bytes), ()>,
     /// Groups with exhausted entries and a dead-letter stream.
-    pub(super) letters: CowMap<Bytes, ()>,
+    pub(crate) letters: CowMap<Bytes, ()>,
 }
 
 impl Group {

@@ -3,13 +3,12 @@
 //! A group finishes an entry by acknowledging it, dead-lettering it or reading it with NOACK. It skips an entry when its
 //! cursor jumps, or when the entry's pending row is discarded with its consumer or group.
 
-use super::Rules;
-use super::ranges::{ALL_IDS, IdRange, IdSet, ids_after};
-use crate::EntryId;
+use super::ranges::{ALL_IDS, IdSet};
+use super::{IdRange, Rules, ids_after};
 use crate::stream::{EntryStore, Stream};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::{sync::Arc, vec::Vec};
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 /// With more pending entries and RETAIN-UNACKED off, a skip counts all entries among them as unfinished instead of
 /// visiting each. That only ever keeps more.
@@ -46,7 +45,7 @@ impl Stream {
     }
 
     /// Brings a queue under the corrected rules. The entries that no group needs count as finished.
-    pub(super) fn convert(&mut self) {
+    pub(crate) fn convert(&mut self) {
         if !self.needs_conversion() {
             return;
         }
@@ -141,7 +140,7 @@ impl Stream {
     }
 
     /// Rewrites the ledger before RETAIN-UNACKED is turned on or off.
-    pub(super) fn switch_ledger(&mut self, retains: bool) {
+    pub(crate) fn switch_ledger(&mut self, retains: bool) {
         self.convert();
         if retains == self.unacked().is_some() {
             return;
@@ -184,7 +183,7 @@ impl Stream {
         if ranges == 0 { 1 } else { ranges + self.entries.blocks() + self.pending }
     }
 
-    pub(super) fn slowest_cursor(&self) -> EntryId {
+    pub(crate) fn slowest_cursor(&self) -> EntryId {
         self.groups.iter().map(|(_, group)| group.last_delivered_id).min().unwrap_or(EntryId::MIN)
     }
 
@@ -257,7 +256,7 @@ impl Stream {
         })
     }
 
-    pub(super) fn next_pending(&self, from: EntryId) -> Option<EntryId> {
+    pub(crate) fn next_pending(&self, from: EntryId) -> Option<EntryId> {
         self.groups.iter().filter_map(|(_, group)| Some(group.pending.iter_from(from).next()?.0)).min()
     }
 }

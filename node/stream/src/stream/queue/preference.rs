@@ -3,10 +3,8 @@
 //! That consumer gets the retry only after a grace period, so that one broken worker cannot use up all attempts.
 
 use super::retry::due_ms;
-use crate::group::Group;
-use crate::machine::Machine;
-use crate::{Awaited, Database, EntryId, Key};
-use bytes::Bytes;
+use crate::stream::Group;
+use weir_types::EntryId;
 
 /// The grace period if no other consumer was seen lately. One that is blocked in a read needs no longer.
 const SHORT_GRACE_MS: u64 = 250;
@@ -28,6 +26,11 @@ impl Group {
         });
         let offered = due.filter(move |retry| retry.offered_ms <= now_ms).map(|retry| retry.id);
         offered.take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
+    }
+
+    /// When `consumer` can first get a retry, in Unix milliseconds.
+    pub(crate) fn next_offer_ms(&self, consumer: u32) -> Option<u64> {
+        self.retries_for(Some(consumer)).take(PASSED_OVER_MAX).map(|retry| retry.offered_ms).min()
     }
 
     /// The waiting entries, in the order in which they are due.
@@ -60,27 +63,4 @@ struct Retry {
     due_ms: u64,
     /// When the consumer in question can get it.
     offered_ms: u64,
-}
-
-impl Machine {
-    /// The consumer that would read nothing although [`Machine::ready`] counts entries, because all of them are retries
-    /// that timed out there. Also returns when that changes, in Unix milliseconds.
-    pub fn passed_over(
-        &self,
-        now_ms: u64,
-        database: Database,
-        key: &Key,
-        awaited: &Awaited,
-    ) -> Option<(&Bytes, u64)> {
-        let Awaited::Entries { group, claim_min_idle_ms } = awaited else { return None };
-        let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
-        let stream = keys.get(key)?.stream()?;
-        let group = stream.groups.get(group)?;
-        let number = *group.timed_out.get(&group.due_retries(now_ms, None).next()?)?;
-        if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, 1) > 0 {
-            return None;
-        }
-        let times = group.retries_for(Some(number)).take(PASSED_OVER_MAX).map(|retry| retry.offered_ms);
-        group.names.get(&number).zip(times.min())
-    }
 }

@@ -1,10 +1,10 @@
 //! Sets of entry IDs, stored as ranges.
 
-use crate::EntryId;
-use crate::cow_map::{CowMap, Start};
+use crate::containers::{CowMap, Start};
 use crate::stream::EntryStore;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 /// The first and the last ID of a range. It is empty if the first is the greater.
 pub(crate) type IdRange = (EntryId, EntryId);
@@ -34,7 +34,7 @@ impl IdSet {
     }
 
     /// The parts of its ranges that lie within a range.
-    pub(super) fn within(&self, (first, last): IdRange) -> impl Iterator<Item = IdRange> + '_ {
+    pub(crate) fn within(&self, (first, last): IdRange) -> impl Iterator<Item = IdRange> + '_ {
         let from = self.0.floor(&first).map_or(first, |(start, _)| *start);
         let ranges = self.0.iter_from(Start::At(&from)).take_while(move |(start, _)| **start <= last);
         ranges

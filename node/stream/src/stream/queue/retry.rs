@@ -13,11 +13,10 @@
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
 use super::Rules;
-use crate::group::Group;
-use crate::pending::{DELIVERIES_MAX, NOBODY, Nack};
-use crate::stream::EntryStore;
-use crate::{EntryId, NackMode, Xnack};
+use crate::command::{NackMode, Xnack};
+use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// The lowest place of an exhausted row.
 pub(crate) const EXHAUSTED: u64 = 1 << 62;
@@ -37,12 +36,12 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    pub(super) fn of(place: u64) -> Cause {
+    pub(crate) fn of(place: u64) -> Cause {
         [Cause::Timeout, Cause::Nack, Cause::Fatal, Cause::ConsumerRemoved][(place & CAUSE) as usize]
     }
 
     /// The value of `dead-reason`.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Cause::Timeout => "ack-timeout",
             Cause::Nack => "nack",

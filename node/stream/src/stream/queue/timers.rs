@@ -1,38 +1,17 @@
-//! XSCHEDULE: entries that wait inside their stream's value, and get their ID when they are due.
+//! Entries that wait inside their stream's value, and get their ID when they are due.
 
-use crate::cow_map::{CowMap, Debris, Start};
-use crate::idempotence::Idempotence;
-use crate::item::Value;
-use crate::machine::{Machine, int};
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::varint::{put_str, take_str};
-use crate::{EntryId, EventClass, ExpireWhen, Key, Refusal, Reply, ReplyMeter, Settings};
-use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::base::varint::{put_str, take_str};
+use crate::command::{Settings, TimerRecord};
+use crate::containers::{CowMap, Debris, Start};
+use crate::stream::{Idempotence, Stream};
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use weir_types::EntryId;
 
-/// The longest token.
-pub const TOKEN_BYTES_MAX: usize = 1024;
 /// The memory of a timer besides its token and fields.
 const TIMER_BYTES: u64 = 176;
 /// One sweep stops firing timers after this many bytes.
 const FIRED_BYTES_MAX: usize = 1 << 20;
-
-/// A timer in a snapshot or a fragment. The order of fields is part of format level 6.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TimerRecord {
-    /// Unique within the stream.
-    pub token: Bytes,
-    /// When it is due or, without fields, when it fired. In Unix milliseconds.
-    pub at_ms: u64,
-    /// Orders the timers that are due in the same millisecond.
-    pub sequence: u64,
-    /// The names and values of the entry. Empty once it has fired.
-    pub fields: Vec<Bytes>,
-}
 
 type Token = Arc<[u8]>;
 /// ((time, sequence), token)
@@ -78,13 +57,6 @@ impl Timer {
     }
 }
 
-impl TimerRecord {
-    /// The size of its token and fields.
-    pub fn bytes(&self) -> usize {
-        self.token.len() + self.fields.iter().map(|field| field.len() + 1).sum::<usize>()
-    }
-}
-
 impl Timers {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_token.is_empty()
@@ -97,6 +69,26 @@ impl Timers {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.by_token.len() as u64 * TIMER_BYTES + self.bytes
+    }
+
+    /// Whether the timer has fired. `None` if the token is unknown.
+    pub(crate) fn has_fired(&self, token: &[u8]) -> Option<bool> {
+        self.by_token.get(token).map(|timer| timer.fields.is_none())
+    }
+
+    /// Adds or replaces a timer. It fires after the others of its millisecond.
+    pub(crate) fn schedule(&mut self, token: &[u8], due_ms: u64, fields: &[Bytes]) {
+        self.remove(token);
+        self.insert(token.into(), Timer::new((due_ms, self.next_sequence(due_ms)), fields));
+    }
+
+    /// The token, due time and fields of each timer that is due at `from_ms` or later, in firing order.
+    pub(crate) fn waiting_from(
+        &self,
+        from_ms: u64,
+    ) -> impl Iterator<Item = (&[u8], u64, impl Iterator<Item = &[u8]>)> {
+        let due = self.waiting.iter_from(Start::At(&((from_ms, 0), Token::default())));
+        due.map_while(|((at, token), ())| Some((&token[..], at.0, self.by_token.get(token)?.fields())))
     }
 
     /// All timers after the token `after`, by token.
@@ -193,7 +185,7 @@ impl Stream {
 
     /// Appends up to `limit` timers that are due, and returns their number. A timer fires once its millisecond has
     /// passed, because times are rounded down.
-    pub(super) fn fire_timers(&mut self, now_ms: u64, limit: usize, settings: &Settings) -> u64 {
+    pub(crate) fn fire_timers(&mut self, now_ms: u64, limit: usize, settings: &Settings) -> u64 {
         let (mut fired, mut bytes) = (0, 0);
         while fired < limit
             && bytes < FIRED_BYTES_MAX
@@ -210,7 +202,7 @@ impl Stream {
     }
 
     /// Removes up to `limit` tokens of timers that fired long ago.
-    pub(super) fn forget_tokens(&mut self, now_ms: u64, limit: usize) {
+    pub(crate) fn forget_tokens(&mut self, now_ms: u64, limit: usize) {
         let oldest_ms = now_ms.saturating_sub(self.token_lifetime_ms());
         for _ in 0..limit {
             let Some(token) = self.timers().and_then(|timers| first_before(&timers.fired, oldest_ms)) else {
@@ -218,94 +210,5 @@ impl Stream {
             };
             self.delivery_mut().timers.remove(&token);
         }
-    }
-}
-
-impl Machine {
-    pub(super) fn schedule(
-        &mut self,
-        unit: &mut Unit,
-        key: &Key,
-        token: &Bytes,
-        when: ExpireWhen,
-        fields: &[Bytes],
-        replace: bool,
-    ) -> Result<Reply, Refusal> {
-        if fields.is_empty() || !fields.len().is_multiple_of(2) {
-            return Err(Refusal::wrong_arity("xschedule|add"));
-        }
-        let due_ms = match when {
-            ExpireWhen::In(delay_ms) => unit.now_ms.saturating_add_signed(delay_ms).min(i64::MAX as u64),
-            ExpireWhen::At(at_ms) => u64::try_from(at_ms).unwrap_or(0),
-        };
-        match self.keyspace.stream(key)? {
-            Some(stream)
-                if !replace
-                    && stream.timers().is_some_and(|timers| timers.by_token.contains_key(&token[..])) =>
-            {
-                return Ok(Reply::Int(0));
-            }
-            Some(stream) if stream.entries.last_id == EntryId::MAX => return Err(Refusal::xadd_exhausted()),
-            Some(_) => {}
-            None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
-        }
-        self.change_timers(key, |timers| {
-            timers.remove(token);
-            timers.insert(token[..].into(), Timer::new((due_ms, timers.next_sequence(due_ms)), fields));
-        });
-        unit.event(EventClass::Stream, "xschedule-add", key);
-        Ok(Reply::Int(1))
-    }
-
-    pub(super) fn cancel_timer(
-        &mut self,
-        unit: &mut Unit,
-        key: &Key,
-        token: &Bytes,
-    ) -> Result<Reply, Refusal> {
-        let timer = self.timers_at(key)?.and_then(|timers| timers.by_token.get(&token[..]));
-        if timer.is_none_or(|timer| timer.fields.is_none()) {
-            // The token of a fired timer is freed too, so that an ADD after a CANCEL always takes effect.
-            if timer.is_some() && self.rules.is_corrected() {
-                self.change_timers(key, |timers| timers.remove(token));
-            }
-            return Ok(Reply::Int(0));
-        }
-        self.change_timers(key, |timers| timers.remove(token));
-        unit.event(EventClass::Stream, "xschedule-cancel", key);
-        Ok(Reply::Int(1))
-    }
-
-    pub(super) fn count_timers(&self, key: &Key) -> Result<Reply, Refusal> {
-        Ok(int(self.timers_at(key)?.map_or(0, Timers::waiting)))
-    }
-
-    pub(super) fn list_timers(
-        &self,
-        key: &Key,
-        from_ms: u64,
-        count: u64,
-        meter: &ReplyMeter,
-    ) -> Result<Reply, Refusal> {
-        let Some(timers) = self.timers_at(key)? else { return Ok(Reply::Array(Vec::new())) };
-        let due = timers.waiting.iter_from(Start::At(&((from_ms, 0), Token::default())));
-        let rows = due.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|((at, token), ())| {
-            let fields = Reply::Array(meter.bulks(timers.by_token.get(token)?.fields()));
-            let row = Reply::Array(vec![meter.bulk(token).unwrap_or(Reply::None), int(at.0), fields]);
-            meter.add(3 * size_of::<Reply>()).then_some(row)
-        });
-        Ok(Reply::Array(rows.collect()))
-    }
-
-    fn timers_at(&self, key: &Key) -> Result<Option<&Timers>, Refusal> {
-        Ok(self.keyspace.stream(key)?.and_then(Stream::timers))
-    }
-
-    /// Counts as a change of the entries, so that WATCH sees it.
-    fn change_timers(&mut self, key: &Key, change: impl FnOnce(&mut Timers)) {
-        self.keyspace.change_stream(key, |stream| {
-            change(&mut stream.delivery_mut().timers);
-            stream.entries.edits = stream.entries.edits.wrapping_add(1);
-        });
     }
 }

@@ -2,7 +2,7 @@
 //! of it.
 
 use super::{ShortScore, member_at, place_of, score_of_bytes};
-use crate::packed::{PackedMap, Run, Runs};
+use crate::containers::{PackedMap, Run, Runs};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;

@@ -1,20 +1,16 @@
 //! A sorted set: members with a score, in the order of scores and, where these are equal, of their bytes.
 
-mod combine;
 mod many;
 mod span;
 
-use crate::collection::{Collection, Typed};
-use crate::draw::Draw;
-use crate::item::Value;
-use crate::memory::struct_bytes;
-use crate::packed::{PackedMap, Run, Runs};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+pub(crate) use span::Members;
+
+use super::{Collection, Typed, Value};
+use crate::base::{Draw, struct_bytes};
+use crate::containers::{PackedMap, Run, Runs};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use many::Many;
-use span::Members;
 
 /// A value of type zset.
 #[derive(Clone, Default)]
@@ -322,7 +318,8 @@ impl Typed for SortedSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ScoreBound, Span, varint};
+    use crate::base::varint;
+    use crate::command::{ScoreBound, Span};
     use alloc::collections::BTreeMap;
     use proptest::prelude::*;
 

@@ -1,11 +1,10 @@
-//! Stretches of a sorted set: found by rank, or as places in its order.
+//! Finds ranges of a sorted set by rank, score or member.
 
 use super::{Form, SortedSet, in_order, member_at, place_of, score_to_bytes};
-use crate::collection::Collection;
-use crate::cow_map::Start;
-use crate::{MemberBound, MemberRange, ScoreBound, Span};
-use alloc::boxed::Box;
-use alloc::vec::Vec;
+use crate::command::{MemberBound, MemberRange, ScoreBound, Span};
+use crate::containers::Start;
+use crate::values::Collection;
+use alloc::{boxed::Box, vec::Vec};
 
 /// Behind the place of any member.
 const BEHIND_ALL: [u8; 8] = [0xff; 8];

@@ -1,9 +1,8 @@
 //! Background expiry of deduplication records.
 
-use crate::Reply;
 use crate::keyspace::Agenda;
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Reply, int};
 use alloc::vec::Vec;
 
 impl Machine {

@@ -1,22 +1,18 @@
-//! What groups still hold of an entry, and what becomes of that when the entry goes: KEEPREF, DELREF, ACKED.
+//! Deletes and trims entries that groups may still refer to: KEEPREF, DELREF and ACKED.
 
 use crate::cold::PieceRef;
-use crate::garbage::Garbage;
+use crate::command::{Refs, Settings, Trim, TrimTo};
+use crate::keyspace::Garbage;
+use crate::machine::Unit;
 use crate::stream::{Blocks, EntryStore, Stream};
-use crate::unit::Unit;
-use crate::{EntryId, Refs, Settings, Trim, TrimTo};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// Entries that one trim with ACKED looks at. What groups hold stays in front and would be looked at by every
 /// trim again.
 const LOOKS_MAX: usize = 16_384;
 
 impl Stream {
-    /// Whether a group has the entry pending or has yet to come to it.
-    pub(crate) fn is_held(&self, id: EntryId) -> bool {
-        self.groups.iter().any(|(_, group)| group.needs(id))
-    }
-
     /// Takes the entry out of all pending lists.
     pub(crate) fn drop_references(&mut self, id: EntryId) {
         let holding = self.groups.iter().filter(|(_, group)| group.pending.get(id).is_some());
@@ -38,7 +34,7 @@ impl Stream {
         if self.entries.delete(id) { 1 } else { -1 }
     }
 
-    /// Trims, heeding what groups hold; answers how many entries went.
+    /// Trims according to `refs`, and returns the number of entries removed.
     pub(crate) fn trim(&mut self, unit: &mut Unit, trim: &Trim, refs: Refs, settings: &Settings) -> u64 {
         match refs {
             Refs::Acked if !self.groups.is_empty() => self.trim_acked(trim, settings),

@@ -1,28 +1,15 @@
 //! RETAIN-UNACKED: drops the entries that some group has finished and no group needs.
 
-use super::Rules;
-use super::ranges::{IdRange, ids_after};
-use crate::machine::Machine;
-use crate::stream::Stream;
-use crate::unit::Unit;
-use crate::{EntryId, Key, Refs, Reply, Settings, Trim, TrimTo};
+use crate::command::{Key, Refs, Settings, Trim, TrimTo, UnackedScan};
+use crate::machine::{Machine, Unit};
+use crate::reply::Reply;
+use crate::stream::{IdRange, Rules, Stream, ids_after};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
-use serde::{Deserialize, Serialize};
+use weir_types::EntryId;
 
 /// The entries that one command examines. The leader's sweeps examine the rest.
 const LOOKS_MAX: usize = 2048;
-
-/// How far a stream was searched for entries to drop. The order of fields is part of format level 6.
-///
-/// A finished entry up to `checked` that is still there is pending in some group, and its acknowledgement drops it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UnackedScan {
-    /// The last entry that was examined.
-    pub checked: EntryId,
-    /// Whether all cursors have passed entries after `checked`.
-    pub behind: bool,
-}
 
 impl Stream {
     /// Under the original rules, starts the search again, after entries have left a pending list without being named.
@@ -116,7 +103,7 @@ impl Stream {
 }
 
 impl Machine {
-    pub(super) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
+    pub(crate) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
         self.keyspace.change_stream(key, |stream| {
             if self.rules.is_corrected() {
                 stream.switch_ledger(enabled);

@@ -1,10 +1,11 @@
 //! XACK: take rows out of the PEL.
 
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{EntryId, Key, Refusal, Reply};
+use crate::command::Key;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 impl Machine {
     /// Without key or group the answer is 0 before the ids are looked at; with them one bad id fails all.

@@ -1,10 +1,11 @@
 //! XADD: choose the id, append, trim, remember, wake readers.
 
-use crate::idempotence::Idempotence;
-use crate::item::Value;
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{AddId, EntryId, EventClass, Idempotent, Key, Refs, Refusal, Reply, Xadd};
+use crate::command::{AddId, Idempotent, Key, Refs, Xadd};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::stream::Idempotence;
+use crate::values::Value;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xadd(&mut self, unit: &mut Unit, add: &Xadd, refs: Refs) -> Result<Reply, Refusal> {
@@ -69,8 +70,11 @@ impl Machine {
         key: &Key,
         once: &Idempotent,
     ) -> Result<Option<EntryId>, Refusal> {
+        let make_room = |records: &mut Idempotence| {
+            records.make_room(once, unit.now_ms).then_some(()).ok_or_else(Refusal::idempotence_is_full)
+        };
         let Some(stream) = self.keyspace.stream(key)?.filter(|stream| stream.idempotence.is_some()) else {
-            return Idempotence::default().make_room(once, unit.now_ms).map(|()| None);
+            return make_room(&mut Idempotence::default()).map(|()| None);
         };
         let first = stream.idempotence.as_ref().and_then(|known| known.find(once, unit.now_ms));
         let noted = self.keyspace.change_stream(key, |stream| {
@@ -80,7 +84,7 @@ impl Machine {
                     idempotence.duplicates = idempotence.duplicates.saturating_add(1);
                     Ok(())
                 }
-                None => idempotence.make_room(once, unit.now_ms),
+                None => make_room(idempotence),
             }
         });
         noted.unwrap_or(Ok(())).map(|()| first)

@@ -1,15 +1,13 @@
 //! XAUTOCLAIM: take over pending entries that have been idle long enough, a stretch of the list at a time.
 
 use super::xclaim::Claimed;
-use crate::delivery::Claim;
-use crate::group::Group;
-use crate::machine::Machine;
-use crate::pending::{Nack, one_more};
-use crate::stream::EntryStore;
-use crate::unit::Unit;
-use crate::{EntryId, Key, Refusal, Reply};
+use crate::command::Key;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::stream::{Claim, EntryStore, Group, Nack, one_more};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// Rows taken from the list at once while scanning.
 const STRETCH: u64 = 64;
@@ -32,7 +30,7 @@ impl Machine {
         justid: bool,
     ) -> Result<Reply, Refusal> {
         self.group(key, group)?;
-        self.tell_new_consumer(unit, key, group, consumer);
+        self.notify_new_consumer(unit, key, group, consumer);
         let scan = Scan { min_idle_ms, start, count, justid };
         let answer =
             self.change_group(key, group, |entries, group| claim_idle(entries, group, unit, consumer, &scan));

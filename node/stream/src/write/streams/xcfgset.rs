@@ -1,10 +1,11 @@
 //! XCFGSET: how long and how much a stream remembers of its producers and keeps of its entries. XIDMPRECORD.
 
-use crate::garbage::Garbage;
-use crate::machine::Machine;
-use crate::retention::Retention;
-use crate::unit::Unit;
-use crate::{EntryId, EventClass, Idempotent, Key, Refusal, Reply};
+use crate::command::{Idempotent, Key};
+use crate::keyspace::Garbage;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::stream::Retention;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xcfgset(
@@ -71,7 +72,9 @@ impl Machine {
         let ceiling_ms = self.record_ceiling_ms(unit);
         let recorded = self.keyspace.change_stream(key, |stream| {
             let idempotence = stream.idempotence_mut();
-            idempotence.make_room(add, unit.now_ms)?;
+            if !idempotence.make_room(add, unit.now_ms) {
+                return Err(Refusal::idempotence_is_full());
+            }
             idempotence.remember(add, id, unit.now_ms, ceiling_ms);
             Ok(Reply::Ok)
         });

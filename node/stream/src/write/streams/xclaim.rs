@@ -1,13 +1,11 @@
 //! XCLAIM: take over named pending entries.
 
-use crate::delivery::{Claim, ids_after};
-use crate::group::Group;
-use crate::machine::Machine;
-use crate::pending::{Nack, one_more};
-use crate::stream::EntryStore;
-use crate::unit::Unit;
-use crate::{ClaimTime, Entries, EntryId, Refusal, Reply, Xclaim};
+use crate::command::{ClaimTime, Xclaim};
+use crate::machine::{Machine, Unit};
+use crate::reply::{Entries, Refusal, Reply};
+use crate::stream::{Claim, EntryStore, Group, Nack, ids_after, one_more};
 use alloc::vec::Vec;
+use weir_types::EntryId;
 
 /// What a claim answers: entries, or ids alone with JUSTID. Stays empty where no client waits.
 pub(crate) struct Claimed {
@@ -40,7 +38,7 @@ impl Claimed {
 impl Machine {
     pub(crate) fn xclaim(&mut self, unit: &mut Unit, claim: &Xclaim) -> Result<Reply, Refusal> {
         let cursor = self.group(&claim.key, &claim.group)?.1.last_delivered_id;
-        self.tell_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
+        self.notify_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
         let claimed = self.keyspace.change_stream(&claim.key, |stream| {
             if let Some(last_id) = claim.last_id.filter(|last_id| *last_id > cursor) {
                 stream.skipping(self.rules, ids_after(cursor, last_id), |stream| {

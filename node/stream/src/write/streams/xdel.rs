@@ -1,8 +1,9 @@
 //! XDEL: mark entries as deleted. Pending rows stay, except those that a policy holds.
 
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{EntryId, EventClass, Key, Refusal, Reply};
+use crate::command::Key;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xdel(&mut self, unit: &mut Unit, key: &Key, ids: &[EntryId]) -> Result<Reply, Refusal> {

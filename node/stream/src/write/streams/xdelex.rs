@@ -1,10 +1,11 @@
 //! XDELEX and XACKDEL: delete entries, heeding or clearing what groups hold of them. One answer an id.
 
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{EntryId, EventClass, Key, Refs, Refusal, Reply};
+use crate::command::{Key, Refs};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xdelex(

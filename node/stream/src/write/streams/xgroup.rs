@@ -1,14 +1,13 @@
 //! XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.
 
-use crate::delivery::{IdRange, NO_IDS, ids_after};
-use crate::garbage::Garbage;
-use crate::group::{Consumer, Group};
-use crate::item::Value;
-use crate::machine::{Machine, int};
-use crate::stream::{EntryStore, Stream};
-use crate::unit::Unit;
-use crate::{EntryId, EventClass, GroupChange, GroupStart, Key, Refusal, Reply};
+use crate::command::{GroupChange, GroupStart, Key};
+use crate::keyspace::Garbage;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::stream::{Consumer, EntryStore, Group, IdRange, NO_IDS, Stream, ids_after};
+use crate::values::Value;
 use bytes::Bytes;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xgroup(
@@ -73,7 +72,7 @@ impl Machine {
                 Ok(Reply::Ok)
             }
             GroupChange::CreateConsumer { consumer } => {
-                self.tell_new_consumer(unit, key, group, consumer);
+                self.notify_new_consumer(unit, key, group, consumer);
                 let created = self.change_group(key, group, |_, group| {
                     let absent = !group.consumers.contains_key(consumer);
                     if absent {
@@ -101,7 +100,7 @@ impl Machine {
     }
 
     /// Tells of a consumer that is about to be made, if it is not there.
-    pub(crate) fn tell_new_consumer(&self, unit: &mut Unit, key: &Key, group: &[u8], consumer: &[u8]) {
+    pub(crate) fn notify_new_consumer(&self, unit: &mut Unit, key: &Key, group: &[u8], consumer: &[u8]) {
         if unit.want_events
             && let Ok((_, group)) = self.group(key, group)
             && !group.consumers.contains_key(consumer)

@@ -1,11 +1,10 @@
 //! XNACK: give pending entries back, for any consumer to claim at once.
 
-use crate::group::Group;
-use crate::machine::{Machine, int};
-use crate::pending::{DELIVERIES_MAX, NOBODY, Nack};
-use crate::stream::EntryStore;
-use crate::unit::Unit;
-use crate::{EntryId, NackMode, Refusal, Reply, Xnack};
+use crate::command::{NackMode, Xnack};
+use crate::machine::{Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xnack(&mut self, unit: &mut Unit, nack: &Xnack) -> Result<Reply, Refusal> {

@@ -1,15 +1,13 @@
 //! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
 
-use crate::budget::Budget;
-use crate::delivery::{Claim, ids_after};
-use crate::group::Group;
-use crate::machine::Machine;
-use crate::pending::{Nack, one_more};
-use crate::stream::EntryStore;
-use crate::unit::Unit;
-use crate::{Entries, EntryId, GroupReadId, Key, ReadLimits, Refusal, Reply, Xreadgroup};
+use crate::command::{GroupReadId, Key, ReadLimits, Xreadgroup};
+use crate::machine::{Machine, Unit};
+use crate::read::Budget;
+use crate::reply::{Entries, Refusal, Reply};
+use crate::stream::{Claim, EntryStore, Group, Nack, ids_after, one_more};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use weir_types::EntryId;
 
 /// Pending rows whose entries are gone that one CLAIM passes over. They stay pending and stay the oldest, so that
 /// every claim meets them again; only XAUTOCLAIM and XCLAIM drop them.
@@ -41,7 +39,7 @@ impl Machine {
             if read.woken && self.has_nothing(unit.now_ms, key, read, *from, claim) {
                 continue;
             }
-            self.tell_new_consumer(unit, key, &read.group, &read.consumer);
+            self.notify_new_consumer(unit, key, &read.group, &read.consumer);
             let shown = self.keyspace.change_stream(key, |stream| {
                 let (shown, passed) = stream.change_group(&read.group, |entries, group| {
                     let cursor = group.last_delivered_id;
@@ -81,21 +79,6 @@ impl Machine {
             unit.wake(key);
         }
         true
-    }
-
-    /// Refuses for the first key without the group.
-    pub(crate) fn have_group<'a>(
-        &self,
-        keys: impl Iterator<Item = &'a Key>,
-        group: &[u8],
-    ) -> Result<(), Refusal> {
-        for key in keys {
-            let stream = self.keyspace.stream(key)?;
-            if !stream.is_some_and(|stream| stream.groups.contains_key(group)) {
-                return Err(Refusal::no_group_to_read(key, group));
-            }
-        }
-        Ok(())
     }
 
     fn has_nothing(

@@ -1,8 +1,9 @@
 //! XSETID: set the last id, and the counters beside it.
 
-use crate::machine::Machine;
-use crate::unit::Unit;
-use crate::{EntryId, EventClass, Key, Refusal, Reply};
+use crate::command::Key;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xsetid(

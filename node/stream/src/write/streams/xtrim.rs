@@ -1,8 +1,10 @@
-//! XTRIM.
+//! XTRIM, and trimming to a stream's retention limits.
 
-use crate::machine::{Machine, int};
-use crate::unit::Unit;
-use crate::{EventClass, Key, Refs, Refusal, Reply, Trim};
+use crate::command::{Key, Refs, Settings, Trim, TrimTo};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply, int};
+use crate::stream::Stream;
+use weir_types::EntryId;
 
 impl Machine {
     pub(crate) fn xtrim(
@@ -23,5 +25,27 @@ impl Machine {
             self.settle_removal(unit, key, &[]);
         }
         Ok(int(removed))
+    }
+}
+
+impl Stream {
+    /// Trims to the retention limits, and returns the number of entries removed.
+    pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings) -> u64 {
+        let maxlen = self.retention.maxlen;
+        let mut removed = 0;
+        if maxlen > 0 && self.entries.len > maxlen {
+            let trim = Trim { to: TrimTo::MaxLen(maxlen), approximate: true, limit: None };
+            removed += self.trim(unit, &trim, Refs::Keep, settings);
+        }
+        if let Some(first) = self.first_block_within_bytes() {
+            let trim = Trim { to: TrimTo::MinId(first), approximate: true, limit: Some(0) };
+            removed += self.trim(unit, &trim, Refs::Keep, settings);
+        }
+        if self.next_trim_ms().is_some_and(|at_ms| at_ms <= unit.now_ms) {
+            let oldest = EntryId::new(unit.now_ms.saturating_sub(self.retention.duration_ms()), 0);
+            let trim = Trim { to: TrimTo::MinId(oldest), approximate: false, limit: None };
+            removed += self.trim(unit, &trim, Refs::Keep, settings);
+        }
+        removed
     }
 }

@@ -1,0 +1,132 @@
+//! The write path: applies one committed command.
+//!
+//! [`Machine::apply_within`] advances the time, checks slot ownership and deletes the command's expired keys. `dispatch`
+//! then calls the command's code. Transactions, scripts and loads call [`Machine::execute`] for each command in them.
+
+mod dispatch;
+mod exec;
+mod key_events;
+mod preflight;
+
+use crate::command::{Command, Key, Stamp, Touch, Visitor};
+use crate::machine::{EventClass, Machine, Outcome, Unit};
+use crate::reply::{Refusal, Reply, ReplyLimit};
+use crate::values::{Collection, Hash};
+use core::ops::ControlFlow;
+use weir_types::{Database, Slot};
+
+impl Machine {
+    /// Applies one command of the log. `want_reply` has no effect on the state: `false` only saves building the reply.
+    ///
+    /// The time is that of `stamp`, but never earlier than the last one. The command's expired keys are deleted first.
+    pub fn apply(&mut self, stamp: Stamp, command: &Command, want_reply: bool) -> Outcome {
+        self.apply_telling(stamp, command, want_reply, false)
+    }
+
+    /// As [`Machine::apply`]. With `want_events`, the effects include keyspace notifications.
+    pub fn apply_telling(
+        &mut self,
+        stamp: Stamp,
+        command: &Command,
+        want_reply: bool,
+        want_events: bool,
+    ) -> Outcome {
+        self.apply_within(stamp, command, want_reply.then_some(ReplyLimit::DEFAULT), want_events)
+    }
+
+    /// As [`Machine::apply_telling`], with a limit on the reply; `None` builds no reply. The limit has no effect on the
+    /// state: past it the command is applied in full and the reply is [`Reply::too_large_after_write`].
+    pub fn apply_within(
+        &mut self,
+        stamp: Stamp,
+        command: &Command,
+        limit: Option<ReplyLimit>,
+        want_events: bool,
+    ) -> Outcome {
+        self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms).max(command.stamp_floor_ms());
+        let in_exec = matches!(
+            command,
+            Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. }
+        );
+        let mut unit = Unit::new(self.last_stamp_ms, limit, in_exec);
+        unit.want_events = want_events;
+        let result = match self.foreign_slot(|visit| command.visit(Database::ZERO, visit)) {
+            // Expiry skips the keys whose slot has moved since it was proposed.
+            Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. }) => {
+                Err(Refusal::NotOwned(slot))
+            }
+            _ => {
+                // A checked script expires its keys itself, as of its own time.
+                if !matches!(command, Command::Checked { command, .. } if command.is_script()) {
+                    self.expire_due(&mut unit, |visit| command.visit(Database::ZERO, visit));
+                }
+                self.with_database(&mut unit, command.database(), |machine, unit| {
+                    if machine.reply_will_overflow(unit, command.inner()) {
+                        unit.meter.exceed();
+                    }
+                    machine.execute(unit, command.inner())
+                })
+            }
+        };
+        let reply = unit.reply(|| match unit.meter.is_exceeded() {
+            true => Reply::too_large_after_write(),
+            false => result.unwrap_or_else(Reply::Error),
+        });
+        Outcome { reply, lookups: unit.lookups, effects: unit.finish(self) }
+    }
+
+    pub(crate) fn execute(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
+        if unit.want_reply {
+            unit.lookups += self.source_lookups(self.keyspace.selected(), command);
+        }
+        match unit.want_events {
+            true => self.execute_with_lifecycle(unit, command),
+            false => self.dispatch(unit, command),
+        }
+    }
+
+    /// Expires the keys that `touches` visits.
+    pub(crate) fn expire_due<'a>(
+        &mut self,
+        unit: &mut Unit,
+        touches: impl FnOnce(Visitor<'a, '_>) -> ControlFlow<Slot>,
+    ) {
+        let _ = touches(&mut |touch| {
+            if let Touch::Key(database, key) = touch
+                && self.is_due_in(database, key, unit.now_ms)
+                && self.owned.contains(database.slot_of(key))
+            {
+                self.with_database(unit, database, |machine, unit| machine.remove_due(unit, key));
+            }
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Deletes an expired key, or its expired hash fields or stream entries.
+    fn remove_due(&mut self, unit: &mut Unit, key: &Key) {
+        let Some(item) = self.keyspace.get(key) else { return };
+        if item.is_due(unit.now_ms) {
+            let whole = item.deadline_ms().is_some_and(|deadline| deadline <= unit.now_ms);
+            self.remove_key(unit, key);
+            match whole {
+                true => unit.event(EventClass::Expired, "expired", key),
+                false => {
+                    unit.event(EventClass::Hash, "hexpired", key);
+                    unit.event(EventClass::Generic, "del", key);
+                }
+            }
+            return;
+        }
+        if let Some(stream) = item.stream() {
+            let (settings, awaits_restore) = (self.settings, self.awaits_restore(stream));
+            self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings));
+            self.settle_removal(unit, key, &[]);
+            if awaits_restore && self.rules.is_corrected() {
+                self.keyspace.mark_as_loaded(key);
+            }
+            return unit.event(EventClass::Stream, "xtrim", key);
+        }
+        unit.event(EventClass::Hash, "hexpired", key);
+        self.keyspace.change_collection(key, |hash: &mut Hash| hash.remove_due(unit.now_ms));
+    }
+}

@@ -1,0 +1,15 @@
+//! Deterministic helpers that know nothing about commands or the state.
+
+mod draw;
+pub mod glob;
+mod memory;
+mod number;
+mod slot_set;
+pub(crate) mod varint;
+
+pub use number::Extended;
+pub use slot_set::SlotSet;
+
+pub(crate) use draw::Draw;
+pub(crate) use memory::{allocated, fill, joined, struct_bytes};
+pub(crate) use number::canonical_int;

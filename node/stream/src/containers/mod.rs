@@ -1,0 +1,12 @@
+//! The data structures that hold the state.
+//!
+//! [`CowMap`] is an ordered map whose clones share their nodes, which makes a clone of the whole state O(1). `packed`
+//! stores the members of collections, and `block` stream entries, many per allocation.
+
+mod block;
+mod cow_map;
+mod packed;
+
+pub(crate) use block::{Block, EntryView, OVERHEAD_BYTES};
+pub(crate) use cow_map::{CowMap, Debris, Iter, Order, Pair, Start, differences};
+pub(crate) use packed::{PackedList, PackedMap, Run, Runs};

@@ -1,0 +1,69 @@
+//! XSCHEDULE ADD and CANCEL.
+
+use crate::command::{ExpireWhen, Key};
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::stream::Timers;
+use crate::values::Value;
+use bytes::Bytes;
+use weir_types::EntryId;
+
+impl Machine {
+    pub(super) fn schedule(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        token: &Bytes,
+        when: ExpireWhen,
+        fields: &[Bytes],
+        replace: bool,
+    ) -> Result<Reply, Refusal> {
+        if fields.is_empty() || !fields.len().is_multiple_of(2) {
+            return Err(Refusal::wrong_arity("xschedule|add"));
+        }
+        let due_ms = match when {
+            ExpireWhen::In(delay_ms) => unit.now_ms.saturating_add_signed(delay_ms).min(i64::MAX as u64),
+            ExpireWhen::At(at_ms) => u64::try_from(at_ms).unwrap_or(0),
+        };
+        match self.keyspace.stream(key)? {
+            Some(stream)
+                if !replace && stream.timers().is_some_and(|timers| timers.has_fired(token).is_some()) =>
+            {
+                return Ok(Reply::Int(0));
+            }
+            Some(stream) if stream.entries.last_id == EntryId::MAX => return Err(Refusal::xadd_exhausted()),
+            Some(_) => {}
+            None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
+        }
+        self.change_timers(key, |timers| timers.schedule(token, due_ms, fields));
+        unit.event(EventClass::Stream, "xschedule-add", key);
+        Ok(Reply::Int(1))
+    }
+
+    pub(super) fn cancel_timer(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        token: &Bytes,
+    ) -> Result<Reply, Refusal> {
+        let has_fired = self.timers_at(key)?.and_then(|timers| timers.has_fired(token));
+        if has_fired != Some(false) {
+            // The token of a fired timer is freed too, so that an ADD after a CANCEL always takes effect.
+            if has_fired.is_some() && self.rules.is_corrected() {
+                self.change_timers(key, |timers| timers.remove(token));
+            }
+            return Ok(Reply::Int(0));
+        }
+        self.change_timers(key, |timers| timers.remove(token));
+        unit.event(EventClass::Stream, "xschedule-cancel", key);
+        Ok(Reply::Int(1))
+    }
+
+    /// Counts as a change of the entries, so that WATCH sees it.
+    fn change_timers(&mut self, key: &Key, change: impl FnOnce(&mut Timers)) {
+        self.keyspace.change_stream(key, |stream| {
+            change(&mut stream.delivery_mut().timers);
+            stream.entries.edits = stream.entries.edits.wrapping_add(1);
+        });
+    }
+}

@@ -1,0 +1,94 @@
+//! Whether a blocked command can be served now, or when it can be.
+
+use crate::command::{Awaited, Key};
+use crate::machine::Machine;
+use crate::reply::{Refusal, Reply};
+use crate::values::{List, SortedSet, Typed};
+use bytes::Bytes;
+use weir_types::Database;
+
+/// What a blocked command would find.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Ready {
+    /// It goes on waiting.
+    Nothing,
+    /// Enough for so many commands; counting stops soon after [`Ready::ENOUGH`].
+    For(u64),
+    /// Key or group are gone: the wait ends with this reply.
+    Gone(Reply),
+}
+
+impl Ready {
+    /// More than this need not be counted.
+    pub const ENOUGH: u64 = 4096;
+}
+
+impl Machine {
+    /// What a command that is blocked on `key` would find now. For an expired key, it waits for the logged deletion.
+    pub fn ready(&self, now_ms: u64, key: &Key, awaited: &Awaited) -> Ready {
+        if self.is_due(key, now_ms) {
+            return Ready::Nothing;
+        }
+        let slot = self.keyspace.selected().slot_of(key);
+        if !self.owned.contains(slot) {
+            return Ready::Gone(Reply::Error(Refusal::NotOwned(slot)));
+        }
+        let count = match awaited {
+            Awaited::Entries { group, claim_min_idle_ms } => {
+                match self.count_deliverable(now_ms, key, group, *claim_min_idle_ms) {
+                    Ok(count) => count,
+                    Err(refusal) => return Ready::Gone(Reply::Error(refusal)),
+                }
+            }
+            // A key of another type is as good as none.
+            Awaited::Elements(wanted) => self.members::<List>(key) / wanted.max(&1),
+            Awaited::Member => self.members::<SortedSet>(key),
+        };
+        if count == 0 { Ready::Nothing } else { Ready::For(count) }
+    }
+
+    fn members<T: Typed>(&self, key: &Key) -> u64 {
+        self.keyspace.len_of::<T>(key).ok().flatten().unwrap_or(0)
+    }
+
+    /// Entries that wait for a reader of the group.
+    fn count_deliverable(
+        &self,
+        now_ms: u64,
+        key: &Key,
+        group: &[u8],
+        claim: Option<u64>,
+    ) -> Result<u64, Refusal> {
+        let stream = self.keyspace.stream(key)?;
+        let found = stream.and_then(|stream| Some((&stream.entries, stream.groups.get(group)?)));
+        let (entries, group) = found.ok_or_else(|| Refusal::no_group_to_read(key, group))?;
+        Ok(group.deliverable(entries, now_ms, claim, Ready::ENOUGH))
+    }
+
+    /// When a blocked reader with CLAIM `min_idle_ms` will find a pending entry, in Unix milliseconds.
+    pub fn claim_due_ms(&self, key: &Key, group: &[u8], min_idle_ms: u64) -> Option<u64> {
+        let (stream, group) = self.group(key, group).ok()?;
+        let (_, oldest) = group.claimable(&stream.entries, u64::MAX, 0).next()?;
+        Some(if oldest.is_released() { 0 } else { oldest.delivered_ms.saturating_add(min_idle_ms) })
+    }
+
+    /// The consumer that would read nothing although [`Machine::ready`] counts entries, because all of them are retries
+    /// that timed out there. Also returns when that changes, in Unix milliseconds.
+    pub fn passed_over(
+        &self,
+        now_ms: u64,
+        database: Database,
+        key: &Key,
+        awaited: &Awaited,
+    ) -> Option<(&Bytes, u64)> {
+        let Awaited::Entries { group, claim_min_idle_ms } = awaited else { return None };
+        let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
+        let stream = keys.get(key)?.stream()?;
+        let group = stream.groups.get(group)?;
+        let number = *group.timed_out.get(&group.due_retries(now_ms, None).next()?)?;
+        if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, 1) > 0 {
+            return None;
+        }
+        group.names.get(&number).zip(group.next_offer_ms(number))
+    }
+}

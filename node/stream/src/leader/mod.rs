@@ -1,0 +1,14 @@
+//! Checks and trial runs that tell the server whether, when and how to run a write.
+//!
+//! They read the state or change a clone of it. Unlike apply, they may therefore depend on a node's configuration.
+
+mod blocked;
+mod consumption;
+mod long_writes;
+mod memory_limit;
+mod trial;
+
+pub use blocked::Ready;
+pub use consumption::DeliveryLimits;
+pub use memory_limit::{Forecast, MemoryLimit};
+pub use trial::{Trial, Tried};

@@ -1,0 +1,89 @@
+//! The state that makes a stream a work queue: group policies, retries, timers and `RETAIN-UNACKED`.
+//!
+//! The commands that change it are in [`crate::delivery`].
+
+mod dangling;
+mod index;
+mod ledger;
+mod policy;
+mod preference;
+mod ranges;
+mod retry;
+mod sweep;
+mod timers;
+
+pub use policy::PolicyStats;
+
+pub(crate) use dangling::released_without_entries;
+pub(super) use index::GroupFacts;
+pub(crate) use ledger::Ledger;
+pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
+pub(crate) use retry::{Cause, Claim, EXHAUSTED};
+pub(crate) use timers::{TimerDebris, Timers};
+
+use super::Stream;
+use crate::command::UnackedScan;
+use alloc::sync::Arc;
+use index::GroupIndex;
+
+/// A stream's part of that state. The policies themselves are in the groups. An empty value is the same as none.
+#[derive(Clone, Default)]
+pub(crate) struct Delivery {
+    pub(crate) timers: Timers,
+    /// `Some` while `RETAIN-UNACKED` is on.
+    pub(crate) unacked: Option<UnackedScan>,
+    pub(crate) ledger: Option<Ledger>,
+    /// Derived from the groups, and not stored.
+    pub(crate) groups: GroupIndex,
+}
+
+impl Delivery {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.timers.is_empty() && self.unacked.is_none() && self.ledger.is_none() && self.groups.policies == 0
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        const POLICY: u64 = 256;
+        /// What a released row takes beyond a row in flight.
+        const RELEASED_ROW: u64 = 48;
+        const RANGE: u64 = 40;
+        let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;
+        let released = self.groups.waiting + self.groups.exhausted;
+        self.timers.memory_bytes() + self.groups.policies * POLICY + released * RELEASED_ROW + ranges * RANGE
+    }
+}
+
+impl Stream {
+    pub(crate) fn delivery_mut(&mut self) -> &mut Delivery {
+        Arc::make_mut(self.delivery.get_or_insert_default())
+    }
+
+    pub(crate) fn timers(&self) -> Option<&Timers> {
+        self.delivery.as_ref().map(|delivery| &delivery.timers)
+    }
+
+    pub(crate) fn unacked(&self) -> Option<UnackedScan> {
+        self.delivery.as_ref()?.unacked
+    }
+
+    pub(crate) fn has_letters(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| !delivery.groups.letters.is_empty())
+    }
+}
+
+/// The rules by which a shard applies its log. They are replicated state, so every entry replays as it first ran.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Rules {
+    /// Format levels 1 to 6.
+    #[default]
+    Original,
+    /// Format level 7.
+    Corrected,
+}
+
+impl Rules {
+    /// Whether the corrections of format level 7 apply.
+    pub fn is_corrected(self) -> bool {
+        self == Rules::Corrected
+    }
+}

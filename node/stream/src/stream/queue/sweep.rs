@@ -1,0 +1,85 @@
+//! Finds and handles the acknowledgement timeouts and idle consumers of one stream.
+
+use super::Rules;
+use crate::stream::{EntryStore, Group, Stream};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The shortest time between two checks of a group's consumers.
+const CHECK_EVERY_MS_MIN: u64 = 10;
+
+impl Stream {
+    /// When a sweep will next find work.
+    pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
+        let delivery = self.delivery.as_deref()?;
+        let groups = delivery.groups.sweeps.first().map(|((at_ms, _), ())| *at_ms);
+        let scan = delivery.unacked.is_some_and(|scan| scan.behind).then_some(0);
+        [groups, scan, self.next_timer_work_ms()].into_iter().flatten().min()
+    }
+
+    pub(crate) fn due_groups(&self, now_ms: u64) -> impl Iterator<Item = &Bytes> {
+        let groups = self.delivery.iter().flat_map(|delivery| delivery.groups.sweeps.iter());
+        groups.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, name), ())| name)
+    }
+
+    /// Returns the number of consumers that were removed.
+    pub(crate) fn sweep_groups(
+        &mut self,
+        now_ms: u64,
+        mut limit: usize,
+        blocked: Option<&[(Bytes, Bytes)]>,
+        rules: Rules,
+    ) -> u64 {
+        for (group, consumer) in blocked.unwrap_or_default() {
+            if self.groups.get(group).is_some_and(|group| group.next_consumer_check_ms().is_some()) {
+                self.change_group(group, |_, group| {
+                    group.consumers.get_mut(consumer).map(|consumer| consumer.seen_ms = now_ms)
+                });
+            }
+        }
+        let consumers = self.consumers;
+        for name in self.due_groups(now_ms).take(limit).cloned().collect::<Vec<_>>() {
+            self.change_group(&name, |entries, group| {
+                limit -= group.release_overdue(entries, now_ms, limit, rules);
+                if blocked.is_some() && group.checks_consumers(now_ms) {
+                    group.remove_idle_consumers(entries, now_ms, &mut limit);
+                }
+            });
+        }
+        consumers - self.consumers
+    }
+}
+
+impl Group {
+    pub(super) fn next_consumer_check_ms(&self) -> Option<u64> {
+        let state = self.policy.as_deref()?;
+        (state.policy.consumer_ttl_ms > 0 && !self.consumers.is_empty()).then_some(state.check_consumers_ms)
+    }
+
+    pub(crate) fn checks_consumers(&self, now_ms: u64) -> bool {
+        self.next_consumer_check_ms().is_some_and(|at_ms| at_ms <= now_ms)
+    }
+
+    /// If `limit` runs out, the check stays due.
+    fn remove_idle_consumers(&mut self, entries: &EntryStore, now_ms: u64, limit: &mut usize) {
+        let Some(ttl_ms) = self.policy().map(|policy| policy.consumer_ttl_ms) else { return };
+        let idle = self.consumers.iter().filter(|(_, one)| now_ms.saturating_sub(one.seen_ms) > ttl_ms);
+        let idle: Vec<_> = idle.map(|(name, one)| (name.clone(), one.number)).take(*limit + 1).collect();
+        for (name, number) in idle {
+            *limit -= self.release_owned(entries, number, now_ms, *limit);
+            let Some(left) = limit.checked_sub(1) else { return };
+            *limit = left;
+            self.remove_consumer(&name);
+        }
+        // Also at half the TTL: a reader that is between two blocking reads at one check is blocked at the other.
+        let next_check = |seen_ms: u64| match seen_ms.saturating_add(ttl_ms / 2) {
+            half_ms if half_ms > now_ms => half_ms,
+            _ => seen_ms.saturating_add(ttl_ms).saturating_add(1),
+        };
+        let next_ms = self.consumers.iter().map(|(_, one)| next_check(one.seen_ms)).min().unwrap_or(0);
+        if let Some(state) = self.policy.as_deref_mut() {
+            state.check_consumers_ms =
+                next_ms.max(now_ms.saturating_add(CHECK_EVERY_MS_MIN.max(ttl_ms / 16)));
+        }
+    }
+}
