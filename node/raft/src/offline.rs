@@ -10,9 +10,9 @@ use openraft::{BasicNode, EntryPayload};
 use tokio::sync::oneshot;
 use weir_store::{BlockAddress, Error, FileSet, GroupId, GroupLog, LogPosition, SnapshotStore, WalReader};
 
-use crate::snapshot_file::{FileList, Label, Origin, SnapshotFile, Writing};
-use crate::types::{Entry, SnapshotMeta, StoredMembership, Vote, log_id, position};
-use crate::{Committed, NodeId, wire};
+use crate::protocol::types::{Entry, SnapshotMeta, StoredMembership, Vote, log_id, position};
+use crate::snapshot::file::{FileList, Label, Origin, SnapshotFile, Writing};
+use crate::{Committed, NodeId, protocol::wire};
 
 const READ_BYTES: usize = 1 << 20;
 

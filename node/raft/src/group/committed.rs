@@ -5,7 +5,7 @@ use openraft::EntryPayload;
 use weir_store::LogPosition;
 
 use super::Group;
-use crate::wire;
+use crate::protocol::wire;
 
 impl Group {
     /// Asks to keep the entries after `index`, or withdraws the request. It is ignored once the log exceeds the ceiling

@@ -11,9 +11,9 @@ use crate::Error;
 /// The timing of elections, in milliseconds. All nodes of a cluster use the same.
 ///
 /// A follower grants no vote for `election_max_ms` after it heard from a leader. A leader whose process died is
-/// replaced then, a few round trips later, since its connections end (`election.rs`). Of one that fell silent the followers
+/// replaced then, a few round trips later, since its connections end (`election/elector.rs`). Of one that fell silent the followers
 /// wait for another `election_min_ms..election_max_ms` before they campaign. Slow links and disks extend these
-/// times by what is measured (`latency.rs`).
+/// times by what is measured (`transport/latency.rs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTimings {
     /// Between a leader's heartbeats.
@@ -42,7 +42,7 @@ impl RaftTimings {
 }
 
 pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Config, Error> {
-    /// A year. openraft's timeouts cannot change while it runs, so those of `lease.rs` and the transport apply instead.
+    /// A year. openraft's timeouts cannot change while it runs, so those of `election/lease.rs` and the transport apply instead.
     const NEVER_MS: u64 = 365 * 24 * 3_600_000;
     if timings.election_min_ms >= timings.election_max_ms {
         return Err(Error::Invalid("the minimum election timeout must be below the maximum".to_owned()));
@@ -60,7 +60,7 @@ pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> 
         max_payload_entries: 1024,
         // Replication starts before the other work of the same turn.
         broadcast_submitted_on_append: Some(true),
-        // Snapshots and purging go by bytes, see `compaction.rs`.
+        // Snapshots and purging go by bytes, see `log/compactor.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // A leader that crashed after replicating and before its own sync would come back in the same
@@ -68,7 +68,7 @@ pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> 
         enable_leader_restore: Some(planted(Bug::LeaderRestore)),
         // A replica that lost its log's tail in a power loss (possible in the modes that do not sync every
         // batch) is sent that tail again; otherwise the leader would take it for replicated for ever. Who may
-        // claim that is decided in `reversion.rs`.
+        // claim that is decided in `replication/reversion.rs`.
         allow_log_reversion: Some(may_lose_tail),
         ..Config::default()
     };

@@ -5,10 +5,10 @@ use std::time::Duration;
 use weir_store::GroupId;
 
 use super::Group;
-use crate::lost_tail::{Question, Standing};
-use crate::peers::method;
-use crate::snapshot_file::SnapshotFile;
-use crate::{NodeId, Peers, wire};
+use crate::election::lost_tail::{Question, Standing};
+use crate::snapshot::file::SnapshotFile;
+use crate::transport::peers::method;
+use crate::{NodeId, Peers, protocol::wire};
 
 /// The log of another node's replica. Peers of every release report this.
 #[derive(Debug, Clone, Copy)]

@@ -6,7 +6,7 @@ use futures_util::{Stream, StreamExt};
 use weir_env::time::sleep;
 
 use super::{AppendRequest, Group};
-use crate::{SnapshotStats, wire};
+use crate::{SnapshotStats, protocol::wire};
 
 /// How often a follower with a full disk checks for room.
 const FULL_RETRY: Duration = Duration::from_millis(50);

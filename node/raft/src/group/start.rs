@@ -13,26 +13,29 @@ use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
 
 use super::config::{RaftTimings, config};
 use super::{End, Group, Inner};
-use crate::catch_up::CatchUp;
-use crate::compaction::{Compaction, Compactor};
-use crate::contact::Contact;
-use crate::election::Elector;
-use crate::heartbeat::send_heartbeats;
-use crate::lease::Lease;
-use crate::log_pins::{LogPins, Pinning};
-use crate::log_store::{LogStore, META_LOG};
-use crate::lost_tail::{LostTail, term_of};
-use crate::machine::{Applier, SharedMachine};
-use crate::network::Network;
-use crate::pacing::Pacing;
-use crate::propose::Waiting;
-use crate::read_index::ReadIndex;
-use crate::reversion::Reversions;
-use crate::snapshot_file::SnapshotFile;
-use crate::snapshot_receiver::Receiver;
-use crate::status::Publisher;
-use crate::types::{Raft, Vote, log_id, why};
-use crate::{Error, Fate, GroupStatus, NodeId, Nonce, Peers, StateMachine, Watermark, runtime, wire};
+use crate::apply::applier::{Applier, SharedMachine};
+use crate::election::elector::Elector;
+use crate::election::lease::Lease;
+use crate::election::lost_tail::{LostTail, term_of};
+use crate::group::publisher::Publisher;
+use crate::group::read_index::ReadIndex;
+use crate::log::compactor::{Compaction, Compactor};
+use crate::log::store::{LogStore, META_LOG};
+use crate::proposal::Waiting;
+use crate::protocol::types::{Raft, Vote, log_id, why};
+use crate::replication::catch_up::CatchUp;
+use crate::replication::contact::Contact;
+use crate::replication::heartbeat::send_heartbeats;
+use crate::replication::network::Network;
+use crate::replication::pacing::Pacing;
+use crate::replication::pins::{LogPins, Pinning};
+use crate::replication::reversion::Reversions;
+use crate::replication::snapshot_receiver::Receiver;
+use crate::snapshot::file::SnapshotFile;
+use crate::{
+    Error, Fate, GroupStatus, NodeId, Nonce, Peers, StateMachine, Watermark, protocol::runtime,
+    protocol::wire,
+};
 
 /// What a group is made of.
 pub struct GroupOptions {

@@ -8,8 +8,8 @@ use super::cluster::{Cluster, GROUP, Settings};
 use super::list::Outcome;
 use super::net::Cut;
 use super::paused::{self, MemoryNet, SYNC};
-use crate::election::campaign_order;
-use crate::wire;
+use crate::election::elector::campaign_order;
+use crate::protocol::wire;
 
 /// Long enough for every pause and hold to end.
 const IDLE: Duration = Duration::from_millis(250);

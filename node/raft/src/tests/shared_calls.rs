@@ -12,7 +12,7 @@ use weir_env::time::sleep;
 use super::cluster::{CLUSTER, PATIENCE};
 use super::net::{Cut, Loopback};
 use super::paused::{self, MemoryNet};
-use crate::shared_calls::PART_BYTES_MAX;
+use crate::transport::shared_calls::PART_BYTES_MAX;
 use crate::{CallFrom, Error, PeerHandler, PeerIdentity, Peers, Registry, serve_peers};
 
 const FAIL: u16 = 0;

@@ -4,9 +4,9 @@ use weir_store::{LogPosition, SnapshotStore};
 use super::cluster::{Cluster, GROUP, Settings};
 use super::list::Outcome;
 use super::net::Cut;
-use crate::snapshot_file::{Label, Origin, SnapshotFile};
-use crate::snapshot_transfer;
-use crate::types::{SnapshotMeta, Vote};
+use crate::protocol::types::{SnapshotMeta, Vote};
+use crate::replication::snapshot_sender;
+use crate::snapshot::file::{Label, Origin, SnapshotFile};
 
 fn small_log() -> Settings {
     Settings { snapshot_log_bytes: 64 << 10, ..Settings::default() }
@@ -137,7 +137,7 @@ async fn a_refused_snapshot_leaves_nothing_that_counts() {
     let from = cluster.follower().await;
     let env = cluster.env(from.id);
     let aside = SnapshotStore::open(&env, &cluster.dir(from.id).join("aside")).await.unwrap();
-    let last = crate::types::log_id(LogPosition::new(1, 50));
+    let last = crate::protocol::types::log_id(LogPosition::new(1, 50));
     let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
     let label = Label { meta, origin: Origin { node: from.id, draw: 7 } };
     let mut writing =
@@ -145,7 +145,7 @@ async fn a_refused_snapshot_leaves_nothing_that_counts() {
     writing.push(&Bytes::from_static(b"whatever")).await.unwrap();
     let file = writing.finish().await.unwrap();
     let old = Vote::new_committed(0, from.id);
-    let response = snapshot_transfer::send(&from.peers, GROUP, to, old, file).await.unwrap();
+    let response = snapshot_sender::send(&from.peers, GROUP, to, old, file).await.unwrap();
     assert!(response.vote > old);
     let store = SnapshotStore::open(&env, &cluster.dir(to).join("snapshots")).await.unwrap();
     assert_eq!(store.latest().await.unwrap(), None);
@@ -189,8 +189,8 @@ async fn a_first_snapshot_that_does_not_fit_stops_nobody() {
 
 #[tokio::test]
 async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_their_sync() {
-    use crate::snapshot_file::SnapshotData;
-    use crate::types::{SnapshotMeta, inspect};
+    use crate::protocol::types::{SnapshotMeta, inspect};
+    use crate::snapshot::file::SnapshotData;
 
     let cluster = Cluster::start().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -206,7 +206,7 @@ async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_the
         inspect(raft, |state| (*state.vote_ref(), state.log_ids.last().copied())).await.unwrap();
     let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
     let snapshot = openraft::storage::Snapshot { meta, snapshot: SnapshotData::NotTaken };
-    let mut install = Box::pin(crate::snapshot_receiver::install(raft, vote, snapshot));
+    let mut install = Box::pin(crate::replication::snapshot_receiver::install(raft, vote, snapshot));
     let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut install).await;
     disk.release();
     assert!(early.is_err(), "acknowledged before the sync");

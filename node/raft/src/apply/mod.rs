@@ -1,0 +1,2 @@
+pub(crate) mod applier;
+pub(crate) mod watermark;

@@ -1,0 +1,3 @@
+pub(crate) mod elector;
+pub(crate) mod lease;
+pub(crate) mod lost_tail;

@@ -1,0 +1,423 @@
+//! One Raft group on this node: started here, fed by one proposer, told by its machine.
+//!
+//! A group runs until [`Group::shutdown`] or until its storage fails; then [`GroupStatus::stopped`] says
+//! why, reads and proposals are refused, and every proposal that still waited is settled.
+
+mod committed;
+mod config;
+pub(crate) mod inspect;
+mod probes;
+pub(crate) mod publisher;
+pub(crate) mod read_index;
+pub(crate) mod roster;
+mod space;
+mod start;
+mod witness;
+
+pub use config::RaftTimings;
+pub use start::GroupOptions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::{BasicNode, ChangeMembers};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tonic::Status;
+use weir_env::TaskHandle;
+use weir_env::time::Instant;
+use weir_store::{GroupId, GroupLog, SnapshotStore};
+
+use crate::apply::applier::SharedMachine;
+use crate::election::elector::Elector;
+use crate::election::lease::Lease;
+use crate::election::lost_tail::{LostTail, Question, Standing};
+use crate::group::read_index::ReadIndex;
+use crate::log::compactor::Compaction;
+use crate::proposal::{PROPOSAL_BYTES_MAX, Waiting};
+use crate::protocol::types::{LogId, Raft, TypeConfig, inspect};
+use crate::replication::contact::Contact;
+use crate::replication::heartbeat::LastTick;
+use crate::replication::pacing::Pacing;
+use crate::replication::reversion::Reversions;
+use crate::replication::snapshot_receiver::Receiver;
+use crate::transport::latency::{Path, within};
+use crate::{Error, GroupStatus, NodeId, Nonce, Peers, ProposeError, ReadError, Watermark, protocol::wire};
+
+/// Bytes of state that are written in the time in which one byte of log is applied.
+const STATE_PER_LOG: u64 = 3;
+
+type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+type AppendAnswer = openraft::raft::StreamAppendResult<TypeConfig>;
+
+/// Numbers for metrics that [`GroupStatus`] does not hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GroupMetrics {
+    /// Proposals whose fate is open.
+    pub waiting: usize,
+    /// The highest index on this node's disk.
+    pub durable: u64,
+    /// The last applied index.
+    pub applied: u64,
+}
+
+/// A running group. Clones are handles to the same group.
+#[derive(Clone)]
+pub struct Group(Arc<Inner>);
+
+struct Inner {
+    id: GroupId,
+    timings: RaftTimings,
+    peers: Peers,
+    raft: Raft,
+    waiting: Arc<Waiting>,
+    machine: SharedMachine,
+    status: watch::Receiver<GroupStatus>,
+    matched: Arc<RwLock<Vec<(NodeId, u64)>>>,
+    matched_version: watch::Receiver<u64>,
+    log: GroupLog,
+    compaction: Arc<Compaction>,
+    caught_up: Arc<AtomicBool>,
+    snapshots: SnapshotStore,
+    applied: Watermark,
+    reads: Arc<ReadIndex>,
+    receiver: Arc<Receiver>,
+    lost_tail: Arc<LostTail>,
+    reversions: Arc<Reversions>,
+    contact: Arc<Contact>,
+    pacing: Arc<Pacing>,
+    elector: Arc<Elector>,
+    last_tick: LastTick,
+    /// The last term in which this replica began to transfer its leadership.
+    resigned_term: AtomicU64,
+    tasks: Mutex<Vec<TaskHandle>>,
+}
+
+impl Group {
+    /// The group's number.
+    pub fn id(&self) -> GroupId {
+        self.0.id
+    }
+
+    /// Makes this node the first to know the group's members (number to peer address). Every member may do
+    /// it, with the same list; where it was done before nothing happens.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when this node is not on the list, [`Error::Stopped`].
+    pub async fn initialize(&self, members: BTreeMap<NodeId, String>) -> Result<(), Error> {
+        let members: BTreeMap<_, _> =
+            members.into_iter().map(|(node, addr)| (node, BasicNode { addr })).collect();
+        match self.0.raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(RaftError::APIError(error)) => Err(Error::Invalid(error.to_string())),
+            Err(RaftError::Fatal(fatal)) => Err(Error::Stopped(fatal.to_string())),
+        }
+    }
+
+    /// Hands a batch to consensus without waiting for it.
+    ///
+    /// Called by one task a group: the order of calls is the order in the log. Once it returns `Ok`, exactly
+    /// one of these follows: the machine applies the entry with this nonce, or it is told the nonce's
+    /// [`Fate`](crate::Fate). A dropped future may or may not have handed the batch over; its fate is told all the same.
+    ///
+    /// # Errors
+    /// Nothing was done and nothing will be told.
+    pub async fn propose(&self, nonce: Nonce, payload: Bytes) -> Result<(), ProposeError> {
+        self.propose_in(None, nonce, payload).await
+    }
+
+    /// As [`Group::propose`]. With a `term`, the entry is appended in that term or not at all.
+    ///
+    /// # Errors
+    /// As for [`Group::propose`].
+    pub async fn propose_in(
+        &self,
+        term: Option<u64>,
+        nonce: Nonce,
+        payload: Bytes,
+    ) -> Result<(), ProposeError> {
+        {
+            let status = self.0.status.borrow();
+            if status.stopped.is_some() {
+                return Err(ProposeError::Stopped);
+            }
+            if !status.is_leader {
+                return Err(ProposeError::NotLeader { leader: status.leader });
+            }
+        }
+        if payload.len() > PROPOSAL_BYTES_MAX {
+            return Err(ProposeError::TooLarge { bytes: payload.len(), max: PROPOSAL_BYTES_MAX });
+        }
+        let proposal = wire::proposal(payload, Some(nonce));
+        let ticket = self.0.waiting.submit(nonce);
+        // A library that has stopped drops the ticket, which settles the proposal.
+        let _ = match term.map(crate::protocol::types::CommittedLeaderId::new) {
+            Some(leader) => self.0.raft.write(proposal).responder(ticket).with_leader(leader).await,
+            None => self.0.raft.client_write_ff(proposal, Some(ticket)).await,
+        };
+        Ok(())
+    }
+
+    /// Proves that this node leads and answers the index that apply must reach before a read that is asked
+    /// for now may look at the state. One quorum round serves all who wait for it.
+    ///
+    /// # Errors
+    /// The leadership could not be proven; the read must not be answered here.
+    pub async fn read_index(&self) -> Result<u64, ReadError> {
+        self.0.reads.ask().await
+    }
+
+    /// The group's state, published when it changes.
+    pub fn status(&self) -> watch::Receiver<GroupStatus> {
+        self.0.status.clone()
+    }
+
+    /// The other voters and how far each has the log on its disk, as this leader knows it. Empty elsewhere.
+    pub fn matched(&self) -> Vec<(NodeId, u64)> {
+        self.0.matched.read().clone()
+    }
+
+    /// A version that changes whenever [`Group::matched`] does. For a while after this call, all followers get every
+    /// entry at once.
+    pub fn matched_changed(&self) -> watch::Receiver<u64> {
+        self.0.pacing.hurry();
+        self.0.matched_version.clone()
+    }
+
+    /// The highest index on this node's disk.
+    pub fn durable_index(&self) -> u64 {
+        self.0.log.synced().map_or(0, |synced| synced.index)
+    }
+
+    /// How many other voters have the entry at `index` on their disks, asked now. For the modes in which
+    /// [`Group::matched`] tells what they hold in memory; in mode `always` that is the same and costs nothing.
+    pub async fn synced_elsewhere(&self, index: u64) -> usize {
+        let voters = self.0.status.borrow().voters.iter().copied().collect();
+        let timeout = Duration::from_millis(self.0.timings.election_min_ms);
+        self.0.lost_tail.synced_elsewhere(&self.0.peers, &voters, index, timeout).await
+    }
+
+    /// The last leader this replica accepted, and what was committed then; `None` since the start.
+    pub fn leader_contact(&self) -> Option<crate::LeaderContact> {
+        self.0.contact.last()
+    }
+
+    /// Whether a power loss may have taken entries that this replica had confirmed. Until it is false again the
+    /// replica helps to elect only leaders that certainly have what is left of them.
+    pub fn tail_lost(&self) -> watch::Receiver<bool> {
+        self.0.lost_tail.watch()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn read_rounds(&self) -> usize {
+        self.0.reads.rounds()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn reversions(&self) -> &Reversions {
+        &self.0.reversions
+    }
+
+    /// Tells a peer how far this replica is.
+    pub(crate) async fn standing(&self, question: Question) -> Result<Standing, Status> {
+        self.0.reversions.announced(question.from, question.lost);
+        Standing::of(&self.0.raft, &self.0.log).await.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    pub(crate) fn contact(&self) -> &Contact {
+        &self.0.contact
+    }
+
+    pub(crate) fn elector(&self) -> &Elector {
+        &self.0.elector
+    }
+
+    pub(crate) fn lease(&self) -> &Lease {
+        &self.0.elector.lease
+    }
+
+    pub(crate) fn last_tick(&self) -> Instant {
+        *self.0.last_tick.lock()
+    }
+
+    /// How long a commit may take at the measured latency and with the bytes now in flight. Zero for small
+    /// entries on a LAN with fast disks.
+    pub fn commit_allowance(&self) -> Duration {
+        self.lease().commit_latency() * 4 + self.lease().slowest(Path::backlog)
+    }
+
+    /// The network's share of a commit: the round trip to the nearest majority, without queueing.
+    pub fn quorum_round_trip(&self) -> Duration {
+        self.lease().quorum_round_trip()
+    }
+
+    /// How far the machine has applied the log.
+    pub fn applied(&self) -> &Watermark {
+        &self.0.applied
+    }
+
+    /// Whether this leader has begun a leadership transfer, and so accepts no proposals.
+    pub fn is_transferring(&self) -> bool {
+        let term = self.0.resigned_term.load(Ordering::Acquire);
+        term > 0 && term == self.0.status.borrow().term
+    }
+
+    /// Hands leadership to `to` and returns once it leads.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`]; [`Error::Invalid`] when `to` is not a voter, reaches no quorum, or did not take
+    /// over within two election timeouts plus slack. A leader that tried accepts no proposals until the next election.
+    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), Error> {
+        let mut status = self.status();
+        {
+            let now = status.borrow();
+            if !now.is_leader {
+                return Err(Error::NotLeader { leader: now.leader });
+            }
+            if now.leader == Some(to) {
+                return Ok(());
+            }
+            if !now.voters.contains(&to) {
+                return Err(Error::Invalid(format!("node {to} is not a voter")));
+            }
+        }
+        self.0.pacing.hurry();
+        self.0.elector.check_successor(to).await?;
+        if let Some(vote) = self.lease().vote().filter(|vote| vote.leader_id.voted_for == self.0.elector.me) {
+            self.lease().resign(vote, to);
+            self.0.resigned_term.store(vote.leader_id.term, Ordering::Release);
+        }
+        self.0.raft.trigger().transfer_leader(to).await.map_err(|error| Error::Stopped(error.to_string()))?;
+        let taken = status.wait_for(|status| status.leader == Some(to) || status.stopped.is_some());
+        match within(self.0.timings.election_max() * 2, || self.lease().commit_latency() * 8, taken).await {
+            Some(Ok(status)) if status.leader == Some(to) => Ok(()),
+            Some(_) => Err(Error::Stopped("during leadership transfer".to_owned())),
+            None => Err(Error::Invalid(format!("node {to} did not take over"))),
+        }
+    }
+
+    /// Adds a node that receives the log without a vote. Returns once that is committed; it may still lag.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`], [`Error::Invalid`], [`Error::Stopped`].
+    pub async fn add_learner(&self, node: NodeId, addr: String) -> Result<(), Error> {
+        let added = self.0.raft.add_learner(node, BasicNode { addr }, false).await;
+        added.map(drop).map_err(membership_error)
+    }
+
+    /// Makes exactly these nodes the voters, by joint consensus. All must be members already; voters that
+    /// are left out go on as learners if `keep_as_learners`. Returns once the new membership is committed.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`], [`Error::Invalid`], [`Error::Stopped`].
+    pub async fn change_voters(&self, voters: BTreeSet<NodeId>, keep_as_learners: bool) -> Result<(), Error> {
+        let change = ChangeMembers::ReplaceAllVoters(voters);
+        let changed = self.0.raft.change_membership(change, keep_as_learners).await;
+        changed.map(drop).map_err(membership_error)
+    }
+
+    /// Asks for a snapshot now. [`GroupStatus::snapshot`] rises when it is on disk.
+    pub async fn trigger_snapshot(&self) {
+        // A stopped group takes none.
+        drop(self.0.compaction.request());
+    }
+
+    /// Before a stop: takes a snapshot if the next start would apply more than `log_bytes_min` of log and writing all of the
+    /// state now is less work than that. Returns when it is on disk and the log behind it is purged.
+    pub async fn shorten_start(&self, log_bytes_min: u64) {
+        let behind = self.0.compaction.behind();
+        let last = self.0.snapshots.latest().await.ok().flatten();
+        let state_bytes = last.map_or(0, |last| last.bytes);
+        if behind < log_bytes_min || state_bytes > behind.saturating_mul(STATE_PER_LOG) {
+            return;
+        }
+        self.save().await;
+    }
+
+    /// Numbers for metrics.
+    pub fn metrics(&self) -> GroupMetrics {
+        GroupMetrics {
+            waiting: self.0.waiting.len(),
+            durable: self.durable_index(),
+            applied: self.0.applied.get(),
+        }
+    }
+
+    /// Stops the group and settles what still waited. The log and the snapshots stay.
+    pub async fn shutdown(&self) {
+        let _ = self.0.raft.shutdown().await;
+        for task in self.0.tasks.lock().drain(..) {
+            task.abort();
+        }
+        // The directory may be deleted, or opened by a new replica, once this returns.
+        weir_env::in_place(|| self.0.snapshots.blocks().close());
+        End { waiting: self.0.waiting.clone(), machine: self.0.machine.clone(), reads: self.0.reads.clone() }
+            .settle_all();
+    }
+
+    pub(crate) fn raft(&self) -> &Raft {
+        &self.0.raft
+    }
+
+    /// Answers a leader's heartbeat.
+    ///
+    /// The library answers once everything it accepted before is on disk, which ties the proof of
+    /// leadership, and with it every read, to the speed of this node's disk. A heartbeat carries no
+    /// entries, so it is answered as soon as the library has taken it, provided that the vote it
+    /// acknowledges is on disk and the log matches. Everything else is the library's to answer.
+    pub(crate) async fn beat(&self, request: AppendRequest) -> Result<AppendAnswer, RaftError<TypeConfig>> {
+        let (vote, prev, empty) = (request.vote, request.prev_log_id, request.entries.is_empty());
+        let answer = self.0.raft.append_entries(request);
+        let known = inspect(&self.0.raft, move |state| {
+            let matches = |prev: LogId| state.log_ids.get(prev.index) == Some(prev);
+            *state.vote_ref() == vote && prev.is_none_or(matches)
+        });
+        tokio::pin!(answer);
+        // The request is handed over first, so the state is looked at after it took effect.
+        let known = tokio::select! {
+            biased;
+            answer = &mut answer => return Ok(answer?.into_stream_result(prev, prev)),
+            known = known => known.map_err(RaftError::Fatal)?,
+        };
+        if known && empty && self.lease().durable_vote() == Some(vote) {
+            return Ok(Ok(prev));
+        }
+        Ok(answer.await?.into_stream_result(prev, prev))
+    }
+
+    pub(crate) async fn receive_snapshot(&self, message: Bytes) -> Result<Bytes, Status> {
+        self.0.receiver.receive(&self.0.raft, message).await
+    }
+}
+
+fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
+            Error::NotLeader { leader: forward.leader_id }
+        }
+        RaftError::APIError(error) => Error::Invalid(error.to_string()),
+        RaftError::Fatal(fatal) => Error::Stopped(fatal.to_string()),
+    }
+}
+
+/// What is owed to waiting callers when the group is over.
+struct End {
+    waiting: Arc<Waiting>,
+    machine: SharedMachine,
+    reads: Arc<ReadIndex>,
+}
+
+impl End {
+    fn settle_all(&self) {
+        self.reads.stop();
+        let fates = self.waiting.drain();
+        let mut machine = self.machine.lock();
+        for (nonce, fate) in fates {
+            machine.settle(nonce, fate);
+        }
+    }
+}

@@ -1,0 +1,3 @@
+pub(crate) mod compactor;
+pub(crate) mod progress;
+pub(crate) mod store;

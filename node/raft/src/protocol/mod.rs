@@ -1,0 +1,3 @@
+pub(crate) mod runtime;
+pub(crate) mod types;
+pub(crate) mod wire;

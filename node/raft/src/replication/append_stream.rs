@@ -1,0 +1,330 @@
+//! The leader's side of a stream of entries to one follower: when requests leave, and their replies.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tonic::Streaming;
+use weir_env::time::{Instant, Sleep, sleep};
+
+use crate::protocol::types::TypeConfig;
+use crate::replication::confirmed::Confirmed;
+use crate::replication::pacing::Pacing;
+use crate::transport::latency::{Path, Sending, within};
+use crate::transport::peers::{self, rpc_error};
+use crate::{NodeId, protocol::wire};
+
+/// A stream is given up when a request has had no reply for this long, plus the time that its bytes may need. The
+/// watchdog finds dead connections much earlier; this is for a peer that is alive and does not reply.
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A new commit index waits this long for entries to travel with. A heartbeat may announce it earlier.
+const COMMIT_HOLD: Duration = Duration::from_millis(5);
+
+type RpcError = RPCError<TypeConfig>;
+type AppendRequest = AppendEntriesRequest<TypeConfig>;
+type AppendAnswer = StreamAppendResult<TypeConfig>;
+
+/// Returns the messages to send, and a function that turns their replies into what openraft expects.
+pub(crate) fn split<S: Stream<Item = AppendRequest> + Send + Unpin + 'static>(
+    first: AppendRequest,
+    rest: S,
+    sent: Unanswered,
+    confirmed: Confirmed,
+) -> (impl Stream<Item = Bytes> + Send, impl FnOnce(Streaming<Bytes>) -> Replies) {
+    let (sent, (alive, ended), (rest, revoke)) = (Arc::new(sent), oneshot::channel(), revocable(rest));
+    let requests = Requests::new(first, rest, ended, sent.clone());
+    let read = move |answers| {
+        let reading = Answers { answers, sent, confirmed, _alive: alive, _revoke: Box::new(revoke) };
+        stream::unfold(Some(reading), Answers::next).boxed()
+    };
+    (requests, read)
+}
+
+type Replies = stream::BoxStream<'static, Result<AppendAnswer, RpcError>>;
+
+/// Returns `input` and a guard whose drop destroys it, even if the transport has stopped polling because the peer
+/// reads nothing. See [`Requests`] for why it must not linger.
+fn revocable<S: Stream + Send + Unpin>(input: S) -> (impl Stream<Item = S::Item> + Send + Unpin, impl Send) {
+    let owner = Arc::new(Mutex::new(input));
+    let input = Arc::downgrade(&owner);
+    let borrowed = stream::poll_fn(move |cx| {
+        input.upgrade().map_or(Poll::Ready(None), |input| input.lock().poll_next_unpin(cx))
+    });
+    (borrowed, owner)
+}
+
+/// The requests of an append stream that have no reply yet.
+pub(crate) struct Unanswered {
+    to: NodeId,
+    path: Arc<Path>,
+    pacing: Arc<Pacing>,
+    /// With the time at which it left, if it carries entries to a spare follower.
+    requests: Mutex<VecDeque<(Sending, Option<Instant>)>>,
+}
+
+impl Unanswered {
+    pub(crate) fn new(to: NodeId, path: Arc<Path>, pacing: Arc<Pacing>) -> Self {
+        Self { to, path, pacing, requests: Mutex::default() }
+    }
+}
+
+/// The requests of one append stream, encoded on the way out.
+///
+/// It ends as soon as the answers are no longer read. The library keeps a lock inside the stream while it
+/// waits for the next request, so a stream left behind by a broken connection would block its successor.
+///
+/// After each commit the library has news for the followers and no entries: a message a write, and an answer to
+/// each, that nobody waits for. Such a request is held for [`COMMIT_HOLD`], and dropped when a later one, which
+/// says the same and more, comes in that time. To the library both were sent when they were made, before they
+/// really were: its proof of leadership gets no younger by it.
+struct Requests<S> {
+    first: Option<AppendRequest>,
+    rest: Option<S>,
+    output_dropped: oneshot::Receiver<()>,
+    sent: Arc<Unanswered>,
+    held: Option<AppendRequest>,
+    /// Entries have been sent. No pause follows the first, because a probe's stream would stay open during it.
+    is_streaming: bool,
+    /// The end of a spare follower's pause. Nothing is held during one.
+    paused_until: Option<Instant>,
+    /// Ends the hold, or the wait within a pause.
+    timer: Pin<Box<Sleep>>,
+}
+
+impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
+    fn new(first: AppendRequest, rest: S, ended: oneshot::Receiver<()>, sent: Arc<Unanswered>) -> Self {
+        Requests {
+            first: Some(first),
+            rest: Some(rest),
+            output_dropped: ended,
+            sent,
+            held: None,
+            is_streaming: false,
+            paused_until: None,
+            timer: Box::pin(sleep(Duration::ZERO)),
+        }
+    }
+
+    fn send(&mut self, request: &AppendRequest) -> Poll<Option<Bytes>> {
+        let (now, has_entries) = (Instant::now(), !request.entries.is_empty());
+        let (message, sent) = (wire::encode_append(request), &self.sent);
+        let is_spare = has_entries && sent.pacing.is_spare(sent.to);
+        sent.requests.lock().push_back((sent.path.sending(message.len()), is_spare.then_some(now)));
+        if is_spare && std::mem::replace(&mut self.is_streaming, true) {
+            self.paused_until = sent.pacing.pause(message.len(), now);
+        }
+        Poll::Ready(Some(message))
+    }
+
+    /// Ready once the pause is over. openraft is not polled meanwhile, so its next request has all new entries.
+    fn poll_pause(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while let Some(until) = self.paused_until {
+            match self.sent.pacing.next_check(until, Instant::now()) {
+                Some(check) => {
+                    self.timer.as_mut().reset(check);
+                    ready!(self.timer.as_mut().poll(cx));
+                }
+                None => self.paused_until = None,
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn hold(&mut self, request: AppendRequest) {
+        if self.held.is_none() {
+            self.timer.as_mut().reset(Instant::now() + COMMIT_HOLD);
+        }
+        self.held = Some(request);
+    }
+}
+
+impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
+    type Item = Bytes;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let this = &mut *self;
+        if Pin::new(&mut this.output_dropped).poll(cx).is_ready() {
+            this.rest = None;
+        }
+        loop {
+            if this.rest.is_some() {
+                ready!(this.poll_pause(cx));
+            }
+            let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
+            // The first may be a probe. openraft sends the next one only after this stream has ended.
+            if let Some(first) = this.first.take() {
+                return this.send(&first);
+            }
+            match rest.poll_next_unpin(cx) {
+                Poll::Ready(Some(request)) if request.entries.is_empty() => this.hold(request),
+                Poll::Ready(Some(request)) => {
+                    this.held = None;
+                    return this.send(&request);
+                }
+                Poll::Ready(None) => {
+                    this.rest = None;
+                    return match this.held.take() {
+                        Some(held) => this.send(&held),
+                        None => Poll::Ready(None),
+                    };
+                }
+                Poll::Pending if this.held.is_some() => {
+                    ready!(this.timer.as_mut().poll(cx));
+                    let held = this.held.take().expect("looked at above");
+                    return this.send(&held);
+                }
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+    }
+}
+
+struct Answers {
+    answers: Streaming<Bytes>,
+    sent: Arc<Unanswered>,
+    confirmed: Confirmed,
+    /// Dropped with the answers; ends [`Requests`].
+    _alive: oneshot::Sender<()>,
+    _revoke: Box<dyn Send>,
+}
+
+impl Answers {
+    async fn next(this: Option<Self>) -> Option<(Result<AppendAnswer, RpcError>, Option<Self>)> {
+        let mut this = this?;
+        let message = loop {
+            // A request sent during this wait gets the whole of the next one.
+            let waiting = !this.sent.requests.lock().is_empty();
+            match within(STREAM_IDLE_TIMEOUT, || this.sent.path.backlog(), this.answers.message()).await {
+                Some(message) => break message,
+                None if waiting => {
+                    let error = NetworkError::from_string("no reply on the append stream");
+                    return Some((Err(error.into()), None));
+                }
+                None => {}
+            }
+        };
+        let answered = this.sent.requests.lock().pop_front();
+        if let Some((_, Some(sent_at))) = answered {
+            this.sent.pacing.acknowledged(sent_at.elapsed());
+        }
+        match message {
+            Ok(None) => None,
+            Ok(Some(answer)) => match wire::decode_append_answer(answer) {
+                Ok(answer) => match this.confirmed.check(answer) {
+                    Ok(answer) => {
+                        if let Ok(Some(matched)) = &answer {
+                            this.confirmed.acknowledged(matched);
+                        }
+                        Some((Ok(answer), Some(this)))
+                    }
+                    Err(error) => Some((Err(error), None)),
+                },
+                Err(error) => Some((Err(NetworkError::new(&error).into()), None)),
+            },
+            Err(status) => Some((Err(rpc_error(peers::refusal("", &status))), None)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+    use openraft::EntryPayload;
+    use tokio::sync::mpsc;
+    use weir_store::LogPosition;
+
+    use super::*;
+    use crate::protocol::types::{Entry, Vote, log_id};
+
+    fn request(prev: u64, commit: u64, entries: u64) -> AppendRequest {
+        let at = |index| log_id(LogPosition::new(1, index));
+        let entry = |index| Entry {
+            log_id: at(index),
+            payload: EntryPayload::Normal(wire::proposal(Bytes::from_static(b"x"), None)),
+        };
+        AppendRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(at(prev)),
+            leader_commit: Some(at(commit)),
+            entries: (1..=entries).map(|n| entry(prev + n)).collect(),
+        }
+    }
+
+    fn unanswered() -> Arc<Unanswered> {
+        to_spare_follower(false)
+    }
+
+    fn to_spare_follower(paced: bool) -> Arc<Unanswered> {
+        let peers = crate::Peers::new(weir_env::Env::system(), 1, crate::PeerIdentity::default());
+        let lease = Arc::new(crate::election::lease::Lease::new(crate::RaftTimings::default(), peers));
+        lease.set_voters(&[1, 2, 3]);
+        let pacing = Pacing::new(weir_store::GroupId(1), paced, lease);
+        pacing.acknowledged(Duration::from_micros(300));
+        Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing))
+    }
+
+    /// (prev, commit, entries) of each message that goes out.
+    async fn sent(requests: Vec<AppendRequest>) -> Vec<(u64, u64, usize)> {
+        let (alive, ended) = oneshot::channel();
+        let sent = unanswered();
+        let mut rest = requests.into_iter();
+        let stream = Requests::new(rest.next().unwrap(), stream::iter(rest), ended, sent.clone());
+        let messages: Vec<_> = stream
+            .map(|message| wire::decode_append(message).expect("it was encoded here"))
+            .map(|r| (r.prev_log_id.unwrap().index, r.leader_commit.unwrap().index, r.entries.len()))
+            .collect()
+            .await;
+        assert_eq!(sent.requests.lock().len(), messages.len(), "each message waits for its answer");
+        drop(alive);
+        messages
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_commit_index_travels_with_the_next_entries() {
+        let burst =
+            vec![request(5, 5, 1), request(6, 6, 0), request(6, 6, 2), request(8, 8, 1), request(9, 9, 0)];
+        assert_eq!(sent(burst).await, [(5, 5, 1), (6, 6, 2), (8, 8, 1), (9, 9, 0)]);
+    }
+
+    #[tokio::test]
+    async fn only_the_last_news_is_told_when_no_entries_follow() {
+        let news = vec![request(5, 5, 3), request(8, 6, 0), request(8, 7, 0), request(8, 8, 0)];
+        assert_eq!(sent(news).await, [(5, 5, 3), (8, 8, 0)]);
+    }
+
+    #[tokio::test]
+    async fn the_first_request_is_a_probe_and_never_held() {
+        assert_eq!(sent(vec![request(5, 5, 0), request(5, 5, 1)]).await, [(5, 5, 0), (5, 5, 1)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_of_a_spare_follower_ends_without_a_pause() {
+        for (further, pauses) in [(None, false), (Some(request(6, 5, 1)), true)] {
+            let ((_alive, ended), began) = (oneshot::channel(), Instant::now());
+            let sent = to_spare_follower(true);
+            Requests::new(request(5, 5, 1), stream::iter(further), ended, sent).count().await;
+            assert_eq!(!began.elapsed().is_zero(), pauses);
+        }
+    }
+
+    #[tokio::test]
+    async fn news_leave_by_themselves_while_the_stream_stays_open() {
+        let (sender, mut queue) = mpsc::unbounded_channel();
+        let (_alive, ended) = oneshot::channel();
+        let rest = stream::poll_fn(move |cx| queue.poll_recv(cx));
+        let mut stream = Requests::new(request(5, 5, 1), rest, ended, unanswered());
+        sender.send(request(6, 6, 0)).expect("the stream is there");
+        stream.next().await.expect("the first");
+        let news = wire::decode_append(stream.next().await.expect("the news")).expect("encoded here");
+        assert_eq!(news.leader_commit.map(|id| id.index), Some(6));
+    }
+}

@@ -1,0 +1,12 @@
+pub(crate) mod append_stream;
+pub(crate) mod catch_up;
+pub(crate) mod confirmed;
+pub(crate) mod contact;
+pub(crate) mod heartbeat;
+pub(crate) mod linked_receiver;
+pub(crate) mod network;
+pub(crate) mod pacing;
+pub(crate) mod pins;
+pub(crate) mod reversion;
+pub(crate) mod snapshot_receiver;
+pub(crate) mod snapshot_sender;

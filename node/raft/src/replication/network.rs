@@ -1,0 +1,248 @@
+//! The consensus library's network over [`Peers`].
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+    RaftNetworkFactory,
+};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{BasicNode, OptionalSend};
+use tokio::sync::mpsc;
+use tonic::Streaming;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::Instant;
+use weir_store::GroupId;
+
+use crate::election::lease::Lease;
+use crate::election::lost_tail::LostTail;
+use crate::protocol::types::{TypeConfig, Vote};
+use crate::protocol::wire::mirror::{self, Mirror};
+use crate::replication::append_stream::{self, Unanswered};
+use crate::replication::confirmed::Confirmed;
+use crate::replication::pacing::Pacing;
+use crate::replication::reversion::Reversions;
+use crate::replication::snapshot_sender;
+use crate::snapshot::file::SnapshotData;
+use crate::transport::latency::{Path, within};
+use crate::transport::peers::{self, method, rpc_error};
+use crate::{NodeId, Peers, protocol::wire};
+
+/// Votes and leadership transfers wait for the peer's disk. The election timer does not wait for them.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Opening a stream takes one round trip.
+const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Waits between attempts to reach a peer that is gone: doubling, and short, because a peer that comes
+/// back should not be left behind.
+const BACKOFF_START: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
+
+type RpcError = RPCError<TypeConfig>;
+type AppendRequest = AppendEntriesRequest<TypeConfig>;
+type AppendAnswer = StreamAppendResult<TypeConfig>;
+
+/// Makes a group's links to its peers.
+pub(crate) struct Network {
+    pub(crate) peers: Peers,
+    pub(crate) group: GroupId,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) lost_tail: Arc<LostTail>,
+    pub(crate) reversions: Arc<Reversions>,
+    pub(crate) pacing: Arc<Pacing>,
+}
+
+impl Network {
+    fn link(&self, to: NodeId, node: &BasicNode, beats: bool) -> Link {
+        self.peers.suggest_addr(to, &node.addr);
+        Link {
+            peers: self.peers.clone(),
+            group: self.group,
+            to,
+            path: self.peers.path(to),
+            lease: self.lease.clone(),
+            lost_tail: self.lost_tail.clone(),
+            confirmed: Confirmed::new(to, self.reversions.clone()),
+            pacing: self.pacing.clone(),
+            beats,
+            beat_stream: None,
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, target: NodeId, node: &BasicNode) -> Link {
+        self.link(target, node, false)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &BasicNode) -> Link {
+        self.link(target, node, true)
+    }
+}
+
+/// A group's link to one peer; many share one connection.
+pub(crate) struct Link {
+    peers: Peers,
+    group: GroupId,
+    to: NodeId,
+    path: Arc<Path>,
+    lease: Arc<Lease>,
+    lost_tail: Arc<LostTail>,
+    confirmed: Confirmed,
+    pacing: Arc<Pacing>,
+    /// Heartbeats come as streams of one request each; they share one stream that stays open.
+    beats: bool,
+    beat_stream: Option<BeatStream>,
+}
+
+struct BeatStream {
+    requests: mpsc::UnboundedSender<Bytes>,
+    answers: Streaming<Bytes>,
+}
+
+impl Link {
+    async fn call<Q: Mirror, A: Mirror>(&self, method: &'static str, question: &Q) -> Result<A, RpcError> {
+        let timeout =
+            if planted(Bug::FixedTimeouts) { self.lease.timings.election_min() } else { VOTE_TIMEOUT };
+        let answer = self
+            .peers
+            .group_call(self.to, self.group, method, mirror::encode(question), timeout)
+            .await
+            .map_err(rpc_error)?;
+        mirror::decode("answer", &answer).map_err(|error| NetworkError::new(&error).into())
+    }
+
+    /// A replica that lost its log's tail asks for no votes that it would not grant.
+    fn may_ask(&self, request: &VoteRequest<TypeConfig>) -> Result<(), RpcError> {
+        let may = self.lost_tail.may_elect(request.last_log_id.as_ref());
+        may.map_err(|why| NetworkError::from_string(why).into())
+    }
+
+    /// Sends one heartbeat. The stream is kept only while each request has had its answer: a call that is
+    /// given up takes the stream with it, so answers cannot fall out of step.
+    async fn beat(&mut self, request: &AppendRequest) -> Result<AppendAnswer, RpcError> {
+        let timeout = self.lease.timings.election_min();
+        let mut stream = match self.beat_stream.take() {
+            Some(stream) => stream,
+            None => {
+                let (requests, mut queue) = mpsc::unbounded_channel();
+                let input = stream::poll_fn(move |cx| queue.poll_recv(cx));
+                let answers =
+                    self.peers.append_stream(self.to, self.group, method::BEAT, input, timeout).await;
+                BeatStream { requests, answers: answers.map_err(rpc_error)? }
+            }
+        };
+        let ended = || RpcError::from(NetworkError::from_string("heartbeat stream closed"));
+        stream.requests.send(wire::encode_append(request)).map_err(|_| ended())?;
+        let began = Instant::now();
+        let answer = match within(timeout, || self.path.reply_slack(), stream.answers.message()).await {
+            Some(Ok(Some(answer))) => answer,
+            Some(Ok(None)) => return Err(ended()),
+            Some(Err(status)) => return Err(rpc_error(peers::refusal(self.path.name(), &status))),
+            None => return Err(NetworkError::from_string("no reply to a heartbeat").into()),
+        };
+        self.path.replied(began);
+        let answer = wire::decode_append_answer(answer).map_err(|error| NetworkError::new(&error))?;
+        if answer.is_ok() {
+            self.beat_stream = Some(stream);
+        }
+        Ok(answer)
+    }
+}
+
+impl NetStreamAppend<TypeConfig> for Link {
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendAnswer, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // The first request is pulled before anything is dialed: producing it is where the library
+            // waits out its backoff, and without that a dead peer would be dialed in a loop.
+            let Some(first) = input.next().await else {
+                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+            };
+            if self.beats {
+                if self.lease.withholds_heartbeats(self.to) {
+                    return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
+                }
+                // The library names in a heartbeat what it knows to match.
+                self.confirmed.reset(first.prev_log_id);
+                let answer = self.beat(&first).await.and_then(|answer| self.confirmed.check(answer));
+                self.lease.heartbeat_ended(self.to, answer.is_ok());
+                return Ok(Box::pin(stream::iter([answer])) as BoxStream<'s, _>);
+            }
+            let sent = Unanswered::new(self.to, self.path.clone(), self.pacing.clone());
+            let (requests, read) = append_stream::split(first, input, sent, self.confirmed.for_stream());
+            let answers = self
+                .peers
+                .append_stream(self.to, self.group, method::APPEND, requests, STREAM_OPEN_TIMEOUT)
+                .await
+                .map_err(rpc_error)?;
+            Ok(read(answers))
+        })
+    }
+}
+
+impl NetVote<TypeConfig> for Link {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.may_ask(&request)?;
+        self.call(method::VOTE, &request).await
+    }
+}
+
+impl NetTransferLeader<TypeConfig> for Link {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        self.call(method::TRANSFER, &request).await
+    }
+}
+
+impl NetBackoff<TypeConfig> for Link {
+    fn backoff(&self) -> Option<Backoff> {
+        let waits = std::iter::successors(Some(BACKOFF_START), |wait| Some((*wait * 2).min(BACKOFF_MAX)));
+        Some(Backoff::new(waits))
+    }
+}
+
+impl NetSnapshot<TypeConfig> for Link {
+    type SnapshotData = SnapshotData;
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: openraft::alias::SnapshotOf<TypeConfig, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let SnapshotData::Stored(file) = snapshot.snapshot else {
+            return Err(NetworkError::from_string("snapshot is not installed on this node").into());
+        };
+        let send = snapshot_sender::send(&self.peers, self.group, self.to, vote, file);
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = send => sent,
+        }
+    }
+}

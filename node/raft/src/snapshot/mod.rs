@@ -1,0 +1,3 @@
+pub(crate) mod codec;
+pub(crate) mod file;
+pub(crate) mod offload;

@@ -1,0 +1,579 @@
+//! The outbound side of the peer protocol: up to four connections per peer, shared by all groups, so that a heartbeat does not
+//! queue behind a large entry or behind the work of clients.
+//!
+//! gRPC over the node's [`weir_env::Net`]. Messages are raw bytes, so nothing is generated. Every call
+//! carries the cluster id, the sender and the receiver; the receiving side refuses what does not match.
+//! A connection is dialed when the first call needs it and dialed again by the next call after it broke.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use http::uri::PathAndQuery;
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+use parking_lot::RwLock;
+use tonic::body::Body;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status, Streaming};
+use tower::ServiceExt;
+use weir_auth::Authenticator;
+use weir_env::time::Instant;
+use weir_env::{Env, in_place_if_large};
+use weir_store::GroupId;
+
+use crate::protocol::types::TypeConfig;
+use crate::transport::access::Access;
+use crate::transport::connection::{Connection, DialError, Dialer, Line};
+use crate::transport::latency::{Local, Path, excess};
+use crate::transport::shared_calls::PART_BYTES_MAX;
+use crate::transport::watchdog::metered;
+use crate::{Error, NodeId};
+
+/// Largest message of the peer protocol, in bytes.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 30;
+/// Flow-control windows of a connection, in bytes: a large batch must not wait for window updates.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// A silent connection is pinged after this long.
+pub(crate) const PING_AFTER: Duration = Duration::from_secs(1);
+/// Long enough never to apply: `watchdog.rs` closes dead connections.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A call up to this size may use the connection of heartbeats.
+const URGENT_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) const HEADER_CLUSTER: &str = "weir-cluster";
+pub(crate) const HEADER_FROM: &str = "weir-from";
+pub(crate) const HEADER_FROM_HEX: &str = "weir-from-hex";
+pub(crate) const HEADER_TO: &str = "weir-to";
+pub(crate) const HEADER_GROUP: &str = "weir-group";
+pub(crate) const HEADER_KIND: &str = "weir-kind";
+
+/// Methods of the peer service. The paths are permanent.
+pub(crate) mod method {
+    pub(crate) const APPEND: &str = "/weir.Peer/Append";
+    pub(crate) const BEAT: &str = "/weir.Peer/Beat";
+    pub(crate) const VOTE: &str = "/weir.Peer/Vote";
+    pub(crate) const PRE_VOTE: &str = "/weir.Peer/PreVote";
+    pub(crate) const TRANSFER: &str = "/weir.Peer/Transfer";
+    pub(crate) const SNAPSHOT: &str = "/weir.Peer/Snapshot";
+    pub(crate) const STANDING: &str = "/weir.Peer/Standing";
+    pub(crate) const CALL: &str = "/weir.Peer/Call";
+    pub(crate) const SHARED_CALLS: &str = "/weir.Peer/SharedCalls";
+
+    /// The connection for it. Messages of some may be so large that others should not wait behind them.
+    pub(super) fn line(method: &str) -> super::Line {
+        match method {
+            APPEND => super::Line::Bulk,
+            SNAPSHOT => super::Line::Snapshot,
+            _ => super::Line::Urgent,
+        }
+    }
+}
+
+/// Who this node is to its peers.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PeerIdentity {
+    /// The cluster's id; empty before the cluster exists.
+    pub cluster_id: String,
+    /// This node's identity, 40 hex digits.
+    pub node_hex: String,
+}
+
+/// Clients of all peers. Cheap to clone; all clones share the connections.
+#[derive(Clone)]
+pub struct Peers(Arc<Inner>);
+
+struct Inner {
+    env: Env,
+    access: Arc<Access>,
+    me: RwLock<Me>,
+    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    /// Connections by address, for calls made before node numbers are known.
+    by_addr: RwLock<BTreeMap<String, Arc<Connection>>>,
+    local: Arc<Local>,
+    made: Instant,
+}
+
+#[derive(Clone)]
+struct Me {
+    id: NodeId,
+    identity: PeerIdentity,
+}
+
+struct Peer {
+    addr: RwLock<String>,
+    hex: RwLock<Option<String>>,
+    dialer: Dialer,
+    /// Indexed by [`Line`].
+    connections: RwLock<[Option<Arc<Connection>>; 4]>,
+}
+
+impl Peers {
+    /// Nothing is dialed until the first call.
+    pub fn new(env: Env, me: NodeId, identity: PeerIdentity) -> Self {
+        let access = Arc::new(Access::default());
+        access.set_me(me, &identity.cluster_id);
+        Self::with_access(env, me, identity, access)
+    }
+
+    fn with_access(env: Env, me: NodeId, identity: PeerIdentity, access: Arc<Access>) -> Self {
+        Self(Arc::new(Inner {
+            env,
+            access,
+            me: RwLock::new(Me { id: me, identity }),
+            peers: RwLock::default(),
+            by_addr: RwLock::default(),
+            local: Arc::default(),
+            made: Instant::now(),
+        }))
+    }
+
+    /// Clients of the same node that share no connection with these. Keys are shared; addresses are not copied.
+    pub(crate) fn detached(&self) -> Self {
+        Self::with_access(self.0.env.clone(), self.me(), self.identity(), self.0.access.clone())
+    }
+
+    pub(crate) fn access(&self) -> &Arc<Access> {
+        &self.0.access
+    }
+
+    pub(crate) fn local(&self) -> &Arc<Local> {
+        &self.0.local
+    }
+
+    pub(crate) fn path(&self, to: NodeId) -> Arc<Path> {
+        self.peer(to).dialer.path.clone()
+    }
+
+    /// The measured round trip to a peer; zero before its first reply.
+    pub fn round_trip(&self, to: NodeId) -> Duration {
+        self.path(to).round_trip()
+    }
+
+    /// How much longer a WAL write and a round trip to the farthest peer take than on a LAN with fast disks.
+    /// Timeouts that wait for consensus add a multiple of it.
+    pub fn extra_latency(&self) -> Duration {
+        let peers = self.0.peers.read();
+        let paths = peers.values().map(|peer| &peer.dialer.path).filter(|path| !path.is_down());
+        let farthest = paths.map(|path| path.round_trip()).max();
+        excess(farthest.unwrap_or_default()) + self.0.local.disk()
+    }
+
+    /// A moment that all groups of this node know.
+    pub(crate) fn made(&self) -> Instant {
+        self.0.made
+    }
+
+    /// Replaces this node's number and identity, for when bootstrap has settled them.
+    pub fn set_me(&self, me: NodeId, identity: PeerIdentity) {
+        self.0.access.set_me(me, &identity.cluster_id);
+        *self.0.me.write() = Me { id: me, identity };
+    }
+
+    /// This node's number.
+    pub fn me(&self) -> NodeId {
+        self.0.me.read().id
+    }
+
+    /// This node's identity.
+    pub fn identity(&self) -> PeerIdentity {
+        self.0.me.read().identity.clone()
+    }
+
+    /// Sets where a node is reached (`host:port`). A changed address drops the old connection.
+    pub fn set_addr(&self, node: NodeId, addr: String) {
+        let peer = self.peer(node);
+        if *peer.addr.read() != addr {
+            *peer.addr.write() = addr;
+            *peer.connections.write() = Default::default();
+        }
+    }
+
+    /// Sets the identity that calls of `node` must carry. Calls of a node without one are not checked for it.
+    pub fn set_node_hex(&self, node: NodeId, hex: String) {
+        *self.peer(node).hex.write() = Some(hex);
+    }
+
+    /// Gives this node its key and credentials. Without them it speaks only the plaintext protocol.
+    pub fn set_authenticator(&self, auth: Authenticator) {
+        self.0.access.set_authenticator(auth);
+    }
+
+    /// What [`Peers::set_authenticator`] has set.
+    pub fn authenticator(&self) -> Option<Arc<Authenticator>> {
+        self.0.access.authenticator()
+    }
+
+    /// Pins a member's public key. New calls to it are authenticated; open plaintext calls may finish.
+    pub fn set_node_key(&self, node: NodeId, key: [u8; 32]) {
+        self.0.access.pin(node, key);
+    }
+
+    /// Forgets the keys of all numbers above `last`, and cuts their connections. They can be set again.
+    pub fn forget_keys_above(&self, last: NodeId) {
+        self.0.access.unpin_above(last);
+    }
+
+    /// Stops accepting and dialing unauthenticated connections, and cuts the open ones. Cannot be undone.
+    pub fn require_authentication(&self) {
+        self.0.access.enforce();
+    }
+
+    /// Forgets every node up to `last_number` that is not in `members`, and cuts its connections. Its calls fail with
+    /// [`Error::Removed`] from now on. Numbers are never reused, so an outdated list changes nothing.
+    pub fn retain_members(&self, members: &[NodeId], last_number: NodeId) {
+        self.0.access.remove((1..=last_number).filter(|node| !members.contains(node)));
+        self.0.peers.write().retain(|node, _| !self.0.access.is_removed(*node));
+    }
+
+    /// Where a node is reached, if known.
+    pub fn addr(&self, node: NodeId) -> Option<String> {
+        let peer = self.0.peers.read().get(&node).cloned()?;
+        let addr = peer.addr.read().clone();
+        (!addr.is_empty()).then_some(addr)
+    }
+
+    /// Sets the address only where none is known.
+    pub(crate) fn suggest_addr(&self, node: NodeId, addr: &str) {
+        if self.addr(node).is_none() {
+            self.set_addr(node, addr.to_owned());
+        }
+    }
+
+    pub(crate) fn node_hex(&self, node: NodeId) -> Option<String> {
+        self.0.peers.read().get(&node).and_then(|peer| peer.hex.read().clone())
+    }
+
+    /// Asks a peer's handler and waits for the answer. `timeout` is extended by the measured latency of the path.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] and [`Error::Timeout`] leave open whether the peer acted. After [`Error::NotConnected`],
+    /// [`Error::NoAddress`], [`Error::Refused`] and [`Error::Removed`] it did not;
+    /// after [`Error::Remote`] its handler says so in words.
+    pub async fn call(
+        &self,
+        to: NodeId,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let line = if payload.len() > URGENT_BYTES_MAX { Line::Work } else { Line::Urgent };
+        self.call_on(line, to, kind, payload, timeout).await
+    }
+
+    /// As [`Peers::call`], for what is large or takes long: on a connection of its own, behind which neither heartbeats
+    /// nor entries wait. Dropping the future tells the peer, which drops what it does for the call. `timeout` counts
+    /// only the time in which nothing arrives from the peer.
+    ///
+    /// # Errors
+    /// As [`Peers::call`].
+    pub async fn call_work(
+        &self,
+        to: NodeId,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        self.call_on(Line::Work, to, kind, payload, timeout).await
+    }
+
+    /// As [`Peers::call_work`], at a fraction of the cost for small calls, which share a stream. The peer does not learn
+    /// that a call was dropped, so the call must end by itself.
+    ///
+    /// # Errors
+    /// As [`Peers::call`].
+    pub async fn call_shared(
+        &self,
+        to: NodeId,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        if payload.len() <= PART_BYTES_MAX {
+            let connection = self.connection(to, Line::Work)?;
+            if let Some(call) = connection.shared.start(connection.path().name(), kind, &payload) {
+                return connection.call(timeout, payload.len(), call).await;
+            }
+            if connection.shared.claim_opening() {
+                self.open_shared(to, &connection);
+            }
+        }
+        Box::pin(self.call_work(to, kind, payload, timeout)).await
+    }
+
+    fn open_shared(&self, to: NodeId, connection: &Connection) {
+        let (peers, channel) = (self.clone(), connection.channel.clone());
+        let open = async move |calls| {
+            let (mut request, peer, mut grpc) = (Request::new(calls), to.to_string(), client(channel));
+            peers.sign(&mut request, Some(to));
+            grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
+            let replies =
+                grpc.streaming(request, PathAndQuery::from_static(method::SHARED_CALLS), RawCodec).await;
+            Ok(replies.map_err(|status| refusal(&peer, &status))?.into_inner())
+        };
+        let run = connection.shared.clone().run(connection.path().clone(), open);
+        self.0.env.spawn.spawn("shared calls", Box::pin(run));
+    }
+
+    async fn call_on(
+        &self,
+        line: Line,
+        to: NodeId,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let (connection, bytes) = (self.connection(to, line)?, payload.len());
+        let mut request = Request::new(payload);
+        self.sign(&mut request, Some(to));
+        put_number(&mut request, HEADER_KIND, u64::from(kind));
+        let call = unary(connection.clone(), method::CALL, request);
+        match line {
+            Line::Urgent => connection.round_trip(timeout, call).await,
+            _ => connection.call(timeout, bytes, call).await,
+        }
+    }
+
+    /// Asks whoever listens at `addr` (`host:port`); for before node numbers are known. Both sides prove a
+    /// credential, and the receiver decides what a caller that is not a member may ask.
+    ///
+    /// # Errors
+    /// As [`Peers::call`].
+    pub async fn call_addr(
+        &self,
+        addr: &str,
+        kind: u16,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let dial =
+            || self.dialer(addr.to_owned()).lazy(addr.to_owned(), Line::Urgent, self.0.access.callee(None));
+        let connection = self.0.by_addr.write().entry(addr.to_owned()).or_insert_with(dial).clone();
+        let mut request = Request::new(payload);
+        self.sign(&mut request, None);
+        put_number(&mut request, HEADER_KIND, u64::from(kind));
+        connection.round_trip(timeout, unary(connection.clone(), method::CALL, request)).await
+    }
+
+    /// Drops the connections made by address.
+    pub fn forget_addrs(&self) {
+        self.0.by_addr.write().clear();
+    }
+
+    /// One call of a group to the same group on a peer.
+    pub(crate) async fn group_call(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        method: &'static str,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        let (connection, bytes) = (self.connection(to, method::line(method))?, payload.len());
+        let mut request = Request::new(payload);
+        self.sign(&mut request, Some(to));
+        put_number(&mut request, HEADER_GROUP, u64::from(group.0));
+        let call = unary(connection.clone(), method, request);
+        // Others wait for a disk or for the work that they ask for.
+        let answer = match method {
+            method::PRE_VOTE | method::BEAT => connection.round_trip(timeout, call).await,
+            _ => connection.call(timeout, bytes, call).await,
+        };
+        answer.map_err(|error| match error {
+            Error::Invalid(reason) if reason == NO_GROUP => {
+                Error::NoGroup { peer: to.to_string(), group: group.0 }
+            }
+            other => other,
+        })
+    }
+
+    /// Opens a stream of append requests of a group to a peer. `timeout` bounds the opening alone.
+    pub(crate) async fn append_stream<S>(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        method: &'static str,
+        input: S,
+        timeout: Duration,
+    ) -> Result<Streaming<Bytes>, Error>
+    where
+        S: futures_util::Stream<Item = Bytes> + Send + 'static,
+    {
+        let connection = self.connection(to, method::line(method))?;
+        let timeout = timeout.min(connection.patience());
+        let mut request = Request::new(input);
+        self.sign(&mut request, Some(to));
+        put_number(&mut request, HEADER_GROUP, u64::from(group.0));
+        let peer = to.to_string();
+        let mut grpc = client(connection.channel.clone());
+        let open = async move {
+            grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
+            let path = PathAndQuery::from_static(method);
+            grpc.streaming(request, path, RawCodec).await.map_err(|status| refusal(&peer, &status))
+        };
+        Ok(connection.round_trip(timeout, open).await?.into_inner())
+    }
+
+    fn peer(&self, node: NodeId) -> Arc<Peer> {
+        if let Some(peer) = self.0.peers.read().get(&node) {
+            return peer.clone();
+        }
+        let fresh = || {
+            Arc::new(Peer {
+                addr: RwLock::default(),
+                hex: RwLock::default(),
+                dialer: self.dialer(node.to_string()),
+                connections: RwLock::default(),
+            })
+        };
+        self.0.peers.write().entry(node).or_insert_with(fresh).clone()
+    }
+
+    fn dialer(&self, name: String) -> Dialer {
+        Dialer::new(self.0.env.clone(), self.0.access.clone(), Path::new(name, self.0.local.clone()))
+    }
+
+    fn connection(&self, to: NodeId, line: Line) -> Result<Arc<Connection>, Error> {
+        if self.0.access.is_removed(to) {
+            return Err(Error::NoAddress(to));
+        }
+        let (peer, callee) = (self.peer(to), self.0.access.callee(Some(to)));
+        let is_usable = |connection: &Connection| connection.callee == callee && !connection.is_suspect();
+        if let Some(connection) = &peer.connections.read()[line as usize]
+            && is_usable(connection)
+        {
+            return Ok(connection.clone());
+        }
+        let addr = peer.addr.read().clone();
+        if addr.is_empty() {
+            return Err(Error::NoAddress(to));
+        }
+        let slot = &mut peer.connections.write()[line as usize];
+        // Calls that are open on a suspect connection continue there: it may only be slow.
+        slot.take_if(|connection| !is_usable(connection));
+        Ok(slot.get_or_insert_with(|| peer.dialer.lazy(addr, line, callee)).clone())
+    }
+
+    fn sign<T>(&self, request: &mut Request<T>, to: Option<NodeId>) {
+        let me = self.0.me.read().clone();
+        put_text(request, HEADER_CLUSTER, &me.identity.cluster_id);
+        put_number(request, HEADER_FROM, me.id);
+        put_text(request, HEADER_FROM_HEX, &me.identity.node_hex);
+        if let Some(to) = to {
+            put_number(request, HEADER_TO, to);
+        }
+    }
+}
+
+/// The text by which a peer says that it does not have the group.
+pub(crate) const NO_GROUP: &str = "no such group";
+
+fn put_text<T>(request: &mut Request<T>, header: &'static str, value: &str) {
+    // Ids are hex digits; anything else is left out and the receiver refuses the call.
+    if let Ok(value) = MetadataValue::try_from(value) {
+        request.metadata_mut().insert(header, value);
+    }
+}
+
+fn put_number<T>(request: &mut Request<T>, header: &'static str, value: u64) {
+    request.metadata_mut().insert(header, MetadataValue::from(value));
+}
+
+fn client<T>(channel: T) -> tonic::client::Grpc<T> {
+    tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+async fn unary(
+    connection: Arc<Connection>,
+    method: &'static str,
+    request: Request<Bytes>,
+) -> Result<Bytes, Error> {
+    let path = connection.path().clone();
+    let local = path.local.clone();
+    let meter = move |response: http::Response<Body>| response.map(|body| metered(body, local));
+    let mut grpc = client(connection.channel.clone().map_response(meter));
+    grpc.ready().await.map_err(|error| unreachable(path.name(), &error))?;
+    let response = grpc.unary(request, PathAndQuery::from_static(method), RawCodec).await;
+    Ok(response.map_err(|status| refusal(path.name(), &status))?.into_inner())
+}
+
+fn unreachable(peer: &str, error: &dyn std::error::Error) -> Error {
+    Error::Unreachable { peer: peer.to_owned(), reason: innermost(error) }
+}
+
+/// The last cause of an error chain: the one that names the address or the system error.
+fn innermost(error: &dyn std::error::Error) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+pub(crate) fn rpc_error(error: Error) -> RPCError<TypeConfig> {
+    match error {
+        // The request may have arrived; the next one tells.
+        Error::Timeout { .. } | Error::Remote { .. } => NetworkError::new(&error).into(),
+        _ => Unreachable::new(&error).into(),
+    }
+}
+
+pub(crate) fn refusal(peer: &str, status: &Status) -> Error {
+    let peer = peer.to_owned();
+    let reason = status.message().to_owned();
+    match status.code() {
+        Code::PermissionDenied => Error::Refused { peer, reason },
+        Code::NotFound if reason == NO_GROUP => Error::Invalid(reason),
+        Code::Aborted => Error::Remote { peer, reason },
+        Code::DeadlineExceeded => Error::Timeout { peer, millis: 0 },
+        _ => match DialError::find(status) {
+            Some(error) => error.to_error(peer),
+            None => Error::Unreachable { peer, reason: innermost(status) },
+        },
+    }
+}
+
+/// Messages as they are: bytes in, bytes out.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RawCodec;
+
+impl Codec for RawCodec {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
+
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
+    }
+
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
+    }
+}
+
+impl Encoder for RawCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, item: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.reserve(item.len());
+        in_place_if_large(item.len(), move || out.put_slice(&item));
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(8 << 10, 64 << 10)
+    }
+}
+
+impl Decoder for RawCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+}
