@@ -1,12 +1,28 @@
-//! Consensus adapter: opaque batches in, committed batches out, the same on every replica.
+//! Raft groups that replicate opaque batches, and the transport between nodes. No other crate sees openraft.
 //!
-//! [`Group::start`] runs one Raft group of this node on its part of the shared log. The server proposes
-//! bytes and implements [`StateMachine`], which hears every committed entry once and in order and the
-//! [`Fate`] of every proposal that apply will not tell about. [`Peers`] and [`serve_peers`] are the two
-//! sides of the connection between nodes, shared by all groups.
+//! [`Group::start`] runs one replica. The caller proposes bytes and implements [`StateMachine`], which receives
+//! each committed entry once and in order. All groups of a node call other nodes through [`Peers`], and are reached
+//! through [`serve_peers`]. Batching and the meaning of an entry are left to the caller.
 //!
-//! The library behind it (openraft) is not visible from outside. What an entry means, when to batch, and
-//! who may read what is left to the server.
+//! A write enters at `group`, is appended by `log`, sent by `replication` to each follower's `server`, and
+//! delivered by `apply`. A module imports only from the rows below it:
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`offline`] | reads and rewrites the replicas of a stopped node |
+//! | `server` | accepts peer connections and dispatches their calls |
+//! | `group` | the handle of a replica: start, propose, read index, membership |
+//! | `log` | appends to the WAL, and purges it after a snapshot |
+//! | `replication` | sends entries, heartbeats and snapshots to followers |
+//! | `election` | leases, pre-votes and the election timer |
+//! | `apply` | delivers committed entries to the state machine |
+//! | `snapshot` | builds and stores snapshots |
+//! | `transport` | authenticated connections, calls and latency measurements |
+//! | `status`, `error` | [`GroupStatus`] and [`Error`] |
+//! | `protocol` | openraft's type parameters; stored and sent bytes |
+//! | `proposal` | tracks each proposal until its outcome is known |
+
+#![forbid(unsafe_code)]
 
 mod apply;
 mod election;
@@ -19,26 +35,37 @@ mod protocol;
 mod replication;
 mod server;
 mod snapshot;
+mod status;
 mod transport;
 
 #[cfg(test)]
 mod tests;
 
-pub use apply::applier::{Committed, StateMachine};
-pub use apply::watermark::Watermark;
+// Running a group.
+pub use election::timings::RaftTimings;
 pub use error::Error;
-pub use group::inspect::RemoteLog;
-pub use group::publisher::GroupStatus;
 pub use group::read_index::ReadError;
 pub use group::roster::Roster;
-pub use group::{Group, GroupMetrics, GroupOptions, RaftTimings};
-pub use log::compactor::SnapshotStats;
-pub use log::progress::ReplicaProgress;
+pub use group::{Group, GroupMetrics, GroupOptions};
 pub use proposal::{Fate, Nonce, PROPOSAL_BYTES_MAX, ProposeError};
 pub use protocol::runtime::seed_rng;
 pub use protocol::types::NodeId;
-pub use replication::contact::LeaderContact;
-pub use server::service::{CallFrom, PeerHandler, Registry, serve_peers};
+
+// Implementing its state machine.
+pub use apply::machine::{Committed, StateMachine};
 pub use snapshot::codec::{SnapshotSink, SnapshotSource};
 pub use snapshot::offload::{Offload, OffloadSizes};
+
+// Observing it.
+pub use apply::watermark::Watermark;
+pub use group::inspect::RemoteLog;
+pub use log::progress::ReplicaProgress;
+pub use replication::contact::LeaderContact;
+pub use snapshot::policy::SnapshotStats;
+pub use status::GroupStatus;
+
+// Connecting nodes.
+pub use group::registry::Registry;
+pub use server::listener::serve_peers;
+pub use transport::handler::{CallFrom, PeerHandler};
 pub use transport::peers::{PeerIdentity, Peers};

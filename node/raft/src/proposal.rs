@@ -1,32 +1,28 @@
-//! What became of a proposal: the waiting table behind the three answers.
+//! Tracks each proposal until its outcome is known.
 //!
-//! The consensus library answers "forward to the leader" for a batch that was never appended, for one
-//! that was appended and later cut, and for one that is still waiting; only the first is an answer. So
-//! the table is kept here. A proposal is *submitted* when it is handed over and *appended* once the log
-//! store learned its (term, index). From then on only the log decides:
+//! openraft returns "forward to the leader" whether a proposal was never appended, was truncated, or is still
+//! pending, and only the first is a definite outcome. Here a proposal is *submitted* when it is passed to openraft,
+//! and *appended* once the log store knows its term and index. After that, the log decides:
 //!
-//! - the same (term, index) is applied here: done, told by apply itself;
-//! - another entry is applied at that index, or an entry of a later term at or below it: not done, since
-//!   terms never fall along a committed log;
-//! - the index lies inside an installed snapshot, or the group stops: unknown.
+//! - Applied: the entry with that term and index is applied.
+//! - Rejected: another entry is applied at that index, or one of a later term at or below it. Terms never decrease
+//!   along a committed log.
+//! - Unknown: an installed snapshot covers the index, or the group stops.
 //!
-//! A submitted proposal whose [`Ticket`] is gone was never appended: not done.
+//! If the [`Ticket`] of a submitted proposal is dropped, the proposal was never appended and is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use openraft::raft::responder::Responder;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use weir_store::LogPosition;
-
-use crate::protocol::types::TypeConfig;
 
 /// Names one proposal inside the proposing process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nonce(pub u64);
 
-/// What became of a proposal that apply will not tell about.
+/// The outcome of a proposal that is not delivered to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// It is not in the log and never will be.
@@ -35,7 +31,7 @@ pub enum Fate {
     Unknown,
 }
 
-/// Why a proposal was refused. Nothing was and nothing will be done.
+/// Why a proposal was rejected. It will never be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Another node leads, or nobody does.
@@ -65,11 +61,11 @@ struct Table {
     submitted: BTreeSet<Nonce>,
     /// Keyed by (index, term): the order in which the log decides.
     appended: BTreeMap<(u64, u64), Nonce>,
-    /// The term of the last applied entry; a rise decides over everything older above it.
+    /// The term of the last applied entry. When it rises, pending proposals of older terms are rejected.
     applied_term: u64,
 }
 
-/// All proposals of this process that wait for their fate. Bounded by the proposals in flight.
+/// The pending proposals of a replica.
 pub(crate) struct Waiting {
     table: Mutex<Table>,
     never_appended: mpsc::UnboundedSender<Nonce>,
@@ -96,8 +92,7 @@ impl Waiting {
         table.appended.insert((at.index, at.term), nonce);
     }
 
-    /// An entry is being applied. Answers the local proposal that it is, and pushes to `not_done` the
-    /// proposals that it rules out.
+    /// Returns the local proposal that is being applied at `at`, and adds those that it rules out to `not_done`.
     pub(crate) fn applied(&self, at: LogPosition, not_done: &mut Vec<Nonce>) -> Option<Nonce> {
         let mut table = self.table.lock();
         let newer_term = at.term > table.applied_term;
@@ -116,7 +111,7 @@ impl Waiting {
                 !ruled_out
             });
         }
-        // What still waits below or here lost its index to this entry or to an earlier one.
+        // Proposals at or below this index were overwritten.
         while let Some(entry) = table.appended.first_entry() {
             if entry.key().0 > at.index {
                 break;
@@ -126,7 +121,7 @@ impl Waiting {
         done
     }
 
-    /// A snapshot up to `upto` replaced the state; what lies inside is beyond finding out.
+    /// Settles the proposals that an installed snapshot covers or rules out.
     pub(crate) fn covered_by_snapshot(&self, upto: LogPosition) -> Vec<(Nonce, Fate)> {
         let mut table = self.table.lock();
         table.applied_term = table.applied_term.max(upto.term);
@@ -145,14 +140,14 @@ impl Waiting {
         fates
     }
 
-    /// The group has stopped: nothing more will be learned.
+    /// Settles the appended proposals of a stopped group.
     pub(crate) fn drain(&self) -> Vec<(Nonce, Fate)> {
         let mut table = self.table.lock();
         let appended = std::mem::take(&mut table.appended);
         appended.into_values().map(|nonce| (nonce, Fate::Unknown)).collect()
     }
 
-    /// Proposals that wait for their fate.
+    /// The number of pending proposals.
     pub(crate) fn len(&self) -> usize {
         let table = self.table.lock();
         table.submitted.len() + table.appended.len()
@@ -165,8 +160,7 @@ impl Waiting {
     }
 }
 
-/// Travels with a proposal through the consensus library. When it is gone before the log store saw the
-/// proposal, the proposal is gone too.
+/// Accompanies a proposal through openraft. Dropping it before the append rejects the proposal.
 pub(crate) struct Ticket {
     nonce: Nonce,
     waiting: Arc<Waiting>,
@@ -176,14 +170,6 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         self.waiting.ticket_gone(self.nonce);
     }
-}
-
-impl<T> Responder<TypeConfig, T> for Ticket
-where
-    T: Send + 'static,
-{
-    /// Whatever the library believes, the table decides when the ticket drops.
-    fn on_complete(self, _result: T) {}
 }
 
 #[cfg(test)]

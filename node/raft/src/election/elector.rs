@@ -18,11 +18,12 @@ use weir_env::Rng;
 use weir_env::time::{Instant, timeout_at};
 use weir_store::GroupId;
 
+use crate::apply::{Raft, inspect};
 use crate::election::lease::{ELECTION_STEP, Lease};
 use crate::election::lost_tail::LostTail;
-use crate::protocol::types::{LogId, Raft, TypeConfig, Vote, inspect};
+use crate::protocol::types::{LogId, TypeConfig, Vote};
 use crate::protocol::wire::mirror;
-use crate::transport::peers::method;
+use crate::transport::grpc::method;
 use crate::{Error, GroupStatus, NodeId};
 
 type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;

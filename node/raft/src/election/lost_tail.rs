@@ -18,9 +18,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use weir_store::{GroupId, GroupLog};
 
-use crate::protocol::types::{LogId, Raft, Vote, inspect, log_id};
-use crate::transport::peers::method;
-use crate::{Error, NodeId, Peers, protocol::wire};
+use crate::apply::{Raft, inspect};
+use crate::protocol::types::{LogId, Vote, log_id};
+use crate::protocol::wire;
+use crate::transport::grpc::method;
+use crate::{Error, NodeId, Peers};
 
 /// Asks a replica of the same group how far it is. Positions of fields are permanent.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

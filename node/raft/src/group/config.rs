@@ -1,45 +1,10 @@
-//! Election timings, and the configuration of openraft.
-
-use std::time::Duration;
+//! The configuration of openraft.
 
 use openraft::{Config, SnapshotPolicy};
 use weir_env::planted::{Bug, planted};
 use weir_store::GroupId;
 
-use crate::Error;
-
-/// The timing of elections, in milliseconds. All nodes of a cluster use the same.
-///
-/// A follower grants no vote for `election_max_ms` after it heard from a leader. A leader whose process died is
-/// replaced then, a few round trips later, since its connections end (`election/elector.rs`). Of one that fell silent the followers
-/// wait for another `election_min_ms..election_max_ms` before they campaign. Slow links and disks extend these
-/// times by what is measured (`transport/latency.rs`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RaftTimings {
-    /// Between a leader's heartbeats.
-    pub heartbeat_ms: u64,
-    /// The shortest election timeout.
-    pub election_min_ms: u64,
-    /// The longest election timeout; also how long a quorum's acknowledgement counts.
-    pub election_max_ms: u64,
-}
-
-impl Default for RaftTimings {
-    fn default() -> Self {
-        Self { heartbeat_ms: 150, election_min_ms: 300, election_max_ms: 450 }
-    }
-}
-
-impl RaftTimings {
-    pub(crate) fn election_min(&self) -> Duration {
-        Duration::from_millis(self.election_min_ms)
-    }
-
-    /// The longest election timeout.
-    pub fn election_max(&self) -> Duration {
-        Duration::from_millis(self.election_max_ms)
-    }
-}
+use crate::{Error, RaftTimings};
 
 pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> Result<Config, Error> {
     /// A year. openraft's timeouts cannot change while it runs, so those of `election/lease.rs` and the transport apply instead.

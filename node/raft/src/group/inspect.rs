@@ -6,9 +6,10 @@ use weir_store::GroupId;
 
 use super::Group;
 use crate::election::lost_tail::{Question, Standing};
+use crate::protocol::wire;
 use crate::snapshot::file::SnapshotFile;
-use crate::transport::peers::method;
-use crate::{NodeId, Peers, protocol::wire};
+use crate::transport::grpc::method;
+use crate::{NodeId, Peers};
 
 /// The log of another node's replica. Peers of every release report this.
 #[derive(Debug, Clone, Copy)]

@@ -1,20 +1,23 @@
-//! One Raft group on this node: started here, fed by one proposer, told by its machine.
+//! The handle of one Raft replica on this node.
 //!
-//! A group runs until [`Group::shutdown`] or until its storage fails; then [`GroupStatus::stopped`] says
-//! why, reads and proposals are refused, and every proposal that still waited is settled.
+//! [`start`] assembles the replica and spawns its tasks. Writes enter at [`Group::propose`], reads at
+//! [`read_index`], and membership changes at [`roster`]. [`publisher`] keeps [`GroupStatus`] current.
+//!
+//! A group runs until [`Group::shutdown`] or until its storage fails. [`GroupStatus::stopped`] then has the reason,
+//! reads and proposals are rejected, and every pending proposal is settled.
 
 mod committed;
 mod config;
 pub(crate) mod inspect;
 mod probes;
-pub(crate) mod publisher;
+mod publisher;
 pub(crate) mod read_index;
+pub(crate) mod registry;
 pub(crate) mod roster;
 mod space;
 mod start;
 mod witness;
 
-pub use config::RaftTimings;
 pub use start::GroupOptions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,32 +35,31 @@ use weir_env::TaskHandle;
 use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog, SnapshotStore};
 
-use crate::apply::applier::SharedMachine;
+use crate::apply::machine::SharedMachine;
+use crate::apply::{Raft, inspect};
 use crate::election::elector::Elector;
 use crate::election::lease::Lease;
 use crate::election::lost_tail::{LostTail, Question, Standing};
 use crate::group::read_index::ReadIndex;
-use crate::log::compactor::Compaction;
 use crate::proposal::{PROPOSAL_BYTES_MAX, Waiting};
-use crate::protocol::types::{LogId, Raft, TypeConfig, inspect};
+use crate::protocol::types::{AppendAnswer, AppendRequest, LogId, TypeConfig};
+use crate::protocol::wire;
 use crate::replication::contact::Contact;
 use crate::replication::heartbeat::LastTick;
 use crate::replication::pacing::Pacing;
 use crate::replication::reversion::Reversions;
 use crate::replication::snapshot_receiver::Receiver;
+use crate::snapshot::policy::Compaction;
 use crate::transport::latency::{Path, within};
-use crate::{Error, GroupStatus, NodeId, Nonce, Peers, ProposeError, ReadError, Watermark, protocol::wire};
+use crate::{Error, GroupStatus, NodeId, Nonce, Peers, ProposeError, RaftTimings, ReadError, Watermark};
 
 /// Bytes of state that are written in the time in which one byte of log is applied.
 const STATE_PER_LOG: u64 = 3;
 
-type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-type AppendAnswer = openraft::raft::StreamAppendResult<TypeConfig>;
-
 /// Numbers for metrics that [`GroupStatus`] does not hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupMetrics {
-    /// Proposals whose fate is open.
+    /// Pending proposals.
     pub waiting: usize,
     /// The highest index on this node's disk.
     pub durable: u64,
@@ -103,8 +105,8 @@ impl Group {
         self.0.id
     }
 
-    /// Makes this node the first to know the group's members (number to peer address). Every member may do
-    /// it, with the same list; where it was done before nothing happens.
+    /// Bootstraps the group with `members` (node number to peer address). Every member may call this with the same
+    /// list. Does nothing if the group is already initialized.
     ///
     /// # Errors
     /// [`Error::Invalid`] when this node is not on the list, [`Error::Stopped`].
@@ -118,14 +120,14 @@ impl Group {
         }
     }
 
-    /// Hands a batch to consensus without waiting for it.
+    /// Proposes a batch without waiting for its commit.
     ///
-    /// Called by one task a group: the order of calls is the order in the log. Once it returns `Ok`, exactly
-    /// one of these follows: the machine applies the entry with this nonce, or it is told the nonce's
-    /// [`Fate`](crate::Fate). A dropped future may or may not have handed the batch over; its fate is told all the same.
+    /// One task per group calls this, and the order of calls is the order in the log. After `Ok`, the state machine
+    /// either applies the entry with this nonce or receives its [`Fate`](crate::Fate). If the future is dropped,
+    /// the batch may have been proposed, and its outcome is still reported.
     ///
     /// # Errors
-    /// Nothing was done and nothing will be told.
+    /// The batch was not proposed, and no outcome is reported.
     pub async fn propose(&self, nonce: Nonce, payload: Bytes) -> Result<(), ProposeError> {
         self.propose_in(None, nonce, payload).await
     }
@@ -154,7 +156,7 @@ impl Group {
         }
         let proposal = wire::proposal(payload, Some(nonce));
         let ticket = self.0.waiting.submit(nonce);
-        // A library that has stopped drops the ticket, which settles the proposal.
+        // If openraft has stopped, it drops the ticket, which settles the proposal.
         let _ = match term.map(crate::protocol::types::CommittedLeaderId::new) {
             Some(leader) => self.0.raft.write(proposal).responder(ticket).with_leader(leader).await,
             None => self.0.raft.client_write_ff(proposal, Some(ticket)).await,
@@ -162,8 +164,8 @@ impl Group {
         Ok(())
     }
 
-    /// Proves that this node leads and answers the index that apply must reach before a read that is asked
-    /// for now may look at the state. One quorum round serves all who wait for it.
+    /// Confirms leadership, and returns the index that must be applied before a linearizable read. Concurrent
+    /// callers share one quorum round.
     ///
     /// # Errors
     /// The leadership could not be proven; the read must not be answered here.
@@ -193,8 +195,8 @@ impl Group {
         self.0.log.synced().map_or(0, |synced| synced.index)
     }
 
-    /// How many other voters have the entry at `index` on their disks, asked now. For the modes in which
-    /// [`Group::matched`] tells what they hold in memory; in mode `always` that is the same and costs nothing.
+    /// Asks the other voters, and counts those that have synced the entry at `index`. In durability mode `always`,
+    /// [`Group::matched`] gives the same result without a call.
     pub async fn synced_elsewhere(&self, index: u64) -> usize {
         let voters = self.0.status.borrow().voters.iter().copied().collect();
         let timeout = Duration::from_millis(self.0.timings.election_min_ms);
@@ -222,7 +224,7 @@ impl Group {
         &self.0.reversions
     }
 
-    /// Tells a peer how far this replica is.
+    /// Handles a peer's request for this replica's progress.
     pub(crate) async fn standing(&self, question: Question) -> Result<Standing, Status> {
         self.0.reversions.announced(question.from, question.lost);
         Standing::of(&self.0.raft, &self.0.log).await.map_err(|error| Status::unavailable(error.to_string()))
@@ -347,7 +349,7 @@ impl Group {
         }
     }
 
-    /// Stops the group and settles what still waited. The log and the snapshots stay.
+    /// Stops the group and settles its pending proposals. The log and the snapshots remain.
     pub async fn shutdown(&self) {
         let _ = self.0.raft.shutdown().await;
         for task in self.0.tasks.lock().drain(..) {
@@ -365,10 +367,9 @@ impl Group {
 
     /// Answers a leader's heartbeat.
     ///
-    /// The library answers once everything it accepted before is on disk, which ties the proof of
-    /// leadership, and with it every read, to the speed of this node's disk. A heartbeat carries no
-    /// entries, so it is answered as soon as the library has taken it, provided that the vote it
-    /// acknowledges is on disk and the log matches. Everything else is the library's to answer.
+    /// openraft replies only after all earlier entries are synced, which would make reads wait for this node's
+    /// disk. A heartbeat has no entries, so it is acknowledged as soon as openraft has processed it, provided that
+    /// its vote is on disk and the log matches. Otherwise openraft's reply is used.
     pub(crate) async fn beat(&self, request: AppendRequest) -> Result<AppendAnswer, RaftError<TypeConfig>> {
         let (vote, prev, empty) = (request.vote, request.prev_log_id, request.entries.is_empty());
         let answer = self.0.raft.append_entries(request);
@@ -404,7 +405,7 @@ fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) 
     }
 }
 
-/// What is owed to waiting callers when the group is over.
+/// Settles pending reads and proposals when the group stops.
 struct End {
     waiting: Arc<Waiting>,
     machine: SharedMachine,

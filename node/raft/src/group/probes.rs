@@ -9,9 +9,10 @@ use futures_util::stream::FuturesUnordered;
 use weir_env::time::{sleep, timeout};
 
 use super::Group;
+use crate::NodeId;
 use crate::election::lost_tail::{Question, Standing};
-use crate::transport::peers::method;
-use crate::{NodeId, protocol::wire};
+use crate::protocol::wire;
+use crate::transport::grpc::method;
 
 /// How long another voter may take to show that it has the committed entries.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! What a group tells about itself, published when it changes.
+//! Derives [`GroupStatus`] from openraft's metrics, and publishes it when it changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use weir_store::GroupLog;
 use crate::election::lease::Lease;
 use crate::protocol::types::{TypeConfig, why};
 use crate::replication::pacing::Pacing;
+use crate::status::GroupStatus;
 use crate::transport::latency::RECHECK;
 use crate::{NodeId, Watermark};
 
@@ -20,37 +21,6 @@ use crate::{NodeId, Watermark};
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
 /// The same while somebody waits for the followers' progress.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(1);
-
-/// A group as this node sees it. Indexes are 0 before the first entry.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct GroupStatus {
-    /// The current term.
-    pub term: u64,
-    /// The node believed to lead.
-    pub leader: Option<NodeId>,
-    /// This node leads, as far as it knows.
-    pub is_leader: bool,
-    /// This node leads and has applied its own first entry of the term: its state holds every write that
-    /// was ever answered.
-    pub ready: bool,
-    /// This node leads and a quorum acknowledged it within one election timeout plus slack. A leader without it
-    /// counts as deposed for clients.
-    pub quorum_alive: bool,
-    /// The last entry in this node's log.
-    pub last_index: u64,
-    /// The last entry that this node knows to be committed.
-    pub committed: u64,
-    /// The last entry applied here.
-    pub applied: u64,
-    /// The last entry covered by this node's newest snapshot.
-    pub snapshot: u64,
-    /// The voters of the effective membership, joint ones included, in order.
-    pub voters: Vec<NodeId>,
-    /// The learners of the effective membership, in order.
-    pub learners: Vec<NodeId>,
-    /// Set for good when the group has stopped: why.
-    pub stopped: Option<String>,
-}
 
 /// Keeps [`GroupStatus`] and the followers' progress up to date.
 pub(crate) struct Publisher {
@@ -65,7 +35,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Runs until the library stops. Sleeps between changes; an expiring quorum is the only timer.
+    /// Runs until openraft stops. Sleeps between changes; an expiring quorum is the only timer.
     pub(crate) async fn run(self, mut metrics: Metrics, mut server: ServerMetrics) {
         loop {
             let seen = self.publish(&metrics.borrow_and_update());
@@ -84,7 +54,7 @@ impl Publisher {
                 () = expiry => true,
             };
             if !alive || !self.pause(&mut metrics, &mut server, &seen, published).await {
-                // The last that it told says why, if it did not just end.
+                // The final metrics have the reason, unless this is a clean shutdown.
                 if !self.publish(&metrics.borrow_and_update()).stopped {
                     self.ended("raft stopped");
                 }
@@ -93,8 +63,8 @@ impl Publisher {
         }
     }
 
-    /// Lets changes gather until the interval since the last publication is over. Within it only a change
-    /// of leadership is worth going on at once. `false` when the library has stopped.
+    /// Waits for the rest of the interval, or until the leadership changes. Returns `false` if openraft has
+    /// stopped.
     async fn pause(
         &self,
         metrics: &mut Metrics,
@@ -110,8 +80,8 @@ impl Publisher {
             if leadership_of(&metrics.borrow_and_update()) != seen.leadership {
                 break;
             }
-            // The metrics change several times a write, what tells of leadership hardly ever. Only a leader that is
-            // not ready yet waits for progress.
+            // `metrics` changes several times per write, `server` rarely. Only a leader that is not ready needs the
+            // former.
             let changed = async {
                 match seen.settled {
                     true => server.changed().await,

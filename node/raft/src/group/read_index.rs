@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::NodeId;
+use crate::apply::Raft;
 use crate::election::lease::Lease;
-use crate::protocol::types::Raft;
 
 /// Why a read cannot be served here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

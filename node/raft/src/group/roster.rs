@@ -7,7 +7,8 @@ use openraft::{BasicNode, EntryPayload, Membership, Precondition};
 use weir_store::LogPosition;
 
 use super::{Group, membership_error};
-use crate::protocol::types::{CommittedLeaderId, inspect, log_id, position};
+use crate::apply::inspect;
+use crate::protocol::types::{CommittedLeaderId, log_id, position};
 use crate::{Error, NodeId};
 
 /// The membership in effect on a replica.

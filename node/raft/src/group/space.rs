@@ -5,8 +5,10 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use weir_env::time::sleep;
 
-use super::{AppendRequest, Group};
-use crate::{SnapshotStats, protocol::wire};
+use super::Group;
+use crate::SnapshotStats;
+use crate::protocol::types::AppendRequest;
+use crate::protocol::wire;
 
 /// How often a follower with a full disk checks for room.
 const FULL_RETRY: Duration = Duration::from_millis(50);

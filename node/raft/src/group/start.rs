@@ -11,31 +11,32 @@ use weir_env::time::Instant;
 use weir_env::{BoxFuture, Env};
 use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
 
-use super::config::{RaftTimings, config};
+use super::config::config;
 use super::{End, Group, Inner};
-use crate::apply::applier::{Applier, SharedMachine};
+use crate::apply::Raft;
+use crate::apply::applier::Applier;
+use crate::apply::machine::SharedMachine;
 use crate::election::elector::Elector;
 use crate::election::lease::Lease;
 use crate::election::lost_tail::{LostTail, term_of};
 use crate::group::publisher::Publisher;
 use crate::group::read_index::ReadIndex;
-use crate::log::compactor::{Compaction, Compactor};
+use crate::log::compactor::Compactor;
 use crate::log::store::{LogStore, META_LOG};
 use crate::proposal::Waiting;
-use crate::protocol::types::{Raft, Vote, log_id, why};
+use crate::protocol::types::{Vote, log_id, why};
+use crate::protocol::{runtime, wire};
 use crate::replication::catch_up::CatchUp;
 use crate::replication::contact::Contact;
 use crate::replication::heartbeat::send_heartbeats;
 use crate::replication::network::Network;
 use crate::replication::pacing::Pacing;
-use crate::replication::pins::{LogPins, Pinning};
+use crate::replication::pins::LogPins;
 use crate::replication::reversion::Reversions;
 use crate::replication::snapshot_receiver::Receiver;
 use crate::snapshot::file::SnapshotFile;
-use crate::{
-    Error, Fate, GroupStatus, NodeId, Nonce, Peers, StateMachine, Watermark, protocol::runtime,
-    protocol::wire,
-};
+use crate::snapshot::policy::Compaction;
+use crate::{Error, Fate, GroupStatus, NodeId, Nonce, Peers, RaftTimings, StateMachine, Watermark};
 
 /// What a group is made of.
 pub struct GroupOptions {
@@ -139,7 +140,9 @@ impl Group {
         .map_err(|error| Error::Storage(error.to_string()))?;
         let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
+        let pins = Arc::new(LogPins::default());
         let network = Network {
+            pins: pins.clone(),
             peers: peers.clone(),
             group: id,
             lease: lease.clone(),
@@ -147,8 +150,6 @@ impl Group {
             reversions: reversions.clone(),
             pacing: pacing.clone(),
         };
-        let pins = Arc::new(LogPins::default());
-        let network = Pinning { network, pins: pins.clone() };
         let raft = Raft::new(me, Arc::new(config), network, log_store, applier)
             .await
             .map_err(|error| Error::Storage(why(&error)))?;
@@ -222,7 +223,7 @@ impl Group {
             spawn("raft snapshots", Box::pin(compactor.run())),
             spawn("raft catch-up", Box::pin(catch_up.run())),
         ];
-        // Not among the tasks that shutdown aborts: they end by themselves, after the library.
+        // Not among the tasks that shutdown aborts: they end by themselves, after openraft.
         spawn("raft fates", Box::pin(settle_never_appended(never_appended, machine.clone())));
         let publish = publisher.run(raft.metrics(), raft.server_metrics());
         env.spawn.spawn(

@@ -4,8 +4,8 @@ use weir_store::{GroupId, LogPosition};
 
 use super::Group;
 use crate::NodeId;
+use crate::apply::inspect;
 use crate::log::progress::ReplicaProgress;
-use crate::protocol::types::inspect;
 
 impl Group {
     /// This replica's group in the WAL. A replica that is deleted and created again gets another.

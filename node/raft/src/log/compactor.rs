@@ -7,21 +7,19 @@
 //! or that the archive has yet to upload.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::watch;
 use weir_env::Env;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout};
-use weir_store::{BlockFiles, FileSet, GroupLog, GroupSpace, Pressure};
+use weir_store::{BlockFiles, GroupLog, Pressure};
 
 use crate::GroupStatus;
-use crate::protocol::types::Raft;
+use crate::apply::Raft;
 use crate::replication::pins::LogPins;
-use crate::snapshot::codec::off_thread;
-use crate::snapshot::offload::Offload;
+use crate::snapshot::file::sweep;
+use crate::snapshot::policy::{Compaction, SnapshotStats};
 
 /// How often pins and deletions are checked.
 const TICK: Duration = Duration::from_millis(200);
@@ -29,8 +27,6 @@ const TICK: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(5);
 /// A purge that takes longer than this is held up by a follower's stream.
 const PURGE_PATIENCE: Duration = Duration::from_millis(50);
-/// A failed snapshot is retried after this long, or after another threshold's worth of log.
-const RETRY: Duration = Duration::from_secs(30);
 /// The state must stay small this long before it is worth a snapshot: a queue may fill up again.
 const SHRINK_DELAY: Duration = Duration::from_secs(1);
 /// Obsolete block files wait this long for a regular snapshot before one is taken for their sake.
@@ -40,230 +36,6 @@ const FOLLOWER_GRACE: Duration = Duration::from_secs(1);
 /// Where the disk has room, followers may pin this much log, or [`PIN_THRESHOLDS`] thresholds if that is more.
 const PIN_BYTES: u64 = 1 << 30;
 const PIN_THRESHOLDS: u64 = 4;
-/// A snapshot before the threshold is reached needs this many times its size in log.
-const EARLY_LOG_FACTOR: u64 = 16;
-
-/// The snapshots that a group has built since the process started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct SnapshotStats {
-    /// Snapshots completed.
-    pub completed: u64,
-    /// Attempts that failed for lack of space.
-    pub failed: u64,
-    /// Total size of the completed snapshots.
-    pub written_bytes: u64,
-    /// Whether the last attempt failed.
-    pub last_failed: bool,
-    /// How long the last completed snapshot took.
-    pub last_duration: Option<Duration>,
-    /// When the running build started.
-    pub building_since: Option<Instant>,
-}
-
-/// Sizes that decide when a snapshot is due, in bytes.
-#[derive(Default)]
-struct Sizes {
-    threshold_min: u64,
-    /// The last entry handed to the machine.
-    index: u64,
-    /// Log applied since the start.
-    applied: u64,
-    /// The part of `applied` that the snapshot covers.
-    covered: u64,
-    snapshot: u64,
-    state: u64,
-    /// The part of the state in block files, uncompressed. It is not part of `state`.
-    offloaded: u64,
-    /// Its value at the snapshot.
-    offloaded_covered: u64,
-    /// The largest [`Sizes::data`] since the last forced compaction. Other snapshots do not reset it, because they keep a
-    /// tail of the log that may still hold the deleted data.
-    state_peak: u64,
-    /// The snapshot after a deletion has failed, and is still needed.
-    shrink_failed: bool,
-    /// After a failure: when, or at which value of `applied`, to try again.
-    retry: Option<(Instant, u64)>,
-}
-
-impl Sizes {
-    fn data(&self) -> u64 {
-        self.state + self.offloaded
-    }
-
-    fn threshold(&self) -> u64 {
-        if planted(Bug::IgnoreFreeSpace) { self.threshold_min } else { self.threshold_min.max(self.snapshot) }
-    }
-
-    /// Whether the log has mostly been written to block files already. A snapshot is then cheap, and spares a restart
-    /// from writing them again.
-    fn log_is_offloaded(&self) -> bool {
-        let enough = (self.threshold_min / 4).max(self.snapshot.saturating_mul(EARLY_LOG_FACTOR));
-        self.applied - self.covered >= enough && self.offloaded > self.offloaded_covered + enough / 2
-    }
-
-    fn log_is_long(&self) -> bool {
-        (self.applied - self.covered >= self.threshold() || self.log_is_offloaded())
-            && self.retry.is_none_or(|(at, applied)| self.applied >= applied || Instant::now() >= at)
-    }
-
-    fn has_shrunk(&self, gain_min: u64) -> bool {
-        self.state_peak > 2 * self.data() + gain_min || (self.shrink_failed && self.may_retry())
-    }
-
-    fn may_retry(&self) -> bool {
-        self.retry.is_none_or(|(at, _)| Instant::now() >= at)
-    }
-
-    /// Records the start of a forced compaction. Returns whether it follows a deletion.
-    fn begin_forced(&mut self, gain_min: u64) -> bool {
-        let shrunk = self.shrink_failed || self.has_shrunk(gain_min);
-        // If it fails, only further deletions are a reason to try again early.
-        self.state_peak = self.data();
-        shrunk
-    }
-
-    fn failed(&mut self) {
-        self.retry = Some((Instant::now() + RETRY, self.applied.saturating_add(self.threshold())));
-    }
-}
-
-/// State shared by the applier, the snapshot builder and the [`Compactor`].
-pub(crate) struct Compaction {
-    pub(crate) space: GroupSpace,
-    /// Bytes of snapshots decoded so far; shows that an installation makes progress.
-    pub(crate) restored_bytes: AtomicU64,
-    /// The archive needs the entries after this index.
-    pub(crate) retained: Mutex<Option<u64>>,
-    pub(crate) offload: Option<Arc<dyn Offload>>,
-    /// The block files of the current snapshot.
-    pub(crate) files: Mutex<FileSet>,
-    sizes: Mutex<Sizes>,
-    stats: watch::Sender<SnapshotStats>,
-    /// `None` once the compactor has stopped.
-    requests: Mutex<Option<Vec<oneshot::Sender<bool>>>>,
-    wake: Notify,
-}
-
-impl Compaction {
-    pub(crate) fn new(log: &GroupLog, snapshot_log_bytes: u64, offload: Option<Arc<dyn Offload>>) -> Self {
-        Self {
-            space: log.register_space(),
-            restored_bytes: AtomicU64::new(0),
-            retained: Mutex::default(),
-            offload,
-            files: Mutex::default(),
-            sizes: Mutex::new(Sizes { threshold_min: snapshot_log_bytes.max(1), ..Sizes::default() }),
-            stats: watch::Sender::default(),
-            requests: Mutex::new(Some(Vec::new())),
-            wake: Notify::new(),
-        }
-    }
-
-    /// Called before entries are applied, so that a snapshot requested after their replies covers them.
-    pub(crate) fn applying(&self, index: u64, log_bytes: u64) {
-        let mut sizes = self.sizes.lock();
-        let was_long = sizes.log_is_long();
-        sizes.index = index;
-        sizes.applied += log_bytes;
-        if !was_long && sizes.log_is_long() {
-            self.wake.notify_one();
-        }
-    }
-
-    pub(crate) fn applied(&self, index: u64, log_bytes: u64, state_bytes: Option<u64>) {
-        let mut sizes = self.sizes.lock();
-        let state = state_bytes.unwrap_or(sizes.snapshot);
-        (sizes.state, sizes.offloaded) =
-            (state, self.offload.as_ref().map_or(0, |all| all.sizes().offloaded));
-        sizes.state_peak = sizes.state_peak.max(sizes.data());
-        drop(sizes);
-        self.space.applied(index, log_bytes, state);
-    }
-
-    /// Pauses apply while the machine is short of memory.
-    pub(crate) async fn wait_for_memory(&self) {
-        if let Some(room) = self.offload.as_ref().and_then(|offload| offload.back_pressure()) {
-            room.await;
-        }
-    }
-
-    /// Bytes of log that a start would have to apply now.
-    pub(crate) fn behind(&self) -> u64 {
-        let sizes = self.sizes.lock();
-        sizes.applied - sizes.covered
-    }
-
-    /// Records that the state was frozen for a snapshot. Returns the argument for [`Self::build_ended`].
-    pub(crate) fn build_started(&self) -> u64 {
-        self.stats.send_modify(|stats| stats.building_since = Some(Instant::now()));
-        let mut sizes = self.sizes.lock();
-        sizes.offloaded_covered = sizes.offloaded;
-        sizes.applied
-    }
-
-    /// Records the size of the new snapshot, or `None` for a failure.
-    pub(crate) fn build_ended(&self, covered: u64, bytes: Option<u64>) {
-        let mut sizes = self.sizes.lock();
-        match bytes {
-            Some(bytes) => {
-                (sizes.covered, sizes.snapshot, sizes.retry) = (sizes.covered.max(covered), bytes, None)
-            }
-            None => sizes.failed(),
-        }
-        drop(sizes);
-        self.stats.send_modify(|stats| {
-            let took = stats.building_since.take().map(|since| since.elapsed());
-            stats.last_failed = bytes.is_none();
-            match bytes {
-                Some(bytes) => {
-                    stats.completed += 1;
-                    stats.written_bytes += bytes;
-                    stats.last_duration = took;
-                }
-                None => stats.failed += 1,
-            }
-        });
-    }
-
-    /// Records that a snapshot of `bytes` replaced the state.
-    pub(crate) fn installed(&self, index: u64, bytes: u64, state_bytes: Option<u64>) {
-        let mut sizes = self.sizes.lock();
-        (sizes.covered, sizes.snapshot, sizes.state_peak) = (sizes.applied, bytes, 0);
-        drop(sizes);
-        self.applied(index, 0, state_bytes);
-        let mut sizes = self.sizes.lock();
-        sizes.offloaded_covered = sizes.offloaded;
-    }
-
-    pub(crate) fn restored(&self, bytes: usize) {
-        self.restored_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    pub(crate) fn stats(&self) -> SnapshotStats {
-        *self.stats.borrow()
-    }
-
-    /// Asks for a snapshot and a purge. The receiver learns whether the snapshot was taken.
-    pub(crate) fn request(&self) -> oneshot::Receiver<bool> {
-        let (done, result) = oneshot::channel();
-        if let Some(requests) = &mut *self.requests.lock() {
-            requests.push(done);
-        }
-        self.wake.notify_one();
-        result
-    }
-}
-
-/// Deletes the block files that nothing refers to.
-pub(crate) async fn sweep(env: &Env, blocks: &BlockFiles) {
-    if blocks.needs_sweep() {
-        let blocks = blocks.clone();
-        // It fails only while the process ends.
-        let _ = off_thread(env, move || blocks.sweep()).await;
-    }
-}
-
 /// Why a snapshot is wanted although the log is short.
 #[derive(Clone, Copy, Default)]
 struct Reasons {
@@ -521,62 +293,5 @@ impl Compactor {
         }
         self.pins.purged(upto);
         Some(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn snapshot_bytes_are_linear_in_the_bytes_appended() {
-        let mut sizes = Sizes { threshold_min: 1000, ..Sizes::default() };
-        let mut written = 0;
-        for _ in 0..100_000 {
-            sizes.applied += 100;
-            if sizes.log_is_long() {
-                (sizes.covered, sizes.snapshot) = (sizes.applied, sizes.applied);
-                written += sizes.snapshot;
-            }
-            assert!(written <= 2 * sizes.applied);
-        }
-        assert!(sizes.covered >= sizes.applied / 2);
-    }
-
-    #[test]
-    fn a_snapshot_is_due_early_if_block_files_hold_the_log_and_it_is_cheap() {
-        let is_due = |offloaded, snapshot| {
-            Sizes { threshold_min: 1000, applied: 250, offloaded, snapshot, ..Sizes::default() }.log_is_long()
-        };
-        assert_eq!([is_due(200, 10), is_due(100, 10), is_due(200, 20)], [true, false, false]);
-    }
-
-    #[test]
-    fn a_failed_snapshot_after_a_deletion_is_retried_later_or_after_further_deletions() {
-        let mut sizes = Sizes { threshold_min: 1000, state_peak: 1000, state: 400, ..Sizes::default() };
-        assert!(sizes.has_shrunk(10) && sizes.begin_forced(10));
-        sizes.failed();
-        sizes.shrink_failed = true;
-        assert!(!sizes.has_shrunk(10));
-        sizes.state = 100;
-        assert!(sizes.has_shrunk(10) && sizes.begin_forced(10) && !sizes.has_shrunk(10));
-        sizes.retry = Some((Instant::now(), u64::MAX));
-        assert!(sizes.has_shrunk(10), "the pause is over");
-    }
-
-    #[test]
-    fn a_failed_snapshot_is_not_tried_again_at_every_entry() {
-        let mut sizes = Sizes { threshold_min: 1000, ..Sizes::default() };
-        let mut attempts = Vec::new();
-        for index in 1..=40 {
-            sizes.applied += 100;
-            if sizes.log_is_long() {
-                attempts.push(index);
-                sizes.failed();
-            }
-        }
-        assert_eq!(attempts, [10, 20, 30, 40]);
-        sizes.retry = Some((Instant::now(), u64::MAX));
-        assert!(sizes.log_is_long(), "time alone is enough");
     }
 }

@@ -1,11 +1,11 @@
-//! The types that fill in the consensus library's parameters, and nothing else knows them.
+//! openraft's type parameters, and aliases for the types that use them.
 
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::errors::Fatal;
+use openraft::BasicNode;
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::{BasicNode, RaftState};
+use openraft::raft::responder::Responder;
 use weir_store::LogPosition;
 
 use crate::Nonce;
@@ -15,7 +15,7 @@ use crate::protocol::runtime::Runtime;
 /// Number of a node inside the cluster; permanent, small, never reused.
 pub type NodeId = u64;
 
-/// The consensus library's parameters. One leader a term, so a log id is (term, index).
+/// A term has at most one leader, so a log ID is a term and an index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
@@ -41,8 +41,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = Cause;
 }
 
-/// What went wrong below the consensus library, in the words of whoever noticed it. The library's own type tells the
-/// kinds of all errors of a chain, and each of their texts again.
+/// The message of a storage or network error. openraft's default type repeats every error in the chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cause(String);
 
@@ -64,7 +63,7 @@ impl openraft::errors::ErrorSource for Cause {
     }
 }
 
-/// Why the library stopped, without the dump of what it was doing.
+/// The underlying message of an openraft error, without openraft's context.
 pub(crate) fn why(error: &(dyn std::error::Error + 'static)) -> String {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -76,7 +75,7 @@ pub(crate) fn why(error: &(dyn std::error::Error + 'static)) -> String {
     error.to_string()
 }
 
-/// What a client batch looks like to consensus: opaque bytes.
+/// A batch of opaque bytes.
 ///
 /// The nonce names the waiting proposal inside the proposing process. It is never encoded, so an entry
 /// that arrives from a peer or from disk carries none and cannot be mistaken for a local proposal.
@@ -106,17 +105,9 @@ pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::apply::applier::Applier>;
-
-/// Reads openraft's state. Unlike `Raft::with_raft_state`, it logs no error when the caller stops waiting.
-pub(crate) async fn inspect<T: Send + 'static>(
-    raft: &Raft,
-    read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
-) -> Result<T, Fatal<TypeConfig>> {
-    let (sender, result) = tokio::sync::oneshot::channel();
-    raft.external_request(move |state| drop(sender.send(read(state)))).await?;
-    result.await.map_err(|_| Fatal::Stopped)
-}
+pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+pub(crate) type AppendAnswer = openraft::raft::StreamAppendResult<TypeConfig>;
+pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 
 pub(crate) fn position(id: &LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
@@ -124,4 +115,9 @@ pub(crate) fn position(id: &LogId) -> LogPosition {
 
 pub(crate) fn log_id(position: LogPosition) -> LogId {
     LogId::new(CommittedLeaderId::new(position.term), position.index)
+}
+
+impl<T: Send + 'static> Responder<TypeConfig, T> for Ticket {
+    /// Ignores openraft's result. Dropping the ticket updates the table of pending proposals.
+    fn on_complete(self, _result: T) {}
 }

@@ -335,7 +335,6 @@ mod tests {
     #[test]
     fn openraft_types_keep_the_bytes_of_format_level_1() {
         use crate::protocol::types::{SnapshotMeta, StoredMembership};
-        use crate::snapshot::file::{Label, Origin};
         use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
         use openraft::raft::{VoteRequest, VoteResponse};
 
@@ -358,10 +357,7 @@ mod tests {
         frozen(joint.clone(), &joint_bytes);
         let meta =
             SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(Some(id(3, 6)), joint) };
-        let label = Label { meta, origin: Origin { node: 7, draw: 8 } };
-        let label_bytes = [&[1, 4, 9, 1, 3, 6][..], &joint_bytes, &[0, 7, 8]].concat();
-        assert_eq!(to_bytes(&label), label_bytes);
-        assert_eq!(from_bytes::<Label>("label", &label_bytes).unwrap().meta, label.meta);
+        frozen(meta, &[&[1, 4, 9, 1, 3, 6][..], &joint_bytes, &[0]].concat());
         frozen(SnapshotMeta::default(), &[0; 5]);
         frozen(openraft::raft::SnapshotResponse::<TypeConfig>::new(vote), &[5, 1, 2, 0]);
     }

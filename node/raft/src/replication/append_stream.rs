@@ -1,7 +1,6 @@
 //! The leader's side of a stream of entries to one follower: when requests leave, and their replies.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -9,29 +8,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
-use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::errors::NetworkError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::Streaming;
 use weir_env::time::{Instant, Sleep, sleep};
 
-use crate::protocol::types::TypeConfig;
+use crate::NodeId;
+use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError};
+use crate::protocol::wire;
 use crate::replication::confirmed::Confirmed;
 use crate::replication::pacing::Pacing;
 use crate::transport::latency::{Path, Sending, within};
 use crate::transport::peers::{self, rpc_error};
-use crate::{NodeId, protocol::wire};
 
 /// A stream is given up when a request has had no reply for this long, plus the time that its bytes may need. The
 /// watchdog finds dead connections much earlier; this is for a peer that is alive and does not reply.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new commit index waits this long for entries to travel with. A heartbeat may announce it earlier.
 const COMMIT_HOLD: Duration = Duration::from_millis(5);
-
-type RpcError = RPCError<TypeConfig>;
-type AppendRequest = AppendEntriesRequest<TypeConfig>;
-type AppendAnswer = StreamAppendResult<TypeConfig>;
 
 /// Returns the messages to send, and a function that turns their replies into what openraft expects.
 pub(crate) fn split<S: Stream<Item = AppendRequest> + Send + Unpin + 'static>(
@@ -79,12 +74,12 @@ impl Unanswered {
 
 /// The requests of one append stream, encoded on the way out.
 ///
-/// It ends as soon as the answers are no longer read. The library keeps a lock inside the stream while it
+/// It ends as soon as the answers are no longer read. openraft keeps a lock inside the stream while it
 /// waits for the next request, so a stream left behind by a broken connection would block its successor.
 ///
-/// After each commit the library has news for the followers and no entries: a message a write, and an answer to
+/// After each commit openraft has news for the followers and no entries: a message a write, and an answer to
 /// each, that nobody waits for. Such a request is held for [`COMMIT_HOLD`], and dropped when a later one, which
-/// says the same and more, comes in that time. To the library both were sent when they were made, before they
+/// says the same and more, comes in that time. To openraft both were sent when they were made, before they
 /// really were: its proof of leadership gets no younger by it.
 struct Requests<S> {
     first: Option<AppendRequest>,

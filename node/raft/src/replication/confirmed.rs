@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::StreamAppendError;
 use parking_lot::Mutex;
 
 use crate::NodeId;
-use crate::protocol::types::{LogId, TypeConfig};
+use crate::protocol::types::{AppendAnswer, LogId, TypeConfig};
 use crate::replication::reversion::Reversions;
-
-type AppendAnswer = StreamAppendResult<TypeConfig>;
 
 /// What a follower confirmed to this leader.
 #[derive(Clone)]

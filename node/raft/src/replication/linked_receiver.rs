@@ -11,10 +11,10 @@ use bytes::{Bytes, BytesMut};
 use weir_env::Env;
 use weir_store::{BlockAddress, SnapshotStore};
 
-use crate::log::compactor::Compaction;
 use crate::snapshot::codec::Decoder;
 use crate::snapshot::file::{Label, Origin, SnapshotFile, Writing};
 use crate::snapshot::offload::Offload;
+use crate::snapshot::policy::Compaction;
 
 /// The most addresses in one reply.
 const WANTED_PAGE: usize = 32 << 10;

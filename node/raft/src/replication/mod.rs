@@ -1,9 +1,18 @@
-pub(crate) mod append_stream;
+//! Copies the leader's log to its followers. openraft calls [`network`], which has one link per follower.
+//!
+//! - Entries go over an [`append_stream`], in larger batches to followers that a commit does not need ([`pacing`]).
+//!   [`heartbeat`] times the heartbeats.
+//! - [`pins`] retain the log that a follower still needs. One that is too far behind gets a snapshot:
+//!   [`snapshot_sender`], [`snapshot_receiver`] and [`linked_receiver`].
+//! - [`confirmed`] and [`reversion`] handle a follower that has lost entries after acknowledging them.
+//! - On a follower, [`contact`] and [`catch_up`] track how current it is.
+
+mod append_stream;
 pub(crate) mod catch_up;
-pub(crate) mod confirmed;
+mod confirmed;
 pub(crate) mod contact;
 pub(crate) mod heartbeat;
-pub(crate) mod linked_receiver;
+mod linked_receiver;
 pub(crate) mod network;
 pub(crate) mod pacing;
 pub(crate) mod pins;

@@ -1,20 +1,18 @@
-//! The consensus library's network over [`Peers`].
+//! Implements openraft's network traits on top of [`Peers`].
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
-use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
+use openraft::base::BoxFuture;
+use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use tokio::sync::mpsc;
@@ -25,30 +23,28 @@ use weir_store::GroupId;
 
 use crate::election::lease::Lease;
 use crate::election::lost_tail::LostTail;
-use crate::protocol::types::{TypeConfig, Vote};
+use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError, TypeConfig, Vote};
 use crate::protocol::wire::mirror::{self, Mirror};
+use crate::protocol::wire::{self};
 use crate::replication::append_stream::{self, Unanswered};
 use crate::replication::confirmed::Confirmed;
 use crate::replication::pacing::Pacing;
+use crate::replication::pins::{LogPin, LogPins, Replies};
 use crate::replication::reversion::Reversions;
 use crate::replication::snapshot_sender;
-use crate::snapshot::file::SnapshotData;
+use crate::snapshot::file::{Snapshot, SnapshotData};
+use crate::transport::grpc::method;
 use crate::transport::latency::{Path, within};
-use crate::transport::peers::{self, method, rpc_error};
-use crate::{NodeId, Peers, protocol::wire};
+use crate::transport::peers::{self, rpc_error};
+use crate::{NodeId, Peers};
 
 /// Votes and leadership transfers wait for the peer's disk. The election timer does not wait for them.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Opening a stream takes one round trip.
 const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Waits between attempts to reach a peer that is gone: doubling, and short, because a peer that comes
-/// back should not be left behind.
+/// The backoff for an unreachable peer. It stays short, so that a restarted peer catches up soon.
 const BACKOFF_START: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
-
-type RpcError = RPCError<TypeConfig>;
-type AppendRequest = AppendEntriesRequest<TypeConfig>;
-type AppendAnswer = StreamAppendResult<TypeConfig>;
 
 /// Makes a group's links to its peers.
 pub(crate) struct Network {
@@ -58,6 +54,7 @@ pub(crate) struct Network {
     pub(crate) lost_tail: Arc<LostTail>,
     pub(crate) reversions: Arc<Reversions>,
     pub(crate) pacing: Arc<Pacing>,
+    pub(crate) pins: Arc<LogPins>,
 }
 
 impl Network {
@@ -72,7 +69,7 @@ impl Network {
             lost_tail: self.lost_tail.clone(),
             confirmed: Confirmed::new(to, self.reversions.clone()),
             pacing: self.pacing.clone(),
-            beats,
+            pin: (!beats).then(|| LogPin::new(self.pins.clone(), to)),
             beat_stream: None,
         }
     }
@@ -100,8 +97,9 @@ pub(crate) struct Link {
     lost_tail: Arc<LostTail>,
     confirmed: Confirmed,
     pacing: Arc<Pacing>,
-    /// Heartbeats come as streams of one request each; they share one stream that stays open.
-    beats: bool,
+    /// `None` on a link for heartbeats, which show no progress.
+    pin: Option<LogPin>,
+    /// openraft passes each heartbeat as a stream of one request. They all share this stream.
     beat_stream: Option<BeatStream>,
 }
 
@@ -128,8 +126,7 @@ impl Link {
         may.map_err(|why| NetworkError::from_string(why).into())
     }
 
-    /// Sends one heartbeat. The stream is kept only while each request has had its answer: a call that is
-    /// given up takes the stream with it, so answers cannot fall out of step.
+    /// Sends one heartbeat. A cancelled or failed call drops the stream, so that replies always match requests.
     async fn beat(&mut self, request: &AppendRequest) -> Result<AppendAnswer, RpcError> {
         let timeout = self.lease.timings.election_min();
         let mut stream = match self.beat_stream.take() {
@@ -165,25 +162,26 @@ impl NetStreamAppend<TypeConfig> for Link {
         &'s mut self,
         mut input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendAnswer, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<Replies<'s>, RpcError>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        Box::pin(async move {
-            // The first request is pulled before anything is dialed: producing it is where the library
+        let pin = self.pin.clone();
+        let opening = Box::pin(async move {
+            // The first request is pulled before anything is dialed: producing it is where openraft
             // waits out its backoff, and without that a dead peer would be dialed in a loop.
             let Some(first) = input.next().await else {
-                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+                return Ok(Box::pin(stream::empty()) as Replies<'s>);
             };
-            if self.beats {
+            if self.pin.is_none() {
                 if self.lease.withholds_heartbeats(self.to) {
                     return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
                 }
-                // The library names in a heartbeat what it knows to match.
+                // In a heartbeat, this is the last entry known to match.
                 self.confirmed.reset(first.prev_log_id);
                 let answer = self.beat(&first).await.and_then(|answer| self.confirmed.check(answer));
                 self.lease.heartbeat_ended(self.to, answer.is_ok());
-                return Ok(Box::pin(stream::iter([answer])) as BoxStream<'s, _>);
+                return Ok(Box::pin(stream::iter([answer])) as Replies<'s>);
             }
             let sent = Unanswered::new(self.to, self.path.clone(), self.pacing.clone());
             let (requests, read) = append_stream::split(first, input, sent, self.confirmed.for_stream());
@@ -193,7 +191,11 @@ impl NetStreamAppend<TypeConfig> for Link {
                 .await
                 .map_err(rpc_error)?;
             Ok(read(answers))
-        })
+        });
+        match pin {
+            Some(pin) => Box::pin(pin.track(opening)),
+            None => opening,
+        }
     }
 }
 
@@ -231,18 +233,23 @@ impl NetSnapshot<TypeConfig> for Link {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: openraft::alias::SnapshotOf<TypeConfig, SnapshotData>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let SnapshotData::Stored(file) = snapshot.snapshot else {
             return Err(NetworkError::from_string("snapshot is not installed on this node").into());
         };
-        let send = snapshot_sender::send(&self.peers, self.group, self.to, vote, file);
+        let send = snapshot_sender::send(&self.peers, self.group, self.to, vote, file, self.pin.as_ref());
+        let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        let outdated = async { self.pin.as_ref()?.purged_past(index).await };
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
             sent = send => sent,
+            Some(()) = outdated => {
+                Err(NetworkError::from_string("the log after this snapshot is no longer retained").into())
+            }
         }
     }
 }

@@ -2,38 +2,27 @@
 //!
 //! A follower pins the entries after its last acknowledgement, or after the snapshot that it is receiving, for as
 //! long as it makes progress. When the compactor has to purge past a pin, the follower's stream or transfer is
-//! ended, and it starts over with the newest snapshot. [`Pinning`] wraps the network to do both.
+//! ended, and it starts over with the newest snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
-use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
-    RaftNetworkFactory,
-};
-use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use openraft::{BasicNode, OptionalSend};
+use openraft::errors::NetworkError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 
 use crate::NodeId;
-use crate::protocol::types::{TypeConfig, Vote};
-use crate::replication::network::{Link, Network};
-use crate::snapshot::file::SnapshotData;
+use crate::protocol::types::{AppendAnswer, RpcError};
 
 /// A pin expires after this long without progress.
 const LEASE: Duration = Duration::from_secs(30);
 
-type RpcError = RPCError<TypeConfig>;
+pub(super) type Replies<'s> = BoxStream<'s, Result<AppendAnswer, RpcError>>;
 
 struct Lease {
     index: u64,
@@ -82,6 +71,39 @@ pub(crate) struct LogPin {
 }
 
 impl LogPin {
+    pub(super) fn new(pins: Arc<LogPins>, follower: NodeId) -> Self {
+        Self { pins, follower }
+    }
+
+    /// Opens a stream of entries whose replies advance this pin. The stream fails if the pin is evicted.
+    pub(super) async fn track<'s>(
+        self,
+        opening: BoxFuture<'s, Result<Replies<'s>, RpcError>>,
+    ) -> Result<Replies<'s>, RpcError> {
+        let mut evicted = Box::pin(self.clone().evicted().fuse());
+        let opened = tokio::select! {
+            biased;
+            error = &mut evicted => Err(error),
+            opened = opening => opened,
+        };
+        let mut replies = opened.inspect_err(|_| self.disconnected())?;
+        let replies = stream::poll_fn(move |cx| {
+            let eviction = evicted.poll_unpin(cx).map(|error| Some(Err(error)));
+            if eviction.is_ready() { eviction } else { replies.poll_next_unpin(cx) }
+        });
+        let replies = replies.inspect(move |reply| match reply {
+            Ok(Ok(Some(matched))) => self.acknowledged(matched.index),
+            Ok(_) => {}
+            Err(_) => self.disconnected(),
+        });
+        Ok(Box::pin(replies))
+    }
+
+    /// Waits until the log no longer continues the snapshot at `index`.
+    pub(super) async fn purged_past(&self, index: u64) -> Option<()> {
+        self.pins.purged.subscribe().wait_for(|purged| *purged > index).await.ok().map(drop)
+    }
+
     /// The transfer of the snapshot at `index` made progress.
     pub(crate) fn transferring(&self, index: u64) {
         let until = Instant::now() + LEASE;
@@ -103,7 +125,7 @@ impl LogPin {
         }
     }
 
-    async fn evicted(&self) -> RpcError {
+    async fn evicted(self) -> RpcError {
         let mut evicted = self.pins.evicted.subscribe();
         while evicted.changed().await.is_ok() {
             let index = *evicted.borrow();
@@ -112,118 +134,6 @@ impl LogPin {
             }
         }
         NetworkError::from_string("the follower is behind the retained log").into()
-    }
-}
-
-/// A network whose links maintain their followers' pins.
-pub(crate) struct Pinning {
-    pub(crate) network: Network,
-    pub(crate) pins: Arc<LogPins>,
-}
-
-impl RaftNetworkFactory<TypeConfig> for Pinning {
-    type Network = PinningLink;
-
-    async fn new_client(&mut self, follower: NodeId, node: &BasicNode) -> PinningLink {
-        let pin = Some(LogPin { pins: self.pins.clone(), follower });
-        PinningLink { link: self.network.new_client(follower, node).await, pin }
-    }
-
-    async fn new_heartbeat_client(&mut self, follower: NodeId, node: &BasicNode) -> PinningLink {
-        PinningLink { link: self.network.new_heartbeat_client(follower, node).await, pin: None }
-    }
-}
-
-pub(crate) struct PinningLink {
-    link: Link,
-    /// `None` for heartbeats, which show no progress.
-    pin: Option<LogPin>,
-}
-
-impl NetStreamAppend<TypeConfig> for PinningLink {
-    fn stream_append<'s, S>(
-        &'s mut self,
-        input: S,
-        option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
-    {
-        let opening = self.link.stream_append(input, option);
-        let Some(pin) = &self.pin else { return opening };
-        Box::pin(async move {
-            let mut evicted = Box::pin(pin.evicted().fuse());
-            let opened = tokio::select! {
-                biased;
-                error = &mut evicted => Err(error),
-                opened = opening => opened,
-            };
-            let mut replies = opened.inspect_err(|_| pin.disconnected())?;
-            let replies = stream::poll_fn(move |cx| {
-                let eviction = evicted.poll_unpin(cx).map(|error| Some(Err(error)));
-                if eviction.is_ready() { eviction } else { replies.poll_next_unpin(cx) }
-            });
-            let replies = replies.inspect(move |reply| match reply {
-                Ok(Ok(Some(matched))) => pin.acknowledged(matched.index),
-                Ok(_) => {}
-                Err(_) => pin.disconnected(),
-            });
-            Ok(Box::pin(replies) as BoxStream<'s, _>)
-        })
-    }
-}
-
-impl NetSnapshot<TypeConfig> for PinningLink {
-    type SnapshotData = SnapshotData;
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        mut snapshot: openraft::alias::SnapshotOf<TypeConfig, SnapshotData>,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
-        if let SnapshotData::Stored(file) = &mut snapshot.snapshot {
-            file.pin = self.pin.clone();
-        }
-        let outdated = async {
-            let mut purged = self.pin.as_ref()?.pins.purged.subscribe();
-            purged.wait_for(|purged| *purged > index).await.ok().map(drop)
-        };
-        tokio::select! {
-            biased;
-            sent = self.link.full_snapshot(vote, snapshot, cancel, option) => sent,
-            Some(()) = outdated => {
-                Err(NetworkError::from_string("the log after this snapshot is no longer retained").into())
-            }
-        }
-    }
-}
-
-impl NetVote<TypeConfig> for PinningLink {
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.link.vote(request, option).await
-    }
-}
-
-impl NetTransferLeader<TypeConfig> for PinningLink {
-    async fn transfer_leader(
-        &mut self,
-        request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.link.transfer_leader(request, option).await
-    }
-}
-
-impl NetBackoff<TypeConfig> for PinningLink {
-    fn backoff(&self) -> Option<Backoff> {
-        self.link.backoff()
     }
 }
 

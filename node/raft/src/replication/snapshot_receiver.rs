@@ -17,16 +17,18 @@ use weir_env::Env;
 use weir_env::time::{Instant, timeout};
 use weir_store::{Error, FileSet, SnapshotStore};
 
-use crate::apply::applier::SharedMachine;
-use crate::log::compactor::Compaction;
-use crate::protocol::types::{Raft, TypeConfig, Vote};
+use crate::NodeId;
+use crate::apply::Raft;
+use crate::apply::machine::SharedMachine;
+use crate::protocol::types::{TypeConfig, Vote};
+use crate::protocol::wire;
 use crate::replication::linked_receiver::Linked;
 use crate::replication::snapshot_sender::{
     Answer, Header, NO_TRANSFER, PROBE_OFFSET, STALL_TIMEOUT, Step, decode,
 };
 use crate::snapshot::codec::Decoder;
 use crate::snapshot::file::{Label, Origin, SnapshotData, SnapshotFile, Writing};
-use crate::{NodeId, protocol::wire};
+use crate::snapshot::policy::Compaction;
 
 /// A replica that has caught up removes a partial snapshot after this long without a message about it.
 const ABANDONED: Duration = Duration::from_secs(10);

@@ -23,10 +23,12 @@ use weir_env::time::{Instant, sleep};
 use weir_store::{BlockAddress, Error, GroupId, RecordReader, SnapshotReader};
 
 use crate::protocol::types::{TypeConfig, Vote};
+use crate::protocol::wire;
+use crate::replication::pins::LogPin;
 use crate::snapshot::file::{Label, Origin, SnapshotFile};
-use crate::transport::peers::method;
+use crate::transport::grpc::method;
 use crate::transport::peers::rpc_error;
-use crate::{NodeId, Peers, protocol::wire};
+use crate::{NodeId, Peers};
 
 /// A transfer or an installation is given up after this long without progress.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,6 +125,7 @@ struct Transfer<'p> {
     to: NodeId,
     vote: Vote,
     file: SnapshotFile,
+    pin: Option<&'p LogPin>,
 }
 
 /// The source of the pieces.
@@ -152,6 +155,13 @@ struct Sent {
 }
 
 impl Transfer<'_> {
+    /// Retains the log after the snapshot for the follower.
+    fn renew_pin(&self) {
+        if let Some(pin) = self.pin {
+            pin.transferring(self.file.index());
+        }
+    }
+
     async fn call(&self, step: Step, data: &[u8], timeout: Duration) -> Result<Bytes, crate::Error> {
         let message = encode(&Header { vote: self.vote, origin: self.file.label.origin, step }, data);
         self.peers.group_call(self.to, self.group, method::SNAPSHOT, message, timeout).await
@@ -159,7 +169,7 @@ impl Transfer<'_> {
 
     async fn step(&self, step: Step, data: &[u8], timeout: Duration) -> Result<Answer, Failure> {
         let answer = self.call(step, data, timeout).await.map_err(rpc_error)?;
-        self.file.renew_pin();
+        self.renew_pin();
         wire::from_bytes("snapshot reply", &answer).map_err(|error| NetworkError::new(&error).into())
     }
 
@@ -196,7 +206,7 @@ impl Transfer<'_> {
             let keep_pin = async {
                 loop {
                     sleep(PROBE_EVERY).await;
-                    self.file.renew_pin();
+                    self.renew_pin();
                 }
             };
             let answer = tokio::select! {
@@ -251,7 +261,7 @@ impl Transfer<'_> {
                 _ => continue,
             }
             progressed = Instant::now();
-            self.file.renew_pin();
+            self.renew_pin();
         }
     }
 }
@@ -263,8 +273,9 @@ pub(crate) async fn send(
     to: NodeId,
     vote: Vote,
     file: SnapshotFile,
+    pin: Option<&LogPin>,
 ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
-    let transfer = Transfer { peers, group, to, vote, file };
+    let transfer = Transfer { peers, group, to, vote, file, pin };
     let begin = if transfer.file.files.is_empty() { Step::Begin } else { Step::BeginLinked };
     let offset = match transfer.step(begin(transfer.file.label.clone()), &[], STALL_TIMEOUT).await? {
         Answer::Next(offset) => offset,

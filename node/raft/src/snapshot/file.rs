@@ -1,9 +1,8 @@
-//! A snapshot on disk as the rest of this crate sees it.
+//! Snapshot files and their labels.
 //!
-//! The store keeps the machine's bytes; beside them this crate keeps the membership and the snapshot's
-//! origin. A snapshot that was received keeps the origin of the one it is a copy of, so two files with one
-//! origin hold the same bytes and a transfer may go on with either. The label of a linked snapshot is followed by the
-//! list of its block files.
+//! A label holds the membership and the snapshot's origin. A received snapshot keeps the sender's origin, so two
+//! files with the same origin have the same bytes, and a transfer can resume from either. The label of a linked
+//! snapshot is followed by the list of its block files.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,9 +12,8 @@ use weir_store::{
     SnapshotStore, SnapshotWriter,
 };
 
-use crate::protocol::types::{SnapshotMeta, position};
+use crate::protocol::types::{SnapshotMeta, TypeConfig, position};
 use crate::protocol::wire;
-use crate::replication::pins::LogPin;
 use crate::snapshot::codec::{Decoder, SnapshotSource, off_thread};
 
 /// Chunks of a snapshot are gathered up to about this many bytes before they are written.
@@ -27,14 +25,14 @@ pub(crate) type FileList = Vec<(u64, u64)>;
 /// A state that is being encoded. `None` once it is complete.
 pub(crate) type Source = Option<Box<dyn SnapshotSource>>;
 
-/// Names the bytes of a snapshot: who took it, and a number drawn then.
+/// Identifies the bytes of a snapshot: the node that built it, and a random number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) node: u64,
     pub(crate) draw: u64,
 }
 
-/// What is stored beside the machine's bytes.
+/// The metadata of a snapshot.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Label {
     #[serde(with = "crate::protocol::wire::mirror")]
@@ -42,18 +40,18 @@ pub(crate) struct Label {
     pub(crate) origin: Origin,
 }
 
-/// What the consensus library passes around as a snapshot.
+/// The contents of a snapshot, as passed to and from openraft.
 pub(crate) enum SnapshotData {
-    /// One that counts.
+    /// Published on disk.
     Stored(SnapshotFile),
-    /// All bytes of one that was received. It counts only once the library installs it, after it cut what
-    /// conflicts in the log: a snapshot that counted before could meet that log again after a crash.
-    /// The decoder, if any, has seen all of these bytes.
+    /// Received in full. It is published only after openraft has truncated conflicting entries, so that a crash
+    /// cannot leave both on disk. The decoder, if any, has seen all of its bytes.
     Received(Writing, Option<Decoder>),
-    /// No bytes: an attempt to take one that failed, and none stands. Only ever handed to the library as the end of
-    /// that attempt.
+    /// The result of a failed build when there is no earlier snapshot.
     NotTaken,
 }
+
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// A whole snapshot on disk. It may be gone when opened: a newer one removes it.
 #[derive(Clone)]
@@ -64,8 +62,6 @@ pub(crate) struct SnapshotFile {
     pub(crate) list: FileList,
     /// Keeps the files of `list`, except in a store that is only inspected.
     pub(crate) files: FileSet,
-    /// The pin of the follower that this snapshot is being sent to.
-    pub(crate) pin: Option<LogPin>,
 }
 
 impl SnapshotFile {
@@ -81,7 +77,7 @@ impl SnapshotFile {
             offset: 0,
             what: format!("malformed snapshot label: {error}"),
         })?;
-        Ok(Some(Self { store: store.clone(), info, label, list, files: FileSet::default(), pin: None }))
+        Ok(Some(Self { store: store.clone(), info, label, list, files: FileSet::default() }))
     }
 
     /// Keeps its block files from now on.
@@ -110,7 +106,7 @@ impl SnapshotFile {
         files
     }
 
-    /// Whether there is a snapshot that reaches to where the log begins, which is behind `purged`.
+    /// Checks that a snapshot covers the log up to `purged`.
     pub(crate) async fn check(store: &SnapshotStore, purged: Option<LogPosition>) -> Result<(), Error> {
         let Some(purged) = purged else { return Ok(()) };
         match store.latest().await? {
@@ -142,11 +138,9 @@ impl SnapshotFile {
         Ok(Writing { store: store.clone(), writer, label, list, files })
     }
 
-    /// Keeps the log after this snapshot for the follower that is receiving it.
-    pub(crate) fn renew_pin(&self) {
-        if let Some(pin) = &self.pin {
-            pin.transferring(self.info.at.index);
-        }
+    /// The last entry that it covers.
+    pub(crate) fn index(&self) -> u64 {
+        self.info.at.index
     }
 
     /// Opens it for reading from the start.
@@ -221,15 +215,37 @@ impl Writing {
         self.seal().await
     }
 
-    /// On return all of it is on disk; it does not count yet.
+    /// Syncs the snapshot without publishing it.
     pub(crate) async fn seal(&mut self) -> Result<(), Error> {
         self.writer.seal().await
     }
 
-    /// On return it is on disk and counts.
+    /// Syncs and publishes the snapshot.
     pub(crate) async fn finish(self) -> Result<SnapshotFile, Error> {
         let Writing { store, writer, label, list, files } = self;
         let info = writer.finish().await.inspect_err(|_| store.blocks().keep_until_restart(&files))?;
-        Ok(SnapshotFile { store, info, label, list, files, pin: None })
+        Ok(SnapshotFile { store, info, label, list, files })
+    }
+}
+
+/// Deletes the block files that nothing refers to.
+pub(crate) async fn sweep(env: &Env, blocks: &BlockFiles) {
+    if blocks.needs_sweep() {
+        let blocks = blocks.clone();
+        // It fails only while the process ends.
+        let _ = off_thread(env, move || blocks.sweep()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_keeps_the_bytes_of_format_level_1() {
+        let bytes = [1, 4, 9, 0, 0, 0, 0, 7, 8];
+        let label: Label = wire::from_bytes("label", &bytes).unwrap();
+        assert_eq!((at(&label), label.origin), (LogPosition::new(4, 9), Origin { node: 7, draw: 8 }));
+        assert_eq!(wire::to_bytes(&label)[..], bytes);
     }
 }

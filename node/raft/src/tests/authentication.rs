@@ -3,7 +3,7 @@ use weir_auth::{Admins, Authenticator, Credentials, public_key};
 use weir_env::time::timeout;
 
 use super::cluster::{CLUSTER, Cluster, GROUP, PATIENCE};
-use crate::transport::peers::method;
+use crate::transport::grpc::method;
 use crate::{Error, NodeId, PeerIdentity, Peers};
 
 const SECRET: &str = "secret";

@@ -3,7 +3,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cluster::{CLUSTER, Cluster, GROUP};
-use crate::transport::peers::method;
+use crate::transport::grpc::method;
 use crate::{Error, PeerIdentity, Peers};
 
 const SHORT: Duration = Duration::from_secs(5);

@@ -145,7 +145,7 @@ async fn a_refused_snapshot_leaves_nothing_that_counts() {
     writing.push(&Bytes::from_static(b"whatever")).await.unwrap();
     let file = writing.finish().await.unwrap();
     let old = Vote::new_committed(0, from.id);
-    let response = snapshot_sender::send(&from.peers, GROUP, to, old, file).await.unwrap();
+    let response = snapshot_sender::send(&from.peers, GROUP, to, old, file, None).await.unwrap();
     assert!(response.vote > old);
     let store = SnapshotStore::open(&env, &cluster.dir(to).join("snapshots")).await.unwrap();
     assert_eq!(store.latest().await.unwrap(), None);
@@ -189,7 +189,7 @@ async fn a_first_snapshot_that_does_not_fit_stops_nobody() {
 
 #[tokio::test]
 async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_their_sync() {
-    use crate::protocol::types::{SnapshotMeta, inspect};
+    use crate::apply::inspect;
     use crate::snapshot::file::SnapshotData;
 
     let cluster = Cluster::start().await;

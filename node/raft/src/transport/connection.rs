@@ -15,8 +15,8 @@ use weir_env::{BoxStream, Env};
 
 use crate::Error;
 use crate::transport::access::{Access, Callee, HANDSHAKE_MAX};
+use crate::transport::grpc::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::transport::latency::{Path, transfer_time, window_time, within};
-use crate::transport::peers::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::transport::shared_calls::SharedCalls;
 use crate::transport::watchdog::{Role, Silence, Watched};
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout_at};
 
-use crate::transport::peers::STREAM_WINDOW_BYTES;
+use crate::transport::grpc::STREAM_WINDOW_BYTES;
 
 /// The configured timeouts already allow for a round trip or a sync of this length.
 const FAST: Duration = Duration::from_millis(20);

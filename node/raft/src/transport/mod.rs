@@ -1,5 +1,13 @@
+//! Connections to other nodes: gRPC over HTTP/2, shared by all groups. Messages are opaque bytes here.
+//!
+//! A call starts in [`peers`], which picks a [`connection`]; small calls may share a stream ([`shared_calls`]).
+//! [`access`] authenticates a connection, [`watchdog`] closes a dead one, and [`latency`] has the measurements that
+//! extend timeouts. [`grpc`] and [`handler`] are shared with the receiving side, [`crate::server`].
+
 pub(crate) mod access;
-pub(crate) mod connection;
+mod connection;
+pub(crate) mod grpc;
+pub(crate) mod handler;
 pub(crate) mod latency;
 pub(crate) mod peers;
 pub(crate) mod shared_calls;

@@ -9,68 +9,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use http::uri::PathAndQuery;
-use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::errors::{NetworkError, Unreachable};
 use parking_lot::RwLock;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 use tower::ServiceExt;
 use weir_auth::Authenticator;
+use weir_env::Env;
 use weir_env::time::Instant;
-use weir_env::{Env, in_place_if_large};
 use weir_store::GroupId;
 
-use crate::protocol::types::TypeConfig;
+use crate::protocol::types::RpcError;
 use crate::transport::access::Access;
 use crate::transport::connection::{Connection, DialError, Dialer, Line};
+use crate::transport::grpc::{
+    HEADER_CLUSTER, HEADER_FROM, HEADER_FROM_HEX, HEADER_GROUP, HEADER_KIND, HEADER_TO, MESSAGE_BYTES_MAX,
+    NO_GROUP, RawCodec, method,
+};
 use crate::transport::latency::{Local, Path, excess};
 use crate::transport::shared_calls::PART_BYTES_MAX;
 use crate::transport::watchdog::metered;
 use crate::{Error, NodeId};
 
-/// Largest message of the peer protocol, in bytes.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 30;
-/// Flow-control windows of a connection, in bytes: a large batch must not wait for window updates.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// A silent connection is pinged after this long.
-pub(crate) const PING_AFTER: Duration = Duration::from_secs(1);
-/// Long enough never to apply: `watchdog.rs` closes dead connections.
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(3600);
 /// A call up to this size may use the connection of heartbeats.
 const URGENT_BYTES_MAX: usize = 16 << 10;
-
-pub(crate) const HEADER_CLUSTER: &str = "weir-cluster";
-pub(crate) const HEADER_FROM: &str = "weir-from";
-pub(crate) const HEADER_FROM_HEX: &str = "weir-from-hex";
-pub(crate) const HEADER_TO: &str = "weir-to";
-pub(crate) const HEADER_GROUP: &str = "weir-group";
-pub(crate) const HEADER_KIND: &str = "weir-kind";
-
-/// Methods of the peer service. The paths are permanent.
-pub(crate) mod method {
-    pub(crate) const APPEND: &str = "/weir.Peer/Append";
-    pub(crate) const BEAT: &str = "/weir.Peer/Beat";
-    pub(crate) const VOTE: &str = "/weir.Peer/Vote";
-    pub(crate) const PRE_VOTE: &str = "/weir.Peer/PreVote";
-    pub(crate) const TRANSFER: &str = "/weir.Peer/Transfer";
-    pub(crate) const SNAPSHOT: &str = "/weir.Peer/Snapshot";
-    pub(crate) const STANDING: &str = "/weir.Peer/Standing";
-    pub(crate) const CALL: &str = "/weir.Peer/Call";
-    pub(crate) const SHARED_CALLS: &str = "/weir.Peer/SharedCalls";
-
-    /// The connection for it. Messages of some may be so large that others should not wait behind them.
-    pub(super) fn line(method: &str) -> super::Line {
-        match method {
-            APPEND => super::Line::Bulk,
-            SNAPSHOT => super::Line::Snapshot,
-            _ => super::Line::Urgent,
-        }
-    }
-}
 
 /// Who this node is to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -161,7 +126,7 @@ impl Peers {
         excess(farthest.unwrap_or_default()) + self.0.local.disk()
     }
 
-    /// A moment that all groups of this node know.
+    /// When this was created: a time origin that all groups of the node share.
     pub(crate) fn made(&self) -> Instant {
         self.0.made
     }
@@ -246,12 +211,12 @@ impl Peers {
         self.0.peers.read().get(&node).and_then(|peer| peer.hex.read().clone())
     }
 
-    /// Asks a peer's handler and waits for the answer. `timeout` is extended by the measured latency of the path.
+    /// Calls a peer's handler and returns its reply. `timeout` is extended by the measured latency of the path.
     ///
     /// # Errors
     /// [`Error::Unreachable`] and [`Error::Timeout`] leave open whether the peer acted. After [`Error::NotConnected`],
     /// [`Error::NoAddress`], [`Error::Refused`] and [`Error::Removed`] it did not;
-    /// after [`Error::Remote`] its handler says so in words.
+    /// after [`Error::Remote`] its handler returned an error.
     pub async fn call(
         &self,
         to: NodeId,
@@ -263,9 +228,9 @@ impl Peers {
         self.call_on(line, to, kind, payload, timeout).await
     }
 
-    /// As [`Peers::call`], for what is large or takes long: on a connection of its own, behind which neither heartbeats
-    /// nor entries wait. Dropping the future tells the peer, which drops what it does for the call. `timeout` counts
-    /// only the time in which nothing arrives from the peer.
+    /// As [`Peers::call`], for large or slow calls. They use a separate connection, so they delay neither
+    /// heartbeats nor entries. Dropping the future cancels the call on the peer. `timeout` counts only the time in
+    /// which nothing arrives from the peer.
     ///
     /// # Errors
     /// As [`Peers::call`].
@@ -336,8 +301,8 @@ impl Peers {
         }
     }
 
-    /// Asks whoever listens at `addr` (`host:port`); for before node numbers are known. Both sides prove a
-    /// credential, and the receiver decides what a caller that is not a member may ask.
+    /// Calls the node at `addr` (`host:port`), before node numbers are known. Both sides prove a credential, and
+    /// the receiver decides which calls a non-member may make.
     ///
     /// # Errors
     /// As [`Peers::call`].
@@ -371,7 +336,7 @@ impl Peers {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Error> {
-        let (connection, bytes) = (self.connection(to, method::line(method))?, payload.len());
+        let (connection, bytes) = (self.connection(to, line_for(method))?, payload.len());
         let mut request = Request::new(payload);
         self.sign(&mut request, Some(to));
         put_number(&mut request, HEADER_GROUP, u64::from(group.0));
@@ -401,7 +366,7 @@ impl Peers {
     where
         S: futures_util::Stream<Item = Bytes> + Send + 'static,
     {
-        let connection = self.connection(to, method::line(method))?;
+        let connection = self.connection(to, line_for(method))?;
         let timeout = timeout.min(connection.patience());
         let mut request = Request::new(input);
         self.sign(&mut request, Some(to));
@@ -467,8 +432,14 @@ impl Peers {
     }
 }
 
-/// The text by which a peer says that it does not have the group.
-pub(crate) const NO_GROUP: &str = "no such group";
+/// Entries and snapshots have their own connections, so that small messages do not queue behind them.
+fn line_for(method: &str) -> Line {
+    match method {
+        method::APPEND => Line::Bulk,
+        method::SNAPSHOT => Line::Snapshot,
+        _ => Line::Urgent,
+    }
+}
 
 fn put_text<T>(request: &mut Request<T>, header: &'static str, value: &str) {
     // Ids are hex digits; anything else is left out and the receiver refuses the call.
@@ -512,7 +483,7 @@ fn innermost(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-pub(crate) fn rpc_error(error: Error) -> RPCError<TypeConfig> {
+pub(crate) fn rpc_error(error: Error) -> RpcError {
     match error {
         // The request may have arrived; the next one tells.
         Error::Timeout { .. } | Error::Remote { .. } => NetworkError::new(&error).into(),
@@ -532,48 +503,5 @@ pub(crate) fn refusal(peer: &str, status: &Status) -> Error {
             Some(error) => error.to_error(peer),
             None => Error::Unreachable { peer, reason: innermost(status) },
         },
-    }
-}
-
-/// Messages as they are: bytes in, bytes out.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RawCodec;
-
-impl Codec for RawCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = RawCodec;
-    type Decoder = RawCodec;
-
-    fn encoder(&mut self) -> RawCodec {
-        RawCodec
-    }
-
-    fn decoder(&mut self) -> RawCodec {
-        RawCodec
-    }
-}
-
-impl Encoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.reserve(item.len());
-        in_place_if_large(item.len(), move || out.put_slice(&item));
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(8 << 10, 64 << 10)
-    }
-}
-
-impl Decoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(message.copy_to_bytes(message.remaining())))
     }
 }

@@ -9,19 +9,20 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 use weir_env::time::Instant;
 
-use crate::server::service::{CallFrom, PeerHandler};
+use crate::Error;
+use crate::protocol::wire;
+use crate::transport::grpc::MESSAGE_BYTES_MAX;
+use crate::transport::handler::{CallFrom, PeerHandler};
 use crate::transport::latency::Path;
-use crate::transport::peers::MESSAGE_BYTES_MAX;
 use crate::transport::watchdog::SLOW_MESSAGE;
-use crate::{Error, protocol::wire};
 
 /// The largest request, and the largest part of a reply. A large reply is sent in parts, so others can pass it.
 pub(crate) const PART_BYTES_MAX: usize = 32 << 10;
