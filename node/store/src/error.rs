@@ -129,7 +129,8 @@ impl Error {
         matches!(self, Self::Corrupt { .. } | Self::Missing { .. } | Self::SnapshotMissing { .. })
     }
 
-    /// [`Self::is_damage`] for an error that another layer has turned into text.
+    /// [`Self::is_damage`] for the reason why a group or node stopped, which released interfaces pass as a
+    /// `String`. Use `is_damage` wherever the error itself is available.
     pub fn describes_damage(text: &str) -> bool {
         text.contains(REMEDY)
     }

@@ -11,7 +11,8 @@
 //!
 //! Damage is never repaired here. A log or snapshot that does not hold what it once promised ends in
 //! [`Error::Corrupt`], and a write or sync that failed ends the whole log ([`Wal::failed`]): the process has to stop.
-//!
+
+#![forbid(unsafe_code)]
 
 mod block_files;
 mod budget;
@@ -24,7 +25,6 @@ mod owner;
 mod position;
 mod queue;
 mod read;
-mod reclaim;
 mod record;
 mod record_reader;
 mod recover;

@@ -442,7 +442,8 @@ impl GroupLog {
         }
         let (shared, group) = (self.handle.shared.clone(), self.group.clone());
         read::off_thread(&self.handle.shared.env, "wal-read", move || {
-            read::read_planned(&shared, &group, range, bytes_max, planned)
+            read::read_planned(&shared.readers, &group, range, bytes_max, planned)
+                .inspect_err(|error| shared.fail(error.clone()))
         })
         .await?
     }

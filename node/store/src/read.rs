@@ -13,7 +13,6 @@ use weir_env::{Env, File, OpenMode};
 use crate::error::Error;
 use crate::group::{Group, Location, Planned};
 use crate::position::{GroupId, LogEntry};
-use crate::queue::Shared;
 use crate::record::{Kind, decode_record, owned, record_bytes};
 use crate::segment;
 
@@ -140,24 +139,23 @@ fn run_length(planned: &[Planned]) -> usize {
     run
 }
 
-/// Brings the planned entries. A file may go between planning and reading, when its entries were purged or moved: a
+/// Reads the planned entries. A file may go between planning and reading, when its entries were purged or moved: a
 /// failed read counts only if the entry is still expected at that place.
 pub(crate) fn read_planned(
-    shared: &Shared,
+    readers: &Readers,
     group: &Arc<Group>,
     range: Range<u64>,
     bytes_max: usize,
     mut planned: Vec<Planned>,
 ) -> Result<Vec<LogEntry>, Error> {
     loop {
-        let error = match try_read(&shared.readers, group.id, &planned) {
+        let error = match try_read(readers, group.id, &planned) {
             Ok(entries) => return Ok(entries),
             Err(error) => error,
         };
         let again = group.state.lock().plan_read(range.clone(), bytes_max);
         let same = again.len() == planned.len() && again.iter().zip(&planned).all(|(a, b)| same_place(a, b));
         if same {
-            shared.fail(error.clone());
             return Err(error);
         }
         planned = again;
@@ -172,7 +170,7 @@ fn same_place(a: &Planned, b: &Planned) -> bool {
     }
 }
 
-/// Brings the planned entries, each from where it was planned.
+/// Reads the planned entries, each from where it was planned.
 pub(crate) fn try_read(
     readers: &Readers,
     group: GroupId,

@@ -3,6 +3,8 @@
 //! A step takes what is queued, lays it out as one batch, writes it with one call, syncs once, moves the groups'
 //! written state and answers the callers. Between batches it drops segments that nobody needs (`reclaim.rs`).
 
+mod reclaim;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +14,12 @@ use bytes::Bytes;
 use weir_env::planted::{Bug, planted};
 use weir_env::{File, Next, WriterLoop};
 
+use self::reclaim::Reclaim;
 use crate::error::Error;
 use crate::group::{Group, Location};
 use crate::options::Durability;
 use crate::position::{GroupId, LogPosition};
 use crate::queue::{Gate, Op, Shared};
-use crate::reclaim::Reclaim;
 use crate::record::{
     BATCH_HEADER_BYTES, BatchBuffer, FLAG_LAST, FLAG_PURGED, FilePosition, Kind, RECORD_HEADER_BYTES,
     encode_last, record_bytes,
@@ -56,13 +58,13 @@ pub(crate) struct Writer {
     touched: BTreeMap<GroupId, Arc<Group>>,
     last_sync: Duration,
     /// A moving average of the size of batches.
-    pub(crate) batch_bytes: u64,
+    batch_bytes: u64,
     /// When the next marker is due, if there is something to say.
     marker_due: Option<Duration>,
     buffer: BatchBuffer,
     ops: Vec<Op>,
     hints: Vec<(Arc<Group>, Bytes)>,
-    pub(crate) reclaim: Reclaim,
+    reclaim: Reclaim,
     /// When the volume was last measured on schedule.
     pub(crate) measured: Option<Duration>,
     ended: bool,
@@ -290,7 +292,7 @@ impl Writer {
     }
 
     /// Begins a batch with `payload` bytes of records: makes room, and puts the groups' states first in a new segment.
-    pub(crate) fn start_batch(&mut self, payload: u64) -> Result<(), Error> {
+    fn start_batch(&mut self, payload: u64) -> Result<(), Error> {
         let head = self.head_bytes();
         let bytes = BATCH_HEADER_BYTES as u64 + payload + 8;
         let needed = if self.tail.fresh { bytes + head } else { bytes };
@@ -341,7 +343,7 @@ impl Writer {
     }
 
     /// Writes the batch in the buffer at the tail.
-    pub(crate) fn write_batch(&mut self) -> Result<(), Error> {
+    fn write_batch(&mut self) -> Result<(), Error> {
         let bytes = self.buffer.finish(self.synced);
         self.tail
             .file
@@ -361,7 +363,7 @@ impl Writer {
     }
 
     /// Adds a record to the batch in the buffer.
-    pub(crate) fn push(&mut self, kind: Kind, group: GroupId, at: LogPosition, data: &[u8]) -> u64 {
+    fn push(&mut self, kind: Kind, group: GroupId, at: LogPosition, data: &[u8]) -> u64 {
         self.buffer.push(kind, 0, group, at, data)
     }
 
@@ -417,7 +419,7 @@ impl Writer {
         Ok(())
     }
 
-    pub(crate) fn sync_if_dirty(&mut self) -> Result<(), Error> {
+    fn sync_if_dirty(&mut self) -> Result<(), Error> {
         if self.dirty { self.sync() } else { Ok(()) }
     }
 

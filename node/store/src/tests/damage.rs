@@ -102,3 +102,19 @@ async fn the_file_begun_at_the_last_start_cannot_go_missing() {
     disk.remove_file(&last).unwrap();
     assert!(refused(&disk, &Model::new(), "the last file is missing").await);
 }
+
+#[test]
+fn an_error_and_its_text_agree_on_damage() {
+    let dir = Path::new(DIR);
+    for (error, damage) in [
+        (Error::corrupt(dir, 0, "bad checksum"), true),
+        (Error::Missing { dir: dir.into() }, true),
+        (Error::SnapshotMissing { dir: dir.into(), index: 1 }, true),
+        (Error::Foreign { dir: dir.into(), found: "a".into(), expected: "b".into() }, false),
+        (Error::Version { file: dir.into(), found: 2, known: 1 }, false),
+        (Error::Full { dir: dir.into() }, false),
+        (Error::io("read", dir, std::io::ErrorKind::Other.into()), false),
+    ] {
+        assert_eq!([error.is_damage(), Error::describes_damage(&error.to_string())], [damage; 2], "{error}");
+    }
+}

@@ -26,7 +26,7 @@ const NEARLY_EMPTY: u64 = 64;
 const SLICE_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
-pub(crate) struct Reclaim {
+pub(super) struct Reclaim {
     /// The segment being emptied, and its entries that are still to be copied.
     moving: Option<(u64, VecDeque<Candidate>)>,
     /// The size of all block files, and the tail segment when it last grew.
@@ -42,7 +42,7 @@ struct Candidate {
 
 impl Writer {
     /// Drops and copies after a batch of `written` bytes. `true`: there may be more to copy right away.
-    pub(crate) fn reclaim(&mut self, written: u64) -> Result<bool, Error> {
+    pub(super) fn reclaim(&mut self, written: u64) -> Result<bool, Error> {
         let slice = SLICE_BYTES.min(self.shared.spares.segment_bytes() / 4);
         let mut moving = false;
         for _ in 0..=2 * written / slice.max(1) {
@@ -230,7 +230,7 @@ impl Writer {
     }
 
     /// Starts a job if spares are missing, or the next one has to be filled further.
-    pub(crate) fn prepare_spares(&mut self) {
+    pub(super) fn prepare_spares(&mut self) {
         let is_writing_backlog = self.is_writing_backlog();
         let options = &self.shared.options;
         // It keeps ahead of the tail by a quarter: ready in time, and spread out, since the log's syncs wait for what the
