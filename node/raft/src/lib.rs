@@ -21,6 +21,9 @@
 //! | `status`, `error` | [`GroupStatus`] and [`Error`] |
 //! | `protocol` | openraft's type parameters; stored and sent bytes |
 //! | `proposal` | tracks each proposal until its outcome is known |
+//!
+//! The body of an `async fn` is compiled again in each crate that awaits it. Some functions therefore return a
+//! boxed future and are `#[inline(never)]`, which keeps the code of tonic and openraft in this crate.
 
 #![forbid(unsafe_code)]
 

@@ -16,6 +16,7 @@ use openraft::ServerState;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use weir_env::BoxFuture;
 use weir_store::{GroupId, GroupLog};
 
 use crate::apply::{Raft, inspect};
@@ -46,6 +47,18 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
+    /// Asks the replica on `node`. `None` if it does not reply in time.
+    pub(crate) async fn fetch(
+        peers: &Peers,
+        node: NodeId,
+        group: GroupId,
+        question: Question,
+        timeout: Duration,
+    ) -> Option<Self> {
+        let reply = peers.group_call(node, group, method::STANDING, wire::to_bytes(&question), timeout).await;
+        wire::from_bytes("standing", &reply.ok()?).ok()
+    }
+
     pub(crate) async fn of(raft: &Raft, log: &GroupLog) -> Result<Self, Error> {
         let synced = log.synced().map(log_id);
         let look = move |state: &openraft::RaftState<crate::protocol::types::TypeConfig>| Self {
@@ -158,20 +171,23 @@ impl LostTail {
     }
 
     /// How many of the other `voters` have `index` on their disks, as far as they answer in time.
-    pub(crate) async fn synced_elsewhere(
-        &self,
-        peers: &Peers,
-        voters: &BTreeSet<NodeId>,
+    #[inline(never)]
+    pub(crate) fn synced_elsewhere<'a>(
+        &'a self,
+        peers: &'a Peers,
+        voters: &'a BTreeSet<NodeId>,
         index: u64,
         timeout: Duration,
-    ) -> usize {
-        let mut count = 0;
-        for theirs in self.ask(peers, self.group, voters, timeout).await.into_iter().flatten() {
-            // An entry of both logs stands for all before it.
-            let synced = theirs.synced.filter(|synced| synced.index >= index);
-            count += usize::from(synced.is_some() && self.holds(synced).await);
-        }
-        count
+    ) -> BoxFuture<'a, usize> {
+        Box::pin(async move {
+            let mut count = 0;
+            for theirs in self.ask(peers, self.group, voters, timeout).await.into_iter().flatten() {
+                // An entry of both logs stands for all before it.
+                let synced = theirs.synced.filter(|synced| synced.index >= index);
+                count += usize::from(synced.is_some() && self.holds(synced).await);
+            }
+            count
+        })
     }
 
     /// The standing of every other voter; `None` where it could not be learned.
@@ -182,16 +198,9 @@ impl LostTail {
         voters: &BTreeSet<NodeId>,
         timeout: Duration,
     ) -> Vec<Option<Standing>> {
-        let question = wire::to_bytes(&Question { from: self.me, lost: *self.lost.borrow() });
+        let question = Question { from: self.me, lost: *self.lost.borrow() };
         let others = voters.iter().filter(|node| **node != self.me);
-        let calls = others.map(|node| {
-            let question = question.clone();
-            async move {
-                let answer =
-                    peers.group_call(*node, group, method::STANDING, question, timeout).await.ok()?;
-                wire::from_bytes("standing", &answer).ok()
-            }
-        });
+        let calls = others.map(|node| Standing::fetch(peers, *node, group, question, timeout));
         futures_util::future::join_all(calls).await
     }
 

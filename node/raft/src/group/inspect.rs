@@ -6,9 +6,7 @@ use weir_store::GroupId;
 
 use super::Group;
 use crate::election::lost_tail::{Question, Standing};
-use crate::protocol::wire;
 use crate::snapshot::file::SnapshotFile;
-use crate::transport::grpc::method;
 use crate::{NodeId, Peers};
 
 /// The log of another node's replica. Peers of every release report this.
@@ -32,9 +30,9 @@ impl RemoteLog {
         timeout: Duration,
     ) -> Option<RemoteLog> {
         let lost = local.is_some_and(|local| *local.tail_lost().borrow());
-        let question = wire::to_bytes(&Question { from: peers.me(), lost });
-        let reply = peers.group_call(node, group, method::STANDING, question, timeout).await.ok()?;
-        let Standing { vote, last, leads, .. } = wire::from_bytes("standing", &reply).ok()?;
+        let question = Question { from: peers.me(), lost };
+        let Standing { vote, last, leads, .. } =
+            Standing::fetch(peers, node, group, question, timeout).await?;
         let term = vote.leader_id.term;
         let matched = last.filter(|last| last.leader_id.term == term).map(|last| last.index);
         Some(RemoteLog { term, leads, matched })

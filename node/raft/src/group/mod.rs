@@ -31,8 +31,8 @@ use openraft::{BasicNode, ChangeMembers};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tonic::Status;
-use weir_env::TaskHandle;
 use weir_env::time::Instant;
+use weir_env::{BoxFuture, TaskHandle};
 use weir_store::{GroupId, GroupLog, SnapshotStore};
 
 use crate::apply::machine::SharedMachine;
@@ -274,32 +274,47 @@ impl Group {
     /// [`Error::NotLeader`]; [`Error::Invalid`] when `to` is not a voter, reaches no quorum, or did not take
     /// over within two election timeouts plus slack. A leader that tried accepts no proposals until the next election.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), Error> {
-        let mut status = self.status();
-        {
-            let now = status.borrow();
-            if !now.is_leader {
-                return Err(Error::NotLeader { leader: now.leader });
+        self.run_transfer(to).await
+    }
+
+    #[inline(never)]
+    fn run_transfer(&self, to: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut status = self.status();
+            {
+                let now = status.borrow();
+                if !now.is_leader {
+                    return Err(Error::NotLeader { leader: now.leader });
+                }
+                if now.leader == Some(to) {
+                    return Ok(());
+                }
+                if !now.voters.contains(&to) {
+                    return Err(Error::Invalid(format!("node {to} is not a voter")));
+                }
             }
-            if now.leader == Some(to) {
-                return Ok(());
+            self.0.pacing.hurry();
+            self.0.elector.check_successor(to).await?;
+            if let Some(vote) =
+                self.lease().vote().filter(|vote| vote.leader_id.voted_for == self.0.elector.me)
+            {
+                self.lease().resign(vote, to);
+                self.0.resigned_term.store(vote.leader_id.term, Ordering::Release);
             }
-            if !now.voters.contains(&to) {
-                return Err(Error::Invalid(format!("node {to} is not a voter")));
+            self.0
+                .raft
+                .trigger()
+                .transfer_leader(to)
+                .await
+                .map_err(|error| Error::Stopped(error.to_string()))?;
+            let taken = status.wait_for(|status| status.leader == Some(to) || status.stopped.is_some());
+            match within(self.0.timings.election_max() * 2, || self.lease().commit_latency() * 8, taken).await
+            {
+                Some(Ok(status)) if status.leader == Some(to) => Ok(()),
+                Some(_) => Err(Error::Stopped("during leadership transfer".to_owned())),
+                None => Err(Error::Invalid(format!("node {to} did not take over"))),
             }
-        }
-        self.0.pacing.hurry();
-        self.0.elector.check_successor(to).await?;
-        if let Some(vote) = self.lease().vote().filter(|vote| vote.leader_id.voted_for == self.0.elector.me) {
-            self.lease().resign(vote, to);
-            self.0.resigned_term.store(vote.leader_id.term, Ordering::Release);
-        }
-        self.0.raft.trigger().transfer_leader(to).await.map_err(|error| Error::Stopped(error.to_string()))?;
-        let taken = status.wait_for(|status| status.leader == Some(to) || status.stopped.is_some());
-        match within(self.0.timings.election_max() * 2, || self.lease().commit_latency() * 8, taken).await {
-            Some(Ok(status)) if status.leader == Some(to) => Ok(()),
-            Some(_) => Err(Error::Stopped("during leadership transfer".to_owned())),
-            None => Err(Error::Invalid(format!("node {to} did not take over"))),
-        }
+        })
     }
 
     /// Adds a node that receives the log without a vote. Returns once that is committed; it may still lag.

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use weir_env::BoxFuture;
 use weir_env::time::{sleep, timeout};
 
 use super::Group;
 use crate::NodeId;
 use crate::election::lost_tail::{Question, Standing};
-use crate::protocol::wire;
-use crate::transport::grpc::method;
 
 /// How long another voter may take to show that it has the committed entries.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -27,36 +26,42 @@ impl Group {
     /// Whether the voters other than `node` include a majority that is reachable and has every entry that was
     /// committed before the call. A joint configuration needs both majorities. Asks them, and takes up to two seconds.
     pub async fn has_quorum_without(&self, node: NodeId) -> bool {
-        let Ok(roster) = self.roster().await else { return false };
-        let voters: BTreeSet<NodeId> = roster.configs.iter().flatten().copied().collect();
-        if !voters.contains(&node) {
-            return !voters.is_empty();
-        }
-        let (status, me) = (self.0.status.borrow().clone(), self.0.elector.me);
-        let commit = status.committed.max(self.leader_contact().map_or(0, |contact| contact.commit));
-        let question = Question { from: me, lost: *self.tail_lost().borrow() };
-        let check = |voter| async move {
-            if voter == me {
-                return (status.last_index >= commit).then_some(me);
+        self.check_quorum_without(node).await
+    }
+
+    #[inline(never)]
+    fn check_quorum_without(&self, node: NodeId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Ok(roster) = self.roster().await else { return false };
+            let voters: BTreeSet<NodeId> = roster.configs.iter().flatten().copied().collect();
+            if !voters.contains(&node) {
+                return !voters.is_empty();
             }
-            timeout(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
-        };
-        let mut checks: FuturesUnordered<_> =
-            voters.into_iter().filter(|voter| *voter != node).map(check).collect();
-        let mut confirmed = BTreeSet::new();
-        while roster.configs.iter().any(|set| set.intersection(&confirmed).count() * 2 <= set.len()) {
-            let Some(voter) = checks.next().await else { return false };
-            confirmed.extend(voter);
-        }
-        true
+            let (status, me) = (self.0.status.borrow().clone(), self.0.elector.me);
+            let commit = status.committed.max(self.leader_contact().map_or(0, |contact| contact.commit));
+            let question = Question { from: me, lost: *self.tail_lost().borrow() };
+            let check = |voter| async move {
+                if voter == me {
+                    return (status.last_index >= commit).then_some(me);
+                }
+                timeout(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
+            };
+            let mut checks: FuturesUnordered<_> =
+                voters.into_iter().filter(|voter| *voter != node).map(check).collect();
+            let mut confirmed = BTreeSet::new();
+            while roster.configs.iter().any(|set| set.intersection(&confirmed).count() * 2 <= set.len()) {
+                let Some(voter) = checks.next().await else { return false };
+                confirmed.extend(voter);
+            }
+            true
+        })
     }
 
     /// Waits until the log of `node` reaches `index` with an entry of its current leader. `None` if it does not reply.
     async fn reaches(&self, node: NodeId, question: Question, index: u64) -> Option<()> {
         loop {
-            let question = wire::to_bytes(&question);
-            let reply = self.0.peers.group_call(node, self.0.id, method::STANDING, question, PATIENCE).await;
-            let Standing { vote, last, .. } = wire::from_bytes("standing", &reply.ok()?).ok()?;
+            let Standing { vote, last, .. } =
+                Standing::fetch(&self.0.peers, node, self.0.id, question, PATIENCE).await?;
             if last.is_some_and(|last| last.index >= index && last.leader_id.term == vote.leader_id.term) {
                 return Some(());
             }

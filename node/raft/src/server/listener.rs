@@ -18,7 +18,7 @@ use weir_env::{BoxFuture, BoxStream as Connection, Env, Listener, TaskHandle};
 use crate::Peers;
 use crate::group::registry::Registry;
 use crate::server::service::PeerService;
-use crate::server::stalls::cover_stalls;
+use crate::server::stalls;
 use crate::transport::access::{Caller, HANDSHAKE_MAX, Origin};
 use crate::transport::grpc::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::transport::handler::PeerHandler;
@@ -47,10 +47,7 @@ pub async fn serve_peers(
 ) {
     // Dropping the sender ends the task, also when this future is aborted.
     let (_serving, ended) = tokio::sync::oneshot::channel();
-    env.spawn.spawn_isolated(
-        "heartbeats",
-        Box::pin(cover_stalls(env.clone(), peers.clone(), groups.clone(), ended)),
-    );
+    stalls::spawn(&env, &peers, &groups, ended);
     let service = Arc::new(PeerService { peers, groups, handler, rejection_logged: Mutex::default() });
     let mut connections: Vec<TaskHandle> = Vec::new();
     tokio::pin!(shutdown);

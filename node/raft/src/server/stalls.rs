@@ -17,7 +17,13 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Sends the heartbeats that the main runtime misses because a command occupies its threads. Runs on a thread of its
 /// own, with its own connections, until the sender of `ended` is dropped.
-pub(crate) async fn cover_stalls(env: Env, peers: Peers, groups: Registry, mut ended: oneshot::Receiver<()>) {
+#[inline(never)]
+pub(super) fn spawn(env: &Env, peers: &Peers, groups: &Registry, ended: oneshot::Receiver<()>) {
+    let task = cover_stalls(env.clone(), peers.clone(), groups.clone(), ended);
+    env.spawn.spawn_isolated("heartbeats", Box::pin(task));
+}
+
+async fn cover_stalls(env: Env, peers: Peers, groups: Registry, mut ended: oneshot::Receiver<()>) {
     let own = peers.detached();
     let mut every = Duration::from_millis(RaftTimings::default().heartbeat_ms);
     // Halfway between two regular heartbeats.

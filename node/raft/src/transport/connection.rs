@@ -214,7 +214,7 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     pub(crate) callee: Callee,
     pub(crate) shared: Arc<SharedCalls>,
-    line: Line,
+    pub(super) line: Line,
     dialer: Dialer,
     last_read: Arc<Mutex<Instant>>,
     trips: Mutex<Trips>,

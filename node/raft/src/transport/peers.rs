@@ -18,8 +18,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 use tower::ServiceExt;
 use weir_auth::Authenticator;
-use weir_env::Env;
 use weir_env::time::Instant;
+use weir_env::{BoxFuture, Env};
 use weir_store::GroupId;
 
 use crate::protocol::types::RpcError;
@@ -225,7 +225,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Bytes, Error> {
         let line = if payload.len() > URGENT_BYTES_MAX { Line::Work } else { Line::Urgent };
-        self.call_on(line, to, kind, payload, timeout).await
+        self.call_on(self.connection(to, line)?, Some(to), kind, payload, timeout).await
     }
 
     /// As [`Peers::call`], for large or slow calls. They use a separate connection, so they delay neither
@@ -241,7 +241,7 @@ impl Peers {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Error> {
-        self.call_on(Line::Work, to, kind, payload, timeout).await
+        self.call_on(self.connection(to, Line::Work)?, Some(to), kind, payload, timeout).await
     }
 
     /// As [`Peers::call_work`], at a fraction of the cost for small calls, which share a stream. The peer does not learn
@@ -265,7 +265,7 @@ impl Peers {
                 self.open_shared(to, &connection);
             }
         }
-        Box::pin(self.call_work(to, kind, payload, timeout)).await
+        self.call_work(to, kind, payload, timeout).await
     }
 
     fn open_shared(&self, to: NodeId, connection: &Connection) {
@@ -282,23 +282,26 @@ impl Peers {
         self.0.env.spawn.spawn("shared calls", Box::pin(run));
     }
 
-    async fn call_on(
+    #[inline(never)]
+    fn call_on(
         &self,
-        line: Line,
-        to: NodeId,
+        connection: Arc<Connection>,
+        to: Option<NodeId>,
         kind: u16,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, Error> {
-        let (connection, bytes) = (self.connection(to, line)?, payload.len());
-        let mut request = Request::new(payload);
-        self.sign(&mut request, Some(to));
-        put_number(&mut request, HEADER_KIND, u64::from(kind));
-        let call = unary(connection.clone(), method::CALL, request);
-        match line {
-            Line::Urgent => connection.round_trip(timeout, call).await,
-            _ => connection.call(timeout, bytes, call).await,
-        }
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let bytes = payload.len();
+            let mut request = Request::new(payload);
+            self.sign(&mut request, to);
+            put_number(&mut request, HEADER_KIND, u64::from(kind));
+            let call = unary(connection.clone(), method::CALL, request);
+            match connection.line {
+                Line::Urgent => connection.round_trip(timeout, call).await,
+                _ => connection.call(timeout, bytes, call).await,
+            }
+        })
     }
 
     /// Calls the node at `addr` (`host:port`), before node numbers are known. Both sides prove a credential, and
@@ -316,10 +319,7 @@ impl Peers {
         let dial =
             || self.dialer(addr.to_owned()).lazy(addr.to_owned(), Line::Urgent, self.0.access.callee(None));
         let connection = self.0.by_addr.write().entry(addr.to_owned()).or_insert_with(dial).clone();
-        let mut request = Request::new(payload);
-        self.sign(&mut request, None);
-        put_number(&mut request, HEADER_KIND, u64::from(kind));
-        connection.round_trip(timeout, unary(connection.clone(), method::CALL, request)).await
+        self.call_on(connection, None, kind, payload, timeout).await
     }
 
     /// Drops the connections made by address.
@@ -328,29 +328,32 @@ impl Peers {
     }
 
     /// One call of a group to the same group on a peer.
-    pub(crate) async fn group_call(
+    #[inline(never)]
+    pub(crate) fn group_call(
         &self,
         to: NodeId,
         group: GroupId,
         method: &'static str,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, Error> {
-        let (connection, bytes) = (self.connection(to, line_for(method))?, payload.len());
-        let mut request = Request::new(payload);
-        self.sign(&mut request, Some(to));
-        put_number(&mut request, HEADER_GROUP, u64::from(group.0));
-        let call = unary(connection.clone(), method, request);
-        // Others wait for a disk or for the work that they ask for.
-        let answer = match method {
-            method::PRE_VOTE | method::BEAT => connection.round_trip(timeout, call).await,
-            _ => connection.call(timeout, bytes, call).await,
-        };
-        answer.map_err(|error| match error {
-            Error::Invalid(reason) if reason == NO_GROUP => {
-                Error::NoGroup { peer: to.to_string(), group: group.0 }
-            }
-            other => other,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let (connection, bytes) = (self.connection(to, line_for(method))?, payload.len());
+            let mut request = Request::new(payload);
+            self.sign(&mut request, Some(to));
+            put_number(&mut request, HEADER_GROUP, u64::from(group.0));
+            let call = unary(connection.clone(), method, request);
+            // Others wait for a disk or for the work that they ask for.
+            let answer = match method {
+                method::PRE_VOTE | method::BEAT => connection.round_trip(timeout, call).await,
+                _ => connection.call(timeout, bytes, call).await,
+            };
+            answer.map_err(|error| match error {
+                Error::Invalid(reason) if reason == NO_GROUP => {
+                    Error::NoGroup { peer: to.to_string(), group: group.0 }
+                }
+                other => other,
+            })
         })
     }
 
