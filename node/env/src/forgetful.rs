@@ -404,10 +404,10 @@ impl File for ForgetfulFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system;
+    use crate::Env;
 
     fn disk(torn: bool) -> ForgetfulDisk {
-        ForgetfulDisk::new(system::env().disk, torn)
+        ForgetfulDisk::new(Env::system().disk, torn)
     }
 
     #[test]

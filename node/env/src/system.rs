@@ -17,9 +17,9 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use crate::env::Env;
 use crate::{
-    BoxFuture, BoxStream, Clock, Env, Job, Listener, Net, Next, Rng, Spawn, Stream, TaskHandle, Wake,
-    WriterLoop,
+    BoxFuture, BoxStream, Clock, Job, Listener, Net, Next, Rng, Spawn, Stream, TaskHandle, Wake, WriterLoop,
 };
 
 /// Connections that the kernel holds for us before they are accepted.
@@ -31,13 +31,17 @@ const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
 /// Unanswered keepalive probes after which a connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
 
-pub(crate) fn env() -> Env {
-    Env {
-        clock: Arc::new(SystemClock { start: Instant::now() }),
-        net: Arc::new(SystemNet),
-        disk: Arc::new(disk::SystemDisk),
-        rng: Arc::new(SystemRng),
-        spawn: Arc::new(SystemSpawn),
+impl Env {
+    /// The system's clock, sockets, file system and random source, with tasks on the current tokio runtime. The
+    /// monotonic clock starts at zero.
+    pub fn system() -> Self {
+        Env {
+            clock: Arc::new(SystemClock { start: Instant::now() }),
+            net: Arc::new(SystemNet),
+            disk: Arc::new(disk::SystemDisk),
+            rng: Arc::new(SystemRng),
+            spawn: Arc::new(SystemSpawn),
+        }
     }
 }
 
@@ -244,7 +248,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_carries_bytes_both_ways_without_delay() {
-        let env = env();
+        let env = Env::system();
         let listener = env.net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let (accepted, connected) = tokio::join!(listener.accept(), env.net.connect(&addr));
@@ -270,7 +274,7 @@ mod tests {
         }
         let (tx, rx) = mpsc::channel();
         let wake = Wake::new();
-        env().spawn.writer("test", Box::new(Body(tx, 0)), wake.clone());
+        Env::system().spawn.writer("test", Box::new(Body(tx, 0)), wake.clone());
         assert_eq!(rx.recv(), Ok(1));
         wake.wake();
         assert_eq!(rx.recv(), Ok(2));

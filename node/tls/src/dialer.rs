@@ -8,8 +8,10 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio_rustls::TlsConnector;
 use weir_env::{BoxStream, Clock};
 
+use crate::crypto::{EnvTime, provider};
+use crate::names::name;
 use crate::stream::Secured;
-use crate::{EnvTime, Error, Material, Reason, provider};
+use crate::{Error, Material, Reason};
 
 /// What a server's certificate has to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,13 +62,6 @@ impl Dialer {
         let stream = connector.connect(name, stream).await.map_err(|e| Error::of_handshake(&e))?;
         Ok(Box::new(Secured::open(stream.into())))
     }
-}
-
-/// `host` as certificates name it.
-pub(crate) fn name(host: &str) -> Result<ServerName<'static>, Error> {
-    let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-    ServerName::try_from(bare.to_owned())
-        .map_err(|_| Error::new(Reason::WrongName, format!("{host} is not a valid TLS server name")))
 }
 
 fn connector(clock: &Arc<dyn Clock>, material: &Material, trust: Trust) -> Result<TlsConnector, Error> {

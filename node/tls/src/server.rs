@@ -10,9 +10,10 @@ use rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::TlsAcceptor;
 use weir_env::{BoxStream, Clock, Listener};
 
-use crate::peers::OnlyNames;
+use crate::crypto::{EnvTime, provider};
+use crate::names::OnlyNames;
 use crate::stream::Secured;
-use crate::{EnvTime, Error, Material, Reason, provider};
+use crate::{Error, Material, Reason};
 
 /// Whether those who connect have to show a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

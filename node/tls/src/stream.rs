@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::CertificateDer;
@@ -14,7 +15,10 @@ use tokio_rustls::{Accept, TlsStream};
 use weir_env::time::{Instant, Sleep, sleep_until};
 use weir_env::{BoxStream, Certificate, Stream};
 
-use crate::{Error, HANDSHAKE_MAX, Reason};
+use crate::{Error, Reason};
+
+/// A handshake that takes longer ends the connection.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// A connection that is secured, or will be with the first byte that is read from it.
 pub(crate) struct Secured {
@@ -93,7 +97,7 @@ struct EndEntity(CertificateDer<'static>);
 
 impl Certificate for EndEntity {
     fn names(&self, host: &str) -> bool {
-        let Ok(name) = crate::dialer::name(host) else { return false };
+        let Ok(name) = crate::names::name(host) else { return false };
         ParsedCertificate::try_from(&self.0).and_then(|parsed| verify_server_name(&parsed, &name)).is_ok()
     }
 }

@@ -8,7 +8,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use weir_env::Clock;
 
-use crate::{Error, Material, Reason, provider};
+use crate::crypto::provider;
+use crate::{Error, Material, Reason};
 
 impl Material {
     /// Checks the validity period of the certificate, and of its issuer if the file includes it. Later
@@ -40,7 +41,7 @@ impl Material {
             let text = "the certificate has no valid chain to an authority in tls-ca-cert-file";
             Error::new(Reason::UntrustedCertificate, text)
         })?;
-        verify_server_name(&parsed, &crate::dialer::name(host)?)
+        verify_server_name(&parsed, &crate::names::name(host)?)
             .map_err(|_| Error::new(Reason::WrongName, format!("the certificate does not name {host}")))
     }
 }

@@ -178,12 +178,12 @@ impl File for SystemFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::env;
+    use crate::Env;
 
     #[test]
     fn a_file_replaced_atomically_holds_the_new_bytes_and_leaves_no_temporary() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = env().disk;
+        let disk = Env::system().disk;
         let path = dir.path().join("identity");
         disk.write_atomic(&path, b"old").unwrap();
         disk.write_atomic(&path, b"new!").unwrap();
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn a_locked_directory_is_refused_until_the_lock_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = env().disk;
+        let disk = Env::system().disk;
         let lock = disk.lock_dir(dir.path()).unwrap();
         let refused = disk.lock_dir(dir.path()).err().unwrap();
         assert_eq!(refused.kind(), io::ErrorKind::ResourceBusy);
@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn allocated_space_reads_as_zeros_and_is_the_length() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = env().disk;
+        let disk = Env::system().disk;
         let mut file = disk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.allocate(8192).unwrap();
         assert_eq!(file.len().unwrap(), 8192);
