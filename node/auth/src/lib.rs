@@ -7,6 +7,8 @@
 //!
 //! The caller owns the pinned keys and all timeouts. The messages are part of format level 2.
 
+#![forbid(unsafe_code)]
+
 pub mod admission;
 mod authenticator;
 mod encrypted;

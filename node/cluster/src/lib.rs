@@ -5,6 +5,8 @@
 //! The [`topology`] and the [`clock`] are soft state.
 //! This crate starts no tasks: the server drives it.
 
+#![forbid(unsafe_code)]
+
 pub mod acl;
 pub mod admission;
 pub mod bootstrap;

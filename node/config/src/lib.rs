@@ -3,6 +3,8 @@
 //! The embedded `default.toml` lists every setting with its default and meaning. Each setting is also a flag and an
 //! environment variable. A flag overrides the environment, which overrides the file, which overrides the default.
 
+#![forbid(unsafe_code)]
+
 pub mod address;
 mod check;
 pub mod descriptors;
