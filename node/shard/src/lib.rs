@@ -1,80 +1,61 @@
 //! One replica of a shard: everything between a parsed command and its reply.
 //!
+//! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. A request then takes one of three paths:
+//!
 //! ```text
-//! write:  handle -> batcher -> weir_raft -> applier -> weir_stream::Machine -> in_flight (reply) | waiters (block)
-//! read:   handle -> reader (read index, applied index) -> weir_stream::Machine
-//! script: handle -> scripts (order) -> batcher -> script_round (weir_script on a copy) -> settlement
-//! disk:   tiering (eviction, compaction, scrub) -> payloads (block files, stream_cache) -> handle (fills replies)
+//! write:  handle -> write::batcher -> weir_raft -> write::applier -> reply, or wait in blocking
+//! read:   handle -> read::reader -> reply, or wait in blocking
+//! script: handle -> scripts::queue -> scripts::round -> (as a write) -> scripts::settlement -> reply
 //! ```
 //!
-//! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. The tasks share `state`, and reach the rest of
-//! the node only through [`Services`].
+//! A module imports only from the rows below its own:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `start` | opens the replica and spawns its tasks |
+//! | `handle` | the interface to the rest of the node |
+//! | `write`, `background` | proposes and applies batches; timeouts, expiry and timers |
+//! | `scripts` | runs scripts and mixed pipelines on a copy of the state |
+//! | `batch`, `read`, `storage` | builds a log entry; serves reads; writes snapshots and block files |
+//! | `planted` | deliberate bugs that the simulator must find, in debug builds only |
+//! | `state` | the state machine, its lock, and everything else that the tasks share |
+//! | `blocking`, `payloads` | blocked clients; reads stream entries from block files |
+//! | `request`, `services` | queued requests and their outcomes; what a replica needs from its node |
+//! | [`memory`], [`metrics`] | node-wide memory budgets; counters |
 
-mod admission;
-mod alarm;
-mod applier;
-mod arrange;
+#![forbid(unsafe_code)]
+
 mod background;
-pub mod backlog;
-mod batcher;
-mod capture;
-mod checksum;
-pub mod chunked;
-mod chunked_read;
-mod coalesce;
-mod dead_letters;
-mod draft;
-mod expectation;
-mod follower;
-mod gate;
-mod gate_control;
-mod growth;
+mod batch;
+mod blocking;
 mod handle;
-mod holds;
-mod in_flight;
-mod level_check;
-mod limits;
-mod long_scripts;
 pub mod memory;
 pub mod metrics;
-mod pause;
 mod payloads;
 #[cfg(debug_assertions)]
 mod planted;
-mod progress;
-mod reader;
-mod receipts;
-mod record_expiry;
-mod registry;
-mod replay;
+mod read;
 mod request;
-mod script_request;
-mod script_round;
 mod scripts;
 mod services;
-mod settlement;
-mod snapshots;
-mod speculation;
 mod start;
 mod state;
-mod stream_cache;
-mod sweeper;
-mod tag;
-mod tiering;
-mod types;
-mod waiters;
+mod storage;
+mod write;
 
-pub use checksum::Checkpoint;
-pub use expectation::Expectation;
-pub use gate_control::GateControl;
+pub use handle::checksum::Checkpoint;
+pub use handle::expectation::Expectation;
+pub use handle::gate_control::GateControl;
+pub use handle::pause::WritePause;
+pub use handle::registry::Shards;
 pub use handle::{Pending, ShardHandle};
-pub use limits::{Limits, Unanswered};
+pub use memory::backlog;
+pub use memory::stream_cache::StreamCache;
 pub use metrics::ShardMetrics;
-pub use pause::WritePause;
-pub use registry::Shards;
+pub use request::limits::{Limits, Unanswered};
+pub use request::tag::{ReplyCodec, Tag};
+pub use request::{Answer, Park, ReadMode, Task, Unblock};
 pub use services::{EventSink, Services};
 pub use start::{ShardOptions, start, start_above};
-pub use stream_cache::StreamCache;
-pub use tag::{ReplyCodec, Tag};
-pub use tiering::BlockStats;
-pub use types::{Answer, Park, ReadMode, Task, Unblock};
+pub use storage::tiering::BlockStats;
+pub use write::chunked;

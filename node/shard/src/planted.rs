@@ -1,8 +1,7 @@
 //! What the planted bugs of this crate do that takes more than a condition ([`weir_env::planted`]).
 
-use crate::request::Waiting;
+use crate::request::{Answer, Waiting};
 use crate::state::Core;
-use crate::types::Answer;
 use bytes::Bytes;
 use std::borrow::Cow;
 use weir_env::planted::{Bug, planted};

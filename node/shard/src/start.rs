@@ -1,22 +1,25 @@
 //! Opens one shard: its machine, its Raft group, and the tasks between them.
 
-use crate::applier::Applier;
-use crate::batcher::Batcher;
-use crate::follower::Freshness;
+use crate::background;
+use crate::background::progress::Progress;
+use crate::background::{dead_letters, sweeper};
 use crate::handle::{Inner, Queues, ShardHandle};
-use crate::limits::{Limits, Load};
-use crate::long_scripts::LongScripts;
+use crate::memory::stream_cache::StreamCache;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
-use crate::progress::Progress;
-use crate::reader::Reader;
-use crate::script_round::ScriptRounds;
-use crate::scripts::ScriptQueue;
-use crate::settlement::Settlement;
-use crate::speculation::Trials;
+use crate::read::follower::Freshness;
+use crate::read::reader::Reader;
+use crate::request::limits::{Limits, Load};
+use crate::scripts::long::LongScripts;
+use crate::scripts::queue::ScriptQueue;
+use crate::scripts::round::ScriptRounds;
+use crate::scripts::settlement::Settlement;
+use crate::scripts::speculation::Trials;
 use crate::state::Core;
-use crate::stream_cache::StreamCache;
-use crate::{admission, background, chunked, dead_letters, sweeper, tiering};
+use crate::storage::tiering;
+use crate::write::applier::Applier;
+use crate::write::batcher::Batcher;
+use crate::write::{admission, chunked};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -171,7 +174,7 @@ pub async fn start_above(
     let progress = Progress::new(group.clone(), options.write_timeout);
     spawn.spawn("shard-time", Box::pin(background::keep_time(core.clone(), progress, writes.downgrade())));
     spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
-    let records = crate::record_expiry::expire_records(core.clone(), writes.downgrade());
+    let records = crate::background::record_expiry::expire_records(core.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
     spawn.spawn("shard-sweeper", Box::pin(sweeper::run(core.clone(), writes.downgrade())));
     spawn.spawn("shard-dead-letters", Box::pin(dead_letters::run(core.clone(), writes.downgrade())));

@@ -1,9 +1,9 @@
 //! Completes a reply that refers to cold entries, on its way to the connection and outside the shard's lock.
 
 use super::{Payloads, Stored};
+use crate::memory::stream_cache::{READ_MIB, READ_MIB_MIN};
 use crate::memory::{BUFFERS_FULL, REPLY_BYTES_MIN};
-use crate::stream_cache::{READ_MIB, READ_MIB_MIN};
-use crate::types::Answer;
+use crate::request::Answer;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_command::error;

@@ -7,7 +7,7 @@ pub(crate) use fill::complete;
 pub(crate) use recover::serve;
 
 use crate::memory::ClientMemory;
-use crate::stream_cache::{Pool, StreamCache};
+use crate::memory::stream_cache::{Pool, StreamCache};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::any::Any;

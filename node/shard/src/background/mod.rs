@@ -1,0 +1,191 @@
+//! Tasks that run outside the request path: timeouts, shard initialization, key expiry and freeing large values.
+//!
+//! The submodules propose due timers and retries (`sweeper`), dead letters and the expiry of deduplication records.
+//! `progress` decides when a write has timed out.
+
+pub(crate) mod dead_letters;
+pub(crate) mod progress;
+pub(crate) mod record_expiry;
+pub(crate) mod sweeper;
+
+use crate::background::progress::Progress;
+use crate::metrics::ShardMetrics;
+use crate::request::{Answer, Submission, submit};
+use crate::state::Core;
+use std::iter::repeat;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use weir_env::time::{self, Instant};
+use weir_env::{Spawn, in_place};
+use weir_raft::GroupStatus;
+use weir_stream::transfer::Transfer;
+use weir_stream::{Command, Garbage, Machine, Settings, SlotRange};
+
+/// How often deadlines are looked at when nothing earlier is due.
+const TICK: Duration = Duration::from_millis(100);
+/// Shortest sleep between two looks.
+const TICK_MIN: Duration = Duration::from_millis(1);
+/// Keys deleted by one expiry command.
+const EXPIRE_BATCH: usize = 1000;
+/// Most keys in flight for expiry: more than the commands that clients can have queued by default.
+const EXPIRE_ROUND_MAX: usize = 512 * EXPIRE_BATCH;
+
+/// Ends waits whose time is up and proposals that nobody can tell about, and wakes readers for whom pending entries have
+/// become old enough to claim or due for a retry. Waits for nothing but time: everybody who waits for a proposal relies on this task to
+/// end the wait.
+pub(crate) async fn keep_time(
+    core: Arc<Core>,
+    mut progress: Progress,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+) {
+    while writes.upgrade().is_some() {
+        let now = Instant::now();
+        let (next, next_entries_ms) = {
+            let mut state = core.lock();
+            state.waiters.expire(now);
+            let now_ms = core.clock.now_ms().max(state.machine.last_stamp_ms());
+            let (mut due, next_claim_ms) = state.waiters.claims_due(&state.machine, now_ms);
+            due.append(&mut state.waiters.take_due_retries(now_ms));
+            if !due.is_empty() {
+                core.wake_locked(&mut state, &due);
+            }
+            let next_retry_ms = state.waiters.next_retry_ms().map(|at_ms| at_ms.saturating_sub(now_ms));
+            (state.waiters.next_deadline(), next_claim_ms.into_iter().chain(next_retry_ms).min())
+        };
+        progress.extend_deadlines(&core, Instant::now());
+        let clients = core.in_flight.lock().expire(now);
+        core.metrics.unknown.add(clients as u64);
+        core.proposal_ended();
+        let until_entries = next_entries_ms.map_or(TICK, Duration::from_millis);
+        let until_end = next.map_or(TICK, |at| at.saturating_duration_since(now));
+        let sleep = until_end.min(until_entries).clamp(TICK_MIN, TICK);
+        // A reader that parks with an earlier deadline ends the sleep.
+        let _ = time::timeout(sleep, core.earlier_deadline.notified()).await;
+    }
+}
+
+/// Deletes due keys while this node leads, whether or not anybody asks for them.
+///
+/// Expiry shares the queue with clients. While its backlog grows older, each round takes twice as many keys, so it
+/// keeps pace with any rate at which clients create them.
+pub(crate) async fn expire_keys(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
+    let mut limit = EXPIRE_BATCH;
+    while writes.upgrade().is_some() {
+        let now_ms = core.clock.now_ms();
+        let overdue_ms = |at_ms: u64| at_ms.checked_sub(core.lock().machine.next_due_ms()?);
+        if core.serving()
+            && let Some(before) = overdue_ms(now_ms)
+            && expire_round(&core, &writes, now_ms, limit).await
+            && overdue_ms(now_ms).is_some()
+        {
+            if overdue_ms(core.clock.now_ms()) >= Some(before) {
+                limit = (limit * 2).min(EXPIRE_ROUND_MAX);
+            }
+            time::sleep(TICK_MIN).await;
+        } else {
+            limit = (limit / 2).max(EXPIRE_BATCH);
+            time::sleep(TICK).await;
+        }
+    }
+}
+
+/// Expires up to `limit` keys. Returns whether there were any and all commands were applied.
+async fn expire_round(
+    core: &Core,
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    now_ms: u64,
+    limit: usize,
+) -> bool {
+    let due_keys = |machine: &Machine| -> Vec<_> {
+        let due = |(database, _)| (database, machine.in_database(database).due_keys(now_ms, limit));
+        machine.stats_by_database().map(due).filter(|(_, keys)| !keys.is_empty()).collect()
+    };
+    let due = if limit > EXPIRE_BATCH {
+        let view = core.lock().machine.clone();
+        in_place(move || due_keys(&view))
+    } else {
+        due_keys(&core.lock().machine)
+    };
+    let chunks = due.iter().flat_map(|(database, keys)| keys.chunks(EXPIRE_BATCH).zip(repeat(*database)));
+    let commands: Vec<_> = chunks
+        .map(|(keys, database)| async move {
+            let answer =
+                submit(writes, Command::ExpireDue { keys: keys.to_vec() }.in_database(database)).await;
+            let applied = matches!(answer, Some(Answer::Reply { .. }));
+            if applied {
+                core.metrics.expired.add(keys.len() as u64);
+            }
+            applied
+        })
+        .collect();
+    !due.is_empty() && !futures_util::future::join_all(commands).await.contains(&false)
+}
+
+/// Follows leadership: ends waits when it is lost, gives a new shard its slots and settings when it is won.
+pub(crate) async fn follow_leadership(
+    core: Arc<Core>,
+    mut status: watch::Receiver<GroupStatus>,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+    slots: Vec<SlotRange>,
+    settings: Settings,
+) {
+    let mut led = false;
+    loop {
+        status.borrow_and_update();
+        let leads = core.may_propose();
+        if led && !leads {
+            core.lock().waiters.end_led();
+            // Commands that wait for room in flight are refused now.
+            core.proposal_ended();
+        }
+        let won = leads && !led;
+        led = leads;
+        if leads && !core.lock().machine.is_founded() {
+            let settle = Command::Configure(settings);
+            let own = match slots.is_empty() {
+                true => Command::Transfer(Transfer::Found),
+                false => Command::SetOwnedSlots { ranges: slots.clone() },
+            };
+            if submit(&writes, settle).await.is_none() || submit(&writes, own).await.is_none() {
+                return;
+            }
+        }
+        if won {
+            core.sweep_alarm.ring();
+            core.letter_alarm.ring();
+        }
+        let changed = async {
+            tokio::select! {
+                changed = status.changed() => changed.is_ok(),
+                () = core.clock.known(), if !core.clock.is_known() => true,
+            }
+        };
+        if !changed.await {
+            return;
+        }
+    }
+}
+
+/// Frees large values on another thread, everything that has accumulated at a time.
+pub(crate) async fn free_garbage(
+    mut garbage: mpsc::UnboundedReceiver<Garbage>,
+    spawn: Arc<dyn Spawn>,
+    metrics: Arc<ShardMetrics>,
+) {
+    loop {
+        let mut values = Vec::new();
+        if garbage.recv_many(&mut values, usize::MAX).await == 0 {
+            return;
+        }
+        metrics.freeing.set(values.len() as u64);
+        let (done, freed) = oneshot::channel();
+        let free = move || {
+            drop(values);
+            let _ = done.send(());
+        };
+        spawn.blocking("free garbage", Box::new(free));
+        let _ = freed.await;
+        metrics.freeing.set(0);
+    }
+}

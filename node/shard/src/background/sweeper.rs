@@ -1,0 +1,63 @@
+//! The leader's task that proposes a sweep for each stream with timers, timeouts or idle consumers that are due.
+
+use crate::request::{Answer, Submission, submit};
+use crate::state::{Core, State};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use weir_env::time::{Duration, sleep};
+use weir_stream::delivery::{DeliveryCommand, DueSweep};
+use weir_stream::{Command, Reply};
+
+/// The most streams of a database in one round.
+const STREAMS_MAX: usize = 512;
+/// The steps that one round divides among its streams. They take a few milliseconds to apply.
+const STEPS_PER_ROUND: usize = 4096;
+const STEPS_PER_STREAM_MAX: usize = 1024;
+/// The pause after a round that achieved nothing.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The same while a script holds streams, which then stay due. It bounds the delay of all others.
+const RETRY_HELD_AFTER: Duration = Duration::from_millis(5);
+
+pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
+    while writes.upgrade().is_some() {
+        if core.serving() && core.must_correct_rules() {
+            // Any log entry carries the switch, but an idle shard has none.
+            submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
+        }
+        match core.serving().then(|| due_commands(&core)).flatten() {
+            None => core.sweep_alarm.wait(core.clock.now_ms()).await,
+            Some(commands) => {
+                let mut applied = false;
+                let sweep = |command| core.holds.unless_stopped(command, |command| submit(&writes, command));
+                for answer in join_all(commands.into_iter().map(sweep)).await {
+                    if let Some(Answer::Reply { reply: Reply::Int(fired), .. }) = answer.flatten() {
+                        core.metrics.timers_fired.add(fired.unsigned_abs());
+                        applied = true;
+                    }
+                }
+                if !applied {
+                    sleep(if core.holds.any() { RETRY_HELD_AFTER } else { RETRY_AFTER }).await;
+                }
+            }
+        }
+    }
+}
+
+/// `None`, with the alarm set, if nothing is due.
+fn due_commands(core: &Core) -> Option<Vec<Command>> {
+    let state = core.lock();
+    let State { machine, waiters } = &*state;
+    let (now_ms, next_ms) = (core.clock.now_ms(), machine.next_sweep_ms());
+    if next_ms.is_none_or(|next_ms| next_ms > now_ms) {
+        core.sweep_alarm.set(next_ms);
+        return None;
+    }
+    let due = machine.due_sweeps_in(now_ms, STREAMS_MAX, &|slot, key| !core.holds.stops_stream(slot, key));
+    let limit = (STEPS_PER_ROUND / due.len().max(1)).clamp(1, STEPS_PER_STREAM_MAX) as u32;
+    let command = |DueSweep { database, key, checks_consumers }| {
+        let blocked = checks_consumers.then(|| waiters.group_readers(&(database, key.clone())));
+        Command::Delivery(Box::new(DeliveryCommand::Sweep { key, limit, blocked })).in_database(database)
+    };
+    Some(due.into_iter().map(command).collect())
+}

@@ -1,0 +1,122 @@
+//! The next log entry while it is being filled.
+
+use crate::request::{Answer, Submission, Waiting};
+use crate::state::Core;
+use crate::state::in_flight::Proposal;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use weir_cluster::level::Feature;
+use weir_env::time::{Duration, Instant};
+use weir_raft::Nonce;
+use weir_stream::receipt::Receipt;
+use weir_stream::{Batch, Command, Stamp};
+
+pub(crate) struct Draft {
+    pub(crate) nonce: Nonce,
+    /// The only term in which it may be appended.
+    pub(crate) term: u64,
+    pub(crate) stamp: Stamp,
+    /// The replies that its commit releases. A group of scripts is one command with many.
+    pub(crate) clients: usize,
+    started: Instant,
+    commands: Vec<Command>,
+    waiting: Vec<Waiting>,
+    observers: Vec<Waiting>,
+    receipts: Vec<Receipt>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Core {
+    /// Whether the cluster's level allows the corrected rules, and the shard has not applied the switch yet.
+    pub(crate) fn must_correct_rules(&self) -> bool {
+        let rules = self.lock().machine.rules();
+        !rules.is_corrected() && self.level().has(Feature::Corrections)
+    }
+}
+
+impl Draft {
+    /// No submission is added once it holds `bytes_max`. It starts with the switch to the corrected rules, if that is due.
+    pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
+        let mut draft = Draft {
+            nonce,
+            term,
+            stamp: Stamp { now_ms: core.clock.stamp_ms() },
+            clients: 0,
+            started: Instant::now(),
+            commands: Vec::new(),
+            waiting: Vec::new(),
+            observers: Vec::new(),
+            receipts: Vec::new(),
+            bytes: 0,
+            bytes_max,
+        };
+        if core.must_correct_rules() && !core.holds.keeps_rules() {
+            draft.commands.push(Command::correct_rules());
+            draft.waiting.push(Waiting::observer().0);
+        }
+        draft
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// `None` once it is full.
+    pub(crate) fn room(&self) -> Option<usize> {
+        self.bytes_max.checked_sub(self.bytes)
+    }
+
+    /// Appends commands. A forwarded one that is meant for another term is redirected.
+    pub(crate) fn extend(&mut self, core: &Core, submissions: Vec<Submission>) {
+        self.commands.reserve(submissions.len());
+        self.waiting.reserve(submissions.len());
+        for submission in submissions {
+            self.bytes += submission.weight();
+            let Submission { command, park, ticket, woken, sender, charge, since, .. } = submission;
+            core.metrics.queue_time.time(self.started.saturating_duration_since(since));
+            let one = Waiting { park, ticket, woken, sender, _charge: charge };
+            if one.marks().iter().any(|(tag, _)| tag.term != self.term) {
+                one.answer(Answer::Moved);
+                continue;
+            }
+            let position = self.commands.len() as u32;
+            for (tag, reply) in one.marks() {
+                self.receipts.push(Receipt { command: position, request: tag.request, reply: reply.clone() });
+            }
+            self.commands.push(command);
+            self.waiting.push(one);
+            self.clients += 1;
+        }
+    }
+
+    pub(crate) fn so_far(&self) -> Batch {
+        Batch { stamp: self.stamp, commands: self.commands.clone() }
+    }
+
+    /// Asks for the outcome of the entry. `None` if it is empty.
+    pub(crate) fn observe(&mut self) -> Option<oneshot::Receiver<Answer>> {
+        self.commands.first()?;
+        let (observer, outcome) = Waiting::observer();
+        self.observers.push(observer);
+        Some(outcome)
+    }
+
+    /// The proposal and its encoded form. `None` if it is empty.
+    pub(crate) fn finish(self, core: &Core, write_timeout: Duration) -> Option<(Proposal, Bytes)> {
+        let Draft { term, stamp, clients, started, mut commands, mut waiting, observers, receipts, .. } =
+            self;
+        commands.first()?;
+        commands.extend((!receipts.is_empty()).then_some(Command::Receipts(receipts)));
+        let batch = Arc::new(Batch { stamp, commands });
+        #[cfg(debug_assertions)]
+        crate::planted::answer_early(core, &batch, &mut waiting);
+        waiting.extend(observers);
+        let payload = weir_env::in_place_if_large(self.bytes, || batch.encode());
+        core.metrics.batch_commands.record(clients as u64);
+        core.metrics.batch_bytes.record(payload.len() as u64);
+        let (bytes, deadline) = (payload.len(), started + write_timeout);
+        Some((Proposal { batch, term, bytes, clients, waiting, started, deadline }, payload.into()))
+    }
+}

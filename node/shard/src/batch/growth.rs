@@ -1,0 +1,91 @@
+//! Keeps short writes that store much, such as SETRANGE and COPY, within `maxmemory`.
+//!
+//! A connection checks the limit against the applied state, which lacks the writes in flight. The leader therefore
+//! checks these writes again in log order, and ends a batch once their estimated growth could matter.
+
+use crate::request::{Answer, Submission};
+use crate::state::Core;
+use weir_env::in_place;
+use weir_raft::Nonce;
+use weir_stream::{Cause, Command, Forecast};
+
+/// The growth in flight that is allowed however little memory is left.
+const UNAPPLIED_BYTES_MIN: u64 = 1 << 20;
+/// Shards cannot see each other's writes in flight, so each uses only one of this many shares of the room.
+const SHARES: u64 = 16;
+
+/// How much growth a shard may propose before it waits for apply, with `room` bytes left of `maxmemory`.
+pub(crate) fn unapplied_bytes_max(room: u64) -> u64 {
+    (room / SHARES).max(UNAPPLIED_BYTES_MIN)
+}
+
+/// The estimated growth of the entries in flight.
+#[derive(Default)]
+pub(crate) struct GrowthInFlight(Vec<(Nonce, Forecast)>);
+
+impl GrowthInFlight {
+    /// Leaves in `batch` the commands that may join the entry `nonce`, and refuses those that find no memory. Returns
+    /// the rest, which must wait for all entries in flight.
+    pub(crate) fn admit(
+        &mut self,
+        core: &Core,
+        batch: &mut Vec<Submission>,
+        nonce: Nonce,
+    ) -> Vec<Submission> {
+        if core.payloads.cache.maxmemory().is_none() || !batch.iter().any(is_checked) {
+            return Vec::new();
+        }
+        // While a clone of the state exists, apply has to copy each large string that it changes.
+        let mut state = core.lock();
+        let mut bytes_ahead = {
+            let proposals = core.in_flight.lock();
+            self.0.retain(|(nonce, _)| proposals.contains(*nonce));
+            // Proposals that have timed out cannot be waited for.
+            if proposals.len() > 0 { proposals.bytes() as u64 } else { 0 }
+        };
+        let Some(limit) = core.payloads.memory_limit() else { return Vec::new() };
+        let room = limit.room(&state.machine);
+        let mut unapplied = self.0.iter().map(|(_, one)| one.bytes).fold(0, u64::saturating_add);
+        let mut waiting = std::mem::take(batch).into_iter();
+        while let Some(one) = waiting.next() {
+            if is_checked(&one) {
+                let Some(room) = room else {
+                    refuse(one);
+                    continue;
+                };
+                let largest = self.0.last().map_or(0, |(_, last)| last.value_bytes_max);
+                let forecast = state.machine.forecast(&one.command, largest.max(bytes_ahead));
+                let is_risky = forecast.may_overdraw(room);
+                if unapplied > unapplied_bytes_max(room) || is_risky && bytes_ahead > 0 {
+                    return std::iter::once(one).chain(waiting).collect();
+                }
+                if is_risky {
+                    let clone = state.machine.clone();
+                    drop(state);
+                    let overdraws = in_place(|| limit.is_overdrawn_by(&one.command, &clone));
+                    state = core.lock();
+                    if overdraws {
+                        refuse(one);
+                        continue;
+                    }
+                }
+                unapplied = unapplied.saturating_add(forecast.bytes);
+                self.0.push((nonce, forecast));
+            }
+            bytes_ahead += one.bytes as u64;
+            batch.push(one);
+        }
+        Vec::new()
+    }
+}
+
+/// Scripts were checked while they ran. A load repeats writes that its source has accepted, and is checked per step.
+fn is_checked(one: &Submission) -> bool {
+    one.command.cost().amplifies() && !one.command.is_script() && !matches!(one.command, Command::Transfer(_))
+}
+
+fn refuse(one: Submission) {
+    if let Some(sender) = one.sender {
+        sender.send(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 });
+    }
+}

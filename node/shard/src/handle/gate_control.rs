@@ -1,0 +1,66 @@
+//! The interface of a replica's gate to the migration driver and the router.
+
+use crate::handle::ShardHandle;
+use crate::request::gate::{Gate, Pass, State};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use weir_stream::transfer::SlotSet;
+
+/// Controls the gate of a replica, and removes it when dropped. It starts open.
+pub struct GateControl(ShardHandle);
+
+impl GateControl {
+    /// Makes new commands on the slots wait.
+    pub fn close(&self) {
+        self.gate().with(|state| Some(std::mem::replace(&mut state.closed, true)));
+    }
+
+    /// Lets them run.
+    pub fn open(&self) {
+        if self.gate().with(|state| Some(std::mem::take(&mut state.closed))) == Some(true) {
+            self.gate().opened.notify_waiters();
+            // Commands on the cluster port wait in the router.
+            self.0.0.core.services.get().inspect(|services| services.topology.touch());
+        }
+    }
+
+    /// Whether no command on the slots is in flight, apart from those that may block.
+    pub fn is_drained(&self) -> bool {
+        self.gate().with(|state| Some(Arc::strong_count(&state.passes))) == Some(1)
+    }
+
+    fn gate(&self) -> &Gate {
+        &self.0.0.core.gate
+    }
+}
+
+impl Drop for GateControl {
+    fn drop(&mut self) {
+        self.open();
+        self.gate().installed.store(false, Ordering::Release);
+        *self.gate().state.lock() = None;
+    }
+}
+
+impl ShardHandle {
+    /// Puts a gate in front of `slots`. A replica has one at a time.
+    pub fn gate(&self, slots: SlotSet) -> GateControl {
+        let gate = &self.0.core.gate;
+        *gate.state.lock() = Some(State { slots, closed: false, passes: Pass::default() });
+        gate.installed.store(true, Ordering::Release);
+        GateControl(self.clone())
+    }
+
+    /// Whether a command should wait for a migration. `touches` tells whether it has a key in the given slots.
+    pub fn is_paused(&self, touches: impl FnOnce(&SlotSet) -> bool) -> bool {
+        self.0.core.gate.with(|state| Some(state.closed && touches(&state.slots))) == Some(true)
+    }
+
+    /// Returns when the gate is open for the command, or has been opened in between.
+    pub async fn unpaused(&self, touches: impl FnOnce(&SlotSet) -> bool) {
+        let opened = self.0.core.gate.opened.notified();
+        if self.is_paused(touches) {
+            opened.await;
+        }
+    }
+}

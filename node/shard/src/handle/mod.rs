@@ -1,0 +1,409 @@
+//! The replica's interface to the rest of the node. Every request enters through a [`ShardHandle`], which checks
+//! leadership and limits and puts it on the write, read or script queue.
+//!
+//! `registry` holds the handles of a node. The other submodules add calls for checksums, forwarding, migration and backup.
+
+pub(crate) mod checksum;
+pub(crate) mod expectation;
+pub(crate) mod gate_control;
+pub(crate) mod pause;
+pub(crate) mod registry;
+
+use crate::memory::backlog::Backlog;
+use crate::payloads;
+use crate::read::reader::ReadRequest;
+use crate::request::chunked_read::Reading;
+use crate::request::limits::{Limits, Load, Unanswered};
+use crate::request::tag::Tag;
+use crate::request::{
+    Answer, AnswerSender, Long, Park, ReadMode, ScriptRequest, Submission, Task, Unblock, Work,
+};
+use crate::services::Services;
+use crate::state::Core;
+use crate::storage::tiering::BlockStats;
+use crate::write::chunked;
+use parking_lot::RwLock;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use tokio::sync::{mpsc, oneshot};
+use weir_cluster::ShardId;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant, timeout};
+use weir_script::{Call, Reach};
+use weir_stream::receipt::ReplySource;
+use weir_stream::{Command, Machine, Query, Reply};
+
+/// How long a stopping replica waits for the outcome of its proposals.
+const SETTLE_MAX: Duration = Duration::from_millis(500);
+
+/// An answer on its way. Dropping it means that the client went away: a parked reader is removed and gets
+/// no delivery; a write that was submitted goes on.
+#[derive(Debug)]
+pub struct Pending {
+    receiver: oneshot::Receiver<Answer>,
+    parked: Option<(Arc<Inner>, u64)>,
+    backlog: Option<Arc<Backlog>>,
+}
+
+impl Future for Pending {
+    type Output = Answer;
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
+        loop {
+            let answer = ready!(Pin::new(&mut self.receiver).poll(cx));
+            self.parked = None;
+            if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (self.backlog.take(), &answer) {
+                backlog.take(reply);
+            }
+            // A dropped sender means that the shard stopped with the command in hand.
+            match payloads::complete(answer.unwrap_or(Answer::Unknown)) {
+                Ok(answer) => return Poll::Ready(answer),
+                Err(from_disk) => self.receiver = from_disk,
+            }
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some((shard, ticket)) = self.parked.take()
+            && !planted(Bug::ServeTheGone)
+        {
+            self.receiver.close();
+            shard.core.lock().waiters.forget(ticket);
+        }
+    }
+}
+
+/// A shard, cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ShardHandle(pub(crate) Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub(crate) id: ShardId,
+    pub(crate) core: Arc<Core>,
+    pub(crate) group: weir_raft::Group,
+    /// `None` once the replica has stopped.
+    pub(crate) queues: RwLock<Option<Queues>>,
+    pub(crate) load: Arc<Load>,
+    pub(crate) limits: Limits,
+    pub(crate) tickets: AtomicU64,
+}
+
+/// The only strong senders to the replica's tasks. Once they are dropped, each task empties its queue and exits.
+pub(crate) struct Queues {
+    pub(crate) writes: mpsc::UnboundedSender<Submission>,
+    pub(crate) reads: mpsc::UnboundedSender<ReadRequest>,
+    pub(crate) scripts: mpsc::UnboundedSender<ScriptRequest>,
+    pub(crate) long: mpsc::UnboundedSender<Long>,
+}
+
+impl std::fmt::Debug for Inner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Shard({})", self.id.0)
+    }
+}
+
+impl ShardHandle {
+    /// Its number.
+    pub fn id(&self) -> ShardId {
+        self.0.id
+    }
+
+    /// Submits a write. Returns at once; the order of calls is the order in the log.
+    ///
+    /// `backlog` counts the answer while it waits to be sent.
+    /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
+    pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.write_tagged(command, park, backlog, None)
+    }
+
+    /// As [`ShardHandle::write`], for a forwarded write that may need a receipt.
+    pub fn write_tagged(
+        &self,
+        mut command: Command,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+    ) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let pass = self
+            .0
+            .core
+            .gate
+            .pass(|slots| park.is_none() && command.find_slot(|slot| slots.contains(slot)).is_some());
+        let mut sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        let (cost, payloads) = (command.cost(), &self.0.core.payloads);
+        let bytes = cost.weight;
+        if cost.consumes {
+            sender.keep_reply(&payloads.cache);
+        }
+        let queues = self.0.queues.read();
+        let Some(queues) = queues.as_ref().filter(|_| self.serves(tag)) else {
+            sender.send(Answer::Moved);
+            return Pending { receiver, parked, backlog };
+        };
+        if cost.grows() && self.0.core.space_low() {
+            sender.send(Answer::OutOfSpace);
+        } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
+            let part_max = self.0.limits.command_part_max;
+            let mark = |source| tag.map(|tag| (tag, source));
+            if chunked::names_many(&command, part_max) {
+                let sender = sender.with_marks(mark(ReplySource::Incomplete));
+                let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
+                return Pending { receiver, parked, backlog };
+            }
+            let (limits, stats) = (|| payloads.cache.delivery_limits(part_max), || *payloads.stats.lock());
+            let reading = Reading::of(&command, part_max, |read| limits().max_size(read, &stats()));
+            let (command, sender) = match reading {
+                Some(reading) => {
+                    let sender = sender.with_marks(mark(ReplySource::FirstPart(part_max as u64)));
+                    (reading.part(), sender.reading(reading, queues.long.downgrade()))
+                }
+                None => {
+                    if cost.deliveries > 0 {
+                        limits().impose(&mut command, &stats());
+                    }
+                    (command, sender.with_marks(mark(ReplySource::Command)))
+                }
+            };
+            if cost.mixes_history
+                && weir_env::in_place(|| limits().refuses(&command, &self.machine(Machine::clone)))
+            {
+                sender.send(Answer::Reply { reply: Reply::too_large(), index: 0 });
+                return Pending { receiver, parked, backlog };
+            }
+            let submission = Submission {
+                bytes,
+                command,
+                park,
+                ticket,
+                woken: false,
+                sender: Some(sender),
+                charge: Some(charge),
+                since: Instant::now(),
+            };
+            let _ = queues.writes.send(submission);
+        } else {
+            self.0.core.metrics.busy.inc();
+            sender.send(Answer::Busy);
+        }
+        Pending { receiver, parked, backlog }
+    }
+
+    /// Submits a read. With `park`, an XREAD that finds nothing waits as [`ShardHandle::write`] does.
+    pub fn read(
+        &self,
+        query: Query,
+        mode: ReadMode,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+    ) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let pass = self
+            .0
+            .core
+            .gate
+            .pass(|slots| park.is_none() && query.find_slot(|slot| slots.contains(slot)).is_some());
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        let query = query.with_luck(ticket);
+        match &*self.0.queues.read() {
+            Some(queues) => drop(queues.reads.send(ReadRequest { query, mode, park, ticket, sender })),
+            None => sender.send(Answer::Moved),
+        }
+        Pending { receiver, parked, backlog }
+    }
+
+    /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot.
+    pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.script_in(ReadMode::Leader, call, backlog)
+    }
+
+    /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
+    pub fn script_in(&self, mode: ReadMode, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.submit_task(mode, call.reach(), Task::Script(call), false, backlog, None)
+    }
+
+    /// As [`ShardHandle::script`], for a forwarded script that may need a receipt.
+    pub fn script_tagged(&self, call: Call, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
+        self.submit_task(ReadMode::Leader, call.reach(), Task::Script(call), false, backlog, tag)
+    }
+
+    /// Submits a command that runs after the writes, scripts and pipelined commands that were submitted before it for
+    /// `reach`, without waiting for their commit. The commands of one pipeline share a `backlog`. The answer may be
+    /// [`Answer::Returned`].
+    pub fn pipelined(&self, task: Task, reach: Reach, backlog: Arc<Backlog>, tag: Option<Tag>) -> Pending {
+        self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), tag)
+    }
+
+    fn submit_task(
+        &self,
+        mode: ReadMode,
+        reach: Reach,
+        task: Task,
+        pipelined: bool,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+    ) -> Pending {
+        let (sender, receiver) = oneshot::channel();
+        let pass = self.0.core.gate.pass(|slots| reach.meets_any(slots));
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let queues = self.0.queues.read();
+        let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serves(tag)) else {
+            sender.send(Answer::Moved);
+            return Pending { receiver, parked: None, backlog };
+        };
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let (bytes, task) = match task {
+            Task::Script(ref call) => (call.weight(), task),
+            Task::Write(ref command) => (weir_command::cost::weight(command), task),
+            Task::Read(query) => (0, Task::Read(query.with_luck(ticket))),
+        };
+        if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
+            let _ = queues.scripts.send(ScriptRequest {
+                task,
+                reach,
+                mode,
+                pipelined,
+                ticket,
+                sender,
+                _charge: charge,
+                tag,
+                discards: 0,
+                overtaken: false,
+                over_all_keys: false,
+            });
+        } else {
+            self.0.core.metrics.busy.inc();
+            sender.send(Answer::Busy);
+        }
+        Pending { receiver, parked: None, backlog }
+    }
+
+    /// Stops the replica for good and frees its data, even while other handles exist.
+    ///
+    /// Blocked, queued and later commands get [`Answer::Moved`]. Those that were started and have no outcome get
+    /// [`Answer::Unknown`]. Record the replica's deletion first: a snapshot that races with this call may be empty.
+    pub async fn stop(&self) {
+        let core = &self.0.core;
+        let mut applied = core.watch_applied();
+        let settled = async { while core.in_flight.lock().len() > 0 && applied.changed().await.is_ok() {} };
+        let _ = timeout(SETTLE_MAX, settled).await;
+        core.mark_stopped();
+        self.0.group.shutdown().await;
+        *self.0.queues.write() = None;
+        core.release();
+    }
+
+    /// Ends the wait of `client`; false when none of its readers is parked here.
+    pub fn unblock(&self, client: u64, how: Unblock) -> bool {
+        self.0.core.lock().waiters.unblock(client, how)
+    }
+
+    /// Whether this node leads the shard, has applied its own first entry, has a quorum, and is not transferring its
+    /// leadership.
+    pub fn serving(&self) -> bool {
+        // In this order: a transfer ends only with the term, and then the second check fails.
+        !self.0.group.is_transferring() && self.0.core.serving()
+    }
+
+    fn serves(&self, tag: Option<Tag>) -> bool {
+        self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.term())
+    }
+
+    /// The Raft group below.
+    pub fn group(&self) -> &weir_raft::Group {
+        &self.0.group
+    }
+
+    /// A short look at the applied state. Holds up apply, so no long walks.
+    pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
+        look(&self.0.core.lock().machine)
+    }
+
+    /// The state of its block files.
+    pub fn block_stats(&self) -> BlockStats {
+        BlockStats::of(&self.0.core)
+    }
+
+    /// Frees a clone of the state, or a part of one, off the runtime's threads.
+    pub fn free(&self, garbage: weir_stream::Garbage) {
+        self.0.core.garbage.send(garbage);
+    }
+
+    /// Index up to which this replica has applied.
+    pub fn applied(&self) -> u64 {
+        self.0.core.applied()
+    }
+
+    /// Number of parked readers.
+    pub fn parked(&self) -> usize {
+        self.0.core.lock().waiters.len()
+    }
+
+    /// What was submitted here and is not answered yet.
+    pub fn unanswered(&self) -> Unanswered {
+        Unanswered {
+            commands: self.0.load.commands.load(Ordering::Relaxed),
+            bytes: self.0.load.bytes.load(Ordering::Relaxed),
+            batches: self.0.core.in_flight.lock().len(),
+        }
+    }
+
+    /// Milliseconds for replies that show ages: never behind the last stamp.
+    pub fn now_ms(&self) -> u64 {
+        self.0.core.now_ms()
+    }
+
+    /// How many *other* voters hold `index` on disk (in memory in modes other than `always`). Ends when that is
+    /// at least `wanted`, when `end` does, or when this node no longer leads; with the last proven number.
+    pub async fn wait_replicas(&self, index: u64, wanted: usize, end: impl Future<Output = ()>) -> usize {
+        let group = &self.0.group;
+        let mut progress = group.matched_changed();
+        let mut status = group.status();
+        let mut end = std::pin::pin!(end);
+        let mut proven = 0;
+        loop {
+            progress.borrow_and_update();
+            status.borrow_and_update();
+            let leads = self.leads();
+            if leads {
+                let sent = planted(Bug::WaitCountsUnsynced);
+                let others = group.matched();
+                let holding = others.iter().filter(|(_, matched)| *matched >= index || sent).count();
+                proven = proven.max(holding + usize::from(planted(Bug::WaitCountsSelf)));
+            }
+            if proven >= wanted || !leads {
+                return proven;
+            }
+            let alive = tokio::select! {
+                biased;
+                r = progress.changed() => r.is_ok(),
+                r = status.changed() => r.is_ok(),
+                () = &mut end => false,
+            };
+            if !alive {
+                return proven;
+            }
+        }
+    }
+
+    /// Connects the replica to its node. Only the first call has an effect.
+    pub fn attach(&self, services: Services) {
+        let _ = self.0.core.payloads.client_memory.set((services.memory.clone(), services.settings.clone()));
+        let _ = self.0.core.services.set(services);
+    }
+
+    /// Whether this node leads the shard as clients see it: a leader that no quorum answers counts as deposed.
+    pub fn leads(&self) -> bool {
+        let status = self.0.group.status();
+        let status = status.borrow();
+        status.is_leader && status.quorum_alive
+    }
+}

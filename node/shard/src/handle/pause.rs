@@ -1,0 +1,60 @@
+//! Pauses a leader's writes, so that several shards can be cloned at one common instant.
+
+use crate::handle::ShardHandle;
+use crate::request::{Answer, ReadMode};
+use crate::state::Core;
+use tokio::sync::OwnedMutexGuard;
+use weir_env::time::{Duration, timeout};
+use weir_stream::{Machine, Query};
+
+/// A proposal can also end without being applied, which nothing signals.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// While it exists, the replica proposes no batches. Writes queue, and reads are served.
+pub struct WritePause {
+    shard: ShardHandle,
+    term: u64,
+    index: u64,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl ShardHandle {
+    /// Stops proposing, waits for the batches in flight, and clones the state. `None` if this replica does not lead.
+    ///
+    /// The caller must bound the wait and the life of the pause. Dropping either resumes the writes.
+    pub async fn pause_writes(&self) -> Option<(WritePause, Machine)> {
+        let core = &self.0.core;
+        let guard = core.proposing.clone().lock_owned().await;
+        let mut applied = core.watch_applied();
+        while self.serving() && core.in_flight.lock().len() > 0 {
+            let _ = timeout(DRAIN_POLL, applied.changed()).await;
+        }
+        let term = core.term();
+        let (index, machine) = clone_state(core);
+        self.serving().then(|| (WritePause { shard: self.clone(), term, index, _guard: guard }, machine))
+    }
+
+    /// Clones a state that includes every write acknowledged so far. `None` if this replica does not lead.
+    pub async fn clone_as_leader(&self) -> Option<Machine> {
+        self.confirm_leadership().await.then(|| self.machine(Machine::clone))
+    }
+
+    async fn confirm_leadership(&self) -> bool {
+        matches!(self.read(Query::KeyCount, ReadMode::Leader, None, None).await, Answer::Reply { .. })
+    }
+}
+
+impl WritePause {
+    /// Resumes the writes. Returns whether the clone was the shard's latest state up to this call.
+    pub async fn end(self) -> bool {
+        let core = &self.shard.0.core;
+        self.shard.confirm_leadership().await
+            && core.term() == self.term
+            && core.capture.index() == self.index
+    }
+}
+
+fn clone_state(core: &Core) -> (u64, Machine) {
+    let state = core.lock();
+    (core.capture.index(), state.machine.clone())
+}

@@ -1,0 +1,94 @@
+//! The replicas on one node.
+
+use crate::handle::ShardHandle;
+use crate::memory::stream_cache::StreamCache;
+use crate::payloads;
+use bytes::Bytes;
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use weir_cluster::ShardId;
+use weir_config::settings::Settings;
+use weir_stream::Machine;
+
+/// The replicas of this node. Cheap to read: a new map is made with each change.
+/// Clones share their contents.
+#[derive(Clone, Default)]
+pub struct Shards(Arc<RwLock<Arc<BTreeMap<ShardId, ShardHandle>>>>, StreamCache);
+
+impl Shards {
+    /// No replicas yet. They will share `cache`.
+    pub fn with_cache(cache: StreamCache) -> Self {
+        Shards(Arc::default(), cache)
+    }
+
+    /// The memory budget of their stream entries.
+    pub fn cache(&self) -> &StreamCache {
+        &self.1
+    }
+
+    /// The replica of this shard, if this node holds one.
+    pub fn get(&self, id: ShardId) -> Option<ShardHandle> {
+        self.0.read().get(&id).cloned()
+    }
+
+    /// All of them, by number.
+    pub fn all(&self) -> Vec<ShardHandle> {
+        self.0.read().values().cloned().collect()
+    }
+
+    /// Those that this node leads and serves at this moment: what node-wide commands cover.
+    pub fn led(&self) -> Vec<ShardHandle> {
+        self.0.read().values().filter(|shard| shard.serving()).cloned().collect()
+    }
+
+    /// The memory of the data in all replicas, including the cache of stream entries.
+    pub fn data_bytes(&self) -> u64 {
+        self.all().iter().map(|s| s.machine(|m| m.stats().memory_bytes)).sum::<u64>() + self.1.cached_bytes()
+    }
+
+    /// The part of [`Shards::data_bytes`] that cannot be evicted.
+    pub fn pinned_bytes(&self) -> u64 {
+        let pinned = |shard: &ShardHandle| {
+            let stats = shard.machine(Machine::stats);
+            let evictable = stats.sealed_bytes > 0 && shard.0.core.payloads.can_evict();
+            stats.memory_bytes - if evictable { stats.sealed_bytes } else { 0 }
+        };
+        let shards = self.0.read().clone();
+        shards.values().map(pinned).sum()
+    }
+
+    /// The uncompressed size of the stream entries that are on disk.
+    pub fn cold_bytes(&self) -> u64 {
+        self.all().iter().map(|s| s.machine(|m| m.stats().cold_bytes)).sum()
+    }
+
+    /// Whether the data that cannot be evicted exceeds `maxmemory`.
+    pub fn out_of_memory(&self, settings: &Settings) -> bool {
+        let max = settings.maxmemory.get() as u64;
+        max > 0 && self.pinned_bytes() > max
+    }
+
+    /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.
+    ///
+    /// # Errors
+    /// The request is malformed, or this node has no replica of the shard.
+    pub async fn serve_blocks(&self, request: &[u8]) -> Result<Bytes, String> {
+        let replica =
+            |id| self.get(id).map(|shard| (shard.machine(Machine::clone), shard.0.core.payloads.clone()));
+        payloads::serve(request, replica).await
+    }
+
+    /// Removes one, without stopping it.
+    pub fn remove(&self, id: ShardId) -> Option<ShardHandle> {
+        Arc::make_mut(&mut self.0.write()).remove(&id)
+    }
+
+    /// Adds one.
+    pub fn insert(&self, shard: ShardHandle) {
+        let mut slot = self.0.write();
+        let mut next = BTreeMap::clone(&slot);
+        next.insert(shard.id(), shard);
+        *slot = Arc::new(next);
+    }
+}

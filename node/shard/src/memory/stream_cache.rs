@@ -1,0 +1,320 @@
+//! A node's memory budget for stream entries, and its cache of the payloads that are on disk. See ADR 0039.
+//!
+//! The budget covers sealed blocks that have not been written yet, and cached payloads. Those that were just written
+//! and those that were read back are kept apart, so that a reader of old data cannot displace the newest.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::{Notify, Semaphore};
+use weir_cluster::level::Feature;
+use weir_cluster::topology::Topology;
+use weir_config::settings::Settings;
+use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
+
+use crate::memory::REPLY_BYTES_MIN;
+use crate::memory::backlog::Reserve;
+
+/// Assumed if the system does not report its memory.
+const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
+/// The least budget, so that eviction near `maxmemory` still writes extents of a useful size.
+const BUDGET_MIN: u64 = 768 << 10;
+/// The size of an extent's payload. Reading one entry reads all of it.
+const EXTENT_BYTES: u64 = 128 << 10;
+/// Replies that are being read from disk at once, in MiB. Each counts for at least [`READ_MIB_MIN`].
+pub(crate) const READ_MIB: u32 = 64;
+pub(crate) const READ_MIB_MIN: u32 = 4;
+/// Payloads that are being read ahead at once.
+const PREFETCHES_MAX: usize = 32;
+
+/// The budget and the cache. Clones share them. The default never evicts.
+#[derive(Clone, Default)]
+pub struct StreamCache(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    node: Option<(Settings, Topology)>,
+    machine_bytes: u64,
+    fixed_budget: Option<u64>,
+    enabled: AtomicBool,
+    /// Over all replicas: the memory that cannot be evicted, and that which can.
+    pinned_bytes: AtomicU64,
+    sealed_bytes: AtomicU64,
+    cached_bytes: AtomicU64,
+    pools: Mutex<Pools>,
+    next_id: AtomicU64,
+    /// Rung when the budget is exceeded.
+    pub(crate) over_budget: Notify,
+    /// Rung when blocks were evicted, or that failed.
+    pub(crate) evicted: Notify,
+    pub(crate) reply_reserve: Arc<Reserve>,
+    pub(crate) reads: Semaphore,
+    pub(crate) prefetches: Arc<Semaphore>,
+    /// One replica scrubs at a time.
+    pub(crate) scrub_turn: tokio::sync::Mutex<()>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Shared {
+            node: None,
+            machine_bytes: MACHINE_BYTES_DEFAULT,
+            fixed_budget: None,
+            enabled: false.into(),
+            pinned_bytes: 0.into(),
+            sealed_bytes: 0.into(),
+            cached_bytes: 0.into(),
+            pools: Mutex::default(),
+            next_id: 0.into(),
+            over_budget: Notify::new(),
+            evicted: Notify::new(),
+            reply_reserve: Arc::default(),
+            reads: Semaphore::new(READ_MIB as usize),
+            prefetches: Arc::new(Semaphore::new(PREFETCHES_MAX)),
+            scrub_turn: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+/// Why a payload enters the cache.
+#[derive(Clone, Copy)]
+pub(crate) enum Pool {
+    Written,
+    Read,
+}
+
+/// Both pools evict in the order of insertion.
+#[derive(Default)]
+struct Pools {
+    payloads: BTreeMap<u64, (Pool, u64, Bytes)>,
+    /// By pool: the IDs by their insertion, and the total size.
+    order: [BTreeMap<u64, u64>; 2],
+    bytes: [u64; 2],
+    insertions: u64,
+}
+
+impl Pools {
+    fn insert(&mut self, id: u64, pool: Pool, bytes: Bytes) {
+        self.remove(id);
+        self.insertions += 1;
+        self.order[pool as usize].insert(self.insertions, id);
+        self.bytes[pool as usize] += bytes.len() as u64;
+        self.payloads.insert(id, (pool, self.insertions, bytes));
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Bytes> {
+        let (pool, insertion, bytes) = self.payloads.remove(&id)?;
+        self.order[pool as usize].remove(&insertion);
+        self.bytes[pool as usize] -= bytes.len() as u64;
+        Some(bytes)
+    }
+
+    /// Payloads that were read take at most a quarter of `capacity` from those that were written. The last one stays.
+    fn shrink_to(&mut self, capacity: u64) -> Vec<Bytes> {
+        let mut evicted = Vec::new();
+        while self.bytes.iter().sum::<u64>() > capacity && self.payloads.len() > 1 {
+            let [written, read] = &self.order;
+            let spares_read = self.bytes[Pool::Read as usize] <= capacity / 4 || read.len() == 1;
+            let victim = if spares_read && !written.is_empty() { written } else { read };
+            let Some((_, &id)) = victim.first_key_value() else { break };
+            evicted.extend(self.remove(id));
+        }
+        evicted
+    }
+}
+
+impl StreamCache {
+    /// `machine_bytes` is the memory of the machine or container. Tests replace the computed budget with `fixed_budget`.
+    pub fn new(
+        settings: Settings,
+        topology: Topology,
+        machine_bytes: Option<u64>,
+        fixed_budget: Option<u64>,
+    ) -> Self {
+        let machine_bytes = machine_bytes.unwrap_or(MACHINE_BYTES_DEFAULT);
+        StreamCache(Arc::new(Shared {
+            node: Some((settings, topology)),
+            machine_bytes,
+            fixed_budget,
+            ..Shared::default()
+        }))
+    }
+
+    /// Whether the cluster's format level allows block files.
+    pub fn is_enabled(&self) -> bool {
+        let allows = |(_, topology): &(_, Topology)| topology.map().level().has(Feature::ColdStreams);
+        if !self.0.enabled.load(Relaxed) && self.0.node.as_ref().is_some_and(allows) {
+            self.0.enabled.store(true, Relaxed);
+        }
+        self.0.enabled.load(Relaxed)
+    }
+
+    pub(crate) fn maxmemory(&self) -> Option<u64> {
+        self.0.node.as_ref().map(|(settings, _)| settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0)
+    }
+
+    /// Whether the data that cannot be evicted exceeds `maxmemory`, as of each replica's last change.
+    pub(crate) fn exceeds_maxmemory(&self, can_evict: bool) -> bool {
+        self.maxmemory().is_some_and(|maxmemory| self.pinned_bytes(can_evict) > maxmemory)
+    }
+
+    /// The data of all replicas that cannot be evicted.
+    pub(crate) fn pinned_bytes(&self, can_evict: bool) -> u64 {
+        self.0.pinned_bytes.load(Relaxed) + if can_evict { 0 } else { self.sealed_bytes() }
+    }
+
+    /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
+    /// or else an eighth of the machine.
+    pub fn budget_bytes(&self) -> u64 {
+        let left = |maxmemory: u64| maxmemory.saturating_sub(self.0.pinned_bytes.load(Relaxed)) / 4 * 3;
+        let computed = || self.maxmemory().map_or(self.0.machine_bytes / 8, left).max(BUDGET_MIN);
+        self.0.fixed_budget.unwrap_or_else(computed)
+    }
+
+    /// The size of the cached payloads.
+    pub fn cached_bytes(&self) -> u64 {
+        self.0.cached_bytes.load(Relaxed)
+    }
+
+    /// Whether a test has set the budget, and so expects background work to start soon.
+    pub(crate) fn is_under_test(&self) -> bool {
+        self.0.fixed_budget.is_some()
+    }
+
+    /// The memory of all replicas' sealed blocks.
+    pub(crate) fn sealed_bytes(&self) -> u64 {
+        self.0.sealed_bytes.load(Relaxed)
+    }
+
+    /// Eviction starts when the sealed blocks exceed this. At twice as much, apply pauses.
+    pub(crate) fn sealed_bytes_max(&self) -> u64 {
+        self.budget_bytes() / 3
+    }
+
+    pub(crate) fn extent_bytes(&self) -> u64 {
+        (self.budget_bytes() / 4).min(EXTENT_BYTES)
+    }
+
+    /// A group read without COUNT stops at this size. A stream that fits in memory stays below it.
+    pub(crate) fn delivery_bytes_max(&self) -> usize {
+        let bytes = self.maxmemory().unwrap_or(self.0.machine_bytes / 4);
+        usize::try_from(bytes).unwrap_or(usize::MAX).max(REPLY_BYTES_MIN)
+    }
+
+    /// The largest reply that is read from disk.
+    pub(crate) fn reply_bytes_max(&self) -> usize {
+        self.delivery_bytes_max().saturating_add(self.output_bytes_max())
+    }
+
+    fn output_bytes_max(&self) -> usize {
+        self.0.node.as_ref().map_or(0, |(settings, _)| settings.client_output_buffer_limit.size())
+    }
+
+    /// The limits on group reads, for a `command-part-max` of `entries_max`.
+    pub(crate) fn delivery_limits(&self, entries_max: usize) -> DeliveryLimits {
+        DeliveryLimits {
+            entries_max,
+            open_bytes_max: self.delivery_bytes_max() as u64,
+            total_bytes_max: self.reply_bytes_max().min(DELIVERY_BYTES_MAX) as u64,
+            reply_bytes_max: self.output_bytes_max().max(REPLY_BYTES_MIN) as u64,
+        }
+    }
+
+    /// The size of the node's [`Reserve`]: the data in memory, and one delivery from disk.
+    pub(crate) fn consumed_bytes_max(&self) -> usize {
+        let in_memory = self.maxmemory().unwrap_or(self.0.machine_bytes / 2);
+        usize::try_from(in_memory).unwrap_or(usize::MAX).saturating_add(DELIVERY_BYTES_MAX)
+    }
+
+    /// Replaces one replica's share of the totals.
+    pub(crate) fn update(&self, before: &Stats, after: &Stats) {
+        let pinned = |stats: &Stats| stats.memory_bytes - stats.sealed_bytes;
+        self.0.pinned_bytes.fetch_add(pinned(after).wrapping_sub(pinned(before)), Relaxed);
+        self.0.sealed_bytes.fetch_add(after.sealed_bytes.wrapping_sub(before.sealed_bytes), Relaxed);
+        if self.cached_bytes() > self.capacity() + EXTENT_BYTES || self.needs_eviction() {
+            self.0.over_budget.notify_waiters();
+        }
+    }
+
+    pub(crate) fn needs_eviction(&self) -> bool {
+        self.sealed_bytes() > self.sealed_bytes_max() && self.is_enabled()
+    }
+
+    fn capacity(&self) -> u64 {
+        self.budget_bytes().saturating_sub(self.sealed_bytes())
+    }
+
+    /// A new key for the cache.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.0.next_id.fetch_add(1, Relaxed)
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Bytes> {
+        self.0.pools.lock().payloads.get(&id).map(|(_, _, bytes)| bytes.clone())
+    }
+
+    pub(crate) fn insert(&self, id: u64, pool: Pool, bytes: Bytes) {
+        let capacity = self.capacity();
+        self.change(|pools| {
+            pools.insert(id, pool, bytes);
+            pools.shrink_to(capacity)
+        });
+    }
+
+    pub(crate) fn remove(&self, id: u64) {
+        self.change(|pools| pools.remove(id));
+    }
+
+    /// Evicts payloads until the cache is within the budget.
+    pub(crate) fn shrink(&self) {
+        let capacity = self.capacity();
+        self.change(|pools| pools.shrink_to(capacity));
+    }
+
+    /// Whether reading `bytes` ahead is likely to keep them cached until they are needed.
+    pub(crate) fn affords_prefetch(&self, bytes: u64) -> bool {
+        bytes <= self.budget_bytes() / 64
+    }
+
+    /// What `change` returns is freed outside the lock.
+    fn change<R>(&self, change: impl FnOnce(&mut Pools) -> R) {
+        let mut pools = self.0.pools.lock();
+        let evicted = change(&mut pools);
+        self.0.cached_bytes.store(pools.bytes.iter().sum(), Relaxed);
+        drop(pools);
+        drop(evicted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn insert(pools: &mut Pools, ids: std::ops::Range<u64>, pool: Pool) {
+        for id in ids {
+            pools.insert(id, pool, vec![0; 10].into());
+            pools.shrink_to(1000);
+        }
+    }
+
+    #[test]
+    fn a_long_read_keeps_the_newest_three_quarters() {
+        let mut pools = Pools::default();
+        insert(&mut pools, 0..500, Pool::Written);
+        assert!(pools.payloads.keys().copied().eq(400..500));
+        insert(&mut pools, 1000..5000, Pool::Read);
+        assert!(pools.payloads.keys().copied().eq((425..500).chain(4975..5000)));
+    }
+
+    #[test]
+    fn reads_use_the_space_that_writes_leave() {
+        let mut pools = Pools::default();
+        insert(&mut pools, 0..10, Pool::Written);
+        insert(&mut pools, 1000..5000, Pool::Read);
+        assert_eq!(pools.bytes, [100, 900]);
+        insert(&mut pools, 10..500, Pool::Written);
+        assert_eq!(pools.bytes, [750, 250]);
+    }
+}

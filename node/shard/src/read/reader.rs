@@ -1,0 +1,270 @@
+//! Reads: prove leadership once for all that wait, let apply catch up, ask the machine.
+
+use crate::blocking::{Waiter, WaiterKind};
+use crate::memory::{BUFFERS_FULL, INLINE_REPLY, REPLY_BYTES_MIN};
+use crate::read::follower::{self, Fresh, Freshness};
+use crate::request::coalesce::gather_answered;
+use crate::request::{Answer, AnswerSender, Park, ReadMode, Submission};
+use crate::services::Services;
+use crate::state::{Core, Held, State};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use weir_command::error;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::Instant;
+use weir_env::{Spawn, in_place};
+use weir_raft::Group;
+use weir_stream::{Answer as Looked, Command, Machine, Query, Refusal, Reply, ReplyLimit};
+
+/// A read on its way.
+pub(crate) struct ReadRequest {
+    pub(crate) query: Query,
+    pub(crate) mode: ReadMode,
+    pub(crate) park: Option<Park>,
+    pub(crate) ticket: u64,
+    pub(crate) sender: AnswerSender,
+}
+
+/// Most reads of one round.
+const ROUND_MAX: usize = 4096;
+/// Reads are answered for this long before others get a turn.
+const SLICE: Duration = Duration::from_millis(1);
+/// How often a read may meet a due key before it is answered busy. Each round deletes what was met.
+const DUE_ROUNDS_MAX: usize = 8;
+
+pub(crate) struct Reader {
+    pub(crate) core: Arc<Core>,
+    pub(crate) group: Group,
+    pub(crate) requests: mpsc::UnboundedReceiver<ReadRequest>,
+    pub(crate) writes: mpsc::WeakUnboundedSender<Submission>,
+    pub(crate) spawn: Arc<dyn Spawn>,
+    pub(crate) freshness: Freshness,
+}
+
+impl Reader {
+    /// Runs until the queue is closed.
+    pub(crate) async fn run(mut self) {
+        let mut round = Vec::new();
+        let mut answered = 0;
+        while self.requests.recv_many(&mut round, ROUND_MAX).await > 0 {
+            gather_answered(answered, || {
+                while round.len() < ROUND_MAX
+                    && let Ok(next) = self.requests.try_recv()
+                {
+                    round.push(next);
+                }
+                round.len()
+            })
+            .await;
+            answered = round.len();
+            let (led, followed): (Vec<_>, Vec<_>) = round.drain(..).partition(|r| r.mode == ReadMode::Leader);
+            let fresh = if followed.is_empty() { None } else { self.freshness.wait().await };
+            let mut began = Instant::now();
+            for request in followed {
+                yield_after_slice(&mut began).await;
+                let Some(request) = hand_back(request) else { continue };
+                self.answer_as_follower(request, fresh);
+            }
+            if !led.is_empty() {
+                self.answer_as_leader(led).await;
+            }
+        }
+    }
+
+    async fn answer_as_leader(&self, requests: Vec<ReadRequest>) {
+        if !self.read_point().await {
+            for request in requests {
+                request.sender.send(Answer::Moved);
+            }
+            return;
+        }
+        let mut began = Instant::now();
+        for request in requests {
+            yield_after_slice(&mut began).await;
+            let Some(request) = hand_back(request) else { continue };
+            let state = self.core.lock();
+            let now_ms = self.core.clock.now_ms().max(state.machine.last_stamp_ms());
+            #[cfg(debug_assertions)]
+            if crate::planted::is_hidden(&self.core, &state.machine, &request.query) {
+                let mut state = state;
+                finish(&self.core, &mut state, request, weir_stream::Reply::NilBulk);
+                continue;
+            }
+            self.answer(state, now_ms, request);
+        }
+    }
+
+    /// Answers at once, or lets a task do what takes its time, so that it holds up no other read.
+    fn answer(&self, mut state: Held<'_>, now_ms: u64, request: ReadRequest) {
+        if self.core.is_stopped() {
+            return request.sender.send(Answer::Moved);
+        }
+        if state.machine.is_long(&request.query) {
+            request.sender.put_off_others();
+        } else if let Looked::Reply(reply) = request.look(&state.machine, now_ms, INLINE_REPLY) {
+            if !reply.is_too_large() {
+                return finish(&self.core, &mut state, request, reply);
+            }
+            request.sender.put_off_others();
+        }
+        // As it is now: reads behind this one may not show an older state.
+        let machine = state.machine.clone();
+        drop(state);
+        let apart = Apart { core: self.core.clone(), writes: self.writes.clone() };
+        self.spawn.spawn("shard-read", Box::pin(apart.answer(request, machine, now_ms)));
+    }
+
+    /// True once the state holds everything that was answered before this call began.
+    async fn read_point(&self) -> bool {
+        if !self.core.serving() {
+            return false;
+        }
+        if planted(Bug::NoReadIndex) {
+            return true;
+        }
+        let Ok(index) = self.group.read_index().await else { return false };
+        let mut applied = self.core.watch_applied();
+        let mut status = self.group.status();
+        let lost = async {
+            // A new leader's own first entry may be its read point, and may never commit.
+            while self.core.may_propose() && status.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            reached = applied.wait_for(|applied| *applied >= index) => reached.is_ok(),
+            () = lost => false,
+        }
+    }
+
+    /// A committed prefix of bounded age: a leader was heard lately and what it said was committed is applied.
+    fn answer_as_follower(&self, request: ReadRequest, fresh: Option<Fresh>) {
+        // WATCH prepares a write, so its versions come from the leader.
+        if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query.inner(), Query::Versions { .. }) {
+            request.sender.send(Answer::Moved);
+            return;
+        }
+        self.core.metrics.follower_reads.inc();
+        let state = self.core.lock();
+        let now_ms = follower::now_ms(&self.core, &state.machine);
+        self.answer(state, now_ms, request);
+    }
+}
+
+/// Lets apply and other tasks run between reads.
+async fn yield_after_slice(began: &mut Instant) {
+    if began.elapsed() >= SLICE {
+        tokio::task::yield_now().await;
+        *began = Instant::now();
+    }
+}
+
+impl ReadRequest {
+    fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
+        match self.mode {
+            ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
+            // A follower hides nothing by a clock: it shows what the log says.
+            ReadMode::Follower => Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit)),
+        }
+    }
+}
+
+/// Reads that are long, and those that met keys whose deadline has passed.
+struct Apart {
+    core: Arc<Core>,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+}
+
+impl Apart {
+    /// The deletion of what is due is logged first, then the read looks again.
+    async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
+        for _ in 0..DUE_ROUNDS_MAX {
+            let keys = match self.look(&request, &machine, now_ms).await {
+                Looked::Reply(Reply::NilArray) if request.park.is_some() => {
+                    // Who waits has to have seen the state that it waits on.
+                    let mut state = self.core.lock();
+                    match in_place(|| request.look(&state.machine, now_ms, self.core.reply_limit())) {
+                        Looked::Reply(reply) => return finish(&self.core, &mut state, request, reply),
+                        Looked::Due(keys) => keys,
+                    }
+                }
+                Looked::Reply(reply) => {
+                    return in_place(|| {
+                        self.core.metrics.count(machine.lookups(&request.query, &reply));
+                        request.sender.send(Answer::Reply { reply, index: 0 });
+                    });
+                }
+                Looked::Due(keys) => keys,
+            };
+            let Some(Answer::Reply { .. }) =
+                self.propose(Command::ExpireDue { keys }.in_database(request.query.database())).await
+            else {
+                request.sender.send(Answer::Moved);
+                return;
+            };
+            machine = self.core.lock().machine.clone();
+            // The stamp of the deletion is the earliest time at which this may be answered; no later one is taken.
+            now_ms = machine.last_stamp_ms();
+        }
+        request.sender.send(Answer::Busy);
+    }
+
+    /// Builds very large replies one at a time per node, so that concurrent clients do not multiply the limit.
+    async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64) -> Looked {
+        let look = |limit| in_place(|| request.look(machine, now_ms, limit));
+        let Some(Services { memory, settings, .. }) = self.core.services.get() else {
+            return look(ReplyLimit::DEFAULT);
+        };
+        if matches!(request.query.inner(), Query::Get { .. } | Query::GetRange { .. }) {
+            // The reply refers to the stored value and takes no memory of its own.
+            return look(self.core.reply_limit());
+        }
+        match look(ReplyLimit::strict(REPLY_BYTES_MIN)) {
+            Looked::Reply(reply) if reply.is_too_large() => {}
+            looked => return looked,
+        }
+        let _turn = memory.large_reply_turn().await;
+        if memory.refuses_large_reads(settings) {
+            return Looked::Reply(error(BUFFERS_FULL));
+        }
+        look(self.core.reply_limit())
+    }
+
+    async fn propose(&self, command: Command) -> Option<Answer> {
+        let (sender, receiver) = oneshot::channel();
+        self.writes.upgrade()?.send(Submission::internal(command, sender)).ok()?;
+        receiver.await.ok()
+    }
+}
+
+/// Gives a read back whose connection has enough answers waiting. One that may park has none before it.
+fn hand_back(request: ReadRequest) -> Option<ReadRequest> {
+    if request.park.is_some() || !request.sender.defers() {
+        return Some(request);
+    }
+    request.sender.send(Answer::Later(Box::new(request.query)));
+    None
+}
+
+/// Answers, or parks an XREAD that found nothing and asked to wait.
+fn finish(core: &Core, state: &mut State, request: ReadRequest, reply: Reply) {
+    core.metrics.count(state.machine.lookups(&request.query, &reply));
+    let (park, keys) = match (&reply, request.park, request.query.stream_read()) {
+        (Reply::NilArray, Some(park), Some(keys)) => (park, keys),
+        (Reply::Error(Refusal::NotOwned(_)), Some(_), Some(_)) => {
+            return request.sender.send(Answer::Resume(Box::new(request.query)));
+        }
+        _ => {
+            request.sender.send(Answer::Reply { reply, index: 0 });
+            return;
+        }
+    };
+    let follower = request.mode == ReadMode::Follower;
+    if !follower && !core.may_propose() {
+        request.sender.send(Answer::Moved);
+        return;
+    }
+    let keys = state.machine.in_database(request.query.database()).resolve_read(keys);
+    let kind = WaiterKind::Plain { query: request.query.with_read_ids(keys), follower };
+    core.park(state, Waiter { ticket: request.ticket, park, sender: request.sender, kind });
+}

@@ -1,0 +1,134 @@
+//! Collects the reply to a group read that spans several log entries.
+
+use crate::request::Answer;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Machine, Reply, Xreadgroup};
+
+/// An XREADGROUP that may find more than one part delivers.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    /// What is left of it: the keys that may have more, and how many entries may still come from each.
+    rest: Xreadgroup,
+    database: Database,
+    found: Vec<(Key, Entries)>,
+    /// Some key is read with `>`, so the reply must not be dropped.
+    pub(crate) delivers_new: bool,
+    /// Most entries that a part delivers from each stream.
+    part_max: usize,
+    /// The MAXSIZE of all parts together.
+    max_size: Option<u64>,
+    /// Log index of the last part.
+    pub(crate) index: u64,
+}
+
+impl Reading {
+    pub(crate) fn of(
+        command: &Command,
+        part_max: usize,
+        max_size: impl FnOnce(&Xreadgroup) -> Option<u64>,
+    ) -> Option<Reading> {
+        let read = Reading::begins_with(command, part_max)?;
+        let delivers_new = read.delivers_new();
+        Some(Reading {
+            delivers_new,
+            rest: read.clone(),
+            database: command.database(),
+            found: Vec::new(),
+            part_max,
+            max_size: max_size(read),
+            index: 0,
+        })
+    }
+
+    /// `None`: one part will do. What a claim or a bound over all streams leaves for a second part cannot be told from the answer
+    /// to the first, so such reads stay whole.
+    pub(crate) fn begins_with(command: &Command, part_max: usize) -> Option<&Xreadgroup> {
+        let Command::Xreadgroup(read) = command.inner() else { return None };
+        let many = read.may_exceed(part_max);
+        let names_twice = || {
+            let mut seen = BTreeSet::new();
+            read.keys.len() > 1 && !read.keys.iter().all(|(key, _)| seen.insert(key))
+        };
+        (many && !names_twice()).then_some(read)
+    }
+
+    /// What is to be proposed next.
+    pub(crate) fn part(&self) -> Command {
+        let left = self.rest.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
+        let max_size = self.max_size.map(|max| max.saturating_sub(self.bytes() as u64).max(1));
+        Xreadgroup { count: Some(left.min(self.part_max as u64)), ..self.rest.clone() }
+            .within(max_size)
+            .in_database(self.database)
+    }
+
+    /// Takes in what a part answered. Breaks with the answer to the whole if there is nothing more to read.
+    pub(crate) fn take(mut self, answer: Answer) -> ControlFlow<Answer, Reading> {
+        let is_first = self.found.is_empty();
+        let streams = match answer {
+            Answer::Reply { reply: Reply::Streams(streams), index } => {
+                self.index = index;
+                streams
+            }
+            answer if is_first => return ControlFlow::Break(answer),
+            Answer::Reply { reply: Reply::NilArray, .. } => Vec::new(),
+            // Whoever reads new entries gets those that were delivered; a history with an end missing would look complete.
+            Answer::Reply { .. } | Answer::Moved | Answer::Busy | Answer::OutOfSpace
+                if self.rest.keys.iter().all(|(_, from)| from.is_new()) =>
+            {
+                Vec::new()
+            }
+            _ => return ControlFlow::Break(Answer::Unknown),
+        };
+        self.rest.keys.retain_mut(|(key, from)| {
+            let more = streams.iter().find(|(one, entries)| one == key && entries.len() >= self.part_max);
+            if let (Some((_, entries)), false) = (more, from.is_new()) {
+                *from = GroupReadId::After(entries.last_id().unwrap_or(EntryId::MAX));
+            }
+            more.is_some()
+        });
+        for (key, entries) in streams {
+            match self.found.iter_mut().find(|(one, _)| *one == key) {
+                Some((_, before)) => before.append(entries),
+                None => self.found.push((key, entries)),
+            }
+        }
+        self.rest.woken = true;
+        if let Some(left) = self.rest.count.as_mut().filter(|left| **left > 0) {
+            *left -= (self.part_max as u64).min(*left);
+            if *left == 0 {
+                self.rest.keys.clear();
+            }
+        }
+        self.next()
+    }
+
+    /// Stops reading new entries. Breaks with the answer unless some history is left to read.
+    pub(crate) fn without_new(mut self) -> ControlFlow<Answer, Reading> {
+        self.rest.keys.retain(|(_, from)| !from.is_new());
+        self.next()
+    }
+
+    fn next(self) -> ControlFlow<Answer, Reading> {
+        match self.rest.keys.is_empty() {
+            true => {
+                let reply = Reply::Streams(self.found);
+                ControlFlow::Break(Answer::Reply { reply, index: self.index })
+            }
+            false => ControlFlow::Continue(self),
+        }
+    }
+
+    /// The shortest ACKWAIT of the groups that it reads.
+    pub(crate) fn ack_wait(&self, machine: &Machine) -> Option<Duration> {
+        let policies =
+            self.rest.keys.iter().filter_map(|(key, _)| machine.policy(self.database, key, &self.rest.group));
+        policies.map(|policy| policy.ack_wait_ms).filter(|ms| *ms > 0).min().map(Duration::from_millis)
+    }
+
+    /// Bytes of the entries collected so far.
+    pub(crate) fn bytes(&self) -> usize {
+        self.found.iter().map(|(_, entries)| entries.packed_len()).sum()
+    }
+}

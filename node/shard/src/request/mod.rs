@@ -1,0 +1,307 @@
+//! Requests as they pass through the shard's queues, and the channels for their replies.
+//!
+//! This file defines a queued write, `script` a queued script, and `types` the public options and outcomes. `limits` and
+//! `gate` decide whether a request may enter.
+
+pub(crate) mod chunked_read;
+pub(crate) mod coalesce;
+pub(crate) mod gate;
+pub(crate) mod limits;
+mod script;
+pub(crate) mod tag;
+mod types;
+
+pub(crate) use script::ScriptRequest;
+pub use types::{Answer, Park, ReadMode, Task, Unblock};
+
+use crate::memory::backlog::Backlog;
+use crate::memory::stream_cache::StreamCache;
+use crate::request::chunked_read::Reading;
+use crate::request::gate::Pass;
+use crate::request::limits::Charge;
+use crate::request::tag::Mark;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use weir_command::cost::weight;
+use weir_env::time::Instant;
+use weir_stream::receipt::ReplySource;
+use weir_stream::{Command, ReplyLimit};
+
+/// The size of a receipt without a reply.
+const RECEIPT_BYTES: usize = 24;
+
+/// A write on its way to a batch.
+pub(crate) struct Submission {
+    pub(crate) command: Command,
+    /// The [`weight`] of the command.
+    pub(crate) bytes: usize,
+    pub(crate) park: Option<Park>,
+    /// Names the waiter if the command parks; also its place in the queue of waiters.
+    pub(crate) ticket: u64,
+    /// It was parked, and is proposed again.
+    pub(crate) woken: bool,
+    /// `None`: the server itself proposed and waits for nothing.
+    pub(crate) sender: Option<AnswerSender>,
+    /// Its share of the bounds; `None` for what the server itself proposes.
+    pub(crate) charge: Option<Charge>,
+    /// When it began to wait for its batch.
+    pub(crate) since: Instant,
+}
+
+impl Submission {
+    /// Its approximate size in the log, including its receipts.
+    pub(crate) fn weight(&self) -> usize {
+        let receipt = |(_, reply): &Mark| match reply {
+            ReplySource::Script(Some(reply)) => RECEIPT_BYTES + reply.len(),
+            _ => RECEIPT_BYTES,
+        };
+        let marks = self.sender.iter().flat_map(|sender| &sender.marks);
+        self.bytes + marks.map(receipt).sum::<usize>()
+    }
+
+    /// A proposal of the server's own, bound to nothing.
+    pub(crate) fn internal(command: Command, sender: oneshot::Sender<Answer>) -> Self {
+        Self::marked(command, Vec::new(), sender)
+    }
+
+    /// As [`Submission::internal`], for a command that carries out the forwarded writes of `marks`.
+    pub(crate) fn marked(command: Command, marks: Vec<Mark>, sender: oneshot::Sender<Answer>) -> Self {
+        Submission {
+            bytes: weight(&command),
+            command,
+            park: None,
+            ticket: 0,
+            woken: false,
+            sender: Some(AnswerSender::from(sender).with_marks(marks)),
+            charge: None,
+            since: Instant::now(),
+        }
+    }
+}
+
+/// A client waiting for one command of a proposal.
+pub(crate) struct Waiting {
+    pub(crate) park: Option<Park>,
+    pub(crate) ticket: u64,
+    pub(crate) woken: bool,
+    pub(crate) sender: Option<AnswerSender>,
+    pub(crate) _charge: Option<Charge>,
+}
+
+impl Waiting {
+    /// Waits for a whole proposal. It gets OK once that is applied.
+    pub(crate) fn observer() -> (Waiting, oneshot::Receiver<Answer>) {
+        let (sender, outcome) = oneshot::channel();
+        (Waiting { park: None, ticket: 0, woken: false, sender: Some(sender.into()), _charge: None }, outcome)
+    }
+
+    /// Answers, unless nobody listens any more.
+    pub(crate) fn answer(self, answer: Answer) {
+        if let Some(sender) = self.sender {
+            sender.send(answer);
+        }
+    }
+    /// The forwarded writes that the command carries out.
+    pub(crate) fn marks(&self) -> &[Mark] {
+        self.sender.as_ref().map_or(&[], |sender| &sender.marks)
+    }
+    /// Whether a reply is worth building.
+    pub(crate) fn listens(&self) -> bool {
+        self.sender.as_ref().is_some_and(|s| !s.is_closed())
+    }
+}
+
+/// A long command on its way.
+pub(crate) struct Long {
+    pub(crate) work: Work,
+    pub(crate) sender: AnswerSender,
+    /// Its share of the bounds; `None` once a part was answered.
+    pub(crate) _charge: Option<Charge>,
+}
+
+/// What is to be done in parts.
+pub(crate) enum Work {
+    /// A command that names many ids.
+    Ids(Command),
+    /// The rest of a read whose first part found as much as it could.
+    Reading(Reading),
+}
+
+/// Proposes on the server's own behalf and waits for the end; `None` when the shard has stopped.
+pub(crate) async fn submit(
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    command: Command,
+) -> Option<Answer> {
+    submit_marked(writes, command, Vec::new()).await
+}
+
+/// As [`submit`], for a command that carries out the forwarded writes of `marks`.
+pub(crate) async fn submit_marked(
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    command: Command,
+    marks: Vec<Mark>,
+) -> Option<Answer> {
+    let (sender, receiver) = oneshot::channel();
+    writes.upgrade()?.send(Submission::marked(command, marks, sender)).ok()?;
+    receiver.await.ok()
+}
+
+/// Where an answer goes.
+#[derive(Debug)]
+pub(crate) struct AnswerSender {
+    sender: oneshot::Sender<Answer>,
+    /// Of the connection that waits.
+    backlog: Option<Arc<Backlog>>,
+    /// The first part of a read is to be answered: who does the others, if it has them.
+    reading: Option<Box<(Reading, mpsc::WeakUnboundedSender<Long>)>>,
+    /// Delays the handover of the command's slot.
+    _pass: Option<Pass>,
+    /// The forwarded writes that get a receipt when the command is logged.
+    pub(crate) marks: Vec<Mark>,
+    /// The size of the node's reserve if the reply may use it, otherwise 0.
+    reserve_bytes_max: usize,
+}
+
+impl AnswerSender {
+    pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
+        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new(), reserve_bytes_max: 0 }
+    }
+
+    /// Marks the reply as the only copy of its values, so that it may use the node's reserve.
+    pub(crate) fn keep_reply(&mut self, cache: &StreamCache) {
+        self.reserve_bytes_max = cache.consumed_bytes_max();
+        if let Some(backlog) = &self.backlog {
+            backlog.use_reserve(&cache.0.reply_reserve);
+        }
+    }
+
+    pub(crate) fn with_pass(self, pass: Option<Pass>) -> Self {
+        Self { _pass: pass, ..self }
+    }
+
+    pub(crate) fn with_marks(self, marks: impl IntoIterator<Item = Mark>) -> Self {
+        Self { marks: marks.into_iter().collect(), ..self }
+    }
+
+    /// The next answer is that to the first part of `reading`.
+    pub(crate) fn reading(self, reading: Reading, parts: mpsc::WeakUnboundedSender<Long>) -> Self {
+        Self { reading: Some(Box::new((reading, parts))), ..self }
+    }
+
+    /// Answers, unless nobody listens any more. A read of which this is a part goes on first.
+    pub(crate) fn send(mut self, mut answer: Answer) {
+        if let Some((reading, parts)) = self.reading.take().map(|reading| *reading) {
+            answer = match reading.take(answer) {
+                ControlFlow::Break(whole) => whole,
+                ControlFlow::Continue(reading) => {
+                    // A stopped shard drops it, and with it the sender.
+                    if let Some(parts) = parts.upgrade() {
+                        let _ =
+                            parts.send(Long { work: Work::Reading(reading), sender: self, _charge: None });
+                    }
+                    return;
+                }
+            };
+        }
+        if let Some(backlog) = &self.backlog
+            && let Answer::Reply { reply, .. } = &answer
+            && !self.sender.is_closed()
+            && !backlog.admit(reply, self.reserve_bytes_max)
+        {
+            answer = Answer::Unknown;
+        }
+        // The connection may have closed meanwhile; its count goes with it.
+        let _ = self.sender.send(answer);
+    }
+
+    pub(crate) fn reply_limit(&self) -> ReplyLimit {
+        self.backlog.as_ref().map_or(ReplyLimit::DEFAULT, |backlog| backlog.reply_limit())
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// This answer takes its time, and may be large: reads behind it wait for their turn.
+    pub(crate) fn put_off_others(&self) {
+        if let Some(backlog) = &self.backlog {
+            backlog.defer_reads();
+        }
+    }
+
+    /// Whether a read for this answer has to wait for its turn.
+    pub(crate) fn defers(&self) -> bool {
+        self.backlog.as_ref().is_some_and(|backlog| backlog.defers_reads())
+    }
+}
+
+impl From<oneshot::Sender<Answer>> for AnswerSender {
+    fn from(sender: oneshot::Sender<Answer>) -> Self {
+        Self::new(sender, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::backlog::DEFER_BYTES;
+    use bytes::Bytes;
+    use weir_stream::Reply;
+
+    const FRAMING_BYTES: usize = 6;
+
+    fn large(bytes: usize) -> Answer {
+        Answer::Reply { reply: Reply::Bulk(Bytes::from(vec![b'x'; bytes])), index: 0 }
+    }
+
+    #[test]
+    fn reads_are_put_off_above_the_bound_until_all_is_drained() {
+        let backlog = Arc::new(Backlog::new(usize::MAX));
+        let sender = || {
+            let (sender, receiver) = oneshot::channel();
+            (AnswerSender::new(sender, Some(backlog.clone())), receiver)
+        };
+        let (first, mut answered) = sender();
+        assert!(!first.defers());
+        first.send(large(DEFER_BYTES + 1));
+        assert_eq!(backlog.bytes(), DEFER_BYTES + 1 + FRAMING_BYTES);
+        assert!(sender().0.defers());
+        let Ok(Answer::Reply { reply, .. }) = answered.try_recv() else { panic!("not answered") };
+        backlog.take(&reply);
+        assert_eq!(backlog.bytes(), 0);
+        assert!(sender().0.defers(), "one before it was put off");
+        backlog.drained();
+        assert!(!sender().0.defers());
+    }
+
+    #[test]
+    fn connections_share_one_reserve_for_destructive_reads() {
+        let (reserve, reply) = (Arc::default(), Reply::Bulk(Bytes::from(vec![b'x'; 8_000])));
+        let [first, second] = [(); 2].map(|()| Backlog::new(10_000));
+        first.use_reserve(&reserve);
+        second.use_reserve(&reserve);
+        let admitted = |backlog: &Backlog| (0..9).filter(|_| backlog.admit(&reply, 30_000)).count();
+        assert_eq!((admitted(&first), admitted(&second)), (4, 1));
+        first.take(&reply);
+        assert_eq!(admitted(&second), 1);
+        drop(first);
+        assert_eq!(admitted(&second), 2);
+    }
+
+    #[test]
+    fn an_answer_above_the_limit_is_dropped_and_told() {
+        let backlog = Arc::new(Backlog::new(10_000));
+        let send = |bytes| {
+            let (sender, mut receiver) = oneshot::channel();
+            AnswerSender::new(sender, Some(backlog.clone())).send(large(bytes));
+            receiver.try_recv()
+        };
+        assert!(matches!(send(8_000), Ok(Answer::Reply { .. })));
+        assert!(matches!(send(900), Ok(Answer::Reply { .. })), "small ones are not counted");
+        assert!(!backlog.overflowed());
+        assert!(matches!(send(3_000), Ok(Answer::Unknown)));
+        assert!(backlog.overflowed());
+        assert_eq!(backlog.bytes(), 8_000 + FRAMING_BYTES);
+    }
+}

@@ -1,0 +1,55 @@
+//! A request that runs on a copy of the state: a script, or an ordinary command of a mixed pipeline.
+
+use crate::request::limits::Charge;
+use crate::request::tag::Tag;
+use crate::request::{Answer, AnswerSender, ReadMode, Task};
+use weir_script::Reach;
+use weir_stream::Reply;
+
+pub(crate) struct ScriptRequest {
+    pub(crate) task: Task,
+    pub(crate) reach: Reach,
+    /// Whether a follower may run it.
+    pub(crate) mode: ReadMode,
+    /// Submitted by [`ShardHandle::pipelined`](crate::ShardHandle::pipelined), so it can be returned.
+    pub(crate) pipelined: bool,
+    /// Orders it after the writes that were submitted before it.
+    pub(crate) ticket: u64,
+    pub(crate) sender: AnswerSender,
+    pub(crate) _charge: Charge,
+    pub(crate) tag: Option<Tag>,
+    /// How often it ran in a round whose result was discarded.
+    pub(crate) discards: u8,
+    /// Somebody changed what it saw: others have to wait next time.
+    pub(crate) overtaken: bool,
+    /// It was overtaken in a run that depended on every key of a database.
+    pub(crate) over_all_keys: bool,
+}
+
+impl ScriptRequest {
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self.task, Task::Script(_))
+    }
+
+    /// Whether an earlier request of its pipeline was returned, or too many replies are unsent.
+    pub(crate) fn must_return(&self) -> bool {
+        self.pipelined && self.sender.defers()
+    }
+
+    /// Hands it back without running it. The rest of its pipeline follows.
+    pub(crate) fn give_back(self) {
+        self.sender.put_off_others();
+        self.sender.send(Answer::Returned(Box::new(self.task)));
+    }
+
+    pub(crate) fn reply(self, reply: Reply, index: u64) {
+        let index = if matches!(self.task, Task::Read(_)) { 0 } else { index };
+        self.sender.send(Answer::Reply { reply, index });
+    }
+
+    /// A read has no effect, so its outcome is never unknown.
+    pub(crate) fn fail(self, answer: Answer) {
+        let is_read = matches!(self.task, Task::Read(_));
+        self.sender.send(if is_read && matches!(answer, Answer::Unknown) { Answer::Moved } else { answer });
+    }
+}

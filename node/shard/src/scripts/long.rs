@@ -1,0 +1,217 @@
+//! Runs one script in a task of its own, on the applied state, while the shard's other work continues.
+//!
+//! Its writes count only if the keys that it touched are unchanged by then. Otherwise it runs again while writes to those
+//! keys wait.
+
+use crate::read::follower::Freshness;
+use crate::request::tag::Mark;
+use crate::request::{Answer, ReadMode, ScriptRequest, Submission, submit, submit_marked};
+use crate::scripts::settlement::Settlement;
+use crate::scripts::speculation::{Group, Trials};
+use crate::state::Core;
+use crate::state::holds::Scope;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::{Semaphore, mpsc};
+use weir_script::progress::{Progress, STEPS_PER_SECOND};
+use weir_stream::cold::Access;
+use weir_stream::delivery::Rules;
+use weir_stream::{Command, Condition, Key, Reply};
+
+/// A script that adds more than this runs again if `maxmemory` was reached in the meantime.
+const UNCHECKED_GROWTH_BYTES_MAX: u64 = 64 << 10;
+
+/// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
+const MEDIUM_STEPS: u64 = STEPS_PER_SECOND / 4;
+/// Long scripts of one shard that run at the same time, and likewise medium ones.
+const RUNNING_MAX: usize = 4;
+
+/// The keys of a script's previous attempt, if the next one is likely to use the same.
+type UsedKeys = Option<Arc<BTreeSet<Key>>>;
+
+pub(crate) struct LongScripts {
+    trials: Arc<Trials>,
+    settlement: Settlement,
+    freshness: Freshness,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+    long_permits: Semaphore,
+    medium_permits: Semaphore,
+}
+
+impl LongScripts {
+    pub(crate) fn new(
+        trials: Arc<Trials>,
+        settlement: Settlement,
+        freshness: Freshness,
+        writes: mpsc::WeakUnboundedSender<Submission>,
+    ) -> LongScripts {
+        let (long_permits, medium_permits) = (Semaphore::new(RUNNING_MAX), Semaphore::new(RUNNING_MAX));
+        LongScripts { trials, settlement, freshness, writes, long_permits, medium_permits }
+    }
+
+    /// Returns once the script has its answer.
+    pub(crate) async fn run(&self, request: ScriptRequest, progress: Arc<Progress>) {
+        let (mut next, mut permit) = (Some(request), self.long_permits.try_acquire().ok());
+        let mut used = None;
+        if let Some(request) = next.take_if(|_| permit.is_none()) {
+            let _permit = self.medium_permits.acquire().await;
+            let medium = Progress::up_to(MEDIUM_STEPS);
+            self.trials.host.show(&medium);
+            next = self.attempt(request, medium, &mut used).await;
+        }
+        self.trials.host.show(&progress);
+        while let Some(request) = next {
+            if permit.is_none() {
+                permit = self.long_permits.acquire().await.ok();
+            }
+            next = self.attempt(request, progress.clone(), &mut used).await;
+        }
+    }
+
+    /// Returns the script if it was overtaken or did not finish.
+    async fn attempt(
+        &self,
+        request: ScriptRequest,
+        progress: Arc<Progress>,
+        used: &mut UsedKeys,
+    ) -> Option<ScriptRequest> {
+        let (core, reach) = (&self.trials.core, request.reach);
+        let hold = match request.overtaken {
+            true => Some(self.hold(Scope { reach, keys: used.take() }, request.over_all_keys).await),
+            false => None,
+        };
+        let term = Some(core.term()).filter(|_| core.serving());
+        let (machine, now_ms) = match term {
+            Some(_) => (core.lock().machine.clone(), core.clock.stamp_ms()),
+            None if request.mode == ReadMode::Follower
+                && let Some(copy) = self.freshness.copy().await =>
+            {
+                copy
+            }
+            None => {
+                request.fail(Answer::Moved);
+                return None;
+            }
+        };
+        let (trials, rules) = (self.trials.clone(), machine.rules());
+        let run = move || {
+            trials.run_group(
+                reach,
+                [request].into(),
+                &mut trials.trial(machine, now_ms, Access::Load),
+                &progress,
+                None,
+            )
+        };
+        let mut group = self.trials.elsewhere(run).await.ok()?;
+        // A script that is overtaken despite a hold chooses its keys as it goes.
+        let used = hold.is_none().then_some(used);
+        match term {
+            _ if group.len() == 0 => group.left.pop_front(),
+            // Long scripts run side by side, and each has seen the same room below `maxmemory`.
+            Some(term) if group.room_taken > UNCHECKED_GROWTH_BYTES_MAX => {
+                let _turn = self.trials.growing.lock().await;
+                let is_full = {
+                    let state = core.lock();
+                    core.payloads.memory_limit().is_some_and(|limit| limit.room(&state.machine).is_none())
+                };
+                if is_full {
+                    group.discard().pop_front()
+                } else {
+                    self.settle(group, term, rules, used).await
+                }
+            }
+            Some(term) => self.settle(group, term, rules, used).await,
+            None => {
+                self.settlement.on_follower(group);
+                None
+            }
+        }
+    }
+
+    /// Lets writes to these keys wait, and returns once all that were before them are applied.
+    async fn hold(&self, scope: Scope, over_all_keys: bool) -> Hold {
+        let core = &self.trials.core;
+        core.holds.hold(scope.clone());
+        core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
+        let hold = Hold { scope, over_all_keys, core: core.clone() };
+        // It does nothing but come after them. If it fails this node does not lead, and that is seen next.
+        submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
+        hold
+    }
+
+    /// Logs what the script did, or proves that it read the newest state, and answers. Returns it if it was overtaken.
+    async fn settle(
+        &self,
+        mut group: Group,
+        term: u64,
+        rules: Rules,
+        used: Option<&mut UsedKeys>,
+    ) -> Option<ScriptRequest> {
+        let (over_all_keys, due) = (group.tried.depends_on_all_keys(), group.tried.due_keys().to_vec());
+        // It could be waiting for the hold of this very script.
+        let expiry_would_wait = !due.is_empty() && self.trials.core.holds.pauses_expiry();
+        let outcome = if let Some(refusal) = group.not_owned() {
+            Some(refusal)
+        } else if group.needs_log_entry() || expiry_would_wait {
+            let (command, marks) = group.take_command();
+            if let Some(used) = used.filter(|_| !over_all_keys) {
+                *used = Some(Arc::new(keys_used_by(&command)));
+            }
+            self.log(command, marks, rules).await
+        } else if due.is_empty() {
+            self.settlement.in_term(self.settlement.confirm_leadership().await.ok(), term)
+        } else {
+            self.settlement.in_term(submit(&self.writes, Command::ExpireDue { keys: due }).await, term)
+        };
+        if matches!(outcome, Some(Answer::Reply { reply: Reply::NilArray, .. })) {
+            let again = |request| ScriptRequest { overtaken: true, over_all_keys, ..request };
+            return group.discard().pop_front().map(again);
+        }
+        self.trials.answer(group, outcome);
+        None
+    }
+
+    /// Writes that were tried under other rules could have another outcome, so a switch overtakes the script.
+    async fn log(&self, command: Command, marks: Vec<Mark>, rules: Rules) -> Option<Answer> {
+        let core = &self.trials.core;
+        let _kept = (!rules.is_corrected()).then(|| core.holds.keep_rules());
+        if core.must_correct_rules() || core.lock().machine.rules() != rules {
+            return Some(Answer::Reply { reply: Reply::NilArray, index: 0 });
+        }
+        #[cfg(debug_assertions)]
+        if let Some((first, rest)) = crate::planted::halves(&command) {
+            return match submit_marked(&self.writes, first, marks).await {
+                Some(Answer::Reply { reply: Reply::Ok, .. }) => submit(&self.writes, rest).await,
+                other => other,
+            };
+        }
+        submit_marked(&self.writes, command, marks).await
+    }
+}
+
+fn keys_used_by(script: &Command) -> BTreeSet<Key> {
+    let conditions = if let Command::Checked { conditions, .. } = script { &conditions[..] } else { &[] };
+    let checked = conditions.iter().filter_map(|condition| match condition {
+        Condition::Version(_, key, _) | Condition::State(_, key, _) => Some(key),
+        Condition::Fingerprint(..) => None,
+    });
+    script.keys().chain(checked).cloned().collect()
+}
+
+/// Ends with its drop; what waited goes on in its order.
+struct Hold {
+    scope: Scope,
+    over_all_keys: bool,
+    core: Arc<Core>,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
+        self.core.holds.release(&self.scope);
+        // The batcher looks again.
+        self.core.proposal_ended();
+    }
+}

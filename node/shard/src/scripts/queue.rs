@@ -1,0 +1,210 @@
+//! The order of a shard's scripts and pipelined commands.
+//!
+//! Requests are ready for the batcher's next round (`round.rs`), unless a long script is running on their keys.
+
+use crate::request::{Answer, ScriptRequest};
+use crate::scripts::long::LongScripts;
+use crate::scripts::speculation::{Group, Trials};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::{mpsc, oneshot};
+use weir_command::error;
+use weir_script::Reach;
+use weir_script::progress::{Progress, steps_in, steps_max};
+
+/// Requests in one round.
+const ROUND_MAX: usize = 128;
+
+const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+
+pub(crate) type ByReach = BTreeMap<Reach, VecDeque<ScriptRequest>>;
+
+pub(crate) struct ScriptQueue {
+    trials: Arc<Trials>,
+    long: Arc<LongScripts>,
+    requests: mpsc::UnboundedReceiver<ScriptRequest>,
+    ready: VecDeque<ScriptRequest>,
+    busy: BTreeMap<Reach, Busy>,
+    /// Begins with a script that may touch any key: it and all behind it wait until nothing is busy.
+    whole: VecDeque<ScriptRequest>,
+    ended: mpsc::UnboundedSender<Ended>,
+    endings: mpsc::UnboundedReceiver<Ended>,
+}
+
+/// Keys that are no longer busy, with the requests that have to run again.
+type Ended = (Reach, VecDeque<ScriptRequest>);
+
+/// See [`ScriptQueue::pause`].
+struct Pause(Reach, mpsc::UnboundedSender<Ended>);
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        let _ = self.1.send((self.0, VecDeque::new()));
+    }
+}
+
+/// Keys on which something is running outside the batcher.
+#[derive(Default)]
+struct Busy {
+    /// Of a long script.
+    progress: Option<Arc<Progress>>,
+    behind: VecDeque<ScriptRequest>,
+}
+
+impl Busy {
+    /// Whether scripts that would have to wait are refused. A threshold of 0 lets them wait.
+    fn is_too_long(&self, threshold_ms: usize) -> bool {
+        let steps = |progress: &Arc<Progress>| progress.steps.load(Ordering::Relaxed);
+        threshold_ms > 0 && self.progress.as_ref().map_or(0, steps) > steps_in(threshold_ms)
+    }
+}
+
+impl ScriptQueue {
+    pub(crate) fn new(
+        trials: Arc<Trials>,
+        long: LongScripts,
+        requests: mpsc::UnboundedReceiver<ScriptRequest>,
+    ) -> ScriptQueue {
+        let (ended, endings) = mpsc::unbounded_channel();
+        let (ready, busy, whole) = Default::default();
+        ScriptQueue { trials, long: Arc::new(long), requests, ready, busy, whole, ended, endings }
+    }
+
+    pub(crate) fn ready(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Takes what has arrived.
+    pub(crate) fn refresh(&mut self) {
+        while let Ok(ended) = self.endings.try_recv() {
+            self.end(ended);
+        }
+        while let Ok(next) = self.requests.try_recv() {
+            self.admit(next);
+        }
+    }
+
+    /// Waits for a request, or for busy keys to become free. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        tokio::select! {
+            biased;
+            Some(ended) = self.endings.recv() => self.end(ended),
+            Some(next) = self.requests.recv() => self.admit(next),
+        }
+    }
+
+    /// Takes the next round: the first ready requests whose ticket is below `horizon`.
+    pub(crate) fn take_round(&mut self, horizon: u64) -> ByReach {
+        let count = self.ready.iter().take(ROUND_MAX).take_while(|request| request.ticket < horizon).count();
+        let together = self.ready.iter().take(count).any(|request| request.reach == Reach::Shard);
+        let mut round = ByReach::new();
+        for request in self.ready.drain(..count) {
+            round.entry(if together { Reach::Shard } else { request.reach }).or_default().push_back(request);
+        }
+        round
+    }
+
+    /// Puts requests of the last round back, ahead of all others.
+    pub(crate) fn put_back(&mut self, requests: VecDeque<ScriptRequest>) {
+        requests.into_iter().rev().for_each(|request| self.ready.push_front(request));
+    }
+
+    /// Runs the first of `requests` outside the batcher once `earlier` has ended. The others wait for it.
+    pub(crate) fn run_alone(
+        &mut self,
+        reach: Reach,
+        mut requests: VecDeque<ScriptRequest>,
+        earlier: Option<oneshot::Receiver<Answer>>,
+    ) {
+        let first = requests.pop_front();
+        self.put_back(requests);
+        let Some(request) = first else { return };
+        if !request.is_script() || request.must_return() {
+            return request.give_back();
+        }
+        let progress = Progress::up_to(steps_max(self.trials.busy_threshold_ms()));
+        self.occupy([reach], Some(progress.clone()));
+        let (long, ended) = (self.long.clone(), self.ended.clone());
+        let run = async move {
+            if let Some(earlier) = earlier {
+                let _ = earlier.await;
+            }
+            long.run(request, progress).await;
+            let _ = ended.send((reach, VecDeque::new()));
+        };
+        self.trials.spawn.spawn("long script", Box::pin(run));
+    }
+
+    /// Lets requests for `reach` wait until the result is dropped.
+    pub(crate) fn pause(&mut self, reach: Reach) -> Box<dyn Send> {
+        self.occupy([reach], None);
+        Box::new(Pause(reach, self.ended.clone()))
+    }
+
+    /// Keeps the keys of an overdue round busy until it ends, and then queues its requests again.
+    pub(crate) fn abandon(&mut self, reaches: Vec<Reach>, round: oneshot::Receiver<Vec<Group>>) {
+        self.occupy(reaches.iter().copied(), None);
+        let ended = self.ended.clone();
+        let wait = async move {
+            let mut groups = round.await.unwrap_or_default().into_iter();
+            for reach in reaches {
+                let mut requests = groups.next().map(Group::discard).unwrap_or_default();
+                // Any of those that ran may be the slow one.
+                requests.iter_mut().filter(|one| one.discards > 0).for_each(|one| one.discards = u8::MAX);
+                let _ = ended.send((reach, requests));
+            }
+        };
+        self.trials.spawn.spawn("slow scripts", Box::pin(wait));
+    }
+
+    /// Redirects everything that is waiting.
+    pub(crate) fn close(mut self) {
+        self.refresh();
+        let behind = self.busy.into_values().flat_map(|busy| busy.behind);
+        self.ready
+            .into_iter()
+            .chain(behind)
+            .chain(self.whole)
+            .for_each(|request| request.fail(Answer::Moved));
+    }
+
+    fn occupy(&mut self, reaches: impl IntoIterator<Item = Reach>, progress: Option<Arc<Progress>>) {
+        for reach in reaches {
+            self.busy.insert(reach, Busy { progress: progress.clone(), behind: VecDeque::new() });
+        }
+        let later = std::mem::take(&mut self.whole);
+        std::mem::take(&mut self.ready).into_iter().chain(later).for_each(|request| self.admit(request));
+    }
+
+    /// Lets a request run, or wait for the keys that it may touch. An ordinary command does not wait for a script.
+    fn admit(&mut self, request: ScriptRequest) {
+        if self.busy.is_empty() && self.whole.is_empty() {
+            return self.ready.push_back(request);
+        }
+        let threshold_ms = self.trials.busy_threshold_ms();
+        let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { request.reach };
+        let (too_long, queue) = if !self.whole.is_empty() || request.reach == Reach::Shard {
+            (self.busy.values().any(|busy| busy.is_too_long(threshold_ms)), &mut self.whole)
+        } else if let Some(busy) = self.busy.get_mut(&met) {
+            (busy.is_too_long(threshold_ms), &mut busy.behind)
+        } else {
+            return self.ready.push_back(request);
+        };
+        // A refusal must not pass the commands that its pipeline got back.
+        match request.is_script() && !request.must_return() {
+            false => request.give_back(),
+            true if too_long => request.reply(error(BUSY), 0),
+            true => queue.push_back(request),
+        }
+    }
+
+    fn end(&mut self, (reach, again): Ended) {
+        let Some(busy) = self.busy.remove(&reach) else { return };
+        // They are older than all that waits in `whole`.
+        self.ready.extend(again.into_iter().chain(busy.behind));
+        if self.busy.is_empty() {
+            self.ready.append(&mut self.whole);
+        }
+    }
+}

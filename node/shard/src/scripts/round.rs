@@ -1,0 +1,222 @@
+//! Runs the ready scripts as the last part of a batch. See ADR 0019.
+//!
+//! The leader knows the order of its log. Replaying the proposals in flight and the batch so far on a clone of the applied
+//! state gives the state at the end of the log. Scripts that run on it cannot be overtaken, and wait for no commit.
+
+use crate::batch::arrange::{Arranger, Entry};
+use crate::batch::draft::Draft;
+use crate::read::follower::Freshness;
+use crate::request::{Answer, ReadMode, ScriptRequest, Submission};
+use crate::scripts::queue::{ByReach, ScriptQueue};
+use crate::scripts::replay::Replay;
+use crate::scripts::settlement::{Outcome, Placed, Settlement};
+use crate::scripts::speculation::{Group, Trials};
+use crate::state::holds::Held;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant, timeout};
+use weir_script::Reach;
+use weir_stream::cold::Access;
+
+/// The batcher goes on without a round that takes longer than this, because of one long command in it.
+const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
+/// After a script has called a long command, rounds run on another thread for this long.
+const OFF_THREAD_FOR: Duration = Duration::from_secs(1);
+/// So does a round that has to replay more than this.
+const REPLAY_INLINE_BYTES_MAX: usize = 256 << 10;
+/// A request whose result was discarded this often runs alone.
+const DISCARDS_MAX: u8 = 4;
+
+pub(crate) struct ScriptRounds {
+    pub(crate) queue: ScriptQueue,
+    pub(crate) trials: Arc<Trials>,
+    pub(crate) settlement: Settlement,
+    pub(crate) placed: mpsc::UnboundedSender<Placed>,
+    pub(crate) freshness: Freshness,
+    /// When a script last called a command that may take long.
+    pub(crate) met_long_command: Option<Instant>,
+}
+
+/// The batcher's parts that place a command in its draft.
+pub(crate) struct Placing<'a> {
+    pub(crate) draft: &'a mut Draft,
+    pub(crate) arranger: &'a mut Arranger,
+    pub(crate) held: &'a mut Held,
+    /// What waits for the next batch.
+    pub(crate) gathered: &'a mut Vec<Submission>,
+}
+
+impl ScriptRounds {
+    /// Runs the requests whose ticket is below `horizon`, and adds their writes to the draft. Returns `false` if some
+    /// have to wait for all proposals in flight.
+    pub(crate) async fn on_leader(&mut self, horizon: u64, mut placing: Placing<'_>) -> bool {
+        let (core, term) = (self.trials.core.clone(), placing.draft.term);
+        let mut round = self.queue.take_round(horizon);
+        for requests in round.values_mut() {
+            redirect(requests, |request| request.tag.is_some_and(|tag| tag.term != term));
+        }
+        let mut alone: Vec<_> =
+            round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
+        let mut placed = Placed {
+            term,
+            logged: Vec::new(),
+            read_only: Vec::new(),
+            conditions: Vec::new(),
+            pauses: Vec::new(),
+        };
+        let (mut all_placed, mut in_flight) = (true, None);
+        if !round.is_empty() {
+            // Apply removes a proposal and changes the state under this lock.
+            let (machine, mut ahead, bytes) = {
+                let (state, mut proposals) = (core.lock(), core.in_flight.lock());
+                in_flight = proposals.observe_last(term);
+                (state.machine.clone(), proposals.batches(term), proposals.bytes())
+            };
+            ahead.push(Arc::new(placing.draft.so_far()));
+            let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
+            let mut disturbed = false;
+            for mut group in
+                self.run(round, Replay::new(machine, ahead), placing.draft.stamp.now_ms, is_light).await
+            {
+                all_placed &= !group.has_outgrown;
+                if let Some(refusal) = group.not_owned() {
+                    self.queue.put_back(std::mem::take(&mut group.left));
+                    // The slot may be another request's.
+                    group.give_back_pipelined();
+                    self.trials.answer(group, Some(refusal));
+                    continue;
+                }
+                let logs = group.len() > 0 && (group.needs_log_entry() || !group.tried.due_keys().is_empty());
+                let outcome = if logs && !disturbed {
+                    self.place(&mut group, &mut placing, &mut disturbed)
+                } else {
+                    None
+                };
+                if logs && outcome.is_none() {
+                    all_placed = false;
+                    self.queue.put_back(group.discard());
+                    continue;
+                }
+                self.requeue(&mut group, &mut alone);
+                match outcome {
+                    Some(outcome) => placed.logged.push((group, outcome)),
+                    None if group.len() > 0 => placed.read_only.push(group),
+                    None => {}
+                }
+            }
+        }
+        if !placed.read_only.is_empty() {
+            // The commit of a new entry proves the leadership as well.
+            placed.conditions = match placing.draft.observe() {
+                Some(committed) => vec![committed],
+                None => in_flight.into_iter().chain([self.settlement.confirm_leadership()]).collect(),
+            };
+        }
+        placing.draft.clients += placed.logged.iter().map(|(group, _)| group.len() - 1).sum::<usize>();
+        let groups = placed.logged.iter().map(|(group, _)| group).chain(&placed.read_only);
+        let large = groups.filter(|group| group.has_large_output && !group.met_long);
+        placed.pauses = large.map(|group| self.queue.pause(group.reach)).collect();
+        let _ = self.placed.send(placed);
+        for (reach, requests) in alone {
+            let earlier = placing.draft.observe().or_else(|| core.in_flight.lock().observe_last(term));
+            self.queue.run_alone(reach, requests, earlier);
+        }
+        all_placed
+    }
+
+    /// Serves the scripts that a follower may run, and redirects the others.
+    pub(crate) async fn on_follower(&mut self) {
+        let mut round = self.queue.take_round(u64::MAX);
+        round
+            .values_mut()
+            .for_each(|requests| redirect(requests, |request| request.mode == ReadMode::Leader));
+        let mut alone: Vec<_> =
+            round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
+        if !round.is_empty()
+            && let Some((machine, now_ms)) = self.freshness.copy().await
+        {
+            for mut group in self.run(round, Replay::new(machine, Vec::new()), now_ms, false).await {
+                self.requeue(&mut group, &mut alone);
+                self.settlement.on_follower(group);
+            }
+        } else {
+            round.into_values().flatten().for_each(|request| request.fail(Answer::Moved));
+        }
+        alone.into_iter().for_each(|(reach, requests)| self.queue.run_alone(reach, requests, None));
+    }
+
+    /// Runs a round on the state after the batches `ahead`. A thread hop costs more than most rounds, so it runs on this
+    /// thread unless something may take long. Returns nothing if it is overdue.
+    async fn run(&mut self, round: ByReach, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
+        let (trials, mut round) = (self.trials.clone(), Vec::from_iter(round));
+        // Time may run out before the last ones.
+        round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
+        let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
+        if !may_block && replay.advance(&trials.core, true) {
+            let groups = trials.run_round(
+                round,
+                trials.trial(replay.machine, now_ms, Access::Cached).declining_long_commands(),
+            );
+            if groups.iter().any(|group| group.declined) {
+                self.met_long_command = Some(Instant::now());
+            }
+            return groups;
+        }
+        let reaches = round.iter().map(|(reach, _)| *reach).collect();
+        let mut running = self.trials.elsewhere(move || {
+            replay.advance(&trials.core, false);
+            trials.run_round(round, trials.trial(replay.machine, now_ms, Access::Cached))
+        });
+        match timeout(ROUND_WAIT_MAX, &mut running).await {
+            Ok(groups) => groups.unwrap_or_default(),
+            Err(_) => {
+                self.queue.abandon(reaches, running);
+                Vec::new()
+            }
+        }
+    }
+
+    /// Adds the group's command to the draft, unless it has to wait for disk space or for a blocked client. Sets
+    /// `disturbed` if the state that later groups saw may no longer be the one at the end of the draft.
+    fn place(&self, group: &mut Group, placing: &mut Placing<'_>, disturbed: &mut bool) -> Option<Outcome> {
+        let (core, reach, draft) = (&self.trials.core, group.reach, &mut *placing.draft);
+        let ((command, marks), (sender, outcome)) = (group.take_command(), oneshot::channel());
+        let submission = Submission::marked(command, marks, sender);
+        if !self.freshness.group.try_reserve(submission.weight() as u64) {
+            return None;
+        }
+        let mut waiting = vec![submission];
+        let entry = Entry { nonce: draft.nonce, room: draft.room()?, is_start: false, held: placing.held };
+        let arranged = placing.arranger.arrange(core, &mut waiting, entry);
+        if arranged.is_empty() {
+            return None;
+        }
+        let strays = |rider: &Submission| rider.command.find_slot(|slot| !reach.meets(slot.into())).is_some();
+        *disturbed = !waiting.is_empty() || arranged[1..].iter().any(strays);
+        placing.gathered.splice(..0, waiting);
+        draft.extend(core, arranged);
+        Some(outcome)
+    }
+
+    /// Takes out the requests of a group that did not run.
+    fn requeue(&mut self, group: &mut Group, alone: &mut Vec<(Reach, VecDeque<ScriptRequest>)>) {
+        let left = std::mem::take(&mut group.left);
+        if group.met_long { alone.push((group.reach, left)) } else { self.queue.put_back(left) }
+    }
+}
+
+fn runs_alone(request: &ScriptRequest) -> bool {
+    // Only the scripts that run alone can be overtaken, which these bugs need.
+    let needs_conflicts = planted(Bug::SplitScript) || planted(Bug::IgnoreUnnamedKeys);
+    request.discards >= DISCARDS_MAX || needs_conflicts && request.is_script()
+}
+
+fn redirect(requests: &mut VecDeque<ScriptRequest>, matching: impl Fn(&ScriptRequest) -> bool) {
+    if requests.iter().any(&matching) {
+        let (moved, kept): (VecDeque<_>, _) = std::mem::take(requests).into_iter().partition(matching);
+        *requests = kept;
+        moved.into_iter().for_each(|request| request.fail(Answer::Moved));
+    }
+}

@@ -1,0 +1,358 @@
+//! Runs scripts and pipelined commands on a copy of the state.
+
+use crate::batch::arrange::FedKeys;
+use crate::batch::growth::unapplied_bytes_max;
+use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
+use crate::request::{Answer, ScriptRequest, Task};
+use crate::state::Core;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+use weir_cluster::level::Feature;
+use weir_command::cost::command_grows;
+use weir_command::request::pubsub::Message;
+use weir_env::Spawn;
+use weir_env::time::{Duration, Instant};
+use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
+use weir_script::{Host, Reach, Usage};
+use weir_stream::cold::{Access, Unreadable};
+use weir_stream::{Cause, Command, Lookups, Machine, Refusal, Reply, Trial, Tried};
+
+/// A script that takes more instructions than this is run again, alone, so that others do not wait for it.
+const SHORT_STEPS: u64 = STEPS_PER_SECOND / 500;
+/// A round starts no further request after this long, because writes and other tasks are waiting for it.
+const ROUND_TIME_MAX: Duration = Duration::from_millis(4);
+/// Once the scripts of a group have this much output, the remaining ones go into the next group.
+const GROUP_BYTES_MAX: usize = 32 << 20;
+/// The same for the replies to its ordinary commands.
+const COMMAND_REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// What running needs.
+pub(crate) struct Trials {
+    pub(crate) core: Arc<Core>,
+    pub(crate) host: Arc<Host>,
+    pub(crate) spawn: Arc<dyn Spawn>,
+    /// `command-part-max`.
+    pub(crate) part_max: usize,
+    /// Held while a long script that adds much data is being committed.
+    pub(crate) growing: tokio::sync::Mutex<()>,
+}
+
+/// When a round starts no further request.
+#[derive(Clone, Copy)]
+pub(crate) struct RoundEnd {
+    at: Instant,
+    /// Once less than this is left of `maxmemory`.
+    room_min: u64,
+}
+
+impl RoundEnd {
+    fn has_outgrown(self, trial: &Trial) -> bool {
+        trial.memory_room().is_some_and(|room| room < self.room_min)
+    }
+
+    fn is_reached(self, trial: &Trial) -> bool {
+        Instant::now() > self.at || self.has_outgrown(trial)
+    }
+}
+
+/// Requests for the same keys that ran one after another on one copy of the state.
+pub(crate) struct Group {
+    pub(crate) reach: Reach,
+    pub(crate) tried: Tried,
+    now_ms: u64,
+    ran: Vec<(ScriptRequest, Reply)>,
+    messages: Vec<Message>,
+    lookups: Lookups,
+    /// The requests after those that ran.
+    pub(crate) left: VecDeque<ScriptRequest>,
+    /// The first of `left` is a script that needs more time.
+    pub(crate) met_long: bool,
+    /// The first of `left` has a command that the trial declined.
+    pub(crate) declined: bool,
+    /// Its scripts hold more output on average than an ordinary command may.
+    pub(crate) has_large_output: bool,
+    /// The round has added so much data that the next one must wait for apply.
+    pub(crate) has_outgrown: bool,
+    /// How much it took of the room below `maxmemory`. `u64::MAX` if it took all that was left.
+    pub(crate) room_taken: u64,
+}
+
+/// The bytes that a group has produced.
+#[derive(Default)]
+struct Output {
+    scripts: usize,
+    commands: usize,
+}
+
+/// Why a request did not run to its end. It has left no trace.
+enum Unfinished {
+    /// A script that has to run alone: it needs more time, or entries from disk.
+    TooLong,
+    /// An ordinary command that needs the limits and the back-pressure of its usual path.
+    Unsuitable,
+}
+
+impl Trials {
+    /// `busy-reply-threshold`.
+    pub(crate) fn busy_threshold_ms(&self) -> usize {
+        const DEFAULT: usize = 1000;
+        self.core.services.get().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
+    }
+
+    /// A shared round uses [`Access::Cached`], so that nobody waits for another script's disk reads.
+    pub(crate) fn trial(&self, machine: Machine, now_ms: u64, access: Access) -> Trial {
+        let level = self.core.level();
+        let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
+        let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
+        let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
+        let payloads = &self.core.payloads;
+        trial
+            .with_cold_reads(access, payloads.cache.delivery_bytes_max())
+            .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
+    }
+
+    /// Starts work that may take long where it holds up no task. The receiver fails if it panics.
+    pub(crate) fn elsewhere<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> oneshot::Receiver<R> {
+        let (done, ended) = oneshot::channel();
+        self.spawn.blocking("script", Box::new(move || drop(done.send(work()))));
+        ended
+    }
+
+    /// Runs a round of short requests. Their reaches do not meet.
+    pub(crate) fn run_round(
+        &self,
+        requests: impl IntoIterator<Item = (Reach, VecDeque<ScriptRequest>)>,
+        mut trial: Trial,
+    ) -> Vec<Group> {
+        let room_min = trial.memory_room().map_or(0, |room| room.saturating_sub(unapplied_bytes_max(room)));
+        let until = RoundEnd { at: Instant::now() + ROUND_TIME_MAX, room_min };
+        let progress = Progress::up_to(SHORT_STEPS);
+        let run = |(at, (reach, left))| match at > 0 && until.is_reached(&trial) {
+            true => Group::new(reach, left, trial.now_ms()),
+            false => self.run_group(reach, left, &mut trial, &progress, Some(until)),
+        };
+        requests.into_iter().enumerate().map(run).collect()
+    }
+
+    /// Runs requests in order, until one has to wait for a later group. In a round, none but the first starts after
+    /// `until`.
+    pub(crate) fn run_group(
+        &self,
+        reach: Reach,
+        left: VecDeque<ScriptRequest>,
+        trial: &mut Trial,
+        progress: &Arc<Progress>,
+        until: Option<RoundEnd>,
+    ) -> Group {
+        let mut fed = (left.len() > 1 && self.core.lock().waiters.any()).then(FedKeys::default);
+        let (mut group, mut output) = (Group::new(reach, left, trial.now_ms()), Output::default());
+        let room_before = trial.memory_room().unwrap_or(0);
+        while let Some(mut request) = group.left.pop_front() {
+            if until.is_some() && request.must_return() || is_abandoned(&request) {
+                request.give_back();
+                continue;
+            }
+            if fed.as_ref().is_some_and(|fed| fed.hides_a_blocked_client_from(&self.core, &request)) {
+                group.left.push_front(request);
+                break;
+            }
+            let mark = trial.mark();
+            let data_bytes = trial.machine().stats().data_bytes();
+            let mut result = self.run_one(&request, trial, progress, &mut output);
+            if trial.take_missed() {
+                if trial.mark() > mark {
+                    trial.undo(mark);
+                }
+                result = match (until, request.is_script()) {
+                    (Some(_), true) => Err(Unfinished::TooLong),
+                    (Some(_), false) => Err(Unfinished::Unsuitable),
+                    (None, _) => Ok((weir_command::error(format!("TRYAGAIN {Unreadable}")), Vec::new())),
+                };
+            }
+            let looked_up = trial.take_lookups();
+            group.declined = trial.take_declined();
+            group.met_long = !group.declined && matches!(result, Err(Unfinished::TooLong));
+            let mut may_follow =
+                || fed.as_mut().is_none_or(|fed| fed.admit(&self.core, trial.writes_since(mark)));
+            match result {
+                Err(Unfinished::Unsuitable) => request.give_back(),
+                Ok((reply, published)) if !group.declined && may_follow() => {
+                    // A script can also read values and then delete them.
+                    if trial.writes_since(mark).any(|write| write.cost().consumes)
+                        || trial.machine().stats().data_bytes() < data_bytes
+                    {
+                        request.sender.keep_reply(&self.core.payloads.cache);
+                    }
+                    group.ran.push((request, reply));
+                    group.messages.extend(published);
+                    group.lookups += looked_up;
+                }
+                _ => {
+                    if trial.mark() > mark {
+                        trial.undo(mark);
+                    }
+                    group.left.push_front(request);
+                    break;
+                }
+            }
+            let is_full = output.scripts > GROUP_BYTES_MAX || output.commands > COMMAND_REPLY_BYTES_MAX;
+            if is_full || until.is_some_and(|until| until.is_reached(trial)) {
+                break;
+            }
+        }
+        let has_large_output = output.scripts > group.len() * SCRIPT_REPLY_BYTES_MAX;
+        let has_outgrown = until.is_some_and(|until| until.has_outgrown(trial));
+        let room_taken = match trial.memory_room().unwrap_or(0) {
+            0 if room_before > 0 => u64::MAX,
+            room => room_before.saturating_sub(room),
+        };
+        Group { tried: trial.take(), has_large_output, has_outgrown, room_taken, ..group }
+    }
+
+    fn run_one(
+        &self,
+        request: &ScriptRequest,
+        trial: &mut Trial,
+        progress: &Arc<Progress>,
+        output: &mut Output,
+    ) -> Result<(Reply, Vec<Message>), Unfinished> {
+        let mark = trial.mark();
+        trial.begin_request();
+        let reply = match &request.task {
+            Task::Script(call) => {
+                let mut usage = Usage::default();
+                progress.steps.store(0, Ordering::Relaxed);
+                let (reply, published) =
+                    self.host.run_metered(call, trial, self.core.space_low(), progress, &mut usage);
+                output.scripts += usage.output_bytes;
+                return match reply {
+                    Err((End::TooLong, _)) if progress.steps_max < LONG_STEPS => Err(Unfinished::TooLong),
+                    Ok(reply) | Err((_, reply)) => Ok((reply, published)),
+                };
+            }
+            Task::Read(query) if !trial.machine().is_long(query) => trial.read(query),
+            Task::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
+                Cause::OutOfMemory.into()
+            }
+            Task::Write(command) if self.is_suitable(command, trial.machine()) => {
+                trial.write(command.clone())
+            }
+            _ => return Err(Unfinished::Unsuitable),
+        };
+        let size = reply.size().wire_bytes();
+        if size > SCRIPT_REPLY_BYTES_MAX || reply.is_too_large() {
+            if trial.mark() > mark {
+                trial.undo(mark);
+            }
+            return Err(Unfinished::Unsuitable);
+        }
+        output.commands += size;
+        Ok((reply, Vec::new()))
+    }
+
+    fn is_suitable(&self, command: &Command, machine: &Machine) -> bool {
+        !(machine.is_long_write(command) || self.core.space_low() && command_grows(command))
+    }
+
+    /// Sends the replies of a group whose `outcome` is OK, or else tells its clients why it did not count.
+    pub(crate) fn answer(&self, group: Group, outcome: Option<Answer>) {
+        let Group { ran, messages, lookups, .. } = group;
+        if let Some(Answer::Reply { reply: Reply::Ok, index }) = outcome {
+            self.core.metrics.count(lookups);
+            ran.into_iter().for_each(|(request, reply)| request.reply(reply, index));
+            if !messages.is_empty() {
+                self.host.publish(messages);
+            }
+        } else {
+            ran.into_iter().for_each(|(request, _)| request.fail(failure(&outcome)));
+        }
+    }
+}
+
+impl Group {
+    /// Nothing has run yet.
+    fn new(reach: Reach, left: VecDeque<ScriptRequest>, now_ms: u64) -> Group {
+        Group {
+            reach,
+            tried: Tried::default(),
+            now_ms,
+            ran: Vec::new(),
+            messages: Vec::new(),
+            lookups: Lookups::default(),
+            left,
+            met_long: false,
+            declined: false,
+            has_large_output: false,
+            has_outgrown: false,
+            room_taken: 0,
+        }
+    }
+
+    /// For a group that will not count.
+    pub(crate) fn give_back_pipelined(&mut self) {
+        self.ran
+            .extract_if(.., |(request, _)| request.pipelined)
+            .for_each(|(request, _)| request.give_back());
+    }
+
+    /// The number of requests that ran.
+    pub(crate) fn len(&self) -> usize {
+        self.ran.len()
+    }
+
+    /// The refusal of a group that touched a slot which has left the shard.
+    pub(crate) fn not_owned(&self) -> Option<Answer> {
+        let slot = self.tried.foreign_slot()?;
+        Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 })
+    }
+
+    /// Whether it counts only with a log entry. Without a receipt, a forwarding node could run a script again and repeat
+    /// its messages, or could not tell the reply to a read in the middle of a pipeline.
+    pub(crate) fn needs_log_entry(&self) -> bool {
+        let needs_receipt = |request: &ScriptRequest| request.pipelined || !self.messages.is_empty();
+        self.tried.needs_log_entry()
+            || self.ran.iter().any(|(request, _)| request.tag.is_some() && needs_receipt(request))
+    }
+
+    /// Takes out what it did, as one command with the marks for its receipts.
+    pub(crate) fn take_command(&mut self) -> (Command, Vec<Mark>) {
+        let marks = self.ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply)));
+        (std::mem::take(&mut self.tried).into_command(self.now_ms), marks.collect())
+    }
+
+    /// Forgets the run, and returns all requests in their order.
+    pub(crate) fn discard(self) -> VecDeque<ScriptRequest> {
+        let again = |(request, _): (ScriptRequest, Reply)| ScriptRequest {
+            discards: request.discards.saturating_add(1),
+            ..request
+        };
+        self.ran.into_iter().map(again).chain(self.left).collect()
+    }
+}
+
+/// Whether its client has gone. A write goes on, as on its usual path, unless it would deliver entries
+/// or something before it was skipped.
+fn is_abandoned(request: &ScriptRequest) -> bool {
+    request.sender.is_closed()
+        && !matches!(&request.task, Task::Write(command) if command.group_read().is_none())
+}
+
+/// What each client of a group that did not count is told.
+fn failure(outcome: &Option<Answer>) -> Answer {
+    match outcome {
+        Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index }) => {
+            Answer::Reply { reply: Reply::Error(Refusal::NotOwned(*slot)), index: *index }
+        }
+        // Nil: a version did not match, so nothing was written.
+        Some(Answer::Moved | Answer::Reply { reply: Reply::NilArray, .. }) => Answer::Moved,
+        Some(Answer::Busy | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) => Answer::Busy,
+        Some(Answer::OutOfSpace) => Answer::OutOfSpace,
+        Some(Answer::TooLarge) => Answer::TooLarge,
+        Some(Answer::Unknown | Answer::Reply { .. }) | None => Answer::Unknown,
+    }
+}

@@ -1,0 +1,179 @@
+//! Finds the outcome of a forwarded write in the forwarding node's own replica, when the leader's reply is lost.
+//!
+//! The forwarding node registers the write here and sends it with a [`Tag`]. The leader logs a tagged write only in the
+//! tag's term, and only together with a [`Receipt`]. The replica therefore either applies the receipt, which yields the
+//! reply, or applies an entry of a later term first, which proves that the write has not happened and never will.
+
+use crate::request::tag::Tag;
+use crate::request::{Answer, AnswerSender};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use weir_env::planted::{Bug, planted};
+use weir_stream::receipt::{Receipt, ReplySource, RequestId};
+use weir_stream::{Batch, Cause, Command, Refusal, Reply};
+
+/// The writes that this node has forwarded to the shard's leader and still waits for. The limits on connections and
+/// pipelines bound their number.
+#[derive(Default)]
+pub(crate) struct Receipts(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    expected: BTreeMap<RequestId, Expected>,
+    /// The term of the last applied entry.
+    applied_term: u64,
+}
+
+struct Expected {
+    tag: Tag,
+    /// A nil reply parks the command at the leader, which may log it again.
+    blocks: bool,
+    sender: AnswerSender,
+}
+
+impl Receipts {
+    /// Registers a write, unless the replica has stopped.
+    pub(crate) fn expect(
+        &self,
+        tag: Tag,
+        blocks: bool,
+        sender: AnswerSender,
+        is_stopped: impl FnOnce() -> bool,
+    ) {
+        let mut table = self.0.lock();
+        if tag.term < table.applied_term {
+            sender.send(Answer::Moved);
+        } else if !is_stopped() {
+            table.expected.insert(tag.request, Expected { tag, blocks, sender });
+        }
+    }
+
+    pub(crate) fn forget(&self, request: RequestId) {
+        self.0.lock().expected.remove(&request);
+    }
+
+    /// The receipts in `batch` that this node waits for, by ascending position.
+    pub(crate) fn awaited<'a>(&self, batch: &'a Batch) -> Vec<&'a Receipt> {
+        let Some(Command::Receipts(receipts)) = batch.commands.last() else { return Vec::new() };
+        if planted(Bug::IgnoreReceipts) {
+            return Vec::new();
+        }
+        let table = self.0.lock();
+        receipts.iter().filter(|receipt| table.expected.contains_key(&receipt.request)).collect()
+    }
+
+    /// Takes the `reply` to the command of `receipt`, which was applied at `index`.
+    pub(crate) fn settle(&self, receipt: &Receipt, reply: &Reply, index: u64) {
+        let mut table = self.0.lock();
+        let Some(expected) = table.expected.get(&receipt.request) else { return };
+        if let Some(answer) = expected.answer(&receipt.reply, reply, index)
+            && let Some(expected) = table.expected.remove(&receipt.request)
+        {
+            expected.sender.send(answer);
+        }
+    }
+
+    /// An entry of `term` was applied, so no entry of an earlier term follows.
+    pub(crate) fn reach_term(&self, term: u64) {
+        let mut table = self.0.lock();
+        if term > table.applied_term {
+            table.applied_term = term;
+            for (_, expected) in table.expected.extract_if(.., |_, expected| expected.tag.term < term) {
+                expected.sender.send(Answer::Moved);
+            }
+        }
+    }
+
+    /// The replica skips entries or stops, so it may miss receipts.
+    pub(crate) fn abandon(&self) {
+        self.0.lock().expected.clear();
+    }
+}
+
+impl Expected {
+    /// `None` if the command had no effect and the leader may log the write again.
+    fn answer(&self, source: &ReplySource, reply: &Reply, index: u64) -> Option<Answer> {
+        let reply = match (source, reply) {
+            (ReplySource::Script(_), Reply::NilArray) => return None,
+            (_, Reply::NilArray | Reply::NilBulk) if self.blocks => return None,
+            // A woken client stays blocked if its key has another type.
+            (_, Reply::Error(Refusal::Known(Cause::WrongType))) if self.blocks => {
+                return None;
+            }
+            (ReplySource::Script(logged), Reply::Ok) => logged.as_deref().and_then(self.tag.codec.decode),
+            (ReplySource::FirstPart(entries_max), Reply::Streams(streams))
+                if streams.iter().any(|(_, entries)| entries.len() as u64 >= *entries_max) =>
+            {
+                None
+            }
+            (ReplySource::Incomplete, _) => None,
+            _ => Some(reply.clone()),
+        };
+        Some(reply.map_or(Answer::Unknown, |reply| Answer::Reply { reply, index }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::tag::{ReplyCodec, SCRIPT_REPLY_BYTES_MAX};
+    use bytes::Bytes;
+    use tokio::sync::oneshot;
+    use weir_stream::{Entries, EntryId};
+
+    static CODEC: ReplyCodec = ReplyCodec {
+        encode: |_| Bytes::from_static(b"encoded"),
+        decode: |bytes| Some(Reply::Bulk(Bytes::copy_from_slice(bytes))),
+    };
+    const TAG: Tag = Tag { request: RequestId { origin: 1, sequence: 2 }, term: 5, codec: &CODEC };
+
+    /// Registers a write of term 5, applies `logged`, and then an entry of term 6.
+    fn outcome(blocks: bool, logged: &[(ReplySource, Reply)]) -> Answer {
+        let (receipts, (sender, mut receiver)) = (Receipts::default(), oneshot::channel());
+        receipts.0.lock().expected.insert(TAG.request, Expected { tag: TAG, blocks, sender: sender.into() });
+        for (source, reply) in logged {
+            receipts.reach_term(5);
+            receipts.settle(&Receipt { command: 0, request: TAG.request, reply: source.clone() }, reply, 9);
+        }
+        receipts.reach_term(6);
+        receiver.try_recv().unwrap()
+    }
+
+    fn replied(answer: Answer) -> Reply {
+        let Answer::Reply { reply, index: 9 } = answer else { panic!("{answer:?}") };
+        reply
+    }
+
+    #[test]
+    fn a_write_without_a_receipt_in_its_term_was_not_applied() {
+        assert!(matches!(outcome(false, &[]), Answer::Moved));
+    }
+
+    #[test]
+    fn nil_is_final_unless_the_command_blocks() {
+        let (nil, popped) = ((ReplySource::Command, Reply::NilArray), (ReplySource::Command, Reply::Int(1)));
+        assert_eq!(replied(outcome(false, std::slice::from_ref(&nil))), Reply::NilArray);
+        assert!(matches!(outcome(true, std::slice::from_ref(&nil)), Answer::Moved));
+        let wrong_type = (ReplySource::Command, Reply::from(Cause::WrongType));
+        assert_eq!(replied(outcome(true, &[nil, wrong_type, popped])), Reply::Int(1));
+    }
+
+    #[test]
+    fn a_script_has_its_logged_reply_once_its_writes_are_applied() {
+        let small = TAG.of_script(&Reply::Int(1)).1;
+        let large = TAG.of_script(&Reply::Bulk(vec![0; SCRIPT_REPLY_BYTES_MAX].into())).1;
+        assert!(matches!(outcome(false, &[(small.clone(), Reply::NilArray)]), Answer::Moved));
+        assert_eq!(replied(outcome(false, &[(small, Reply::Ok)])), Reply::Bulk("encoded".into()));
+        assert!(matches!(outcome(false, &[(large, Reply::Ok)]), Answer::Unknown));
+    }
+
+    #[test]
+    fn a_write_that_continues_in_other_entries_is_unknown() {
+        let mut entries = Entries::new();
+        entries.push_gone(EntryId::new(1, 1));
+        let read = Reply::Streams(vec![("k".into(), entries)]);
+        assert_eq!(replied(outcome(false, &[(ReplySource::FirstPart(2), read.clone())])), read);
+        assert!(matches!(outcome(false, &[(ReplySource::FirstPart(1), read)]), Answer::Unknown));
+        assert!(matches!(outcome(false, &[(ReplySource::Incomplete, Reply::Int(1))]), Answer::Unknown));
+    }
+}

@@ -1,0 +1,95 @@
+//! Writes sealed blocks to block files: when memory is short, and before each snapshot.
+
+use super::rewrite::{self, Failed};
+use crate::memory::stream_cache::StreamCache;
+use crate::state::Core;
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use weir_env::time::{sleep, timeout};
+
+/// How soon a change of `maxmemory` or of the format level takes effect on an idle shard, and a failed write is retried.
+const TICK: Duration = Duration::from_millis(500);
+/// Less than this is not worth a file, and stays in the snapshot.
+const FLUSH_BYTES_MIN: u64 = 1 << 20;
+/// Each round of a flush writes what arrived during the previous one.
+const FLUSH_ROUNDS_MAX: usize = 4;
+
+pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
+    loop {
+        let over_budget = cache.0.over_budget.notified();
+        let Some(core) = core.upgrade().filter(|core| !core.is_stopped()) else { return };
+        if let Some(error) = core.payloads.files.sync_failure() {
+            return core.payloads.log.fail(error);
+        }
+        cache.shrink();
+        if cache.needs_eviction() && sealed_bytes(&core) > 0 {
+            // Going well below the limit lets blocks gather into full extents.
+            let round = evict(&core, || cache.sealed_bytes() <= cache.sealed_bytes_max() / 4).await;
+            drop(core);
+            if round.is_err() {
+                sleep(TICK).await;
+            }
+        } else {
+            // Otherwise a failure would count against `maxmemory` for as long as there is nothing to retry.
+            core.payloads.cannot_write.store(false, Ordering::Relaxed);
+            drop(core);
+            let _ = timeout(TICK, over_budget).await;
+        }
+    }
+}
+
+/// Writes nearly all sealed blocks. What remains, also after a failure, becomes part of the snapshot.
+pub(super) async fn flush(core: Arc<Core>) {
+    let cache = &core.payloads.cache;
+    for _ in 0..FLUSH_ROUNDS_MAX {
+        let worth_it = sealed_bytes(&core) > FLUSH_BYTES_MIN.min(cache.sealed_bytes_max() / 4);
+        if !worth_it || !cache.is_enabled() || evict(&core, || false).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Whether blocks arrive faster than they are written.
+pub(super) fn lags(core: &Core) -> bool {
+    let cache = &core.payloads.cache;
+    cache.sealed_bytes() > 2 * cache.sealed_bytes_max()
+        && sealed_bytes(core) > 0
+        && core.payloads.can_evict()
+        && !core.is_stopped()
+}
+
+/// Returns once eviction no longer [`lags`].
+pub(super) async fn caught_up(core: Arc<Core>) {
+    loop {
+        let evicted = core.payloads.cache.0.evicted.notified();
+        if !lags(&core) {
+            return;
+        }
+        let _ = timeout(TICK, evicted).await;
+    }
+}
+
+fn sealed_bytes(core: &Core) -> u64 {
+    core.payloads.stats.lock().sealed_bytes
+}
+
+/// Evicts the blocks that are sealed now, the largest streams first, until that is `enough`.
+async fn evict(core: &Core, enough: impl Fn() -> bool) -> Result<(), Failed> {
+    let _turn = core.evicting.lock().await;
+    let machine = core.lock().machine.clone();
+    let find = move || {
+        let mut stretches = machine.resident_stretches();
+        stretches.sort_by_key(|stretch| Reverse(stretch.bytes));
+        VecDeque::from(stretches)
+    };
+    let mut stretches = core.payloads.blocking(find).await.ok_or(Failed)?;
+    loop {
+        rewrite::next_batch(core, &mut stretches).await?;
+        if stretches.is_empty() || enough() || core.is_stopped() {
+            return Ok(());
+        }
+    }
+}

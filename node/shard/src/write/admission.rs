@@ -1,0 +1,88 @@
+//! Disk back-pressure on a shard's writes.
+//!
+//! A batch waits while compaction frees space. Commands are refused only when compaction cannot help: first those
+//! that add data, and the others when not even their log entry fits.
+
+use crate::request::{Answer, Submission};
+use crate::state::Core;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use weir_command::cost::command_grows;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Instant, timeout};
+use weir_raft::{Group, GroupStatus};
+use weir_stream::Command;
+use weir_stream::transfer::Transfer;
+
+/// How often the other replicas' disks are checked.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Returns once the disk has room for `batch`. Commands that cannot get room are refused and removed.
+pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission>) {
+    while !batch.is_empty() {
+        let bytes: usize = batch.iter().map(|one| one.weight()).sum();
+        if group.try_reserve(bytes as u64) {
+            return;
+        }
+        let grows = batch.iter().any(|one| command_grows(&one.command));
+        let started = Instant::now();
+        let mut status = group.status();
+        let admitted = tokio::select! {
+            biased;
+            // The batcher redirects the commands.
+            _ = status.wait_for(|status| !status.is_leader) => true,
+            admitted = group.reserve(bytes as u64, grows) => admitted,
+        };
+        core.metrics.disk_wait_us.add(started.elapsed().as_micros() as u64);
+        if admitted {
+            return;
+        }
+        // One large command must not take the small ones with it.
+        let refused = refuse(batch, |one| command_grows(&one.command) == grows && one.weight() > bytes / 2)
+            || refuse(batch, |one| command_grows(&one.command) == grows);
+        if !refused {
+            return;
+        }
+    }
+}
+
+/// Refuses the matching commands, except those that bootstrap the shard. Returns whether there were any.
+fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Submission) -> bool) -> bool {
+    let before = batch.len();
+    let bootstraps = |command: &Command| {
+        matches!(
+            command,
+            Command::Configure(_) | Command::SetOwnedSlots { .. } | Command::Transfer(Transfer::Found)
+        )
+    };
+    let refused = batch.extract_if(.., |one| matching(one) && !bootstraps(&one.command));
+    for sender in refused.filter_map(|one| one.sender) {
+        sender.send(Answer::OutOfSpace);
+    }
+    batch.len() < before
+}
+
+/// Sets `full` while this node's disk is full, or when no majority can commit without a full disk. More data would
+/// then leave those replicas no room for the deletes that free their space.
+pub(crate) async fn watch_disks(
+    core: Arc<Core>,
+    status: watch::Receiver<GroupStatus>,
+    mut local: watch::Receiver<bool>,
+    full: watch::Sender<bool>,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+) {
+    while writes.upgrade().is_some() {
+        let quorum_full = core.services.get().is_some_and(|services| {
+            let (view, status) = (services.topology.view(), status.borrow());
+            let reachable = status.voters.iter().filter(|voter| view.reachable(**voter));
+            let full =
+                reachable.clone().filter(|voter| **voter != view.me && view.space_low(**voter)).count();
+            full > 0 && reachable.count() - full <= status.voters.len() / 2
+        });
+        full.send_replace(*local.borrow_and_update() || (quorum_full && !planted(Bug::IgnoreFreeSpace)));
+        if let Ok(Err(_)) = timeout(CHECK_EVERY, local.changed()).await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Feeds committed batches to the machine, in order, once, and tells everybody who has to know.
+
+use crate::blocking::{Waiter, WaiterKind, awaited};
+use crate::request::{Answer, Waiting};
+use crate::state::capture::MARKER;
+use crate::state::{Core, State};
+use crate::storage::snapshots;
+use crate::storage::tiering::Tiering;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant};
+use weir_env::{in_place, in_place_if_large};
+use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, StateMachine};
+use weir_stream::receipt::Receipt;
+use weir_stream::{Batch, Cause, Command, Database, Effect, Machine, Ready, Refusal, Reply};
+
+/// Apply hands its thread's other tasks over once it has run for this long.
+const APPLY_SLICE: Duration = Duration::from_millis(25);
+/// Once blocked XREADs have found nothing this often within a batch, the rest are served only after the batch.
+const FUTILE_READS_MAX: usize = 8192;
+
+/// The replicated thing as consensus sees it.
+pub(crate) struct Applier {
+    pub(crate) core: Arc<Core>,
+}
+
+impl StateMachine for Applier {
+    fn apply(&mut self, committed: Vec<Committed>) {
+        self.try_apply(committed).expect("the caller passes readable entries");
+    }
+
+    fn try_apply(&mut self, committed: Vec<Committed>) -> Result<(), (u64, String)> {
+        if self.core.is_stopped() {
+            return Ok(());
+        }
+        let Some(last) = committed.last().map(|c| c.position) else { return Ok(()) };
+        let started = Instant::now();
+        for one in committed {
+            if let Some(payload) = one.payload {
+                in_place_if_large(payload.len(), || {
+                    self.apply_batch(one.position.index, payload, one.nonce, started)
+                })
+                .map_err(|error| (one.position.index, error.to_string()))?;
+            }
+        }
+        // Entries without a payload change no state, so this needs no lock.
+        self.core.capture.advance(last.index);
+        self.core.applied.send_replace(last.index);
+        self.core.receipts.reach_term(last.term);
+        self.core.proposal_ended();
+        Ok(())
+    }
+
+    fn settle(&mut self, nonce: Nonce, fate: Fate) {
+        #[cfg(debug_assertions)]
+        if fate == Fate::NotDone {
+            crate::planted::answer_done(&self.core, nonce);
+        }
+        let answer: fn() -> Answer = match fate {
+            Fate::NotDone => || Answer::Moved,
+            Fate::Unknown => || Answer::Unknown,
+        };
+        let clients = self.core.in_flight.lock().end(nonce, answer);
+        if fate == Fate::Unknown {
+            self.core.metrics.unknown.add(clients as u64);
+        }
+        self.core.proposal_ended();
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.core.metrics.snapshots.inc();
+        snapshots::source(self.core.lock().machine.clone())
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        let state = self.core.lock();
+        let stats = state.machine.stats();
+        // The group asks after every change, so this keeps the node's totals current.
+        self.core.payloads.observe(stats);
+        Some(stats.memory_bytes)
+    }
+
+    fn offload(&self) -> Option<Arc<dyn Offload>> {
+        Some(Arc::new(Tiering(self.core.clone())))
+    }
+
+    /// Another shard acts on each step of a migration. Losing one with the tail of the log could lose whole slots.
+    fn always_synced(&self) -> fn(&[u8]) -> bool {
+        Batch::moves_data
+    }
+
+    fn begin_restore(&mut self) -> Box<dyn SnapshotSink> {
+        snapshots::sink(&self.core)
+    }
+
+    fn finish_restore(
+        &mut self,
+        sink: Box<dyn SnapshotSink>,
+        at: weir_store::LogPosition,
+    ) -> Result<(), String> {
+        if self.core.is_stopped() {
+            return Ok(());
+        }
+        let machine = snapshots::finish(sink)?;
+        self.core.metrics.installs.inc();
+        self.core.receipts.abandon();
+        let mut state = self.core.lock();
+        self.core.note_founded(&machine);
+        self.core.clock.saw(machine.last_stamp_ms());
+        let replaced = std::mem::replace(&mut state.machine, machine);
+        self.core.capture.advance(at.index);
+        // Everything may have changed: whoever waits here looks again.
+        let State { machine, waiters } = &mut *state;
+        waiters.end_unowned(machine);
+        let keys = waiters.keys();
+        drop(state);
+        let _ = self.core.garbage.send(replaced.discard());
+        self.core.applied.send_replace(at.index);
+        self.core.wake(&keys);
+        Ok(())
+    }
+}
+
+impl Applier {
+    fn apply_batch(
+        &mut self,
+        index: u64,
+        payload: Bytes,
+        nonce: Option<Nonce>,
+        started: Instant,
+    ) -> Result<(), weir_stream::DecodeError> {
+        let began = Instant::now();
+        // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
+        let locked = nonce.map(|_| self.core.lock());
+        let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
+        // Nobody else has this proposal, so that an event is told once at most.
+        let events = proposal.as_ref().and_then(|_| self.core.event_sink());
+        let (batch, waiting) = match proposal {
+            Some(proposal) => {
+                self.core.metrics.commit_time.time(proposal.started.elapsed());
+                self.core.answered.fetch_add(proposal.clients, Ordering::Relaxed);
+                (proposal.batch, proposal.waiting)
+            }
+            None => {
+                let batch = Batch::decode(&payload)?;
+                drop(payload);
+                (Arc::new(batch), Vec::new())
+            }
+        };
+        #[cfg(debug_assertions)]
+        let proposed_here = !waiting.is_empty();
+        let unordered = planted(Bug::UnorderedApply) && waiting.is_empty();
+        let stamp = match planted(Bug::ClockInApply) {
+            true => weir_stream::Stamp { now_ms: self.core.clock.now_ms() },
+            false => batch.stamp,
+        };
+        self.core.clock.saw(batch.stamp.now_ms);
+        let mut waiting = waiting.into_iter();
+        let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
+        let mut state = locked.unwrap_or_else(|| self.core.lock());
+        let (mut wake, mut changed) = (BTreeSet::new(), Vec::new());
+        let count = batch.commands.len();
+        let reply_limit = self.core.reply_limit();
+        let (mut overdue, mut futile_reads) = (false, 0);
+        for place in 0..count {
+            let command = &batch.commands[if unordered { count - 1 - place } else { place }];
+            let client = waiting.next();
+            #[cfg(debug_assertions)]
+            let spoiled = crate::planted::spoiled(&mut state.machine, stamp, command, proposed_here);
+            #[cfg(debug_assertions)]
+            let command = &*spoiled;
+            let is_here = |receipt: &&Receipt| receipt.command as usize == place;
+            let has_client = client.as_ref().is_some_and(Waiting::listens);
+            let listens = has_client || receipts.peek().is_some_and(is_here);
+            overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
+            let long = overdue || state.machine.is_long_write(command);
+            let mut apply = || {
+                state.machine.apply_within(stamp, command, listens.then_some(reply_limit), events.is_some())
+            };
+            let outcome = if long { in_place(apply) } else { apply() };
+            // A reply that is built only for a receipt has been counted by the leader.
+            if has_client {
+                self.core.metrics.count(outcome.lookups);
+            }
+            for effect in outcome.effects {
+                match effect {
+                    // Whoever comes later sees what was applied.
+                    Effect::Wake(key) => changed.extend(state.waiters.if_awaited((Database::ZERO, key))),
+                    Effect::WakeIn(database, key) => {
+                        changed.extend(state.waiters.if_awaited((database, key)))
+                    }
+                    Effect::WakeAll => changed.extend(state.waiters.keys()),
+                    Effect::Garbage(garbage) => {
+                        // The task is gone only while the process ends.
+                        let _ = self.core.garbage.send(garbage);
+                    }
+                    Effect::Event(event) => events.iter().for_each(|sink| sink.clone().notify(&event)),
+                    Effect::SlotMoved(slot) => state.waiters.end_slot(slot),
+                    Effect::SlotsLeft => {
+                        let State { machine, waiters } = &mut *state;
+                        waiters.end_unowned(machine);
+                    }
+                }
+            }
+            for key in changed.drain(..) {
+                let State { machine, waiters } = &mut *state;
+                if futile_reads < FUTILE_READS_MAX {
+                    futile_reads += waiters.serve_readers(machine, stamp.now_ms, &key);
+                }
+                if !matches!(command.bare(), Command::Xadd(_)) {
+                    waiters.fail_orphans(machine, stamp.now_ms, &key);
+                }
+                wake.insert(key);
+            }
+            if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
+                self.core.note_founded(&state.machine);
+            }
+            if client.as_ref().is_some_and(|client| client.woken) {
+                // More may be left than the wake-up counted, or than this one took.
+                wake.extend(awaited(command));
+            }
+            while let Some(receipt) = receipts.next_if(is_here) {
+                self.core.receipts.settle(receipt, &outcome.reply, index);
+            }
+            if let Some(client) = client {
+                self.answer_or_park(&mut state, client, command, outcome.reply, index);
+            }
+        }
+        waiting.for_each(|observer| observer.answer(Answer::Reply { reply: Reply::Ok, index }));
+        if !wake.is_empty() {
+            self.core.wake_locked(&mut state, &wake);
+        }
+        if self.core.payloads.cache.maxmemory().is_some() {
+            // Under the lock, so that a client's next write to another shard is checked against this batch.
+            self.core.payloads.observe(state.machine.stats());
+        }
+        self.core.check_alarms(&state.machine);
+        self.core.capture.advance(index);
+        if *batch == MARKER && !self.core.is_stopped() {
+            self.core.capture.mark(&state.machine);
+        }
+        self.core.metrics.apply_time.time(began.elapsed());
+        Ok(())
+    }
+
+    /// What found nothing waits if it asked to; everything else is answered.
+    fn answer_or_park(
+        &self,
+        state: &mut State,
+        mut client: Waiting,
+        command: &Command,
+        reply: Reply,
+        index: u64,
+    ) {
+        let park = match (&reply, client.park) {
+            (Reply::NilArray | Reply::NilBulk, Some(park)) => park,
+            // A client that is already blocked is not woken by a value of another type.
+            (Reply::Error(Refusal::Known(Cause::WrongType)), Some(park))
+                if client.woken && finds_nothing(&state.machine, command) =>
+            {
+                park
+            }
+            _ => return client.answer(Answer::Reply { reply, index }),
+        };
+        if !self.core.may_propose() {
+            return client.answer(Answer::Moved);
+        }
+        let Some(sender) = client.sender.take() else { return };
+        let kind = WaiterKind::Taker(command.clone());
+        self.core.park(state, Waiter { ticket: client.ticket, park, sender, kind });
+    }
+}
+
+/// Whether none of the keys of a blocking command has anything for it.
+fn finds_nothing(machine: &Machine, command: &Command) -> bool {
+    let view = machine.in_database(command.database());
+    command.awaits().is_some_and(|awaited| {
+        command.awaited_keys().all(|key| view.ready(machine.last_stamp_ms(), key, &awaited) == Ready::Nothing)
+    })
+}

@@ -1,0 +1,276 @@
+//! Gathers commands into batches, stamps them, and hands them to consensus. See ADR 0007.
+//!
+//! Whatever arrived while earlier batches were in flight goes out as one log entry. With nothing in flight a command
+//! leaves at once, unless the previous batch has just answered others that are likely to send their next (`coalesce.rs`).
+
+use crate::batch::arrange::{Arranger, Entry};
+use crate::batch::draft::Draft;
+use crate::request::coalesce::{Stragglers, gather_answered};
+use crate::request::limits::Limits;
+use crate::request::{Answer, Submission};
+use crate::scripts::round::{Placing, ScriptRounds};
+use crate::state::Core;
+use crate::state::holds::Held;
+use crate::write::level_check;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use weir_env::time::{Instant, sleep_until};
+use weir_raft::{Group, Nonce, ProposeError};
+
+/// So many commands are worth a log entry of their own while another is in flight.
+const WORTH_AN_ENTRY_COMMANDS: usize = 64;
+/// So many bytes are.
+const WORTH_AN_ENTRY_BYTES: usize = 64 << 10;
+/// On a fast network, more batches in flight than this only make them smaller.
+const DEPTH_MAX: usize = 4;
+/// From this round trip on, a batch does not wait for those in flight.
+const SLOW_LINK: Duration = Duration::from_millis(2);
+/// Batches per round trip on such a link.
+const BATCHES_PER_ROUND_TRIP: u32 = 16;
+const SPACING_MIN: Duration = Duration::from_millis(1);
+/// How often the round trip is looked up.
+const SPACING_REFRESH: Duration = Duration::from_millis(100);
+
+pub(crate) struct Batcher {
+    pub(crate) core: Arc<Core>,
+    pub(crate) group: Group,
+    pub(crate) submissions: mpsc::UnboundedReceiver<Submission>,
+    pub(crate) scripts: ScriptRounds,
+    pub(crate) next_nonce: u64,
+    pub(crate) limits: Limits,
+    pub(crate) write_timeout: Duration,
+    pub(crate) carried: Carried,
+}
+
+/// What the batcher carries from one batch to the next.
+#[derive(Default)]
+pub(crate) struct Carried {
+    gathered: Vec<Submission>,
+    /// The weight of `gathered`.
+    bytes: usize,
+    held: Held,
+    arranger: Arranger,
+    stragglers: Stragglers,
+    /// What is left of the previous batch waits for everything in flight.
+    must_drain: bool,
+    /// The writes that were submitted before a script with a lower ticket have all been taken.
+    horizon: u64,
+    /// The time between batches on a slow link, and when it was determined.
+    spacing: Option<(Option<Duration>, Instant)>,
+    /// When the next batch may leave on a slow link.
+    next_due: Option<Instant>,
+}
+
+/// When the gathered commands may leave.
+#[derive(PartialEq)]
+enum Leave {
+    Now,
+    At(Instant),
+    AfterACommit,
+}
+
+impl Batcher {
+    /// Runs until the queue is closed.
+    pub(crate) async fn run(mut self) {
+        let proposing = self.core.proposing.clone();
+        while self.gather().await {
+            crate::write::admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
+            let _not_paused = proposing.lock().await;
+            self.propose().await;
+        }
+        let Carried { mut gathered, mut held, .. } = self.carried;
+        gathered.extend(std::iter::from_fn(|| held.next(&self.core.holds)));
+        redirect(gathered.into_iter().chain(held.waiting));
+        self.scripts.queue.close();
+    }
+
+    /// Takes commands until they may leave as one batch. `false` when the queue is closed.
+    async fn gather(&mut self) -> bool {
+        self.carried.bytes = self.carried.gathered.iter().map(Submission::weight).sum();
+        // Commands in hand and clients just answered, when a proposal ended.
+        let mut expected = self.core.take_answered();
+        let mut woken = false;
+        loop {
+            let count = self.take_waiting();
+            let leave = if woken || count > 0 { self.leave() } else { Leave::AfterACommit };
+            let due = match leave {
+                Leave::Now => break,
+                Leave::At(due) => Some(due),
+                Leave::AfterACommit => None,
+            };
+            let room = self.has_room();
+            tokio::select! {
+                biased;
+                () = self.core.wait_proposal_ended() => {
+                    expected = count + self.core.take_answered();
+                    self.carried.stragglers.ended(Instant::now());
+                }
+                () = self.core.woken.notified() => woken = true,
+                next = self.submissions.recv(), if room => match next {
+                    Some(next) => self.take(next),
+                    None => return false,
+                },
+                () = self.scripts.queue.changed() => {}
+                () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {}
+            }
+        }
+        gather_answered(expected, || self.fill()).await;
+        if !woken {
+            self.wait_for_stragglers(expected).await;
+        }
+        true
+    }
+
+    /// As [`Batcher::take_waiting`], but a full batch counts as any number of commands.
+    fn fill(&mut self) -> usize {
+        let count = self.take_waiting();
+        if self.has_room() { count } else { usize::MAX }
+    }
+
+    fn is_complete(&mut self, expected: usize) -> bool {
+        self.fill() >= expected || self.carried.bytes >= WORTH_AN_ENTRY_BYTES
+    }
+
+    /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry.
+    async fn wait_for_stragglers(&mut self, expected: usize) {
+        let (expected, is_slow_link) =
+            (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
+        if is_slow_link || self.is_complete(expected) {
+            return;
+        }
+        let Some(deadline) = self.carried.stragglers.deadline(expected, Instant::now()) else { return };
+        let mut timer = pin!(sleep_until(deadline));
+        while !self.is_complete(expected) {
+            tokio::select! {
+                biased;
+                () = &mut timer => break,
+                () = self.core.woken.notified() => return,
+                next = self.submissions.recv() => match next {
+                    Some(next) => self.take(next),
+                    None => return,
+                },
+                () = self.scripts.queue.changed() => {}
+            }
+        }
+        self.carried.stragglers.waited(Instant::now() < deadline);
+    }
+
+    /// Takes what is there, and returns the number of commands in hand. Scripts come first, so that the writes that
+    /// preceded them are taken too.
+    fn take_waiting(&mut self) -> usize {
+        self.scripts.queue.refresh();
+        self.carried.held.refresh(&self.core.holds);
+        let mut horizon = self.carried.gathered.last().map_or(0, |last| last.ticket);
+        while self.has_room() {
+            let Some(next) =
+                self.carried.held.next(&self.core.holds).or_else(|| self.submissions.try_recv().ok())
+            else {
+                horizon = u64::MAX;
+                break;
+            };
+            horizon = horizon.max(next.ticket);
+            self.take(next);
+        }
+        self.carried.horizon = horizon;
+        self.carried.gathered.len() + self.scripts.queue.ready()
+    }
+
+    fn take(&mut self, submission: Submission) {
+        if self.core.holds.stops(&submission.command) {
+            return self.carried.held.waiting.push(submission);
+        }
+        self.carried.bytes += submission.weight();
+        self.carried.gathered.push(submission);
+    }
+
+    fn has_room(&self) -> bool {
+        self.carried.gathered.len() < self.limits.batch_commands_max
+            && self.carried.bytes < self.limits.batch_bytes_max
+    }
+
+    /// A lone command leaves at once. With a batch in flight others gather, and leave early only when they make a
+    /// batch worth its log entry or the link is slow; without leadership they leave to be refused.
+    fn leave(&self) -> Leave {
+        let (Carried { gathered, bytes, must_drain, next_due, .. }, limits) = (&self.carried, &self.limits);
+        let (in_flight, bytes_in_flight) = {
+            let proposals = self.core.in_flight.lock();
+            (proposals.len(), proposals.bytes())
+        };
+        if in_flight == 0 || !self.core.may_propose() {
+            return Leave::Now;
+        }
+        let scripts = self.scripts.queue.ready();
+        // Scripts replay what is in flight.
+        let bytes_max = limits.batch_bytes_max.saturating_mul(if scripts > 0 { 1 } else { DEPTH_MAX });
+        let worth_it = gathered.len() + scripts >= WORTH_AN_ENTRY_COMMANDS || *bytes >= WORTH_AN_ENTRY_BYTES;
+        match *next_due {
+            _ if *must_drain || in_flight >= limits.batches_in_flight_max => Leave::AfterACommit,
+            _ if worth_it && in_flight < DEPTH_MAX && (scripts == 0 || bytes_in_flight < bytes_max) => {
+                Leave::Now
+            }
+            Some(due) if bytes_in_flight < bytes_max && due <= Instant::now() => Leave::Now,
+            Some(due) if bytes_in_flight < bytes_max => Leave::At(due),
+            _ => Leave::AfterACommit,
+        }
+    }
+
+    /// Leaves in `gathered` the commands that must not overtake a blocked client.
+    async fn propose(&mut self) {
+        let (core, term) = (&self.core, self.core.term());
+        let Carried { gathered, held, arranger, must_drain, horizon, .. } = &mut self.carried;
+        *must_drain = false;
+        if !core.may_propose() {
+            let woken = core.lock().waiters.take_ready();
+            redirect(woken.into_iter().chain(gathered.drain(..)));
+            return self.scripts.on_follower().await;
+        }
+        let (nonce, bytes_max) = (Nonce(self.next_nonce), self.limits.batch_bytes_max.saturating_mul(2));
+        let mut draft = Draft::new(core, nonce, term, bytes_max);
+        let entry = Entry { nonce, room: bytes_max, is_start: true, held };
+        draft.extend(core, arranger.arrange(core, gathered, entry));
+        if self.scripts.queue.ready() > 0 && !core.serving() {
+            self.scripts.on_follower().await;
+        } else if self.scripts.queue.ready() > 0 && !gathered.first().is_some_and(|rider| rider.woken) {
+            let unplaced =
+                gathered.iter().chain(held.freed()).filter(|one| one.ticket > 0 && one.park.is_none());
+            let horizon = unplaced.map(|one| one.ticket).fold(*horizon, u64::min);
+            *must_drain = !self
+                .scripts
+                .on_leader(horizon, Placing { draft: &mut draft, arranger, held, gathered })
+                .await;
+        }
+        *must_drain |= !gathered.is_empty();
+        let Some((proposal, payload)) = draft.finish(core, self.write_timeout) else { return };
+        self.next_nonce += 1;
+        let started = proposal.started;
+        self.carried.stragglers.proposed(started);
+        // Known before it can be applied.
+        core.in_flight.lock().insert(nonce, proposal);
+        if !level_check::allows(|| core.level(), &payload).await {
+            core.in_flight.lock().end(nonce, || Answer::Busy);
+        } else if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
+            let answer: fn() -> Answer = match refused {
+                ProposeError::TooLarge { .. } => || Answer::TooLarge,
+                ProposeError::NotLeader { .. } | ProposeError::Stopped => || Answer::Moved,
+            };
+            core.in_flight.lock().end(nonce, answer);
+        }
+        self.carried.next_due = self.spacing(started).map(|spacing| started + spacing);
+    }
+
+    /// The time between batches. `None` on a fast network.
+    fn spacing(&mut self, now: Instant) -> Option<Duration> {
+        self.carried.spacing.take_if(|(_, since)| now >= *since + SPACING_REFRESH);
+        let measure = || {
+            let round_trip = Some(self.group.quorum_round_trip()).filter(|trip| *trip >= SLOW_LINK);
+            (round_trip.map(|trip| SPACING_MIN.max(trip / BATCHES_PER_ROUND_TRIP)), now)
+        };
+        self.carried.spacing.get_or_insert_with(measure).0
+    }
+}
+
+fn redirect(submissions: impl Iterator<Item = Submission>) {
+    submissions.filter_map(|one| one.sender).for_each(|sender| sender.send(Answer::Moved));
+}
