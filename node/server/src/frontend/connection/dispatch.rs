@@ -1,15 +1,15 @@
 //! From one received command to a call in flight.
 
 use super::Connection;
-use super::class::Class;
-use super::databases::{not_in_transaction, slot_without_keys};
-use super::deferred::{Started, covers_all_nodes};
-use super::imports::{self, Imports};
-use super::in_flight::{
+use super::pipeline::class::Class;
+use super::pipeline::deferred::{Started, covers_all_nodes};
+use super::pipeline::in_flight::{
     About, Done, Finish, InFlight, Job, Place, Stage, aborted_for_memory, redirected, send,
 };
-use super::metadata_changes;
+use super::prepare::databases::{not_in_transaction, slot_without_keys};
 use super::subscriptions::{afterwards, pong};
+use super::transaction::imports::{self, Imports};
+use super::transaction::metadata_changes;
 use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, dispatch, info};
 use crate::node::Node;

@@ -1,45 +1,40 @@
-//! One client connection, from its first byte to its last. Started by `listener.rs`, one task each.
+//! One client connection, served by one task that `listener.rs` starts.
 //!
-//! The task is one loop over four steps: collect answers, write, read, take commands. Answers go out strictly in
-//! the order of commands. Commands of one kind (writes, or reads) are submitted without waiting for each other, which
-//! feeds the batcher. A change of kind first waits for what is in flight, so a read sees the writes before it, unless the
-//! shard can order them (`connection/pipelining.rs`). A command
-//! that waits (BLOCK, WAIT) runs alone: what was pipelined behind it is read and not taken, so that the end of the
-//! connection is noticed; other connections do not notice.
+//! The task loops over four steps: collect replies, write, read, start commands. A command passes through:
 //!
-//! Bounds: `pipeline-commands-max` calls in flight ([`READS_IN_FLIGHT_MAX`] reads), [`OUTPUT_PAUSE_BYTES`] of unsent answers before no further command
-//! is taken (a slow reader feels that as back-pressure), `weir_shard::backlog` for answers that are finished behind them,
-//! and [`READ_AHEAD_BYTES`] of input that cannot be taken yet. `connection/input.rs` widens these for a client that sends
-//! without reading. An idle connection holds no buffer.
+//! ```text
+//! input -> dispatch -> prepare -> routing (to a shard) -> pipeline (awaits the reply) -> output
+//!                              -> transaction (queued until EXEC)
+//! ```
+//!
+//! Replies are sent in command order. Consecutive writes, or consecutive reads, start without waiting for each other. A
+//! change of class waits for the commands in flight, so that a read sees earlier writes, unless the shard can order them
+//! (`pipeline/mixed.rs`). A blocking command runs alone. Input is still read meanwhile, to notice a closed connection.
+//!
+//! The bounds are `pipeline-commands-max` commands in flight ([`READS_IN_FLIGHT_MAX`] reads), [`OUTPUT_PAUSE_BYTES`] of
+//! unsent output, `weir_shard::backlog` for replies not yet encoded, and [`READ_AHEAD_BYTES`] of input. `input.rs` widens
+//! them for a client that sends without reading. An idle connection holds no buffer.
 
-mod class;
-mod cross_slot;
-mod databases;
-mod deferred;
 mod dispatch;
-mod follower_reads;
-mod imports;
-mod in_flight;
 mod input;
-mod metadata_changes;
 mod observed;
 mod output;
-mod permissions;
-mod pipelining;
-mod script_lookup;
-mod scripts;
+mod pipeline;
+mod prepare;
+mod routing;
 mod subscriptions;
+mod transaction;
 
 use crate::client::Kind;
 use crate::node::Node;
 use crate::routing::forward::lane::{Lane, READS_TOGETHER_MAX};
 use crate::session::Session;
 use bytes::BytesMut;
-use class::Class;
 use dispatch::Call;
-use in_flight::InFlight;
 use input::Flow;
 use output::Output;
+use pipeline::class::Class;
+use pipeline::in_flight::InFlight;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -89,7 +84,7 @@ pub(crate) struct Connection {
     in_flight: VecDeque<InFlight>,
     /// Of what is in flight.
     class: Class,
-    sequence: pipelining::Sequence,
+    sequence: pipeline::mixed::Sequence,
     /// The next command, which may not join what is in flight.
     held: Option<Call>,
     /// Of a client that knows no cluster.

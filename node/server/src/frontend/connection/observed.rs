@@ -2,7 +2,7 @@
 
 use super::Connection;
 use super::dispatch::Call;
-use super::in_flight::About;
+use super::pipeline::in_flight::About;
 use crate::telemetry::slowlog::Slow;
 use crate::telemetry::{monitor, without_secrets};
 use bytes::Bytes;

@@ -1,9 +1,9 @@
 //! What a connection listens to: commands that change it, and the sending of what arrived.
 
 use super::Connection;
-use super::class::Class;
-use super::deferred::{Started, covers_all_nodes};
-use super::in_flight::{InFlight, Place};
+use super::pipeline::class::Class;
+use super::pipeline::deferred::{Started, covers_all_nodes};
+use super::pipeline::in_flight::{InFlight, Place};
 use crate::client::Kind;
 use crate::handlers::{all_nodes, dispatch};
 use crate::node::Node;
@@ -76,7 +76,9 @@ impl Connection {
         }
         match self.node.router.route_now(slot, Access::Write) {
             Some(Ok(_)) => Ok(()),
-            Some(Err(redirect)) => Err(super::in_flight::redirected(&redirect, &self.session.client)),
+            Some(Err(redirect)) => {
+                Err(super::pipeline::in_flight::redirected(&redirect, &self.session.client))
+            }
             None if holds(&self.node.topology.view(), slot) => Ok(()),
             None => Err(error(NO_LEADER.to_string())),
         }

@@ -1,8 +1,8 @@
 //! EXEC of a transaction that crosses slots while keys are watched: whether they changed is said first, as in Redis.
 
-use super::Connection;
-use super::dispatch::ABORTED;
-use super::in_flight::{Finish, Job, redirected};
+use crate::frontend::connection::Connection;
+use crate::frontend::connection::dispatch::ABORTED;
+use crate::frontend::connection::pipeline::in_flight::{Finish, Job, redirected};
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use weir_command::table::Row;
 use weir_stream::{Query, Reply, key_slot};
 
 /// What the look at the watched keys decides.
-pub(super) struct Crossed {
+pub(crate) struct Crossed {
     /// As WATCH was answered.
     versions: Vec<u64>,
     /// A command was refused when it was queued.
@@ -22,7 +22,7 @@ pub(super) struct Crossed {
 
 impl Crossed {
     /// EXEC's answer, once the versions are known.
-    pub(super) fn answer(self, found: Reply) -> Reply {
+    pub(crate) fn answer(self, found: Reply) -> Reply {
         let Reply::Array(found) = found else { return found };
         let same =
             |(reply, known): (&Reply, &u64)| matches!(reply, Reply::Int(n) if n.unsigned_abs() == *known);
@@ -38,7 +38,7 @@ impl Crossed {
 impl Connection {
     /// Whether the transaction, or it and what is watched, is spread over slots, so that EXEC has to look at what is
     /// watched and to wait for the writes before it.
-    pub(super) fn has_crossed(&self) -> bool {
+    pub(crate) fn has_crossed(&self) -> bool {
         let Some(transaction) = &self.session.transaction else { return false };
         let watched = self.session.watched.first().map(|(key, _)| key_slot(key));
         watched.is_some_and(|slot| {
@@ -47,7 +47,7 @@ impl Connection {
     }
 
     /// Answers EXEC of such a transaction.
-    pub(super) fn refuse_crossed(&mut self, row: &'static Row, watched: Vec<(Bytes, u64)>, broken: bool) {
+    pub(crate) fn refuse_crossed(&mut self, row: &'static Row, watched: Vec<(Bytes, u64)>, broken: bool) {
         let (keys, versions): (Vec<Bytes>, Vec<u64>) = watched.into_iter().unzip();
         let slot = keys.first().map(|key| key_slot(key));
         let crossed =

@@ -1,6 +1,6 @@
 //! Decides which commands a follower may serve. None may unless the connection has sent READONLY.
 
-use super::Connection;
+use crate::frontend::connection::Connection;
 use crate::routing::router::Access;
 use crate::session::Queued;
 use bytes::Bytes;
@@ -11,17 +11,17 @@ use weir_stream::{Op, Slot};
 
 impl Connection {
     /// For a read. `is_invalid`: it only looks at the key to choose the error for a malformed command.
-    pub(super) fn read_access(&self, row: &Row, is_invalid: bool) -> Access {
+    pub(crate) fn read_access(&self, row: &Row, is_invalid: bool) -> Access {
         let needs_leader = row.is(LEADER_ONLY) || is_invalid && row.is(WRITE);
         if self.session.readonly && !needs_leader { Access::FollowerRead } else { Access::Read }
     }
 
-    pub(super) fn script_access(&self, job: &weir_script::Job) -> Access {
+    pub(crate) fn script_access(&self, job: &weir_script::Job) -> Access {
         self.access_if(cannot_write(job))
     }
 
     /// For a command that is being queued in a transaction.
-    pub(super) fn queued_access(&self, row: &Row, parsed: &Result<Request, Refused>) -> Access {
+    pub(crate) fn queued_access(&self, row: &Row, parsed: &Result<Request, Refused>) -> Access {
         self.access_if(match parsed {
             _ if !self.session.readonly => false,
             Ok(Request::Read(..)) => true,
@@ -36,13 +36,13 @@ impl Connection {
 
     /// Whether the open transaction has no write command. EXEC may then bypass the log, so it has to wait for the
     /// commands before it.
-    pub(super) fn may_exec_on_follower(&self) -> bool {
+    pub(crate) fn may_exec_on_follower(&self) -> bool {
         let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
         self.session.readonly && !queued.any(|(queued, _)| matches!(queued, Queued::Op(Op::Command(_))))
     }
 
     /// For EXEC. A leader treats it as on any other connection.
-    pub(super) fn exec_access(&self, watched: &[(Bytes, u64)], steps: &[Step], slot: Option<Slot>) -> Access {
+    pub(crate) fn exec_access(&self, watched: &[(Bytes, u64)], steps: &[Step], slot: Option<Slot>) -> Access {
         let only_reads = |step: &Step| match step {
             Step::Op(op) => !matches!(op, Op::Command(_)),
             Step::Script(job) => cannot_write(job),

@@ -2,7 +2,7 @@
 
 /// What may be in flight together: answers come in order anyway, but a read must see the writes before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(crate) enum Class {
     /// Nothing that matters is in flight.
     Idle,
     /// Writes: their order of submission is their order in the log.
@@ -23,7 +23,7 @@ pub(super) enum Class {
 
 impl Class {
     /// Whether a call of this class may start while those in flight are of class `running`.
-    pub(super) fn may_join(self, running: Class) -> bool {
+    pub(crate) fn may_join(self, running: Class) -> bool {
         match (running, self) {
             (Class::Alone, _) => false,
             (Class::Idle, _) | (_, Class::Here) => true,

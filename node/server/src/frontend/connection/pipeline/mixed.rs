@@ -3,9 +3,9 @@
 //! From the first change of class on, commands go through the shard's script queue, which runs them in order on a state
 //! that includes the writes ahead of them.
 
-use super::Connection;
 use super::class::Class;
 use super::in_flight::Job;
+use crate::frontend::connection::Connection;
 use weir_cluster::level::Feature;
 use weir_command::Request;
 use weir_command::cost::amplifies;
@@ -18,7 +18,7 @@ const RUN_MAX: usize = 32;
 
 /// What the calls in flight have in common.
 #[derive(Default)]
-pub(super) struct Sequence {
+pub(crate) struct Sequence {
     /// `None` if they have different slots.
     reach: Option<Reach>,
     /// The class of the last calls, and how many in a row.
@@ -27,7 +27,7 @@ pub(super) struct Sequence {
 
 impl Connection {
     /// Whether a request of `class` may start behind calls of another class.
-    pub(super) fn may_pipeline(
+    pub(crate) fn may_pipeline(
         &self,
         row: &Row,
         request: &Request,
@@ -49,7 +49,7 @@ impl Connection {
     }
 
     /// Records a job that is about to start, and returns the class of all calls in flight.
-    pub(super) fn extend_sequence(&mut self, job: &Job, class: Class, slot: Slot) -> Class {
+    pub(crate) fn extend_sequence(&mut self, job: &Job, class: Class, slot: Slot) -> Class {
         let reach = match job {
             Job::Script(call, _) => Some(call.reach()),
             // Only the plain port has commands with keys in several slots.

@@ -1,9 +1,9 @@
 //! From EVAL to the shard that runs it.
 
-use super::Connection;
-use super::class::Class;
-use super::in_flight::{Done, Job, Stage, send};
 use crate::client::Client;
+use crate::frontend::connection::Connection;
+use crate::frontend::connection::pipeline::class::Class;
+use crate::frontend::connection::pipeline::in_flight::{Done, Job, Stage, send};
 use crate::node::Node;
 use crate::routing::router::Access;
 use crate::session::{Queued, Transaction};
@@ -22,7 +22,7 @@ use weir_stream::{Command, Database, Machine, Op, Reply, Slot, Trial};
 
 impl Connection {
     /// Starts a script where its keys are.
-    pub(super) fn script(&mut self, row: &'static Row, call: ScriptCall, slot: Option<Slot>, bytes: usize) {
+    pub(crate) fn script(&mut self, row: &'static Row, call: ScriptCall, slot: Option<Slot>, bytes: usize) {
         let job = match self.script_job(call, slot, self.session.database) {
             Ok(job) => job,
             Err(refused) => return self.answer(row.name, refused),
@@ -47,7 +47,7 @@ impl Connection {
     }
 
     /// What a shard needs to know of a call.
-    pub(super) fn script_job(
+    pub(crate) fn script_job(
         &self,
         call: ScriptCall,
         slot: Option<Slot>,
@@ -84,13 +84,13 @@ impl Connection {
 
 impl Connection {
     /// Whether EXEC runs scripts, which see what is applied alone.
-    pub(super) fn has_scripts(&self) -> bool {
+    pub(crate) fn has_scripts(&self) -> bool {
         let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
         queued.any(|(queued, _)| matches!(queued, Queued::Script(_)))
     }
 
     /// Where a transaction runs in which nothing but scripts needs a shard, and these name no key: any that is led here.
-    pub(super) fn slot_for_scripts(&self, transaction: &Transaction) -> Option<Slot> {
+    pub(crate) fn slot_for_scripts(&self, transaction: &Transaction) -> Option<Slot> {
         let has_scripts = transaction.queued.iter().any(|(queued, _)| matches!(queued, Queued::Script(_)));
         let here = || {
             self.node
@@ -103,7 +103,7 @@ impl Connection {
     }
 
     /// What EXEC does at its shard: one log entry as it is, unless scripts have to run first.
-    pub(super) fn exec_job(&self, watched: Vec<(Bytes, u64)>, steps: Vec<Step>, slot: Option<Slot>) -> Job {
+    pub(crate) fn exec_job(&self, watched: Vec<(Bytes, u64)>, steps: Vec<Step>, slot: Option<Slot>) -> Job {
         let access = self.exec_access(&watched, &steps, slot);
         if access == Access::FollowerRead || steps.iter().any(|step| matches!(step, Step::Script(_))) {
             let reach = match slot {

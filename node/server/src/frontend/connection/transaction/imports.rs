@@ -8,23 +8,23 @@ use weir_command::{Control, error};
 use weir_stream::{Command, Op};
 
 /// What is prepared at one point of a transaction.
-pub(super) struct Imports {
+pub(crate) struct Imports {
     fieldsets: Fieldsets,
     /// The transaction changes what is prepared.
-    pub(super) prepares: bool,
+    pub(crate) prepares: bool,
     /// Of all commands. An import is larger than what was sent: it gets the names of its fields.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     bytes_max: usize,
 }
 
 impl Imports {
     /// `fieldsets`: the connection's. `bytes`: what was queued; `bytes_max`: what may become of it.
-    pub(super) fn new(fieldsets: Fieldsets, bytes: usize, bytes_max: usize) -> Self {
+    pub(crate) fn new(fieldsets: Fieldsets, bytes: usize, bytes_max: usize) -> Self {
         Imports { fieldsets, prepares: false, bytes, bytes_max }
     }
 
     /// What a queued command comes to, now that all before it are known.
-    pub(super) fn resolve(&mut self, queued: Queued, origin: &Origin) -> Queued {
+    pub(crate) fn resolve(&mut self, queued: Queued, origin: &Origin) -> Queued {
         match queued {
             Queued::Control(Control::Fieldset(call)) => {
                 self.prepares = true;
@@ -51,7 +51,7 @@ impl Imports {
 }
 
 /// Bytes of a hash's change; 0 of anything else.
-pub(super) fn size(command: &Command) -> usize {
+pub(crate) fn size(command: &Command) -> usize {
     match command {
         Command::EditHash { edit, .. } => edit.weight(),
         _ => 0,

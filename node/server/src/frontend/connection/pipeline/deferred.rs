@@ -1,9 +1,9 @@
 //! Replies on the plain port that need other nodes, alone or as elements of a transaction.
 
-use super::Connection;
 use super::class::Class;
 use super::in_flight::{Done, Stage};
 use crate::client::Kind;
+use crate::frontend::connection::Connection;
 use crate::handlers::all_nodes;
 use crate::session::Session;
 use weir_command::Control;
@@ -11,25 +11,25 @@ use weir_env::BoxFuture;
 use weir_stream::{Reply, ReplyLimit, ReplyMeter};
 
 /// The reply to a call that has started.
-pub(super) enum Started {
+pub(crate) enum Started {
     Ready(Reply),
     Deferred(BoxFuture<'static, Reply>),
 }
 
 /// Whether `call` covers all nodes on this connection.
-pub(super) fn covers_all_nodes(session: &Session, call: &Control) -> bool {
+pub(crate) fn covers_all_nodes(session: &Session, call: &Control) -> bool {
     session.client.kind == Kind::Whole && all_nodes::covers(call)
 }
 
 impl Connection {
     /// Queues a reply that is not known yet. `class` decides which calls may start meanwhile.
-    pub(super) fn defer(&mut self, name: &'static str, reply: BoxFuture<'static, Reply>, class: Class) {
+    pub(crate) fn defer(&mut self, name: &'static str, reply: BoxFuture<'static, Reply>, class: Class) {
         self.push(name, Stage::Task(Box::pin(async move { Done::reply(reply.await) })), class, false, None);
     }
 }
 
 /// Puts the deferred replies of a transaction in their places, one after the other.
-pub(super) async fn complete(
+pub(crate) async fn complete(
     mut reply: Reply,
     deferred: Vec<(usize, BoxFuture<'static, Reply>)>,
     limit: ReplyLimit,

@@ -3,8 +3,8 @@
 //! They cannot be part of a shard's log entry. They run in their order once that entry is applied, and not at all if the
 //! transaction aborts. Later commands that read what they change wait with them.
 
-use super::deferred::{Started, covers_all_nodes};
-use super::in_flight::Place;
+use crate::frontend::connection::pipeline::deferred::{Started, covers_all_nodes};
+use crate::frontend::connection::pipeline::in_flight::Place;
 use crate::handlers::{dispatch, scripts};
 use crate::session::{Queued, Session, Transaction};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use weir_script::source::sha1_hex;
 use weir_stream::Reply;
 
 /// Refuses a transaction in which FCALL would run a library that an earlier command of it replaces or deletes.
-pub(super) fn check(transaction: &Transaction) -> Result<(), Reply> {
+pub(crate) fn check(transaction: &Transaction) -> Result<(), Reply> {
     let queued = transaction.queued.iter().map(|(queued, _)| queued);
     let mut after_change = queued
         .skip_while(|queued| !matches!(queued, Queued::Control(Control::Function(FunctionCall::Change(_)))));
@@ -34,7 +34,7 @@ pub(super) fn check(transaction: &Transaction) -> Result<(), Reply> {
 
 /// What a transaction has deferred so far, while EXEC goes through its commands.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     defers: bool,
     flushes_scripts: bool,
     /// Scripts that the transaction will have cached by this point, by SHA-1.
@@ -43,7 +43,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Whether `call` has to wait for the log entry.
-    pub(super) fn defers(&self, session: &Session, call: &Control) -> bool {
+    pub(crate) fn defers(&self, session: &Session, call: &Control) -> bool {
         let reads_metadata = matches!(
             call,
             Control::Acl(_) | Control::Scripting(_) | Control::Function(_) | Control::ConfigGet(_)
@@ -51,7 +51,7 @@ impl Plan {
         call.changes_metadata() || self.defers && reads_metadata && !covers_all_nodes(session, call)
     }
 
-    pub(super) fn defer(&mut self, call: Control) -> Place {
+    pub(crate) fn defer(&mut self, call: Control) -> Place {
         self.defers = true;
         match &call {
             Control::Scripting(Scripting::Load(text)) => self.add_script(text),
@@ -76,7 +76,7 @@ impl Plan {
     }
 
     /// Lets EVALSHA see the effect of an earlier SCRIPT LOAD or SCRIPT FLUSH.
-    pub(super) fn resolve(&mut self, text: &mut Text) -> Result<(), Reply> {
+    pub(crate) fn resolve(&mut self, text: &mut Text) -> Result<(), Reply> {
         match text {
             Text::Given(given) if self.flushes_scripts => self.add_script(given),
             Text::Named(sha) if self.defers => match self.scripts.get(&sha.to_ascii_lowercase()) {
@@ -90,7 +90,7 @@ impl Plan {
     }
 
     /// Whether the connection's next command has to wait for EXEC.
-    pub(super) fn has_deferred(&self) -> bool {
+    pub(crate) fn has_deferred(&self) -> bool {
         self.defers
     }
 }

@@ -1,7 +1,7 @@
 //! Numbered databases on the plain port: parsing in the selected database, and the slot that routes a command.
 
-use super::Connection;
-use super::in_flight::redirected;
+use crate::frontend::connection::Connection;
+use crate::frontend::connection::pipeline::in_flight::redirected;
 use crate::routing::redirect::Redirect;
 use bytes::Bytes;
 use weir_cluster::level::Feature;
@@ -11,17 +11,17 @@ use weir_stream::{Database, Reply, Slot};
 
 impl Connection {
     /// The database of the next command. Inside MULTI, that of the last queued SELECT.
-    pub(super) fn database(&self) -> Database {
+    pub(crate) fn database(&self) -> Database {
         let queued = self.session.transaction.as_ref().and_then(|transaction| transaction.database);
         queued.unwrap_or(self.session.database)
     }
 
     /// Whether this is the plain port of a cluster whose format level has databases.
-    pub(super) fn has_databases(&self) -> bool {
+    pub(crate) fn has_databases(&self) -> bool {
         self.lane.is_some() && self.node.topology.map().level().has(Feature::Databases)
     }
 
-    pub(super) fn parse_in_database(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+    pub(crate) fn parse_in_database(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
         if self.lane.is_none() {
             return parse_as(row, args);
         }
@@ -43,12 +43,12 @@ impl Connection {
     }
 
     /// The slot of all keys of a command outside database 0. Channels belong to no database.
-    pub(super) fn home_slot(&self, row: &Row) -> Option<Slot> {
+    pub(crate) fn home_slot(&self, row: &Row) -> Option<Slot> {
         self.database().home_slot().filter(|_| row.keys != Keys::None && !row.is(PUBSUB))
     }
 
     /// The error for a transaction or WATCH whose keys are in several slots, perhaps of several `databases`.
-    pub(super) fn crossed(&self, databases: bool) -> Reply {
+    pub(crate) fn crossed(&self, databases: bool) -> Reply {
         match databases {
             true => error(format!(
                 "{}. With several shards, a transaction and its watched keys stay in one database from 1 to 15, or in one slot of database 0",
@@ -60,7 +60,7 @@ impl Connection {
 }
 
 /// The slot of a request that names no key, but needs a whole database.
-pub(super) fn slot_without_keys(request: &Request) -> Option<Slot> {
+pub(crate) fn slot_without_keys(request: &Request) -> Option<Slot> {
     match request {
         Request::Write(command, _) => command.find_slot(|_| true),
         Request::Read(query, _) => query.find_slot(|_| true),
@@ -69,7 +69,7 @@ pub(super) fn slot_without_keys(request: &Request) -> Option<Slot> {
 }
 
 /// The error for a command that cannot be queued. On the `plain` port, it names the way to an equivalent.
-pub(super) fn not_in_transaction(call: &Control, plain: bool) -> Reply {
+pub(crate) fn not_in_transaction(call: &Control, plain: bool) -> Reply {
     let remedy = match call {
         Control::Flush if plain => " while there are several shards. Use FLUSHDB in a database from 1 to 15",
         Control::DbSize | Control::Keys(_) | Control::Scan(_) | Control::RandomKey | Control::FlushDb

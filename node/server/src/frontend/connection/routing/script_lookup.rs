@@ -1,7 +1,7 @@
 //! EVAL leaves its script in the cache of one node. Before the plain port replies that a script is unknown, it looks in
 //! the caches of the other nodes.
 
-use super::Connection;
+use crate::frontend::connection::Connection;
 use crate::handlers::all_nodes;
 use crate::session::Queued;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ const DIGEST_BYTES: usize = 40;
 
 impl Connection {
     /// Whether `request` has to wait for a lookup, which this starts if necessary. The connection is woken when it ends.
-    pub(super) fn awaits_scripts(&mut self, request: &Request) -> bool {
+    pub(crate) fn awaits_scripts(&mut self, request: &Request) -> bool {
         if self.lane.is_none() {
             return false;
         }

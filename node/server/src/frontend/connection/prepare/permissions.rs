@@ -1,8 +1,8 @@
 //! What the connection's user may do: looked at when a command arrives, when it runs inside EXEC, and again while it
 //! waits if users were changed.
 
-use super::Connection;
-use super::in_flight::Stage;
+use crate::frontend::connection::Connection;
+use crate::frontend::connection::pipeline::in_flight::Stage;
 use crate::session::Origin;
 use bytes::Bytes;
 use weir_cluster::acl::check::{self, Denied};
@@ -13,7 +13,7 @@ use weir_stream::{Format, Reply};
 
 impl Connection {
     /// Whether the user may run this call.
-    pub(super) fn may(&mut self, row: &'static Row, args: &[Bytes]) -> Result<(), Refused> {
+    pub(crate) fn may(&mut self, row: &'static Row, args: &[Bytes]) -> Result<(), Refused> {
         if !self.session.refresh(&self.node.acl) {
             // The user is gone, and the connection goes with it.
             self.session.closing = true;
@@ -33,7 +33,7 @@ impl Connection {
 
     /// Whether the keys that the parsed call names are those that were checked. They always are, unless the table and
     /// a parser disagree about where keys stand; then nothing is done.
-    pub(super) fn may_name(&self, row: &'static Row, args: &[Bytes], request: &Request) -> Result<(), Reply> {
+    pub(crate) fn may_name(&self, row: &'static Row, args: &[Bytes], request: &Request) -> Result<(), Reply> {
         if self.session.user.may_all() {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl Connection {
     }
 
     /// Refuses a request that some node of the cluster might be unable to read.
-    pub(super) fn check_level(&self, request: &Request) -> Result<(), Reply> {
+    pub(crate) fn check_level(&self, request: &Request) -> Result<(), Reply> {
         match request.format() {
             Format::First => Ok(()),
             format => self
@@ -67,7 +67,7 @@ impl Connection {
     }
 
     /// Whether a queued call may still be run.
-    pub(super) fn still_may(&mut self, origin: &Origin) -> Result<(), Reply> {
+    pub(crate) fn still_may(&mut self, origin: &Origin) -> Result<(), Reply> {
         self.session.user.check(origin.row, &origin.args).map_err(|denied| {
             self.note(denied, origin.row, &origin.args);
             let why = match denied {
@@ -83,14 +83,14 @@ impl Connection {
     }
 
     /// Keeps the call with the one that was just started.
-    pub(super) fn remember(&mut self, origin: Option<Box<Origin>>) {
+    pub(crate) fn remember(&mut self, origin: Option<Box<Origin>>) {
         if let Some(call) = self.in_flight.back_mut().filter(|call| call.about.waits) {
             call.about.origin = origin;
         }
     }
 
     /// Ends a wait for which the user lost the right.
-    pub(super) fn recheck_waiting(&mut self) {
+    pub(crate) fn recheck_waiting(&mut self) {
         let Some(at) = self.in_flight.iter().position(|call| call.about.origin.is_some()) else { return };
         if self.in_flight[at].about.revoked.is_none() {
             if self.session.generation() == self.node.acl.generation()

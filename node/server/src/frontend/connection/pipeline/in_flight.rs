@@ -1,9 +1,9 @@
 //! Calls that were started and not answered yet.
 
-use super::cross_slot::Crossed;
 use super::deferred::{Started, complete};
-use super::subscriptions::take_messages;
 use crate::client::{Client, Kind};
+use crate::frontend::connection::subscriptions::take_messages;
+use crate::frontend::connection::transaction::cross_slot::Crossed;
 use crate::node::Node;
 use crate::routing::forward::lane::{Ended, Lane};
 use crate::routing::forward::{Wait, Work};
@@ -31,39 +31,39 @@ use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task};
 use weir_stream::{Cause, Command, Query, Refusal, Reply, Slot};
 
 /// One call on its way.
-pub(super) struct InFlight {
-    pub(super) stage: Stage,
-    pub(super) about: About,
+pub(crate) struct InFlight {
+    pub(crate) stage: Stage,
+    pub(crate) about: About,
 }
 
 /// What does not change while a call is on its way.
-pub(super) struct About {
+pub(crate) struct About {
     /// Numbers of the command.
-    pub(super) metrics: Arc<CommandMetrics>,
+    pub(crate) metrics: Arc<CommandMetrics>,
     /// When it was read.
-    pub(super) started: Instant,
+    pub(crate) started: Instant,
     /// CLIENT REPLY OFF or SKIP: the answer is not sent.
-    pub(super) silent: bool,
+    pub(crate) silent: bool,
     /// Ends with the connection: a reader that may be parked, a WAIT.
-    pub(super) waits: bool,
+    pub(crate) waits: bool,
     /// How the shard's answer becomes the client's, if not as it is.
-    pub(super) finish: Option<Finish>,
+    pub(crate) finish: Option<Finish>,
     /// WATCH: the keys whose versions are asked for.
-    pub(super) watched: Vec<Bytes>,
+    pub(crate) watched: Vec<Bytes>,
     /// The call, if it waits.
-    pub(super) origin: Option<Box<Origin>>,
+    pub(crate) origin: Option<Box<Origin>>,
     /// Its row and arguments, for SLOWLOG, if they are worth it.
-    pub(super) row: Option<&'static Row>,
-    pub(super) args: Vec<Bytes>,
+    pub(crate) row: Option<&'static Row>,
+    pub(crate) args: Vec<Bytes>,
     /// It was refused before its arguments were looked at.
-    pub(super) rejected: bool,
+    pub(crate) rejected: bool,
     /// The user lost the right while it waited: what is answered instead.
-    pub(super) revoked: Option<Box<Reply>>,
+    pub(crate) revoked: Option<Box<Reply>>,
 }
 
 impl About {
     /// The answer, unless the wait was ended for want of rights.
-    pub(super) fn or_revoked(&mut self, answer: Reply) -> Reply {
+    pub(crate) fn or_revoked(&mut self, answer: Reply) -> Reply {
         match (&answer, self.revoked.take()) {
             (Reply::Error(Refusal::Known(Cause::Unblocked)), Some(revoked)) => *revoked,
             _ => answer,
@@ -72,7 +72,7 @@ impl About {
 }
 
 /// What is done to a shard's answer.
-pub(super) enum Finish {
+pub(crate) enum Finish {
     /// EXEC: where the answers come from, in their order.
     Merged(Vec<Place>),
     /// A refusal that had to look at the state first.
@@ -82,10 +82,10 @@ pub(super) enum Finish {
 }
 
 /// What is left to do at the end of a transaction.
-pub(super) type Then = Box<dyn FnOnce(&Arc<Node>, &mut Session) -> Started + Send>;
+pub(crate) type Then = Box<dyn FnOnce(&Arc<Node>, &mut Session) -> Started + Send>;
 
 /// Where the answer to an element of a transaction comes from.
-pub(super) enum Place {
+pub(crate) enum Place {
     /// It is the next one of the log entry.
     Logged,
     /// It is made once the log entry is applied, if it is.
@@ -97,7 +97,7 @@ pub(super) enum Place {
 }
 
 /// How far a call is.
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// Answered, but others stand before it.
     Ready(Reply),
     /// With a shard.
@@ -119,23 +119,23 @@ pub(super) enum Stage {
 }
 
 /// The end of a call.
-pub(super) struct Done {
-    pub(super) reply: Reply,
+pub(crate) struct Done {
+    pub(crate) reply: Reply,
     /// Shard and log index of a write; without the index when nobody knows whether it was done.
-    pub(super) written: Option<(ShardId, Option<u64>)>,
+    pub(crate) written: Option<(ShardId, Option<u64>)>,
     /// What a call over several shards wrote.
-    pub(super) written_more: Written,
+    pub(crate) written_more: Written,
 }
 
 impl Done {
-    pub(super) fn reply(reply: Reply) -> Self {
+    pub(crate) fn reply(reply: Reply) -> Self {
         Done { reply, written: None, written_more: Written::default() }
     }
 }
 
 /// Something to do at a shard.
 #[derive(Clone)]
-pub(super) enum Job {
+pub(crate) enum Job {
     Write(Command, Option<Park>),
     Read(Query, Access, Option<Park>),
     /// A write, or a follower read if it cannot write and the client has sent READONLY.
@@ -143,7 +143,7 @@ pub(super) enum Job {
 }
 
 impl Job {
-    pub(super) fn access(&self) -> Access {
+    pub(crate) fn access(&self) -> Access {
         match self {
             Job::Write(..) => Access::Write,
             Job::Read(_, access, _) | Job::Script(_, access) => *access,
@@ -151,7 +151,7 @@ impl Job {
     }
 
     /// The same for whichever node leads.
-    pub(super) fn into_work(self, node: &Node) -> Work {
+    pub(crate) fn into_work(self, node: &Node) -> Work {
         let wait = |park: Park| Wait { until: park.deadline, waiter: node.forwarder.waiter(park.client) };
         match self {
             Job::Write(command, park) => Work::Write(command, park.map(wait)),
@@ -161,7 +161,7 @@ impl Job {
     }
 
     /// How it waits, if it does.
-    pub(super) fn park(&self) -> Option<Park> {
+    pub(crate) fn park(&self) -> Option<Park> {
         match self {
             Job::Write(_, park) | Job::Read(_, _, park) => *park,
             Job::Script(..) => None,
@@ -169,13 +169,13 @@ impl Job {
     }
 
     /// Whether it finds the same when it is sent again: a reader would wait from a later point, what takes would not.
-    pub(super) fn waits_the_same_later(&self) -> bool {
+    pub(crate) fn waits_the_same_later(&self) -> bool {
         !matches!(self, Job::Read(_, _, Some(_)))
     }
 
     /// Hands it to the shard; `client` is told where its reader may be parked. `backlog` counts the answer while others stand before
     /// it, and may put a read off until they are sent.
-    pub(super) fn submit(
+    pub(crate) fn submit(
         self,
         shard: &ShardHandle,
         client: &Client,
@@ -194,7 +194,7 @@ impl Job {
     }
 
     /// Hands it to the shard behind calls of another class for `slot`.
-    pub(super) fn pipeline(self, shard: &ShardHandle, slot: Slot, backlog: Arc<Backlog>) -> Pending {
+    pub(crate) fn pipeline(self, shard: &ShardHandle, slot: Slot, backlog: Arc<Backlog>) -> Pending {
         let task = match self {
             Job::Write(command, _) => Task::Write(command),
             Job::Read(query, ..) => Task::Read(query),
@@ -217,7 +217,7 @@ const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Routes, holding on while there is no leader, and sees the job through. What was not done is sent again while it
 /// belongs here, `until` the end of its hold; a reader that waits is not, since it would wait from a later point.
-pub(super) async fn send(
+pub(crate) async fn send(
     node: Arc<Node>,
     client: Arc<Client>,
     slot: Slot,
@@ -280,12 +280,12 @@ fn lane_ended(ended: Option<Ended>, slot: Slot, writes: bool) -> Done {
 }
 
 /// Not done here, and not to be tried here again: where to.
-pub(super) async fn elsewhere(node: Arc<Node>, client: Arc<Client>, slot: Slot, until: Instant) -> Done {
+pub(crate) async fn elsewhere(node: Arc<Node>, client: Arc<Client>, slot: Slot, until: Instant) -> Done {
     Done::reply(redirected(&node.router.redirect(slot, until).await, &client))
 }
 
 /// The redirect as an answer for this client.
-pub(super) fn redirected(redirect: &Redirect, client: &Client) -> Reply {
+pub(crate) fn redirected(redirect: &Redirect, client: &Client) -> Reply {
     error(if client.kind == Kind::Whole {
         redirect.plain_line()
     } else {
@@ -326,17 +326,17 @@ fn settle(answer: Answer, shard: ShardId, slot: Slot, writes: bool) -> Result<Do
 
 impl InFlight {
     /// Whether its answer only waits to be sent.
-    pub(super) fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         matches!(self.stage, Stage::Ready(_))
     }
 
     /// Whether it left the order in which it was submitted.
-    pub(super) fn is_being_sent_again(&self) -> bool {
+    pub(crate) fn is_being_sent_again(&self) -> bool {
         matches!(self.stage, Stage::Task(_))
     }
 
     /// Goes on. `alone` says that no call was started after this one, so that sending it again cannot swap two.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         node: &Arc<Node>,
@@ -451,7 +451,7 @@ fn merged(places: Vec<Place>, reply: Reply, mut now: impl FnMut(usize, Then) -> 
 }
 
 /// The reply to EXEC when a queued command may add data and `maxmemory` has been reached.
-pub(super) fn aborted_for_memory() -> Reply {
+pub(crate) fn aborted_for_memory() -> Reply {
     error(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}"))
 }
 
