@@ -1,7 +1,7 @@
 //! `redis.call`: a command from a script, through the command table, on the copy of the state.
 
 use crate::budget::{self, OUTPUT_BYTES_MAX, Reason, STEP, Stopped};
-use crate::job::{Job, Reach};
+use crate::job::{Invocation, Reach};
 use crate::progress::End;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use weir_stream::{Database, Reply, Trial, key_slot};
 
 /// What a script does to the world, until it is known whether it counts.
 pub(crate) struct Calls {
-    pub(crate) job: Arc<Job>,
+    pub(crate) job: Arc<Invocation>,
     pub(crate) trial: Trial,
     /// The selected database.
     database: Database,
@@ -65,7 +65,7 @@ const COMMAND_WORK: usize = 64 * STEP;
 const ARGUMENT_BYTES: usize = 24;
 
 impl Calls {
-    pub(crate) fn new(job: Arc<Job>, trial: Trial, disk_full: bool) -> Calls {
+    pub(crate) fn new(job: Arc<Invocation>, trial: Trial, disk_full: bool) -> Calls {
         Calls {
             database: job.database.unwrap_or_default(),
             job,

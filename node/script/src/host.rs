@@ -2,7 +2,7 @@
 
 use crate::budget::{OUTPUT_BYTES_MAX, Reason, Resources, Usage};
 use crate::function_index::Index;
-use crate::job::{Call, Exec, Job, Step};
+use crate::job::{Exec, Invocation, Runnable, Step};
 use crate::progress::{End, LONG_STEPS, Progress};
 use crate::source::Source;
 use crate::vm::{Ran, Vm};
@@ -94,22 +94,22 @@ impl Host {
 
     /// Does a call on a copy of the state, and answers it with what it published. Takes as long as `progress` lets it. What
     /// had to be ended has left nothing.
-    pub fn run(&self, call: &Call, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) -> Ran {
+    pub fn run(&self, call: &Runnable, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) -> Ran {
         self.run_metered(call, trial, disk_full, progress, &mut Usage::default())
     }
 
     /// As [`Host::run`], and records what the call used.
     pub fn run_metered(
         &self,
-        call: &Call,
+        call: &Runnable,
         trial: &mut Trial,
         disk_full: bool,
         progress: &Arc<Progress>,
         usage: &mut Usage,
     ) -> Ran {
         match call {
-            Call::Script(job) => self.script_metered(job, trial, disk_full, progress, usage),
-            Call::Exec(exec) => self.exec(exec, trial, disk_full, progress, usage),
+            Runnable::Script(job) => self.script_metered(job, trial, disk_full, progress, usage),
+            Runnable::Exec(exec) => self.exec(exec, trial, disk_full, progress, usage),
         }
     }
 
@@ -166,7 +166,7 @@ impl Host {
     /// Runs a script, as [`Host::run`] does.
     pub fn script(
         &self,
-        job: &Arc<Job>,
+        job: &Arc<Invocation>,
         trial: &mut Trial,
         disk_full: bool,
         progress: &Arc<Progress>,
@@ -176,7 +176,7 @@ impl Host {
 
     fn script_metered(
         &self,
-        job: &Arc<Job>,
+        job: &Arc<Invocation>,
         trial: &mut Trial,
         disk_full: bool,
         progress: &Arc<Progress>,
@@ -257,7 +257,7 @@ impl Host {
     }
 
     /// A function that runs long enough to be seen, and its instructions so far.
-    pub fn running(&self) -> Option<(Arc<Job>, u64)> {
+    pub fn running(&self) -> Option<(Arc<Invocation>, u64)> {
         let long: Vec<_> = self.long.lock().iter().filter_map(Weak::upgrade).collect();
         long.iter().find_map(|progress| {
             let job = progress.function.lock().clone()?;

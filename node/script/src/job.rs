@@ -9,7 +9,7 @@ use weir_stream::{Condition, Database, Op, Slot};
 
 /// One call of a script.
 #[derive(Debug)]
-pub struct Job {
+pub struct Invocation {
     /// What runs.
     pub source: Arc<Source>,
     /// `KEYS`.
@@ -28,11 +28,11 @@ pub struct Job {
     pub database: Option<Database>,
 }
 
-/// What is done on one copy of the state.
+/// A script or transaction that runs atomically on one copy of the state.
 #[derive(Debug, Clone)]
-pub enum Call {
+pub enum Runnable {
     /// EVAL and its like.
-    Script(Arc<Job>),
+    Script(Arc<Invocation>),
     /// EXEC of a transaction with scripts in it.
     Exec(Arc<Exec>),
 }
@@ -54,7 +54,7 @@ pub enum Step {
     /// What is no script.
     Op(Op),
     /// A script.
-    Script(Arc<Job>),
+    Script(Arc<Invocation>),
     /// WATCH outside database 0. It comes first, and has no reply.
     Check(Vec<Condition>),
 }
@@ -90,10 +90,10 @@ impl From<Slot> for Reach {
     }
 }
 
-impl Job {
+impl Invocation {
     /// The same call once more.
-    pub fn again(&self) -> Job {
-        Job {
+    pub fn again(&self) -> Invocation {
+        Invocation {
             source: self.source.clone(),
             keys: self.keys.clone(),
             args: self.args.clone(),
@@ -108,20 +108,20 @@ impl Job {
     }
 }
 
-impl Call {
+impl Runnable {
     /// Which keys it may touch.
     pub fn reach(&self) -> Reach {
         match self {
-            Call::Script(job) => job.reach,
-            Call::Exec(exec) => exec.reach,
+            Runnable::Script(job) => job.reach,
+            Runnable::Exec(exec) => exec.reach,
         }
     }
 
     /// Bytes of it, roughly.
     pub fn weight(&self) -> usize {
         match self {
-            Call::Script(job) => job.weight(),
-            Call::Exec(exec) => exec.steps.iter().map(Step::weight).sum(),
+            Runnable::Script(job) => job.weight(),
+            Runnable::Exec(exec) => exec.steps.iter().map(Step::weight).sum(),
         }
     }
 }

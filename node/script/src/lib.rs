@@ -3,7 +3,7 @@
 //! A script runs speculatively on a copy of a shard's state (`weir_stream::Trial`) and touches nothing else. This crate
 //! knows nothing of replication: `weir-shard` schedules scripts and logs their effects as one entry (ADR 0019).
 //!
-//! * [`Host`]: the node's pool of VMs and its script cache. It runs a [`Call`].
+//! * [`Host`]: the node's pool of VMs and its script cache. It runs a [`Runnable`].
 //! * [`vm`]: one sandboxed Lua state, set up by `prelude.lua`.
 //! * `api`: the globals that scripts see. `calls` executes `redis.call` through the command table.
 //! * `budget`: time and memory limits. `native` and `pattern` enforce them inside Lua's standard library.
@@ -25,5 +25,8 @@ pub mod vm;
 
 pub use budget::Usage;
 pub use host::{Host, Services};
-pub use job::{Call, Exec, Job, Reach, Step};
+pub use job::{Exec, Invocation, Reach, Runnable, Step};
 pub use source::Source;
+
+// Released names.
+pub use job::{Invocation as Job, Runnable as Call};

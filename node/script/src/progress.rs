@@ -1,6 +1,6 @@
 //! A running script's step count and limit, and the reasons for stopping it.
 
-use crate::job::Job;
+use crate::job::Invocation;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -30,7 +30,7 @@ pub struct Progress {
     /// It is to end now.
     pub killed: AtomicBool,
     /// The function that runs, if it is one.
-    pub function: Mutex<Option<Arc<Job>>>,
+    pub function: Mutex<Option<Arc<Invocation>>>,
 }
 
 impl Progress {

@@ -10,7 +10,7 @@ use crate::api::{libraries, redis};
 use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, STEP, Usage};
 use crate::calls::Calls;
 use crate::convert::from_lua;
-use crate::job::Job;
+use crate::job::Invocation;
 use crate::native;
 use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use crate::source::Source;
@@ -159,7 +159,7 @@ impl Vm {
     ///
     /// # Errors
     /// The error line that says what is wrong.
-    pub fn declared(&mut self, job: &Arc<Job>) -> std::result::Result<Vec<Declared>, String> {
+    pub fn declared(&mut self, job: &Arc<Invocation>) -> std::result::Result<Vec<Declared>, String> {
         let library = self.compile(&job.source)?;
         let mut nothing = Trial::new(Machine::new(), 0);
         let progress = Progress::up_to(STEPS_TO_REGISTER);
@@ -200,7 +200,11 @@ impl Vm {
     }
 
     /// The function that a job calls; an error line if its library does not have it.
-    fn function(&mut self, library: &Function, job: &Job) -> Result<std::result::Result<Function, String>> {
+    fn function(
+        &mut self,
+        library: &Function,
+        job: &Invocation,
+    ) -> Result<std::result::Result<Function, String>> {
         if !self.registered.contains_key(&job.source.sha) {
             match self.register(library)? {
                 Ok((_, callbacks)) => self.registered.insert(job.source.sha.clone(), callbacks),
@@ -215,7 +219,7 @@ impl Vm {
     /// Runs a script on a copy of the state. What it did is taken back if it had to be ended.
     pub fn run(
         &mut self,
-        job: &Arc<Job>,
+        job: &Arc<Invocation>,
         trial: &mut Trial,
         disk_full: bool,
         progress: &Arc<Progress>,
@@ -226,7 +230,7 @@ impl Vm {
     /// As [`Vm::run`], continuing from `usage` and updating it.
     pub(crate) fn run_metered(
         &mut self,
-        job: &Arc<Job>,
+        job: &Arc<Invocation>,
         trial: &mut Trial,
         disk_full: bool,
         progress: &Arc<Progress>,
@@ -255,12 +259,12 @@ impl Vm {
         (Err((end, why)), Vec::new())
     }
 
-    fn placed(&self, text: &str, job: &Job, line: usize) -> Reply {
+    fn placed(&self, text: &str, job: &Invocation, line: usize) -> Reply {
         error(format!("{text} script: {}, on @{}:{line}.", job.source.name(), job.source.place()))
     }
 
     /// From here on `redis.*` works, for this job and on this copy of the state, which is lent until [`Vm::end`].
-    fn begin(&mut self, job: &Arc<Job>, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) {
+    fn begin(&mut self, job: &Arc<Invocation>, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) {
         self.random.stir(trial.now_ms());
         *progress.function.lock() = job.source.function.is_some().then(|| job.clone());
         let placeholder = self.placeholder.take().unwrap_or_else(|| Trial::new(Machine::new(), 0));
@@ -293,7 +297,7 @@ impl Vm {
     }
 
     /// The reply of a script, or an error for want of memory, or since it was ended.
-    fn answer(&mut self, job: &Job) -> Result<Reply> {
+    fn answer(&mut self, job: &Invocation) -> Result<Reply> {
         let script = match self.load(&job.source)? {
             Ok(script) => script,
             Err(why) => return Ok(error(why)),

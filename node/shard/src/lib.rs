@@ -54,8 +54,11 @@ pub use memory::stream_cache::StreamCache;
 pub use metrics::ShardMetrics;
 pub use request::limits::{Limits, Unanswered};
 pub use request::tag::{ReplyCodec, Tag};
-pub use request::{Answer, Park, ReadMode, Task, Unblock};
+pub use request::{Answer, Park, Pipelined, ReadMode, Unblock};
 pub use services::{EventSink, Services};
 pub use start::{ShardOptions, start, start_above};
 pub use storage::tiering::BlockStats;
 pub use write::chunked;
+
+/// The released name of [`Pipelined`].
+pub use request::Pipelined as Task;

@@ -1,7 +1,7 @@
 //! Connects slot migrations to the other shards and to the cluster map.
 
 use super::metadata::MetadataClient;
-use crate::routing::forward::{Forwarder, Tried, Work};
+use crate::routing::forward::{Forwarded, Forwarder, Tried};
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -34,7 +34,7 @@ impl weir_migration::Link for MigrationLink {
                     .map(|_| Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 })
                     .collect();
             }
-            let work = commands.into_iter().map(|command| Work::Write(command, None)).collect();
+            let work = commands.into_iter().map(|command| Forwarded::Write(command, None)).collect();
             let answer = |tried| if let Tried::Answered(answer) = tried { answer } else { Answer::Moved };
             self.forwarder.attempt(shard, work).await.into_iter().map(answer).collect()
         })

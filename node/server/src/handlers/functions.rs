@@ -15,7 +15,7 @@ use weir_command::request::functions::{Change, FunctionCall, Policy};
 use weir_env::time::Instant;
 use weir_script::progress::STEPS_PER_SECOND;
 use weir_script::source::library_name;
-use weir_script::{Job, Reach, Source};
+use weir_script::{Invocation, Reach, Source};
 use weir_stream::glob::fits;
 use weir_stream::{Reply, dump_functions, load_functions};
 
@@ -170,7 +170,7 @@ fn joined(
 /// Loads a library to see what is in it.
 async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary), String> {
     let name = library_name(&text)?;
-    let job = Arc::new(Job {
+    let job = Arc::new(Invocation {
         source: Arc::new(Source::function(text.clone(), String::new(), false)),
         keys: Vec::new(),
         args: Vec::new(),

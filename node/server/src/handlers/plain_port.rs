@@ -3,7 +3,7 @@
 use super::flush::{flush_end, no_leader};
 use super::scope::{Scope, read_replica};
 use crate::node::Node;
-use crate::routing::forward::{Tried, Work};
+use crate::routing::forward::{Forwarded, Tried};
 use crate::routing::redirect::NO_LEADER;
 use crate::session::Written;
 use futures_util::future::join_all;
@@ -80,7 +80,7 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) 
 }
 
 async fn read_owners(node: &Node, query: &Query, until: Instant) -> Result<Vec<Reply>, Reply> {
-    let read = |shard| node.forwarder.insist(shard, Work::Read(query.clone(), None), until);
+    let read = |shard| node.forwarder.insist(shard, Forwarded::Read(query.clone(), None), until);
     let reply = |answer| match answer {
         Ok(Answer::Reply { reply, .. }) => Ok(reply),
         _ => Err(error(NO_LEADER.to_string())),
@@ -114,7 +114,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
         let map = node.topology.map();
         let shards = map.shards.iter().filter(|shard| left.overlaps(&SlotSet::new(shard.slots.clone())));
         let flush = async |shard| {
-            (shard, node.forwarder.insist(shard, Work::Write(command.clone(), None), until).await)
+            (shard, node.forwarder.insist(shard, Forwarded::Write(command.clone(), None), until).await)
         };
         let flushed: Vec<_> = shards.map(|shard| flush(shard.id)).collect();
         for (shard, answer) in join_all(flushed).await {
@@ -152,7 +152,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
 pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Instant>) -> Written {
     let hold = Instant::now() + node.router.hold_max();
     let until = until.map_or(hold, |until| until.min(hold));
-    let barrier = Work::Write(Command::Transfer(Transfer::Found), None);
+    let barrier = Forwarded::Write(Command::Transfer(Transfer::Found), None);
     let ends =
         shards.iter().map(|shard| timeout_at(until, node.forwarder.insist(*shard, barrier.clone(), until)));
     let mut written = Written::default();
@@ -173,7 +173,7 @@ pub(super) async fn wait(node: &Arc<Node>, written: &Written, wanted: usize, unt
     let each = all.into_iter().map(|(shard, index)| async move {
         // Of a write whose fate is unknown nothing can be proven.
         let Some(index) = index else { return 0 };
-        let work = Work::Replicas { index, wanted, until };
+        let work = Forwarded::Replicas { index, wanted, until };
         match node.forwarder.attempt(shard, vec![work]).await.pop() {
             Some(Tried::Answered(Answer::Reply { reply: Reply::Int(count), .. })) => count,
             _ => 0,
@@ -187,7 +187,7 @@ pub(super) async fn unblock(node: &Arc<Node>, client: u64, how: Unblock) -> Repl
     let slot = node.clients.forwarded(client);
     let shard = slot.and_then(|slot| node.topology.view().shard_of(slot).map(|shard| shard.id));
     let Some(shard) = shard else { return Reply::Int(0) };
-    let work = Work::Unblock { waiter: node.forwarder.waiter(client), how };
+    let work = Forwarded::Unblock { waiter: node.forwarder.waiter(client), how };
     match node.forwarder.attempt(shard, vec![work]).await.pop() {
         Some(Tried::Answered(Answer::Reply { reply, .. })) => reply,
         _ => Reply::Int(0),

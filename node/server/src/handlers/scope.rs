@@ -2,7 +2,7 @@
 
 use super::cluster::{Caller, Roles};
 use crate::node::Node;
-use crate::routing::forward::Work;
+use crate::routing::forward::Forwarded;
 use crate::routing::redirect::NO_LEADER;
 use weir_cluster::ShardId;
 use weir_command::error;
@@ -47,7 +47,7 @@ pub(super) async fn read_replica(node: &Node, id: ShardId, query: &Query) -> Res
             return Ok(reply);
         }
     }
-    match node.forwarder.insist(id, Work::Read(query.clone(), None), until).await {
+    match node.forwarder.insist(id, Forwarded::Read(query.clone(), None), until).await {
         Ok(Answer::Reply { reply, .. }) => Ok(reply),
         _ => Err(error(NO_LEADER.to_string())),
     }

@@ -1,7 +1,7 @@
 //! `WEIR LOAD` and `WEIR EXPORT`, which import, export, backup and restore are built on.
 
 use crate::node::Node;
-use crate::routing::forward::Work;
+use crate::routing::forward::Forwarded;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_command::cost::command_grows;
@@ -20,7 +20,7 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
     if node.topology.map().shard(shard).is_none() {
         return Err(format!("ERR there is no shard {}: `weir status` lists the shards", shard.0));
     }
-    let read = |query| forward(node, shard, Work::Read(query, None));
+    let read = |query| forward(node, shard, Forwarded::Read(query, None));
     let transfer = match call {
         LoadCall::Slots => return read(Query::OwnedSlots).await,
         LoadCall::Count => return count_keys(node, shard).await,
@@ -46,7 +46,7 @@ pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Repl
     if command_grows(&command) && node.shards.out_of_memory(&node.settings) {
         return Err(OUT_OF_MEMORY.to_owned());
     }
-    forward(node, shard, Work::Write(command, None)).await
+    forward(node, shard, Forwarded::Write(command, None)).await
 }
 
 pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, String> {
@@ -76,7 +76,7 @@ async fn count_keys(node: &Node, shard: ShardId) -> Result<Reply, String> {
         })
     };
     for database in Database::all().filter(is_here) {
-        match forward(node, shard, Work::Read(Query::KeyCount.in_database(database), None)).await? {
+        match forward(node, shard, Forwarded::Read(Query::KeyCount.in_database(database), None)).await? {
             Reply::Int(keys) => total += keys,
             error => return Ok(error),
         }
@@ -88,7 +88,7 @@ fn require_level(node: &Node) -> Result<(), String> {
     node.topology.map().level().require(Feature::DataMovement).map_err(|why| format!("ERR {why}"))
 }
 
-async fn forward(node: &Node, shard: ShardId, work: Work) -> Result<Reply, String> {
+async fn forward(node: &Node, shard: ShardId, work: Forwarded) -> Result<Reply, String> {
     let until = Instant::now() + node.router.hold_max();
     match node.forwarder.insist(shard, work, until).await {
         Ok(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. }) => {

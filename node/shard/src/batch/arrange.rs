@@ -6,7 +6,7 @@
 
 use crate::batch::growth::GrowthInFlight;
 use crate::blocking::{AwaitedKey, Waiters, awaited};
-use crate::request::{ScriptRequest, Submission, Task};
+use crate::request::{Pipelined, ScriptRequest, Submission};
 use crate::state::holds::Held;
 use crate::state::{Core, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -248,7 +248,7 @@ impl FedKeys {
             keys.any(|key| self.keys.contains(&key) && is_changed(&core.lock().waiters, &key))
         };
         self.feeds_a_move && request.pipelined
-            || matches!(&request.task, Task::Read(query) if hides_from(query))
+            || matches!(&request.task, Pipelined::Read(query) if hides_from(query))
     }
 
     /// Records the writes of the next script. Returns `false` if it has to run in a later group, because it may remove

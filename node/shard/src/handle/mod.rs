@@ -16,7 +16,7 @@ use crate::request::chunked_read::Reading;
 use crate::request::limits::{Limits, Load, Unanswered};
 use crate::request::tag::Tag;
 use crate::request::{
-    Answer, AnswerSender, Long, Park, ReadMode, ScriptRequest, Submission, Task, Unblock, Work,
+    Answer, AnswerSender, Long, Park, Pipelined, ReadMode, Remainder, ScriptRequest, Submission, Unblock,
 };
 use crate::services::Services;
 use crate::state::Core;
@@ -32,7 +32,7 @@ use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
-use weir_script::{Call, Reach};
+use weir_script::{Reach, Runnable};
 use weir_stream::receipt::ReplySource;
 use weir_stream::{Command, Machine, Query, Reply};
 
@@ -154,7 +154,8 @@ impl ShardHandle {
             let mark = |source| tag.map(|tag| (tag, source));
             if chunked::names_many(&command, part_max) {
                 let sender = sender.with_marks(mark(ReplySource::Incomplete));
-                let _ = queues.long.send(Long { work: Work::Ids(command), sender, _charge: Some(charge) });
+                let _ =
+                    queues.long.send(Long { work: Remainder::Ids(command), sender, _charge: Some(charge) });
                 return Pending { receiver, parked, backlog };
             }
             let (limits, stats) = (|| payloads.cache.delivery_limits(part_max), || *payloads.stats.lock());
@@ -221,24 +222,30 @@ impl ShardHandle {
     }
 
     /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot.
-    pub fn script(&self, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
+    pub fn script(&self, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
         self.script_in(ReadMode::Leader, call, backlog)
     }
 
     /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
-    pub fn script_in(&self, mode: ReadMode, call: Call, backlog: Option<Arc<Backlog>>) -> Pending {
-        self.submit_task(mode, call.reach(), Task::Script(call), false, backlog, None)
+    pub fn script_in(&self, mode: ReadMode, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
+        self.submit_task(mode, call.reach(), Pipelined::Script(call), false, backlog, None)
     }
 
     /// As [`ShardHandle::script`], for a forwarded script that may need a receipt.
-    pub fn script_tagged(&self, call: Call, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
-        self.submit_task(ReadMode::Leader, call.reach(), Task::Script(call), false, backlog, tag)
+    pub fn script_tagged(&self, call: Runnable, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
+        self.submit_task(ReadMode::Leader, call.reach(), Pipelined::Script(call), false, backlog, tag)
     }
 
     /// Submits a command that runs after the writes, scripts and pipelined commands that were submitted before it for
     /// `reach`, without waiting for their commit. The commands of one pipeline share a `backlog`. The answer may be
     /// [`Answer::Returned`].
-    pub fn pipelined(&self, task: Task, reach: Reach, backlog: Arc<Backlog>, tag: Option<Tag>) -> Pending {
+    pub fn pipelined(
+        &self,
+        task: Pipelined,
+        reach: Reach,
+        backlog: Arc<Backlog>,
+        tag: Option<Tag>,
+    ) -> Pending {
         self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), tag)
     }
 
@@ -246,7 +253,7 @@ impl ShardHandle {
         &self,
         mode: ReadMode,
         reach: Reach,
-        task: Task,
+        task: Pipelined,
         pipelined: bool,
         backlog: Option<Arc<Backlog>>,
         tag: Option<Tag>,
@@ -261,9 +268,9 @@ impl ShardHandle {
         };
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let (bytes, task) = match task {
-            Task::Script(ref call) => (call.weight(), task),
-            Task::Write(ref command) => (weir_command::cost::weight(command), task),
-            Task::Read(query) => (0, Task::Read(query.with_luck(ticket))),
+            Pipelined::Script(ref call) => (call.weight(), task),
+            Pipelined::Write(ref command) => (weir_command::cost::weight(command), task),
+            Pipelined::Read(query) => (0, Pipelined::Read(query.with_luck(ticket))),
         };
         if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let _ = queues.scripts.send(ScriptRequest {

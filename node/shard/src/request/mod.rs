@@ -12,7 +12,7 @@ pub(crate) mod tag;
 mod types;
 
 pub(crate) use script::ScriptRequest;
-pub use types::{Answer, Park, ReadMode, Task, Unblock};
+pub use types::{Answer, Park, Pipelined, ReadMode, Unblock};
 
 use crate::memory::backlog::Backlog;
 use crate::memory::stream_cache::StreamCache;
@@ -114,14 +114,14 @@ impl Waiting {
 
 /// A long command on its way.
 pub(crate) struct Long {
-    pub(crate) work: Work,
+    pub(crate) work: Remainder,
     pub(crate) sender: AnswerSender,
     /// Its share of the bounds; `None` once a part was answered.
     pub(crate) _charge: Option<Charge>,
 }
 
-/// What is to be done in parts.
-pub(crate) enum Work {
+/// The part of a chunked command that has yet to be proposed.
+pub(crate) enum Remainder {
     /// A command that names many ids.
     Ids(Command),
     /// The rest of a read whose first part found as much as it could.
@@ -197,8 +197,11 @@ impl AnswerSender {
                 ControlFlow::Continue(reading) => {
                     // A stopped shard drops it, and with it the sender.
                     if let Some(parts) = parts.upgrade() {
-                        let _ =
-                            parts.send(Long { work: Work::Reading(reading), sender: self, _charge: None });
+                        let _ = parts.send(Long {
+                            work: Remainder::Reading(reading),
+                            sender: self,
+                            _charge: None,
+                        });
                     }
                     return;
                 }

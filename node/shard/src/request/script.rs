@@ -2,12 +2,12 @@
 
 use crate::request::limits::Charge;
 use crate::request::tag::Tag;
-use crate::request::{Answer, AnswerSender, ReadMode, Task};
+use crate::request::{Answer, AnswerSender, Pipelined, ReadMode};
 use weir_script::Reach;
 use weir_stream::Reply;
 
 pub(crate) struct ScriptRequest {
-    pub(crate) task: Task,
+    pub(crate) task: Pipelined,
     pub(crate) reach: Reach,
     /// Whether a follower may run it.
     pub(crate) mode: ReadMode,
@@ -28,7 +28,7 @@ pub(crate) struct ScriptRequest {
 
 impl ScriptRequest {
     pub(crate) fn is_script(&self) -> bool {
-        matches!(self.task, Task::Script(_))
+        matches!(self.task, Pipelined::Script(_))
     }
 
     /// Whether an earlier request of its pipeline was returned, or too many replies are unsent.
@@ -43,13 +43,13 @@ impl ScriptRequest {
     }
 
     pub(crate) fn reply(self, reply: Reply, index: u64) {
-        let index = if matches!(self.task, Task::Read(_)) { 0 } else { index };
+        let index = if matches!(self.task, Pipelined::Read(_)) { 0 } else { index };
         self.sender.send(Answer::Reply { reply, index });
     }
 
     /// A read has no effect, so its outcome is never unknown.
     pub(crate) fn fail(self, answer: Answer) {
-        let is_read = matches!(self.task, Task::Read(_));
+        let is_read = matches!(self.task, Pipelined::Read(_));
         self.sender.send(if is_read && matches!(answer, Answer::Unknown) { Answer::Moved } else { answer });
     }
 }

@@ -1,7 +1,7 @@
 //! Options and outcomes of a call to a shard.
 
 use weir_env::time::Instant;
-use weir_script::Call;
+use weir_script::Runnable;
 use weir_stream::{Command, Query, Reply};
 
 /// How a command ended.
@@ -30,14 +30,14 @@ pub enum Answer {
     Resume(Box<Query>),
     /// A pipelined task that was not done, nor will any later one of its pipeline be. Submit it in the usual way once
     /// the earlier ones have their answers.
-    Returned(Box<Task>),
+    Returned(Box<Pipelined>),
 }
 
 /// A command of a pipeline that mixes writes, reads and scripts.
 #[derive(Debug, Clone)]
-pub enum Task {
+pub enum Pipelined {
     /// A script, or a transaction with scripts.
-    Script(Call),
+    Script(Runnable),
     /// A write that does not block, and is not a transaction.
     Write(Command),
     /// A read that does not block.

@@ -3,7 +3,7 @@
 use crate::batch::arrange::FedKeys;
 use crate::batch::growth::unapplied_bytes_max;
 use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
-use crate::request::{Answer, ScriptRequest, Task};
+use crate::request::{Answer, Pipelined, ScriptRequest};
 use crate::state::Core;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -224,7 +224,7 @@ impl Trials {
         let mark = trial.mark();
         trial.begin_request();
         let reply = match &request.task {
-            Task::Script(call) => {
+            Pipelined::Script(call) => {
                 let mut usage = Usage::default();
                 progress.steps.store(0, Ordering::Relaxed);
                 let (reply, published) =
@@ -235,11 +235,11 @@ impl Trials {
                     Ok(reply) | Err((_, reply)) => Ok((reply, published)),
                 };
             }
-            Task::Read(query) if !trial.machine().is_long(query) => trial.read(query),
-            Task::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
+            Pipelined::Read(query) if !trial.machine().is_long(query) => trial.read(query),
+            Pipelined::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
                 Cause::OutOfMemory.into()
             }
-            Task::Write(command) if self.is_suitable(command, trial.machine()) => {
+            Pipelined::Write(command) if self.is_suitable(command, trial.machine()) => {
                 trial.write(command.clone())
             }
             _ => return Err(Unfinished::Unsuitable),
@@ -339,7 +339,7 @@ impl Group {
 /// or something before it was skipped.
 fn is_abandoned(request: &ScriptRequest) -> bool {
     request.sender.is_closed()
-        && !matches!(&request.task, Task::Write(command) if command.group_read().is_none())
+        && !matches!(&request.task, Pipelined::Write(command) if command.group_read().is_none())
 }
 
 /// What each client of a group that did not count is told.

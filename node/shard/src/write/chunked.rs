@@ -3,7 +3,7 @@
 
 use crate::request::chunked_read::Reading;
 use crate::request::tag::Mark;
-use crate::request::{Answer, AnswerSender, Long, Submission, Work, submit, submit_marked};
+use crate::request::{Answer, AnswerSender, Long, Remainder, Submission, submit, submit_marked};
 use crate::state::Core;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -46,11 +46,11 @@ pub(crate) async fn run(
 
 async fn carry_out(long: Long, writes: &mpsc::WeakUnboundedSender<Submission>, part_max: usize, core: &Core) {
     let answer = match long.work {
-        Work::Ids(command) => {
+        Remainder::Ids(command) => {
             let marks = long.sender.marks.clone();
             whole(command, writes, part_max, long.sender.reply_limit(), marks).await
         }
-        Work::Reading(reading) => read_on(reading, &long.sender, writes, core).await,
+        Remainder::Reading(reading) => read_on(reading, &long.sender, writes, core).await,
     };
     long.sender.send(answer);
 }

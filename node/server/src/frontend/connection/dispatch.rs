@@ -4,7 +4,7 @@ use super::Connection;
 use super::pipeline::class::Class;
 use super::pipeline::deferred::{Started, covers_all_nodes};
 use super::pipeline::in_flight::{
-    About, Done, Finish, InFlight, Job, Place, Stage, aborted_for_memory, redirected, send,
+    About, Done, Finish, InFlight, Place, ShardRequest, Stage, aborted_for_memory, redirected, send,
 };
 use super::prepare::databases::{not_in_transaction, slot_without_keys};
 use super::subscriptions::{afterwards, pong};
@@ -38,7 +38,7 @@ use weir_stream::{Command, Database, Op, Query, Reply, ReplyMeter, Slot, key_slo
 const EXEC_INLINE_COMMANDS_MAX: usize = 4096;
 
 /// A command that is parsed and may start.
-pub(super) struct Call {
+pub(super) struct Prepared {
     row: &'static Row,
     request: Request,
     slot: Option<Slot>,
@@ -51,7 +51,7 @@ pub(super) struct Call {
     args: Vec<Bytes>,
 }
 
-impl Call {
+impl Prepared {
     /// Its row and its arguments, which are taken out.
     pub(super) fn take_seen(&mut self) -> (&'static Row, Vec<Bytes>) {
         (self.row, std::mem::take(&mut self.args))
@@ -99,7 +99,7 @@ impl Connection {
     }
 
     /// Starts the call that was held back, if it may by now.
-    pub(super) fn start_or_hold(&mut self, call: Call) {
+    pub(super) fn start_or_hold(&mut self, call: Prepared) {
         let looks_first = call.row.name == "exec"
             && self.class != Class::Idle
             && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
@@ -116,7 +116,7 @@ impl Connection {
     }
 
     /// Whether CLIENT PAUSE lets it wait. What ends a pause does not.
-    fn is_paused(&self, call: &Call) -> bool {
+    fn is_paused(&self, call: &Prepared) -> bool {
         if matches!(call.row.name, "client|pause" | "client|unpause") {
             return false;
         }
@@ -136,7 +136,7 @@ impl Connection {
         found: Option<&'static Row>,
         args: Vec<Bytes>,
         admitted: &mut bool,
-    ) -> Result<Option<Call>, Reply> {
+    ) -> Result<Option<Prepared>, Reply> {
         let row = match table::resolve_found(found, &args) {
             Ok(row) => row,
             Err(refused) => return Err(self.refuse_queueing(&args, refused)),
@@ -196,7 +196,7 @@ impl Connection {
         };
         let waits = matches!(&request, Request::Write(_, Some(_)) | Request::Read(_, Some(_)));
         let origin = waits.then(|| Box::new(Origin { row, args: args.clone() }));
-        Ok(Some(Call { row, request, slot, bytes, late, origin, args }))
+        Ok(Some(Prepared { row, request, slot, bytes, late, origin, args }))
     }
 
     fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
@@ -322,8 +322,8 @@ impl Connection {
         self.session.transaction.take()
     }
 
-    pub(super) fn start(&mut self, call: Call) {
-        let Call { row, request, slot, bytes, late, origin, args: _ } = call;
+    pub(super) fn start(&mut self, call: Prepared) {
+        let Prepared { row, request, slot, bytes, late, origin, args: _ } = call;
         if row.is(DENYOOM)
             && (self.node.shards.out_of_memory(&self.node.settings)
                 || stores_too_much(&self.node, self.database(), &request))
@@ -334,7 +334,13 @@ impl Connection {
             Request::Ready(reply) => self.answer(row.name, reply),
             Request::Write(command, block) => {
                 let Ok(park) = self.park(block) else { return self.answer(row.name, too_many_blocked()) };
-                self.submit(row, slot, Job::Write(command.in_database(self.database()), park), bytes, None);
+                self.submit(
+                    row,
+                    slot,
+                    ShardRequest::Write(command.in_database(self.database()), park),
+                    bytes,
+                    None,
+                );
                 self.remember(origin);
             }
             Request::Read(query, block) => {
@@ -343,7 +349,7 @@ impl Connection {
                 self.submit(
                     row,
                     slot,
-                    Job::Read(query.in_database(self.database()), access, park),
+                    ShardRequest::Read(query.in_database(self.database()), access, park),
                     bytes,
                     late.map(Finish::Late),
                 );
@@ -417,7 +423,7 @@ impl Connection {
                     let caller = Caller::of(&self.node.config, &self.session.client);
                     let task =
                         dispatch::later(self.node.clone(), call, self.session.written.clone(), kind, caller);
-                    let stage = Stage::Task(Box::pin(async move {
+                    let stage = Stage::Future(Box::pin(async move {
                         let (reply, written_more) = task.await;
                         Done { written_more, ..Done::reply(reply) }
                     }));
@@ -476,7 +482,7 @@ impl Connection {
                     Place::Logged
                 }
                 Queued::Script(mut call) => {
-                    match plan.resolve(&mut call.text).and_then(|()| self.script_job(*call, slot, database)) {
+                    match plan.resolve(&mut call.text).and_then(|()| self.invocation(*call, slot, database)) {
                         Ok(job) => {
                             steps.push(Step::Script(job));
                             Place::Logged
@@ -518,7 +524,7 @@ impl Connection {
                 self.push(row.name, nothing, class, false, Some(Finish::Merged(places)));
             }
             slot => {
-                let exec = self.exec_job(watched, steps, slot);
+                let exec = self.exec_request(watched, steps, slot);
                 self.submit(row, slot, exec, imports.bytes, Some(Finish::Merged(places)))
             }
         }
@@ -553,7 +559,7 @@ impl Connection {
         &mut self,
         row: &'static Row,
         slot: Option<Slot>,
-        job: Job,
+        job: ShardRequest,
         bytes: usize,
         finish: Option<Finish>,
     ) {
@@ -561,20 +567,22 @@ impl Connection {
         let Some(slot) = slot else { return self.answer(row.name, error("ERR command without a key")) };
         let waits = job.park().is_some();
         let watched = match &job {
-            Job::Read(query, ..) if let Query::Versions { keys } = query.inner() => keys.clone(),
+            ShardRequest::Read(query, ..) if let Query::Versions { keys } = query.inner() => keys.clone(),
             _ => Vec::new(),
         };
         let class = match &job {
             _ if waits || !watched.is_empty() => Class::Alone,
-            Job::Write(command, _) if chunked::is_long(command, self.node.config.command_part_max) => {
+            ShardRequest::Write(command, _)
+                if chunked::is_long(command, self.node.config.command_part_max) =>
+            {
                 Class::Alone
             }
-            Job::Write(command, ..) if self.node.settings.maxmemory.on() && amplifies(command) => {
+            ShardRequest::Write(command, ..) if self.node.settings.maxmemory.on() && amplifies(command) => {
                 Class::Alone
             }
-            Job::Write(..) => Class::Writes,
-            Job::Read(..) => Class::Reads,
-            Job::Script(..) => Class::Scripts,
+            ShardRequest::Write(..) => Class::Writes,
+            ShardRequest::Read(..) => Class::Reads,
+            ShardRequest::Script(..) => Class::Scripts,
         };
         let class = self.extend_sequence(&job, class, slot);
         if let Some(lane) = &self.lane {
@@ -582,7 +590,7 @@ impl Connection {
             if waits {
                 self.session.client.update(|state| state.forwarded = Some(slot));
             }
-            let ended = lane.send(job.into_work(&self.node), slot, bytes);
+            let ended = lane.send(job.into_forwarded(&self.node), slot, bytes);
             self.push(row.name, Stage::Lane { ended, slot, writes }, class, waits, finish);
             if let Some(call) = self.in_flight.back_mut() {
                 call.about.watched = watched;
@@ -615,7 +623,7 @@ impl Connection {
             None => {
                 let until = Instant::now() + self.node.router.hold_max();
                 let task = send(self.node.clone(), self.session.client.clone(), slot, job, bytes, until);
-                self.push(row.name, Stage::Task(Box::pin(task)), Class::Alone, waits, finish);
+                self.push(row.name, Stage::Future(Box::pin(task)), Class::Alone, waits, finish);
             }
         }
         if let Some(call) = self.in_flight.back_mut() {

@@ -30,7 +30,7 @@ use crate::node::Node;
 use crate::routing::forward::lane::{Lane, READS_TOGETHER_MAX};
 use crate::session::Session;
 use bytes::BytesMut;
-use dispatch::Call;
+use dispatch::Prepared;
 use input::Flow;
 use output::Output;
 use pipeline::class::Class;
@@ -86,7 +86,7 @@ pub(crate) struct Connection {
     class: Class,
     sequence: pipeline::mixed::Sequence,
     /// The next command, which may not join what is in flight.
-    held: Option<Call>,
+    held: Option<Prepared>,
     /// Of a client that knows no cluster.
     lane: Option<Lane>,
     /// Ends when the scripts that the held command needs have been looked for on the other nodes.

@@ -1,7 +1,7 @@
 //! What operators see of the calls of a connection: SLOWLOG, LATENCY and MONITOR.
 
 use super::Connection;
-use super::dispatch::Call;
+use super::dispatch::Prepared;
 use super::pipeline::in_flight::About;
 use crate::telemetry::slowlog::Slow;
 use crate::telemetry::{monitor, without_secrets};
@@ -13,7 +13,7 @@ use weir_stream::Reply;
 
 impl Connection {
     /// Starts a call that others may look at.
-    pub(super) fn start_seen(&mut self, mut call: Call) {
+    pub(super) fn start_seen(&mut self, mut call: Prepared) {
         let (row, args) = call.take_seen();
         self.monitor(row, &args);
         let before = self.in_flight.len();

@@ -1,7 +1,7 @@
 //! The replies to a call are sent together, and those of destructive reads must not be dropped. The leader therefore
 //! starts only as much of a call as it expects to have room for, and the caller sends the rest again.
 
-use super::Work;
+use super::Forwarded;
 use weir_shard::ShardHandle;
 use weir_shard::backlog::FORWARDED_BYTES_MAX;
 use weir_stream::{Command, Machine};
@@ -14,7 +14,7 @@ pub(super) const OVERSIZED: &str =
     "ERR reply too large to forward between nodes: request less data per command";
 
 /// How many pieces of `work` may start. The first always does.
-pub(super) fn fitting(shard: &ShardHandle, work: &[Work]) -> usize {
+pub(super) fn fitting(shard: &ShardHandle, work: &[Forwarded]) -> usize {
     if !work.iter().skip(1).any(|one| destructive_read(one).is_some()) {
         return work.len();
     }
@@ -30,14 +30,14 @@ pub(super) fn fitting(shard: &ShardHandle, work: &[Work]) -> usize {
 }
 
 /// Whether the first piece alone would take more than a message between nodes can hold.
-pub(super) fn first_is_oversized(shard: &ShardHandle, work: &[Work]) -> bool {
+pub(super) fn first_is_oversized(shard: &ShardHandle, work: &[Forwarded]) -> bool {
     let Some(read) = work.first().and_then(destructive_read) else { return false };
     shard.machine(|machine| machine.consumed_bytes(read)) > FORWARDED_BYTES_MAX as u64
 }
 
-fn destructive_read(work: &Work) -> Option<&Command> {
+fn destructive_read(work: &Forwarded) -> Option<&Command> {
     match work {
-        Work::Write(command, _) if command.cost().consumes => Some(command),
+        Forwarded::Write(command, _) if command.cost().consumes => Some(command),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! What one client of the plain port has under way. Commands leave in the order in which they came: those that wait in
 //! the queue while others are on their way go together, one call for each shard.
 
-use super::{AGAIN_PAUSE, Forwarder, Tried, Work};
+use super::{AGAIN_PAUSE, Forwarded, Forwarder, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const ROOM_BYTES: usize = 4 << 20;
 
 /// One command.
 pub(crate) struct Item {
-    work: Work,
+    work: Forwarded,
     slot: Slot,
     bytes: usize,
     /// Its position among all commands of the lane.
@@ -129,7 +129,7 @@ impl Lane {
     }
 
     /// Puts a command of `bytes` behind those before. Bounded by `pipeline-commands-max` and [`Lane::has_room`].
-    pub(crate) fn send(&self, work: Work, slot: Slot, bytes: usize) -> oneshot::Receiver<Ended> {
+    pub(crate) fn send(&self, work: Forwarded, slot: Slot, bytes: usize) -> oneshot::Receiver<Ended> {
         let (done, ended) = oneshot::channel();
         self.usage.command_bytes.fetch_add(bytes, Ordering::Relaxed);
         let share = Share(self.usage.clone(), bytes);
@@ -305,7 +305,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
                 item.refuse(&Redirect::CrossSlot.plain_line());
             }
             (_, End::Resume(resolved)) => {
-                if let Work::Read(query, _) = &mut item.work {
+                if let Forwarded::Read(query, _) = &mut item.work {
                     *query = *resolved;
                 }
                 round.left.push(item);
@@ -376,12 +376,12 @@ fn in_order(writes: bool, known: &[bool]) -> Vec<Next> {
 
 /// A blocking pop waits for the next leader even past its timeout. Job frameworks poll with timeouts as short as an
 /// election, and some of their workers exit on any error reply.
-fn is_pop(work: &Work) -> bool {
-    matches!(work, Work::Write(command, Some(_)) if command.group_read().is_none())
+fn is_pop(work: &Forwarded) -> bool {
+    matches!(work, Forwarded::Write(command, Some(_)) if command.group_read().is_none())
 }
 
 /// Whether the end of its wait has passed.
-fn over(work: &Work) -> bool {
+fn over(work: &Forwarded) -> bool {
     matches!(work.ends(), Some(Some(until)) if Instant::now() >= until)
 }
 

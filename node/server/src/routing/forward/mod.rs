@@ -35,10 +35,10 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
-use weir_script::{Call, Host};
+use weir_script::{Host, Runnable};
 use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
-use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task, Unblock};
+use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Cause, Command, Query, ReadId, Refusal, Reply};
 use wire::{Request, Told, UNKNOWN_SCRIPT};
@@ -52,15 +52,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Pause before a leader that said it does not lead is asked again.
 const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Something to do at a shard.
+/// A request for a shard's leader, which may be another node.
 #[derive(Debug, Clone)]
-pub(crate) enum Work {
+pub(crate) enum Forwarded {
     /// A write; with the end of its wait if it parks.
     Write(Command, Option<Wait>),
     /// A leader's read; likewise.
     Read(Query, Option<Wait>),
     /// A script.
-    Script(Call),
+    Script(Runnable),
     /// WAIT: how many other voters hold the log up to this index.
     Replicas {
         /// Index.
@@ -88,13 +88,13 @@ pub(crate) struct Wait {
     pub(crate) waiter: u64,
 }
 
-impl Work {
+impl Forwarded {
     /// Until when it waits, if it does.
     fn ends(&self) -> Option<Option<Instant>> {
         match self {
-            Work::Write(_, wait) | Work::Read(_, wait) => wait.map(|wait| wait.until),
-            Work::Replicas { until, .. } => Some(*until),
-            Work::Script(_) | Work::Unblock { .. } => None,
+            Forwarded::Write(_, wait) | Forwarded::Read(_, wait) => wait.map(|wait| wait.until),
+            Forwarded::Replicas { until, .. } => Some(*until),
+            Forwarded::Script(_) | Forwarded::Unblock { .. } => None,
         }
     }
 
@@ -102,7 +102,7 @@ impl Work {
     fn begins_at_the_end(&self) -> bool {
         let last = |keys: &[(Bytes, ReadId)]| keys.iter().any(|(_, id)| *id == ReadId::Last);
         match self {
-            Work::Read(query, Some(_)) => query.stream_read().is_some_and(last),
+            Forwarded::Read(query, Some(_)) => query.stream_read().is_some_and(last),
             _ => false,
         }
     }
@@ -110,25 +110,25 @@ impl Work {
     /// Whether it may touch a key in `slots`.
     fn touches(&self, slots: &SlotSet) -> bool {
         match self {
-            Work::Write(command, _) => command.find_slot(|slot| slots.contains(slot)).is_some(),
-            Work::Read(query, _) => query.find_slot(|slot| slots.contains(slot)).is_some(),
-            Work::Script(call) => call.reach().meets_any(slots),
-            Work::Replicas { .. } | Work::Unblock { .. } => false,
+            Forwarded::Write(command, _) => command.find_slot(|slot| slots.contains(slot)).is_some(),
+            Forwarded::Read(query, _) => query.find_slot(|slot| slots.contains(slot)).is_some(),
+            Forwarded::Script(call) => call.reach().meets_any(slots),
+            Forwarded::Replicas { .. } | Forwarded::Unblock { .. } => false,
         }
     }
 
-    fn into_task(self) -> Option<Task> {
+    fn into_task(self) -> Option<Pipelined> {
         match self {
-            Work::Write(command, None) => Some(Task::Write(command)),
-            Work::Read(query, None) => Some(Task::Read(query)),
-            Work::Script(call) => Some(Task::Script(call)),
+            Forwarded::Write(command, None) => Some(Pipelined::Write(command)),
+            Forwarded::Read(query, None) => Some(Pipelined::Read(query)),
+            Forwarded::Script(call) => Some(Pipelined::Script(call)),
             _ => None,
         }
     }
 
     /// Whether doing it twice is the same as once.
     fn is_read(&self) -> bool {
-        !matches!(self, Work::Write(..) | Work::Script(_))
+        !matches!(self, Forwarded::Write(..) | Forwarded::Script(_))
     }
 }
 
@@ -165,7 +165,7 @@ impl Forwarder {
     }
 
     /// Does `work` at one shard, in order, once. There are as many answers.
-    pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
+    pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             return Box::pin(self.here(&local, work, None)).await;
         }
@@ -185,7 +185,7 @@ impl Forwarder {
     pub(crate) async fn insist(
         &self,
         shard: ShardId,
-        work: Work,
+        work: Forwarded,
         until: Instant,
     ) -> Result<Answer, Redirect> {
         loop {
@@ -207,7 +207,12 @@ impl Forwarder {
     }
 
     /// All is submitted before the first answer is waited for: the order of submission is the order in the log.
-    async fn here(&self, shard: &ShardHandle, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
+    async fn here(
+        &self,
+        shard: &ShardHandle,
+        work: Vec<Forwarded>,
+        tracking: Option<Tracking>,
+    ) -> Vec<Tried> {
         let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
         let stuck =
             shard.is_paused(touches) && Box::pin(timeout(PAUSE_MAX, shard.unpaused(touches))).await.is_err();
@@ -223,29 +228,29 @@ impl Forwarder {
             .enumerate()
             .map(|(position, work)| match work {
                 _ if position >= fitting => Started::Left,
-                Work::Write(..) | Work::Read(..) | Work::Script(_)
+                Forwarded::Write(..) | Forwarded::Read(..) | Forwarded::Script(_)
                     if let (Path::Pipelined(reach), Some(backlog)) = (order.path(position), &backlog) =>
                 {
                     let pipelined = |task| shard.pipelined(task, reach, backlog.clone(), tag(position));
                     work.into_task().map(pipelined).map_or(Started::Left, Started::Pending)
                 }
-                Work::Write(command, wait) => Started::Pending(shard.write_tagged(
+                Forwarded::Write(command, wait) => Started::Pending(shard.write_tagged(
                     command,
                     wait.map(park),
                     backlog.clone(),
                     tag(position),
                 )),
-                Work::Read(query, wait) => {
+                Forwarded::Read(query, wait) => {
                     let read = shard.read(query, ReadMode::Leader, wait.map(park), backlog.clone());
                     Started::Pending(read)
                 }
-                Work::Script(call) => {
+                Forwarded::Script(call) => {
                     Started::Pending(shard.script_tagged(call, backlog.clone(), tag(position)))
                 }
-                Work::Replicas { index, wanted, until } => {
+                Forwarded::Replicas { index, wanted, until } => {
                     Started::Replicas(Box::pin(wait_replicas(shard, index, wanted, until)))
                 }
-                Work::Unblock { waiter, how } => Started::Ended(i64::from(shard.unblock(waiter, how))),
+                Forwarded::Unblock { waiter, how } => Started::Ended(i64::from(shard.unblock(waiter, how))),
             })
             .collect();
         let mut all = Vec::with_capacity(started.len());
@@ -274,17 +279,17 @@ impl Forwarder {
         (count > 1).then(|| Arc::new(Backlog::batched(bytes_max)))
     }
 
-    async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Work>) -> Vec<Tried> {
+    async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
         let now = Instant::now();
         let longest = work
             .iter()
-            .filter_map(Work::ends)
+            .filter_map(Forwarded::ends)
             .map(|until| until.map_or(WAIT_MAX, |until| until.saturating_duration_since(now)))
             .max();
         let write_timeout = Duration::from_millis(self.router.config.write_timeout_ms);
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + write_timeout + MARGIN;
         let mut recovery = Recovery::prepare(self, leader, shard, &work);
-        let nobody = |_: &Work| Tried::NotReached;
+        let nobody = |_: &Forwarded| Tried::NotReached;
         let level = self.router.topology.map().level();
         let full = work.iter().any(is_script_without_memory) && level.has(Feature::OneServer);
         let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward }.number();
@@ -303,7 +308,7 @@ impl Forwarder {
         match result {
             Ok(bytes)
                 if bytes.len() > REPLY_BYTES_MIN
-                    && work.iter().all(Work::is_read)
+                    && work.iter().all(Forwarded::is_read)
                     && self.memory.refuses_large_reads(&self.settings) =>
             {
                 work.iter().map(|_| buffers_full()).collect()
@@ -343,8 +348,10 @@ impl Forwarder {
                 let mut all = Vec::with_capacity(work.len());
                 for (position, work) in work.iter().enumerate() {
                     all.push(match work {
-                        Work::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
-                        Work::Write(..) | Work::Script(_) => recovery.outcome(position, until).await,
+                        Forwarded::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
+                        Forwarded::Write(..) | Forwarded::Script(_) => {
+                            recovery.outcome(position, until).await
+                        }
                         _ if recovery.expects(position) => recovery.outcome_of_read(position, until).await,
                         // A read can be sent again.
                         _ => Tried::Moved,
@@ -377,7 +384,7 @@ impl Forwarder {
             }
             return Ok(Told::encode(all));
         }
-        let reads = work.iter().all(Work::is_read);
+        let reads = work.iter().all(Forwarded::is_read);
         let all = self.at_home(shard, work, tracking).await;
         let size = |tried: &Tried| match tried {
             Tried::Answered(Answer::Reply { reply, .. }) => counted(reply),
@@ -391,7 +398,7 @@ impl Forwarder {
         Ok(memory.holding(2 * bytes, || charged(&self.memory, Told::encode(all))))
     }
 
-    async fn at_home(&self, shard: ShardId, work: Vec<Work>, tracking: Option<Tracking>) -> Vec<Tried> {
+    async fn at_home(&self, shard: ShardId, work: Vec<Forwarded>, tracking: Option<Tracking>) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
             // With a receipt, the caller takes such a reply from its own replica.
             Some(shard) if tracking.is_none() && capacity::first_is_oversized(&shard, &work) => {
@@ -446,16 +453,16 @@ fn buffers_full() -> Tried {
 }
 
 /// Whether a script was started while this node was above `maxmemory`.
-fn is_script_without_memory(work: &Work) -> bool {
+fn is_script_without_memory(work: &Forwarded) -> bool {
     match work {
-        Work::Script(Call::Script(job)) => job.out_of_memory,
-        Work::Script(Call::Exec(exec)) => {
+        Forwarded::Script(Runnable::Script(job)) => job.out_of_memory,
+        Forwarded::Script(Runnable::Exec(exec)) => {
             exec.steps.iter().any(|step| matches!(step, weir_script::Step::Script(job) if job.out_of_memory))
         }
         _ => false,
     }
 }
 
-fn needs_memory(work: &Work) -> bool {
-    matches!(work, Work::Write(command, _) if command.cost().needs_memory)
+fn needs_memory(work: &Forwarded) -> bool {
+    matches!(work, Forwarded::Write(command, _) if command.cost().needs_memory)
 }

@@ -1,6 +1,6 @@
 //! How the leader submits a call that mixes writes, reads and scripts, so that they take effect in order.
 
-use super::Work;
+use super::Forwarded;
 use std::mem::discriminant;
 use weir_script::Reach;
 use weir_stream::Slot;
@@ -20,7 +20,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub(super) fn of(work: &[Work]) -> Order {
+    pub(super) fn of(work: &[Forwarded]) -> Order {
         let usual = work.iter().take_while(|one| discriminant(*one) == discriminant(&work[0])).count();
         let rest = if usual == work.len() { Path::Usual } else { Path::Pipelined(reach(work)) };
         Order { usual, rest }
@@ -32,14 +32,14 @@ impl Order {
 }
 
 /// The one slot of all keys, or else the whole shard.
-fn reach(work: &[Work]) -> Reach {
+fn reach(work: &[Forwarded]) -> Reach {
     let mut first = None;
     let mut differs = |slot: Slot| *first.get_or_insert(slot) != slot;
     let spans_slots = work.iter().any(|one| match one {
-        Work::Write(command, _) => command.find_slot(&mut differs).is_some(),
-        Work::Read(query, _) => query.find_slot(&mut differs).is_some(),
-        Work::Script(call) => !matches!(call.reach(), Reach::Slot(slot) if !differs(Slot(slot))),
-        Work::Replicas { .. } | Work::Unblock { .. } => false,
+        Forwarded::Write(command, _) => command.find_slot(&mut differs).is_some(),
+        Forwarded::Read(query, _) => query.find_slot(&mut differs).is_some(),
+        Forwarded::Script(call) => !matches!(call.reach(), Reach::Slot(slot) if !differs(Slot(slot))),
+        Forwarded::Replicas { .. } | Forwarded::Unblock { .. } => false,
     });
     first.filter(|_| !spans_slots).map_or(Reach::Shard, Reach::from)
 }
@@ -52,9 +52,10 @@ mod tests {
 
     #[test]
     fn work_after_the_first_change_of_kind_is_pipelined() {
-        let write = |key: &'static str| Work::Write(Command::Persist { key: key.into() }, None);
-        let read = |key: &'static str| Work::Read(Query::Xlen { key: key.into() }, None);
-        let paths = |work: &[Work]| (0..work.len()).map(|at| Order::of(work).path(at)).collect::<Vec<_>>();
+        let write = |key: &'static str| Forwarded::Write(Command::Persist { key: key.into() }, None);
+        let read = |key: &'static str| Forwarded::Read(Query::Xlen { key: key.into() }, None);
+        let paths =
+            |work: &[Forwarded]| (0..work.len()).map(|at| Order::of(work).path(at)).collect::<Vec<_>>();
         let in_a = Pipelined(key_slot(b"a").into());
         assert_eq!(paths(&[write("a"), write("b")]), [Usual, Usual]);
         assert_eq!(paths(&[write("a"), write("a"), read("{a}x"), write("a")]), [Usual, Usual, in_a, in_a]);

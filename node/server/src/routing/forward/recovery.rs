@@ -2,7 +2,7 @@
 
 use super::order::{Order, Path};
 use super::wire::REPLY_CODEC;
-use super::{Forwarder, Tried, Work};
+use super::{Forwarded, Forwarder, Tried};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering};
 use weir_cluster::ShardId;
@@ -57,13 +57,18 @@ pub(super) struct Recovery {
 }
 
 /// The steps of migrations and loads are safe to repeat. Waiting for their receipts would keep slots frozen for longer.
-fn is_recovered(work: &Work) -> bool {
-    !work.is_read() && !matches!(work, Work::Write(Command::Transfer(_), _))
+fn is_recovered(work: &Forwarded) -> bool {
+    !work.is_read() && !matches!(work, Forwarded::Write(Command::Transfer(_), _))
 }
 
 impl Recovery {
     /// Registers nothing unless this node has a replica of the shard that follows `leader`.
-    pub(super) fn prepare(forwarder: &Forwarder, leader: NodeId, shard: ShardId, work: &[Work]) -> Recovery {
+    pub(super) fn prepare(
+        forwarder: &Forwarder,
+        leader: NodeId,
+        shard: ShardId,
+        work: &[Forwarded],
+    ) -> Recovery {
         let router = &forwarder.router;
         if !work.iter().any(is_recovered) || !router.topology.map().level().has(Feature::Receipts) {
             return Recovery::default();
@@ -79,7 +84,7 @@ impl Recovery {
         let tracking = Tracking { first: RequestId { origin: ids.origin, sequence }, term };
         let backlog = forwarder.backlog(work.len());
         let order = Order::of(work);
-        let expect = |(position, work): (usize, &Work)| {
+        let expect = |(position, work): (usize, &Forwarded)| {
             let blocks = work.ends().is_some();
             // A read between writes cannot be repeated after them.
             (is_recovered(work) || matches!(order.path(position), Path::Pipelined(_)))

@@ -24,7 +24,7 @@ pub(crate) fn covers_all_nodes(session: &Session, call: &Control) -> bool {
 impl Connection {
     /// Queues a reply that is not known yet. `class` decides which calls may start meanwhile.
     pub(crate) fn defer(&mut self, name: &'static str, reply: BoxFuture<'static, Reply>, class: Class) {
-        self.push(name, Stage::Task(Box::pin(async move { Done::reply(reply.await) })), class, false, None);
+        self.push(name, Stage::Future(Box::pin(async move { Done::reply(reply.await) })), class, false, None);
     }
 }
 

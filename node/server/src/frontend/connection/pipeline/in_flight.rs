@@ -6,7 +6,7 @@ use crate::frontend::connection::subscriptions::take_messages;
 use crate::frontend::connection::transaction::cross_slot::Crossed;
 use crate::node::Node;
 use crate::routing::forward::lane::{Ended, Lane};
-use crate::routing::forward::{Wait, Work};
+use crate::routing::forward::{Forwarded, Wait};
 use crate::routing::redirect::{NO_LEADER, Redirect};
 use crate::routing::router::Access;
 use crate::session::{Origin, Session, Written};
@@ -24,10 +24,10 @@ use weir_command::late::Late;
 use weir_command::table::Row;
 use weir_env::BoxFuture;
 use weir_env::time::{Duration, Instant, sleep};
-use weir_script::Call;
+use weir_script::Runnable;
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::reply_limit;
-use weir_shard::{Answer, Park, Pending, ReadMode, ShardHandle, Task};
+use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle};
 use weir_stream::{Cause, Command, Query, Refusal, Reply, Slot};
 
 /// One call on its way.
@@ -108,14 +108,14 @@ pub(crate) enum Stage {
         /// A write, or which kind of read.
         access: Access,
         /// How to send it once more if it was not done and nothing followed it.
-        again: Option<Box<Job>>,
+        again: Option<Box<ShardRequest>>,
         /// How it blocks, if it does.
         park: Option<Park>,
     },
     /// In the lane of a client that knows no cluster; `writes`: it is a write.
     Lane { ended: oneshot::Receiver<Ended>, slot: Slot, writes: bool },
     /// Anything that needs more than one step.
-    Task(BoxFuture<'static, Done>),
+    Future(BoxFuture<'static, Done>),
 }
 
 /// The end of a call.
@@ -133,44 +133,44 @@ impl Done {
     }
 }
 
-/// Something to do at a shard.
+/// A write, read or script, ready to be routed to its shard.
 #[derive(Clone)]
-pub(crate) enum Job {
+pub(crate) enum ShardRequest {
     Write(Command, Option<Park>),
     Read(Query, Access, Option<Park>),
     /// A write, or a follower read if it cannot write and the client has sent READONLY.
-    Script(Call, Access),
+    Script(Runnable, Access),
 }
 
-impl Job {
+impl ShardRequest {
     pub(crate) fn access(&self) -> Access {
         match self {
-            Job::Write(..) => Access::Write,
-            Job::Read(_, access, _) | Job::Script(_, access) => *access,
+            ShardRequest::Write(..) => Access::Write,
+            ShardRequest::Read(_, access, _) | ShardRequest::Script(_, access) => *access,
         }
     }
 
     /// The same for whichever node leads.
-    pub(crate) fn into_work(self, node: &Node) -> Work {
+    pub(crate) fn into_forwarded(self, node: &Node) -> Forwarded {
         let wait = |park: Park| Wait { until: park.deadline, waiter: node.forwarder.waiter(park.client) };
         match self {
-            Job::Write(command, park) => Work::Write(command, park.map(wait)),
-            Job::Read(query, _, park) => Work::Read(query, park.map(wait)),
-            Job::Script(call, _) => Work::Script(call),
+            ShardRequest::Write(command, park) => Forwarded::Write(command, park.map(wait)),
+            ShardRequest::Read(query, _, park) => Forwarded::Read(query, park.map(wait)),
+            ShardRequest::Script(call, _) => Forwarded::Script(call),
         }
     }
 
     /// How it waits, if it does.
     pub(crate) fn park(&self) -> Option<Park> {
         match self {
-            Job::Write(_, park) | Job::Read(_, _, park) => *park,
-            Job::Script(..) => None,
+            ShardRequest::Write(_, park) | ShardRequest::Read(_, _, park) => *park,
+            ShardRequest::Script(..) => None,
         }
     }
 
     /// Whether it finds the same when it is sent again: a reader would wait from a later point, what takes would not.
     pub(crate) fn waits_the_same_later(&self) -> bool {
-        !matches!(self, Job::Read(_, _, Some(_)))
+        !matches!(self, ShardRequest::Read(_, _, Some(_)))
     }
 
     /// Hands it to the shard; `client` is told where its reader may be parked. `backlog` counts the answer while others stand before
@@ -187,27 +187,27 @@ impl Job {
         let follower = self.access() == Access::FollowerRead && !shard.serving();
         let mode = if follower { ReadMode::Follower } else { ReadMode::Leader };
         match self {
-            Job::Write(command, park) => shard.write(command, park, backlog),
-            Job::Script(call, _) => shard.script_in(mode, call, backlog),
-            Job::Read(query, _, park) => shard.read(query, mode, park, backlog),
+            ShardRequest::Write(command, park) => shard.write(command, park, backlog),
+            ShardRequest::Script(call, _) => shard.script_in(mode, call, backlog),
+            ShardRequest::Read(query, _, park) => shard.read(query, mode, park, backlog),
         }
     }
 
     /// Hands it to the shard behind calls of another class for `slot`.
     pub(crate) fn pipeline(self, shard: &ShardHandle, slot: Slot, backlog: Arc<Backlog>) -> Pending {
         let task = match self {
-            Job::Write(command, _) => Task::Write(command),
-            Job::Read(query, ..) => Task::Read(query),
-            Job::Script(call, _) => Task::Script(call),
+            ShardRequest::Write(command, _) => Pipelined::Write(command),
+            ShardRequest::Read(query, ..) => Pipelined::Read(query),
+            ShardRequest::Script(call, _) => Pipelined::Script(call),
         };
         shard.pipelined(task, slot.into(), backlog, None)
     }
 
-    fn returned(task: Task, access: Access) -> Job {
+    fn returned(task: Pipelined, access: Access) -> ShardRequest {
         match task {
-            Task::Write(command) => Job::Write(command, None),
-            Task::Read(query) => Job::Read(query, access, None),
-            Task::Script(call) => Job::Script(call, access),
+            Pipelined::Write(command) => ShardRequest::Write(command, None),
+            Pipelined::Read(query) => ShardRequest::Read(query, access, None),
+            Pipelined::Script(call) => ShardRequest::Script(call, access),
         }
     }
 }
@@ -221,7 +221,7 @@ pub(crate) async fn send(
     node: Arc<Node>,
     client: Arc<Client>,
     slot: Slot,
-    job: Job,
+    job: ShardRequest,
     bytes: usize,
     until: Instant,
 ) -> Done {
@@ -258,17 +258,17 @@ pub(crate) async fn send(
 }
 
 /// As [`send`], for a client that knows no cluster.
-async fn wherever(node: Arc<Node>, slot: Slot, job: Job, bytes: usize) -> Done {
+async fn wherever(node: Arc<Node>, slot: Slot, job: ShardRequest, bytes: usize) -> Done {
     let writes = job.access() == Access::Write;
     let lane = Lane::open(&node.forwarder);
-    lane_ended(lane.send(job.into_work(&node), slot, bytes).await.ok(), slot, writes)
+    lane_ended(lane.send(job.into_forwarded(&node), slot, bytes).await.ok(), slot, writes)
 }
 
 /// Continues a blocking XREAD at the new owner of its slot. After a redirect, the client would repeat `$` and miss the
 /// entries added in between.
 async fn resume(node: Arc<Node>, client: Arc<Client>, slot: Slot, query: Query, park: Option<Park>) -> Done {
     client.update(|state| (state.blocked_at, state.forwarded) = (None, Some(slot)));
-    let done = wherever(node, slot, Job::Read(query, Access::Read, park), 0).await;
+    let done = wherever(node, slot, ShardRequest::Read(query, Access::Read, park), 0).await;
     client.update(|state| state.forwarded = None);
     done
 }
@@ -299,7 +299,7 @@ enum Unsettled {
     /// Not done here: route the slot again.
     Moved(Slot),
     /// A call whose turn had not come.
-    Later(Box<Task>),
+    Later(Box<Pipelined>),
     /// A blocking read whose slot is moving.
     Resume(Box<Query>),
 }
@@ -308,7 +308,7 @@ enum Unsettled {
 fn settle(answer: Answer, shard: ShardId, slot: Slot, writes: bool) -> Result<Done, Unsettled> {
     match answer {
         Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. } => Err(Unsettled::Moved(slot)),
-        Answer::Later(query) => Err(Unsettled::Later(Box::new(Task::Read(*query)))),
+        Answer::Later(query) => Err(Unsettled::Later(Box::new(Pipelined::Read(*query)))),
         Answer::Returned(task) => Err(Unsettled::Later(task)),
         Answer::Resume(query) => Err(Unsettled::Resume(query)),
         Answer::Reply { reply, index } => {
@@ -332,7 +332,7 @@ impl InFlight {
 
     /// Whether it left the order in which it was submitted.
     pub(crate) fn is_being_sent_again(&self) -> bool {
-        matches!(self.stage, Stage::Task(_))
+        matches!(self.stage, Stage::Future(_))
     }
 
     /// Goes on. `alone` says that no call was started after this one, so that sending it again cannot swap two.
@@ -347,7 +347,7 @@ impl InFlight {
         let done = loop {
             match &mut self.stage {
                 Stage::Ready(reply) => break Done::reply(std::mem::replace(reply, Reply::None)),
-                Stage::Task(task) => match task.as_mut().poll(cx) {
+                Stage::Future(task) => match task.as_mut().poll(cx) {
                     Poll::Ready(done) => break done,
                     Poll::Pending => return Poll::Pending,
                 },
@@ -363,18 +363,18 @@ impl InFlight {
                                 Ok(done) => break done,
                                 Err(Unsettled::Later(task)) => {
                                     // All before it are sent: its turn has come. Those behind it are still put off.
-                                    let job = Job::returned(*task, *access);
+                                    let job = ShardRequest::returned(*task, *access);
                                     let until = Instant::now() + node.router.hold_max();
                                     let again = send(node.clone(), client.clone(), *slot, job, 0, until);
-                                    self.stage = Stage::Task(Box::pin(again));
+                                    self.stage = Stage::Future(Box::pin(again));
                                 }
                                 Err(Unsettled::Resume(query)) => {
                                     let resumed = resume(node.clone(), client.clone(), *slot, *query, *park);
-                                    self.stage = Stage::Task(Box::pin(resumed));
+                                    self.stage = Stage::Future(Box::pin(resumed));
                                 }
                                 Err(Unsettled::Moved(slot)) => {
                                     let until = Instant::now() + node.router.hold_max();
-                                    self.stage = Stage::Task(match again.take().filter(|_| alone) {
+                                    self.stage = Stage::Future(match again.take().filter(|_| alone) {
                                         Some(job) => {
                                             Box::pin(send(node.clone(), client.clone(), slot, *job, 0, until))
                                         }
@@ -418,7 +418,7 @@ impl InFlight {
                     let limit = reply_limit(node.settings.client_output_buffer_limit.size());
                     let task =
                         async move { Done::reply(after_messages(complete(answer, deferred, limit).await)) };
-                    self.stage = Stage::Task(Box::pin(task));
+                    self.stage = Stage::Future(Box::pin(task));
                     return self.poll(cx, node, session, alone);
                 }
                 after_messages(answer)

@@ -4,7 +4,7 @@
 //! that includes the writes ahead of them.
 
 use super::class::Class;
-use super::in_flight::Job;
+use super::in_flight::ShardRequest;
 use crate::frontend::connection::Connection;
 use weir_cluster::level::Feature;
 use weir_command::Request;
@@ -49,11 +49,11 @@ impl Connection {
     }
 
     /// Records a job that is about to start, and returns the class of all calls in flight.
-    pub(crate) fn extend_sequence(&mut self, job: &Job, class: Class, slot: Slot) -> Class {
+    pub(crate) fn extend_sequence(&mut self, job: &ShardRequest, class: Class, slot: Slot) -> Class {
         let reach = match job {
-            Job::Script(call, _) => Some(call.reach()),
+            ShardRequest::Script(call, _) => Some(call.reach()),
             // Only the plain port has commands with keys in several slots.
-            Job::Write(command, _) if self.lane.is_some() => Some(self.reach_of(slot))
+            ShardRequest::Write(command, _) if self.lane.is_some() => Some(self.reach_of(slot))
                 .filter(|reach| command.find_slot(|slot| !reach.meets(slot.into())).is_none()),
             _ => Some(self.reach_of(slot)),
         };

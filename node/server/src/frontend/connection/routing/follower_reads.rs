@@ -16,7 +16,7 @@ impl Connection {
         if self.session.readonly && !needs_leader { Access::FollowerRead } else { Access::Read }
     }
 
-    pub(crate) fn script_access(&self, job: &weir_script::Job) -> Access {
+    pub(crate) fn script_access(&self, job: &weir_script::Invocation) -> Access {
         self.access_if(cannot_write(job))
     }
 
@@ -62,6 +62,6 @@ impl Connection {
     }
 }
 
-fn cannot_write(job: &weir_script::Job) -> bool {
+fn cannot_write(job: &weir_script::Invocation) -> bool {
     job.read_only || job.source.no_writes
 }

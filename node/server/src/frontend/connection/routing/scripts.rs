@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::frontend::connection::Connection;
 use crate::frontend::connection::pipeline::class::Class;
-use crate::frontend::connection::pipeline::in_flight::{Done, Job, Stage, send};
+use crate::frontend::connection::pipeline::in_flight::{Done, ShardRequest, Stage, send};
 use crate::node::Node;
 use crate::routing::router::Access;
 use crate::session::{Queued, Transaction};
@@ -17,13 +17,13 @@ use weir_command::request::scripts::ScriptCall;
 use weir_command::table::Row;
 use weir_env::time::Instant;
 use weir_script::progress::{End, Progress, steps_max};
-use weir_script::{Call, Exec, Reach, Step};
+use weir_script::{Exec, Reach, Runnable, Step};
 use weir_stream::{Command, Database, Machine, Op, Reply, Slot, Trial};
 
 impl Connection {
     /// Starts a script where its keys are.
     pub(crate) fn script(&mut self, row: &'static Row, call: ScriptCall, slot: Option<Slot>, bytes: usize) {
-        let job = match self.script_job(call, slot, self.session.database) {
+        let job = match self.invocation(call, slot, self.session.database) {
             Ok(job) => job,
             Err(refused) => return self.answer(row.name, refused),
         };
@@ -33,13 +33,13 @@ impl Connection {
                 let until = Instant::now() + self.node.router.hold_max();
                 let task =
                     without_keys(self.node.clone(), self.session.client.clone(), job, access, bytes, until);
-                self.push(row.name, Stage::Task(Box::pin(task)), Class::Alone, false, None);
+                self.push(row.name, Stage::Future(Box::pin(task)), Class::Alone, false, None);
             }
             // One shard has all slots.
             (slot, _) => self.submit(
                 row,
                 Some(slot.unwrap_or(Slot(0))),
-                Job::Script(Call::Script(job), access),
+                ShardRequest::Script(Runnable::Script(job), access),
                 bytes,
                 None,
             ),
@@ -47,12 +47,12 @@ impl Connection {
     }
 
     /// What a shard needs to know of a call.
-    pub(crate) fn script_job(
+    pub(crate) fn invocation(
         &self,
         call: ScriptCall,
         slot: Option<Slot>,
         database: Database,
-    ) -> Result<Arc<weir_script::Job>, Reply> {
+    ) -> Result<Arc<weir_script::Invocation>, Reply> {
         let source = call.text.source(&self.node)?;
         let out_of_memory = self.node.shards.out_of_memory(&self.node.settings);
         if out_of_memory && source.needs_memory() {
@@ -69,7 +69,7 @@ impl Connection {
             Some(slot) => slot.into(),
             None => Reach::Unknown,
         };
-        Ok(Arc::new(weir_script::Job {
+        Ok(Arc::new(weir_script::Invocation {
             source,
             keys: call.keys,
             args: call.args,
@@ -103,14 +103,19 @@ impl Connection {
     }
 
     /// What EXEC does at its shard: one log entry as it is, unless scripts have to run first.
-    pub(crate) fn exec_job(&self, watched: Vec<(Bytes, u64)>, steps: Vec<Step>, slot: Option<Slot>) -> Job {
+    pub(crate) fn exec_request(
+        &self,
+        watched: Vec<(Bytes, u64)>,
+        steps: Vec<Step>,
+        slot: Option<Slot>,
+    ) -> ShardRequest {
         let access = self.exec_access(&watched, &steps, slot);
         if access == Access::FollowerRead || steps.iter().any(|step| matches!(step, Step::Script(_))) {
             let reach = match slot {
                 Some(slot) if !self.one_shard() => slot.into(),
                 _ => Reach::Shard,
             };
-            return Job::Script(Call::Exec(Arc::new(Exec { watched, steps, reach })), access);
+            return ShardRequest::Script(Runnable::Exec(Arc::new(Exec { watched, steps, reach })), access);
         }
         let (mut ops, mut conditions) = (Vec::<Op>::with_capacity(steps.len()), Vec::new());
         for step in steps {
@@ -125,8 +130,8 @@ impl Connection {
             false => Command::ExecWatched { watched, ops },
         };
         match conditions.is_empty() {
-            true => Job::Write(command, None),
-            false => Job::Write(Command::Checked { conditions, command: Box::new(command) }, None),
+            true => ShardRequest::Write(command, None),
+            false => ShardRequest::Write(Command::Checked { conditions, command: Box::new(command) }, None),
         }
     }
 }
@@ -135,7 +140,7 @@ impl Connection {
 async fn without_keys(
     node: Arc<Node>,
     client: Arc<Client>,
-    job: Arc<weir_script::Job>,
+    job: Arc<weir_script::Invocation>,
     access: Access,
     bytes: usize,
     until: Instant,
@@ -153,8 +158,9 @@ async fn without_keys(
     node.env.spawn.blocking("script", Box::new(run));
     match ended.await {
         Ok((Err((End::Elsewhere(slot), _)), _)) => {
-            let job = Arc::new(weir_script::Job { reach: Reach::Slot(slot), ..job.again() });
-            send(node, client, Slot(slot), Job::Script(Call::Script(job), access), bytes, until).await
+            let job = Arc::new(weir_script::Invocation { reach: Reach::Slot(slot), ..job.again() });
+            send(node, client, Slot(slot), ShardRequest::Script(Runnable::Script(job), access), bytes, until)
+                .await
         }
         Ok((reply, messages)) => {
             node.scripts.publish(messages);

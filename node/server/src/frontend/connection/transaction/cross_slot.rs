@@ -2,7 +2,7 @@
 
 use crate::frontend::connection::Connection;
 use crate::frontend::connection::dispatch::ABORTED;
-use crate::frontend::connection::pipeline::in_flight::{Finish, Job, redirected};
+use crate::frontend::connection::pipeline::in_flight::{Finish, ShardRequest, redirected};
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
 use bytes::Bytes;
@@ -52,7 +52,7 @@ impl Connection {
         let slot = keys.first().map(|key| key_slot(key));
         let crossed =
             Crossed { versions, broken, crossed: redirected(&Redirect::CrossSlot, &self.session.client) };
-        let look = Job::Read(Query::Versions { keys }, Access::Read, None);
+        let look = ShardRequest::Read(Query::Versions { keys }, Access::Read, None);
         self.submit(row, slot, look, 0, Some(Finish::Crossed(Box::new(crossed))));
     }
 }

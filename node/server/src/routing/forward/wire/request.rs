@@ -2,32 +2,33 @@
 
 use super::{decode_start, encode, malformed};
 use crate::routing::forward::recovery::Tracking;
-use crate::routing::forward::{Forwarder, Wait, Work};
+use crate::routing::forward::{Forwarded, Forwarder, Wait};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_env::time::Instant;
-use weir_script::{Call, Reach};
+use weir_script::{Reach, Runnable};
 use weir_shard::Unblock;
 use weir_stream::{Command, Condition, Database, Op, Query};
 
-/// The error for a [`Job::Digest`] that the leader does not know. Nothing was done, and the caller sends the text.
+/// The error for a [`Encoded::Digest`] that the leader does not know. Nothing was done, and the caller sends the text.
 pub(in crate::routing::forward) const UNKNOWN_SCRIPT: &str = "unknown script";
 
 /// Work for one shard, in order.
 #[derive(Serialize, Deserialize)]
 pub(in crate::routing::forward) struct Request {
     shard: ShardId,
-    jobs: Vec<Job>,
+    jobs: Vec<Encoded>,
     /// Follows the other fields if present, which needs format level 4.
     #[serde(skip)]
     pub(in crate::routing::forward) tracking: Option<Tracking>,
 }
 
+/// The wire form of a [`Forwarded`]. Variant positions are permanent.
 #[derive(Serialize, Deserialize)]
-enum Job {
+enum Encoded {
     Write(Command, Option<Within>),
     Read(Query, Option<Within>),
     Replicas {
@@ -89,7 +90,7 @@ impl Request {
     /// `by_digest`: scripts are sent without their text.
     pub(in crate::routing::forward) fn of(
         shard: ShardId,
-        work: &[Work],
+        work: &[Forwarded],
         now: Instant,
         by_digest: bool,
     ) -> Request {
@@ -99,22 +100,27 @@ impl Request {
             })
         };
         let within = |wait: Wait| Within { ms: ms(wait.until), waiter: wait.waiter };
-        let job = |work: &Work| match work {
-            Work::Write(command, wait) => Job::Write(command.clone(), wait.map(within)),
-            Work::Read(query, wait) => Job::Read(query.clone(), wait.map(within)),
-            Work::Replicas { index, wanted, until } => {
-                Job::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
+        let job = |work: &Forwarded| match work {
+            Forwarded::Write(command, wait) => Encoded::Write(command.clone(), wait.map(within)),
+            Forwarded::Read(query, wait) => Encoded::Read(query.clone(), wait.map(within)),
+            Forwarded::Replicas { index, wanted, until } => {
+                Encoded::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
             }
-            Work::Unblock { waiter, how } => Job::Unblock { waiter: *waiter, error: *how == Unblock::Error },
-            Work::Script(Call::Script(job)) if by_digest && job.source.function.is_none() => {
-                Job::Digest(job.database, Script { text: job.source.sha.clone().into(), ..Script::of(job) })
+            Forwarded::Unblock { waiter, how } => {
+                Encoded::Unblock { waiter: *waiter, error: *how == Unblock::Error }
             }
-            Work::Script(Call::Script(job)) => match (job.database, function_of(job)) {
-                (Some(database), function) => Job::InDatabase(database, function, Script::of(job)),
-                (None, Some(name)) => Job::Function(name, Script::of(job)),
-                (None, None) => Job::Script(Script::of(job)),
+            Forwarded::Script(Runnable::Script(job)) if by_digest && job.source.function.is_none() => {
+                Encoded::Digest(
+                    job.database,
+                    Script { text: job.source.sha.clone().into(), ..Script::of(job) },
+                )
+            }
+            Forwarded::Script(Runnable::Script(job)) => match (job.database, function_of(job)) {
+                (Some(database), function) => Encoded::InDatabase(database, function, Script::of(job)),
+                (None, Some(name)) => Encoded::Function(name, Script::of(job)),
+                (None, None) => Encoded::Script(Script::of(job)),
             },
-            Work::Script(Call::Exec(exec)) => {
+            Forwarded::Script(Runnable::Exec(exec)) => {
                 let step = |step: &weir_script::Step| match step {
                     weir_script::Step::Op(op) => Step::Op(op.clone()),
                     weir_script::Step::Script(job) => match (job.database, function_of(job)) {
@@ -125,7 +131,7 @@ impl Request {
                     weir_script::Step::Check(conditions) => Step::Check(conditions.clone()),
                 };
                 let steps = exec.steps.iter().map(step).collect();
-                Job::Exec(Exec { watched: exec.watched.clone(), steps, reach: exec.reach })
+                Encoded::Exec(Exec { watched: exec.watched.clone(), steps, reach: exec.reach })
             }
         };
         Request { shard, jobs: work.iter().map(job).collect(), tracking: None }
@@ -144,32 +150,30 @@ impl Request {
         now: Instant,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<(ShardId, Vec<Work>), String> {
+    ) -> Result<(ShardId, Vec<Forwarded>), String> {
         let until = |ms: Option<u64>| ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         let wait = |within: Within| Wait { until: until(within.ms), waiter: within.waiter };
-        let work = |job| -> Result<Work, String> {
-            Ok(match job {
-                Job::Script(script) => {
-                    Work::Script(Call::Script(script.into_job(None, None, forwarder, full)?))
-                }
-                Job::Digest(database, script) => {
-                    let known =
-                        forwarder.scripts.find(&script.text, &forwarder.router.topology.map().scripts);
-                    let job = script.with_source(known.ok_or(UNKNOWN_SCRIPT)?, database, forwarder, full)?;
-                    Work::Script(Call::Script(job))
-                }
-                Job::Function(name, library) => {
-                    Work::Script(Call::Script(library.into_job(None, Some(&name), forwarder, full)?))
-                }
-                Job::InDatabase(database, name, script) => Work::Script(Call::Script(script.into_job(
-                    Some(database),
-                    name.as_ref(),
-                    forwarder,
-                    full,
-                )?)),
-                Job::Exec(exec) => {
-                    let step =
-                        |step| {
+        let work =
+            |job| -> Result<Forwarded, String> {
+                Ok(match job {
+                    Encoded::Script(script) => {
+                        Forwarded::Script(Runnable::Script(script.into_job(None, None, forwarder, full)?))
+                    }
+                    Encoded::Digest(database, script) => {
+                        let known =
+                            forwarder.scripts.find(&script.text, &forwarder.router.topology.map().scripts);
+                        let job =
+                            script.with_source(known.ok_or(UNKNOWN_SCRIPT)?, database, forwarder, full)?;
+                        Forwarded::Script(Runnable::Script(job))
+                    }
+                    Encoded::Function(name, library) => Forwarded::Script(Runnable::Script(
+                        library.into_job(None, Some(&name), forwarder, full)?,
+                    )),
+                    Encoded::InDatabase(database, name, script) => Forwarded::Script(Runnable::Script(
+                        script.into_job(Some(database), name.as_ref(), forwarder, full)?,
+                    )),
+                    Encoded::Exec(exec) => {
+                        let step = |step| {
                             Ok::<_, String>(match step {
                                 Step::Op(op) => weir_script::Step::Op(op),
                                 Step::Check(conditions) => weir_script::Step::Check(conditions),
@@ -184,21 +188,21 @@ impl Request {
                                 ),
                             })
                         };
-                    let steps = exec.steps.into_iter().map(step).collect::<Result<_, _>>()?;
-                    let exec = weir_script::Exec { watched: exec.watched, steps, reach: exec.reach };
-                    Work::Script(Call::Exec(Arc::new(exec)))
-                }
-                Job::Write(command, within) => Work::Write(command, within.map(wait)),
-                Job::Read(query, within) => Work::Read(query, within.map(wait)),
-                Job::Replicas { index, wanted, ms } => {
-                    Work::Replicas { index, wanted: wanted as usize, until: until(ms) }
-                }
-                Job::Unblock { waiter, error } => {
-                    let how = if error { Unblock::Error } else { Unblock::Timeout };
-                    Work::Unblock { waiter, how }
-                }
-            })
-        };
+                        let steps = exec.steps.into_iter().map(step).collect::<Result<_, _>>()?;
+                        let exec = weir_script::Exec { watched: exec.watched, steps, reach: exec.reach };
+                        Forwarded::Script(Runnable::Exec(Arc::new(exec)))
+                    }
+                    Encoded::Write(command, within) => Forwarded::Write(command, within.map(wait)),
+                    Encoded::Read(query, within) => Forwarded::Read(query, within.map(wait)),
+                    Encoded::Replicas { index, wanted, ms } => {
+                        Forwarded::Replicas { index, wanted: wanted as usize, until: until(ms) }
+                    }
+                    Encoded::Unblock { waiter, error } => {
+                        let how = if error { Unblock::Error } else { Unblock::Timeout };
+                        Forwarded::Unblock { waiter, how }
+                    }
+                })
+            };
         Ok((self.shard, self.jobs.into_iter().map(work).collect::<Result<_, _>>()?))
     }
 
@@ -213,12 +217,12 @@ impl Request {
     }
 }
 
-fn function_of(job: &weir_script::Job) -> Option<Bytes> {
+fn function_of(job: &weir_script::Invocation) -> Option<Bytes> {
     job.source.function.clone().map(Bytes::from)
 }
 
 impl Script {
-    fn of(job: &weir_script::Job) -> Script {
+    fn of(job: &weir_script::Invocation) -> Script {
         Script {
             text: job.source.text.clone(),
             keys: job.keys.clone(),
@@ -235,7 +239,7 @@ impl Script {
         function: Option<&Bytes>,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<Arc<weir_script::Job>, String> {
+    ) -> Result<Arc<weir_script::Invocation>, String> {
         let map = forwarder.router.topology.map();
         let source = match function {
             None => forwarder.scripts.remember(&self.text, &map.scripts)?,
@@ -257,8 +261,8 @@ impl Script {
         database: Option<Database>,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<Arc<weir_script::Job>, String> {
-        Ok(Arc::new(weir_script::Job {
+    ) -> Result<Arc<weir_script::Invocation>, String> {
+        Ok(Arc::new(weir_script::Invocation {
             source,
             keys: self.keys,
             args: self.args,
