@@ -32,7 +32,6 @@ mod handle;
 pub mod memory;
 pub mod metrics;
 mod payloads;
-#[cfg(debug_assertions)]
 mod planted;
 mod read;
 mod request;

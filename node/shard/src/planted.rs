@@ -1,11 +1,12 @@
-//! What the planted bugs of this crate do that takes more than a condition ([`weir_env::planted`]).
+//! Deliberate bugs that need more than a condition ([`weir_env::planted`]). In a release build, `planted` is constantly
+//! false, so these functions change nothing.
 
 use crate::request::{Answer, Waiting};
 use crate::state::Core;
 use bytes::Bytes;
 use std::borrow::Cow;
 use weir_env::planted::{Bug, planted};
-use weir_raft::Nonce;
+use weir_raft::{Fate, Nonce};
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
@@ -22,8 +23,8 @@ pub(crate) fn answer_early(core: &Core, batch: &Batch, waiting: &mut [Waiting]) 
 }
 
 /// Answers the clients of a proposal that is not done as if it were.
-pub(crate) fn answer_done(core: &Core, nonce: Nonce) {
-    if !planted(Bug::DoneThoughOverwritten) {
+pub(crate) fn answer_done(core: &Core, nonce: Nonce, fate: Fate) {
+    if !planted(Bug::DoneThoughOverwritten) || fate != Fate::NotDone {
         return;
     }
     let proposal = core.in_flight.lock().take(nonce);
@@ -46,12 +47,43 @@ fn answer_foreseen(core: &Core, batch: &Batch, waiting: &mut [Waiting]) {
 
 /// Whether a read takes the key for gone by the node's own clock.
 pub(crate) fn is_hidden(core: &Core, machine: &Machine, query: &Query) -> bool {
+    if !cfg!(debug_assertions) {
+        return false;
+    }
     let wall_ms = core.clock.wall_ms();
     planted(Bug::ExpiryByClock) && matches!(machine.query(wall_ms, query), weir_stream::Answer::Due(_))
 }
 
-/// What is applied in the place of a command.
-pub(crate) fn spoiled<'a>(
+/// Gives apply the timestamp and the commands of a batch, unchanged unless a bug is planted.
+pub(crate) struct ApplyBugs {
+    pub(crate) proposed_here: bool,
+}
+
+impl ApplyBugs {
+    pub(crate) fn stamp(&self, core: &Core, batch: &Batch) -> Stamp {
+        if planted(Bug::ClockInApply) { Stamp { now_ms: core.clock.now_ms() } } else { batch.stamp }
+    }
+
+    #[inline]
+    pub(crate) fn command<'a>(
+        &self,
+        machine: &mut Machine,
+        stamp: Stamp,
+        batch: &'a Batch,
+        place: usize,
+    ) -> Cow<'a, Command> {
+        let reversed = planted(Bug::UnorderedApply) && !self.proposed_here;
+        let command = &batch.commands[if reversed { batch.commands.len() - 1 - place } else { place }];
+        if cfg!(debug_assertions) {
+            spoiled(machine, stamp, command, self.proposed_here)
+        } else {
+            Cow::Borrowed(command)
+        }
+    }
+}
+
+/// The command to apply instead of `command`.
+fn spoiled<'a>(
     machine: &mut Machine,
     stamp: Stamp,
     command: &'a Command,
@@ -266,6 +298,9 @@ fn has_counter(machine: &Machine, key: &Key, counter: &str) -> bool {
 
 /// Takes out of a restored machine what a snapshot that forgot it would not have brought.
 pub(crate) fn forget(machine: &mut Machine) {
+    if !cfg!(debug_assertions) {
+        return;
+    }
     let stamp = Stamp { now_ms: machine.last_stamp_ms() };
     for (key, stats) in machine.stream_stats(0, None, usize::MAX) {
         if planted(Bug::SnapshotWithoutDedup) && has_counter(machine, &key, "iids-tracked") {

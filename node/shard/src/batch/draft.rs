@@ -110,7 +110,6 @@ impl Draft {
         commands.first()?;
         commands.extend((!receipts.is_empty()).then_some(Command::Receipts(receipts)));
         let batch = Arc::new(Batch { stamp, commands });
-        #[cfg(debug_assertions)]
         crate::planted::answer_early(core, &batch, &mut waiting);
         waiting.extend(observers);
         let payload = weir_env::in_place_if_large(self.bytes, || batch.encode());

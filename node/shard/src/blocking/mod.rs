@@ -1,7 +1,7 @@
-//! Parked clients: blocked XREAD, XREADGROUP and pops, by key, first come first served.
+//! Blocked clients (XREAD, XREADGROUP and pops), queued per key in order of arrival.
 //!
-//! A waiter's ticket is its place in the queue and stays its own for the whole wait: whoever is woken and
-//! loses the race returns to the same place with the same deadline.
+//! A waiter's ticket is its position in the queue. A client that is woken and finds nothing keeps its position and its
+//! deadline. `serve` picks the clients that a write serves, and `retries` wakes group readers when a retry is due.
 
 mod retries;
 mod serve;

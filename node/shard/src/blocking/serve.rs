@@ -167,11 +167,8 @@ impl Waiters {
         if waiter.sender.is_closed() && !planted(Bug::ServeTheGone) {
             return None;
         }
-        #[cfg(debug_assertions)]
         let command = with_noack_forgotten(command);
-        let park = waiter.park;
-        #[cfg(debug_assertions)]
-        let park = with_its_time_again(park);
+        let park = with_its_time_again(waiter.park);
         Some(Submission {
             bytes: weir_command::cost::weight(&command),
             command: command.woken(),
@@ -186,7 +183,6 @@ impl Waiters {
 }
 
 /// What a parked reader asked for, as it is proposed again.
-#[cfg(debug_assertions)]
 fn with_noack_forgotten(mut command: Command) -> Command {
     if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut command {
         read.noack &= !planted(Bug::ForgetNoack);
@@ -195,7 +191,6 @@ fn with_noack_forgotten(mut command: Command) -> Command {
 }
 
 /// How a parked reader waits on when it was woken for nothing: as if it had just come.
-#[cfg(debug_assertions)]
 fn with_its_time_again(mut park: crate::Park) -> crate::Park {
     if planted(Bug::DeadlineStartsAgain) {
         park.deadline = park.deadline.map(|at| at + std::time::Duration::from_millis(400));

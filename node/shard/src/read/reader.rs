@@ -85,7 +85,6 @@ impl Reader {
             let Some(request) = hand_back(request) else { continue };
             let state = self.core.lock();
             let now_ms = self.core.clock.now_ms().max(state.machine.last_stamp_ms());
-            #[cfg(debug_assertions)]
             if crate::planted::is_hidden(&self.core, &state.machine, &request.query) {
                 let mut state = state;
                 finish(&self.core, &mut state, request, weir_stream::Reply::NilBulk);

@@ -180,7 +180,6 @@ impl LongScripts {
         if core.must_correct_rules() || core.lock().machine.rules() != rules {
             return Some(Answer::Reply { reply: Reply::NilArray, index: 0 });
         }
-        #[cfg(debug_assertions)]
         if let Some((first, rest)) = crate::planted::halves(&command) {
             return match submit_marked(&self.writes, first, marks).await {
                 Some(Answer::Reply { reply: Reply::Ok, .. }) => submit(&self.writes, rest).await,

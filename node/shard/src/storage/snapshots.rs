@@ -114,9 +114,7 @@ pub(crate) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, String> {
     let sink: Box<dyn std::any::Any> = sink;
     match sink.downcast::<Sink>() {
         Ok(mut sink) => {
-            #[cfg_attr(not(debug_assertions), expect(unused_mut))]
             let mut machine = sink.take_machine()?;
-            #[cfg(debug_assertions)]
             crate::planted::forget(&mut machine);
             Ok(machine)
         }

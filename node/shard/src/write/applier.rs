@@ -1,7 +1,12 @@
-//! Feeds committed batches to the machine, in order, once, and tells everybody who has to know.
+//! Applies committed batches to the state machine, in log order, on every replica.
+//!
+//! Raft calls [`Applier`] through [`StateMachine`]. For each command, [`Applier::apply_batch`] changes the state, handles
+//! the effects, serves blocked readers and, on the replica that proposed it, replies to the client.
 
-use crate::blocking::{Waiter, WaiterKind, awaited};
+use crate::blocking::{AwaitedKey, Waiter, WaiterKind, awaited};
+use crate::planted::{self, ApplyBugs};
 use crate::request::{Answer, Waiting};
+use crate::services::EventSink;
 use crate::state::capture::MARKER;
 use crate::state::{Core, State};
 use crate::storage::snapshots;
@@ -10,19 +15,18 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, StateMachine};
 use weir_stream::receipt::Receipt;
-use weir_stream::{Batch, Cause, Command, Database, Effect, Machine, Ready, Refusal, Reply};
+use weir_stream::{Batch, Cause, Command, Database, Effect, Effects, Machine, Ready, Refusal, Reply};
 
 /// Apply hands its thread's other tasks over once it has run for this long.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
 /// Once blocked XREADs have found nothing this often within a batch, the rest are served only after the batch.
 const FUTILE_READS_MAX: usize = 8192;
 
-/// The replicated thing as consensus sees it.
+/// The shard's implementation of Raft's state machine.
 pub(crate) struct Applier {
     pub(crate) core: Arc<Core>,
 }
@@ -55,10 +59,7 @@ impl StateMachine for Applier {
     }
 
     fn settle(&mut self, nonce: Nonce, fate: Fate) {
-        #[cfg(debug_assertions)]
-        if fate == Fate::NotDone {
-            crate::planted::answer_done(&self.core, nonce);
-        }
+        planted::answer_done(&self.core, nonce, fate);
         let answer: fn() -> Answer = match fate {
             Fate::NotDone => || Answer::Moved,
             Fate::Unknown => || Answer::Unknown,
@@ -112,7 +113,7 @@ impl StateMachine for Applier {
         self.core.clock.saw(machine.last_stamp_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.capture.advance(at.index);
-        // Everything may have changed: whoever waits here looks again.
+        // Any key may have changed, so wake all blocked clients.
         let State { machine, waiters } = &mut *state;
         waiters.end_unowned(machine);
         let keys = waiters.keys();
@@ -125,6 +126,8 @@ impl StateMachine for Applier {
 }
 
 impl Applier {
+    /// Applies one log entry under the state lock. `nonce` identifies a proposal of this replica, and `started` is when
+    /// Raft delivered the current run of entries.
     fn apply_batch(
         &mut self,
         index: u64,
@@ -136,7 +139,7 @@ impl Applier {
         // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
         let locked = nonce.map(|_| self.core.lock());
         let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
-        // Nobody else has this proposal, so that an event is told once at most.
+        // Only the proposer publishes keyspace events, so each is published at most once.
         let events = proposal.as_ref().and_then(|_| self.core.event_sink());
         let (batch, waiting) = match proposal {
             Some(proposal) => {
@@ -150,28 +153,18 @@ impl Applier {
                 (Arc::new(batch), Vec::new())
             }
         };
-        #[cfg(debug_assertions)]
-        let proposed_here = !waiting.is_empty();
-        let unordered = planted(Bug::UnorderedApply) && waiting.is_empty();
-        let stamp = match planted(Bug::ClockInApply) {
-            true => weir_stream::Stamp { now_ms: self.core.clock.now_ms() },
-            false => batch.stamp,
-        };
+        let bugs = ApplyBugs { proposed_here: !waiting.is_empty() };
+        let stamp = bugs.stamp(&self.core, &batch);
         self.core.clock.saw(batch.stamp.now_ms);
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
-        let (mut wake, mut changed) = (BTreeSet::new(), Vec::new());
-        let count = batch.commands.len();
+        let mut wakeups = Wakeups::default();
         let reply_limit = self.core.reply_limit();
-        let (mut overdue, mut futile_reads) = (false, 0);
-        for place in 0..count {
-            let command = &batch.commands[if unordered { count - 1 - place } else { place }];
-            let client = waiting.next();
-            #[cfg(debug_assertions)]
-            let spoiled = crate::planted::spoiled(&mut state.machine, stamp, command, proposed_here);
-            #[cfg(debug_assertions)]
-            let command = &*spoiled;
+        let mut overdue = false;
+        for place in 0..batch.commands.len() {
+            let command = bugs.command(&mut state.machine, stamp, &batch, place);
+            let (command, client) = (&*command, waiting.next());
             let is_here = |receipt: &&Receipt| receipt.command as usize == place;
             let has_client = client.as_ref().is_some_and(Waiting::listens);
             let listens = has_client || receipts.peek().is_some_and(is_here);
@@ -185,42 +178,14 @@ impl Applier {
             if has_client {
                 self.core.metrics.count(outcome.lookups);
             }
-            for effect in outcome.effects {
-                match effect {
-                    // Whoever comes later sees what was applied.
-                    Effect::Wake(key) => changed.extend(state.waiters.if_awaited((Database::ZERO, key))),
-                    Effect::WakeIn(database, key) => {
-                        changed.extend(state.waiters.if_awaited((database, key)))
-                    }
-                    Effect::WakeAll => changed.extend(state.waiters.keys()),
-                    Effect::Garbage(garbage) => {
-                        // The task is gone only while the process ends.
-                        let _ = self.core.garbage.send(garbage);
-                    }
-                    Effect::Event(event) => events.iter().for_each(|sink| sink.clone().notify(&event)),
-                    Effect::SlotMoved(slot) => state.waiters.end_slot(slot),
-                    Effect::SlotsLeft => {
-                        let State { machine, waiters } = &mut *state;
-                        waiters.end_unowned(machine);
-                    }
-                }
-            }
-            for key in changed.drain(..) {
-                let State { machine, waiters } = &mut *state;
-                if futile_reads < FUTILE_READS_MAX {
-                    futile_reads += waiters.serve_readers(machine, stamp.now_ms, &key);
-                }
-                if !matches!(command.bare(), Command::Xadd(_)) {
-                    waiters.fail_orphans(machine, stamp.now_ms, &key);
-                }
-                wake.insert(key);
-            }
+            self.handle_effects(&mut state, outcome.effects, events.as_ref(), &mut wakeups);
+            wakeups.serve_readers(&mut state, command, stamp.now_ms);
             if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
                 self.core.note_founded(&state.machine);
             }
             if client.as_ref().is_some_and(|client| client.woken) {
-                // More may be left than the wake-up counted, or than this one took.
-                wake.extend(awaited(command));
+                // The woken client may have left data for the next one.
+                wakeups.after_batch.extend(awaited(command));
             }
             while let Some(receipt) = receipts.next_if(is_here) {
                 self.core.receipts.settle(receipt, &outcome.reply, index);
@@ -230,23 +195,50 @@ impl Applier {
             }
         }
         waiting.for_each(|observer| observer.answer(Answer::Reply { reply: Reply::Ok, index }));
-        if !wake.is_empty() {
-            self.core.wake_locked(&mut state, &wake);
+        if !wakeups.after_batch.is_empty() {
+            self.core.wake_locked(&mut state, &wakeups.after_batch);
         }
-        if self.core.payloads.cache.maxmemory().is_some() {
-            // Under the lock, so that a client's next write to another shard is checked against this batch.
-            self.core.payloads.observe(state.machine.stats());
-        }
-        self.core.check_alarms(&state.machine);
-        self.core.capture.advance(index);
-        if *batch == MARKER && !self.core.is_stopped() {
-            self.core.capture.mark(&state.machine);
-        }
+        self.finish_batch(&state.machine, &batch, index);
         self.core.metrics.apply_time.time(began.elapsed());
         Ok(())
     }
 
-    /// What found nothing waits if it asked to; everything else is answered.
+    fn handle_effects(
+        &self,
+        state: &mut State,
+        effects: Effects,
+        events: Option<&Arc<dyn EventSink>>,
+        wakeups: &mut Wakeups,
+    ) {
+        let (State { machine, waiters }, changed) = (state, &mut wakeups.changed);
+        for effect in effects {
+            match effect {
+                Effect::Wake(key) => changed.extend(waiters.if_awaited((Database::ZERO, key))),
+                Effect::WakeIn(database, key) => changed.extend(waiters.if_awaited((database, key))),
+                Effect::WakeAll => changed.extend(waiters.keys()),
+                // Sending fails only during shutdown.
+                Effect::Garbage(garbage) => _ = self.core.garbage.send(garbage),
+                Effect::Event(event) => events.into_iter().for_each(|sink| sink.clone().notify(&event)),
+                Effect::SlotMoved(slot) => waiters.end_slot(slot),
+                Effect::SlotsLeft => waiters.end_unowned(machine),
+            }
+        }
+    }
+
+    /// Reports the new state to memory accounting, background tasks and checksums.
+    fn finish_batch(&self, machine: &Machine, batch: &Batch, index: u64) {
+        if self.core.payloads.cache.maxmemory().is_some() {
+            // Under the lock, so that a client's next write to another shard is checked against this batch.
+            self.core.payloads.observe(machine.stats());
+        }
+        self.core.check_alarms(machine);
+        self.core.capture.advance(index);
+        if *batch == MARKER && !self.core.is_stopped() {
+            self.core.capture.mark(machine);
+        }
+    }
+
+    /// Replies to the client, or blocks it if its blocking command found nothing.
     fn answer_or_park(
         &self,
         state: &mut State,
@@ -271,6 +263,32 @@ impl Applier {
         let Some(sender) = client.sender.take() else { return };
         let kind = WaiterKind::Taker(command.clone());
         self.core.park(state, Waiter { ticket: client.ticket, park, sender, kind });
+    }
+}
+
+/// The keys that a batch changes while clients are blocked on them.
+#[derive(Default)]
+struct Wakeups {
+    /// Changed by the current command.
+    changed: Vec<AwaitedKey>,
+    /// Keys whose remaining clients are woken after the last command.
+    after_batch: BTreeSet<AwaitedKey>,
+    futile_reads: usize,
+}
+
+impl Wakeups {
+    /// Serves blocked XREADs right after `command`, before a later command can remove what it added.
+    fn serve_readers(&mut self, state: &mut State, command: &Command, now_ms: u64) {
+        for key in self.changed.drain(..) {
+            let State { machine, waiters } = &mut *state;
+            if self.futile_reads < FUTILE_READS_MAX {
+                self.futile_reads += waiters.serve_readers(machine, now_ms, &key);
+            }
+            if !matches!(command.bare(), Command::Xadd(_)) {
+                waiters.fail_orphans(machine, now_ms, &key);
+            }
+            self.after_batch.insert(key);
+        }
     }
 }
 
