@@ -3,6 +3,8 @@
 //! [`parse()`] looks a command up in the [`table`] and turns its arguments into a [`Request`]. The server executes the
 //! request, and [`reply`] encodes the result for RESP2 or RESP3.
 
+#![forbid(unsafe_code)]
+
 pub mod cost;
 pub mod errors;
 pub mod facts;
