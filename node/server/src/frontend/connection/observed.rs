@@ -1,8 +1,8 @@
 //! What operators see of the calls of a connection: SLOWLOG, LATENCY and MONITOR.
 
 use super::Connection;
-use super::dispatch::Prepared;
 use super::pipeline::in_flight::About;
+use super::prepare::Prepared;
 use crate::telemetry::slowlog::Slow;
 use crate::telemetry::{monitor, without_secrets};
 use bytes::Bytes;
@@ -12,9 +12,9 @@ use weir_command::table::{ADMIN, BLOCKING, FAST, Row};
 use weir_stream::Reply;
 
 impl Connection {
-    /// Starts a call that others may look at.
+    /// Starts a command, shows it to MONITOR and keeps its arguments for SLOWLOG.
     pub(super) fn start_seen(&mut self, mut call: Prepared) {
-        let (row, args) = call.take_seen();
+        let (row, args) = (call.row, std::mem::take(&mut call.args));
         self.monitor(row, &args);
         let before = self.in_flight.len();
         self.start(call);
@@ -25,7 +25,7 @@ impl Connection {
         }
     }
 
-    /// The last answer is a refusal before anything was looked at.
+    /// Counts the last command as rejected instead of failed.
     pub(super) fn reject(&mut self) {
         if let Some(call) = self.in_flight.back_mut() {
             call.about.rejected = true;

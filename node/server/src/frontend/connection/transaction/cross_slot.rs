@@ -1,7 +1,7 @@
 //! EXEC of a transaction that crosses slots while keys are watched: whether they changed is said first, as in Redis.
 
+use super::ABORTED;
 use crate::frontend::connection::Connection;
-use crate::frontend::connection::dispatch::ABORTED;
 use crate::frontend::connection::pipeline::in_flight::{Finish, ShardRequest, redirected};
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
