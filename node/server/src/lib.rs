@@ -13,6 +13,8 @@
 //! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
 //! | [`client`] | the registry of connections |
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 pub mod client;
 mod compat;

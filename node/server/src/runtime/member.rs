@@ -27,7 +27,7 @@ use weir_config::settings::Settings;
 use weir_env::Env;
 use weir_integrity::Witness;
 use weir_membership::{Context, Service, contacts};
-use weir_raft::{PeerIdentity, Peers, Registry};
+use weir_raft::{Group, PeerIdentity, Peers, Registry};
 use weir_shard::{Shards, StreamCache};
 use weir_store::Wal;
 
@@ -43,188 +43,272 @@ pub(super) struct Member {
     pub(super) tls: Option<Arc<Tls>>,
 }
 
-pub(super) async fn start(member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>, Error> {
-    let Member { env, config, dir, wal, peers, registry, rpc, tls } = member;
-    let identity = dir.read(|stored| stored.identity.clone());
-    let Some(founding) = identity.founding.clone() else { unreachable!("a member knows its founding") };
-    warn_of_unused_settings(&config, &founding, identity.level());
-    // A cluster keeps what it was founded with, whatever a node is told or the defaults have become.
-    let config = Arc::new(Config {
-        shards: founding.shards,
-        stream_node_max_entries: founding.stream_node_max_entries,
-        stream_node_max_bytes: founding.stream_node_max_bytes,
-        ..Config::clone(&config)
-    });
-    weir_config::descriptors::warn_if_short(&config);
-    let me = identity.number();
-    let founded = weir_membership::founding::first_map(&founding);
-    let founders = founded.as_ref().map(Contact::all).unwrap_or_default();
-    let (mut known, stored_version) =
-        dir.read(|stored| (stored.local.contacts.clone(), stored.local.version));
+/// The running metadata group, and the state that follows its cluster map.
+struct Metadata {
+    group: Group,
+    membership: Arc<Service>,
+    users: Arc<Directory>,
+    maps: Receiver<Arc<ClusterMap>>,
+    /// Becomes true when this node is removed from the cluster.
+    removed: Receiver<bool>,
+}
+
+/// Starts the node in dependency order. Peers can call each service as soon as it is set in the [`RpcHandler`].
+pub(super) async fn start(mut member: Member, stop: &Arc<Stop>) -> Result<Arc<Node>, Error> {
+    let (identity, mut known, stored_version) = member
+        .dir
+        .read(|stored| (stored.identity.clone(), stored.local.contacts.clone(), stored.local.version));
+    let founding = identity.founding.as_ref().expect("a member has bootstrap settings");
+    member.adopt_bootstrap_settings(founding, identity.level());
+
+    // Find the peers, and check with them that the data directory was not rolled back.
+    let bootstrap_map = weir_membership::founding::first_map(founding);
+    let founders = bootstrap_map.as_ref().map(Contact::all).unwrap_or_default();
     if known.is_empty() {
         known.clone_from(&founders);
     }
-    contacts::introduce(&peers, known.iter().filter(|contact| contact.number != me));
-    peers.set_me(me, peer_identity(&identity));
-    let topology = Topology::new(me);
-    topology
-        .set_replica_ports(me, ReplicaPorts { plaintext: config.replica_port, tls: config.tls_replica_port });
-    let _ = rpc.topology.set(topology.clone());
+    let topology = member.introduce(&identity, &known);
+    member.start_witness(stop).await?;
 
-    let fenced = stop.clone();
-    let fenced = Box::new(move |why: String| fenced.fail(why));
-    let witness =
-        Witness::open(env.clone(), dir.clone(), wal.clone(), peers.clone(), registry.clone(), fenced);
-    let _ = rpc.witness.set(witness.clone());
-    witness.check_start().await?;
-    stop.run(&env, "witness", witness.run(Box::pin(stop.closing())));
-
-    let scripts = Arc::new(weir_script::Host::default());
-    let starter = Arc::new(Starter {
-        env: env.clone(),
-        config: config.clone(),
-        dir: dir.path().to_owned(),
-        wal: wal.clone(),
-        peers: peers.clone(),
-        me,
-        founders: founders.into_iter().map(|founder| (founder.number, founder.address)).collect(),
-        scripts: scripts.clone(),
-    });
-    let (map_sender, mut maps) = channel(starter.cached_map(&identity));
-    let first_voters = founded.as_ref().map(|map| map.voters(META)).unwrap_or_default();
-    let meta = starter
-        .meta_group(MetaMachine::new(map_sender.clone()), first_voters.iter().copied().collect())
-        .await?;
-    registry.insert(meta.clone());
-    let _ = rpc.meta.set(meta.clone());
-    if let Some(founded) = founded {
-        starter.initialize(stop, &meta, &first_voters);
-        stop.run(&env, "first map", map::create(env.clone(), meta.clone(), maps.clone(), founded));
-    }
-    stop.run(&env, "group failures", watch::group(stop.clone(), meta.clone(), "the meta group"));
-    let membership = Service::new(Context {
-        env: env.clone(),
-        config: config.clone(),
-        dir: dir.clone(),
-        topology: topology.clone(),
-        peers: peers.clone(),
-        groups: registry.clone(),
-        meta: meta.clone(),
-        maps: map_sender,
-    });
-    let _ = rpc.membership.set(membership.clone());
-    let users = Arc::new(Directory::new(config.requirepass.get()));
-    if stored_version.is_none() && maps.borrow().epoch == 0 {
-        // The other founders may need this node's reply before there can be a first map.
-        credentials::update(&peers, &ClusterMap::default(), &users);
-    }
-    let (removed_sender, mut removed) = channel(false);
-    let service = membership.clone();
-    stop.run(&env, "membership", async move {
-        service.run().await;
-        removed_sender.send_replace(true);
-    });
-
-    // The cached map and the meta log can both be older than what this node has acted on.
-    let is_current = |map: &Arc<ClusterMap>| {
-        map.epoch > 0
-            && Some(map.membership.version) >= stored_version
-            && identity.assigned.is_none_or(|_| map.membership.last_number >= me)
-            && !map.is_removed(me)
-    };
-    let first_map = tokio::select! {
-        biased;
-        Ok(map) = maps.wait_for(is_current) => map.clone(),
-        _ = removed.wait_for(|removed| *removed) => {
-            record_removal(&dir);
-            return Err(Error::Removed(Fence::Removed.message(&identity.name)));
-        }
-    };
+    // Start the metadata group, and wait for a current cluster map.
+    let starter = member.starter(&identity, founders);
+    let mut meta =
+        member.start_metadata(stop, &starter, &identity, &topology, bootstrap_map, stored_version).await?;
+    let first_map = meta.current_map(&member.dir, &identity, stored_version).await?;
     let stored_location = Location::of(own_entry(&first_map, &identity)?);
-    let location = weir_join::locate(&config, &identity, &stored_location);
+    let host = weir_join::locate(&member.config, &identity, &stored_location).host;
+
+    // Follow changes to the map.
+    let Member { env, config, dir, wal, peers, registry, rpc, tls } = member;
+    let Metadata { group, membership, users, maps, removed } = meta;
     let settings = Settings::new(&config);
-    let mut apply_map = {
-        let mut shared_settings = settings::Follower::new(settings.clone());
-        let (users, peers, topology) = (users.clone(), peers.clone(), topology.clone());
-        move |map: &Arc<ClusterMap>| {
-            // First, so that whoever waits for the topology finds its settings, users and peers.
-            shared_settings.follow(&map.shared_settings);
-            users.set(&map.users);
-            credentials::update(&peers, map, &users);
-            contacts::follow(&peers, &mut known, map);
-            topology.set_map(map.clone());
-        }
-    };
+    let mut apply_map = map_applier(&settings, users.clone(), peers.clone(), topology.clone(), known);
     apply_map(&first_map);
     stop.run(&env, "map", map::follow(env.clone(), maps.clone(), config.dir.clone(), apply_map));
-    stop.run(
-        &env,
-        "location",
-        advertise(membership.clone(), config.clone(), dir.clone(), maps.clone(), stored_location),
-    );
+    let location = advertise(membership.clone(), config.clone(), dir.clone(), maps.clone(), stored_location);
+    stop.run(&env, "location", location);
 
+    // Build the services.
     let others = first_map.nodes.len().saturating_sub(1);
     let stamp_clock = Arc::new(StampClock::new(env.clock.clone(), config.clock_skew_ms_max, others));
     stamp_clock.set_step_ms_max(settings.clock_step_ms_max.get().unsigned_abs());
     let _ = rpc.clock.set(stamp_clock.clone());
     let cache =
         StreamCache::new(settings.clone(), topology.clone(), memory_limit(&env), config.stream_cache_bytes);
-    let shards = Shards::with_cache(cache);
-    let metrics = Arc::new(Metrics::default());
-
     let parts = wiring::Parts {
         env: env.clone(),
         config,
         settings,
         identity,
         topology,
-        shards,
+        shards: Shards::with_cache(cache),
         peers,
         wal,
         dir,
         membership,
-        meta,
+        meta: group,
         stamp_clock,
-        scripts,
-        metrics,
+        scripts: starter.scripts.clone(),
+        metrics: Arc::new(Metrics::default()),
         acl: users,
-        tls: tls.clone(),
+        tls,
     };
     let node = Arc::new(wiring::assemble(parts));
     let settings = node.settings.clone();
     credentials::follow_protected_mode(&node.peers, move || settings.protected_mode.on());
+
+    // Open the shards, then start the tasks that need them.
     let mut replicas = Replicas::new(node.clone(), starter, registry, stop.clone());
     replicas.follow(&first_map).await?;
     stop.run(&env, "replicas", replicas.run(maps));
-    // Only after the replicas have opened. An interrupted repair leaves a replaced identity, and must find its damage again.
+    stop_on_removal(&node, stop, removed);
+    start_services(&node, &rpc, stop);
+    stop.run(
+        &env,
+        "address",
+        address::update(node.metadata.clone(), host, node.config.advertised_tls_port()),
+    );
+    Ok(node)
+}
+
+impl Member {
+    /// The settings that the cluster was bootstrapped with override this node's configuration.
+    fn adopt_bootstrap_settings(&mut self, founding: &Founding, level: Level) {
+        warn_of_unused_settings(&self.config, founding, level);
+        self.config = Arc::new(Config {
+            shards: founding.shards,
+            stream_node_max_entries: founding.stream_node_max_entries,
+            stream_node_max_bytes: founding.stream_node_max_bytes,
+            ..Config::clone(&self.config)
+        });
+        weir_config::descriptors::warn_if_short(&self.config);
+    }
+
+    /// Gives the transport this node's identity and the `known` peers, and creates the topology.
+    fn introduce(&self, identity: &Identity, known: &[Contact]) -> Topology {
+        let Member { config, peers, rpc, .. } = self;
+        let me = identity.number();
+        contacts::introduce(peers, known.iter().filter(|contact| contact.number != me));
+        peers.set_me(me, peer_identity(identity));
+        let topology = Topology::new(me);
+        topology.set_replica_ports(
+            me,
+            ReplicaPorts { plaintext: config.replica_port, tls: config.tls_replica_port },
+        );
+        let _ = rpc.topology.set(topology.clone());
+        topology
+    }
+
+    async fn start_witness(&self, stop: &Arc<Stop>) -> Result<(), Error> {
+        let Member { env, dir, wal, peers, registry, rpc, .. } = self;
+        let fenced = stop.clone();
+        let fenced = Box::new(move |why: String| fenced.fail(why));
+        let witness =
+            Witness::open(env.clone(), dir.clone(), wal.clone(), peers.clone(), registry.clone(), fenced);
+        let _ = rpc.witness.set(witness.clone());
+        witness.check_start().await?;
+        stop.run(env, "witness", witness.run(Box::pin(stop.closing())));
+        Ok(())
+    }
+
+    fn starter(&self, identity: &Identity, founders: Vec<Contact>) -> Arc<Starter> {
+        Arc::new(Starter {
+            env: self.env.clone(),
+            config: self.config.clone(),
+            dir: self.dir.path().to_owned(),
+            wal: self.wal.clone(),
+            peers: self.peers.clone(),
+            me: identity.number(),
+            founders: founders.into_iter().map(|founder| (founder.number, founder.address)).collect(),
+            scripts: Arc::default(),
+        })
+    }
+
+    /// Starts the metadata group and the membership service. An initial member also proposes `bootstrap_map`.
+    async fn start_metadata(
+        &self,
+        stop: &Arc<Stop>,
+        starter: &Arc<Starter>,
+        identity: &Identity,
+        topology: &Topology,
+        bootstrap_map: Option<ClusterMap>,
+        stored_version: Option<u64>,
+    ) -> Result<Metadata, Error> {
+        let Member { env, config, dir, peers, registry, rpc, .. } = self;
+        let (map_sender, maps) = channel(starter.cached_map(identity));
+        let first_voters = bootstrap_map.as_ref().map(|map| map.voters(META)).unwrap_or_default();
+        let meta = starter
+            .meta_group(MetaMachine::new(map_sender.clone()), first_voters.iter().copied().collect())
+            .await?;
+        registry.insert(meta.clone());
+        let _ = rpc.meta.set(meta.clone());
+        if let Some(bootstrap_map) = bootstrap_map {
+            starter.initialize(stop, &meta, &first_voters);
+            stop.run(env, "first map", map::create(env.clone(), meta.clone(), maps.clone(), bootstrap_map));
+        }
+        stop.run(env, "group failures", watch::group(stop.clone(), meta.clone(), "the meta group"));
+        let membership = Service::new(Context {
+            env: env.clone(),
+            config: config.clone(),
+            dir: dir.clone(),
+            topology: topology.clone(),
+            peers: peers.clone(),
+            groups: registry.clone(),
+            meta: meta.clone(),
+            maps: map_sender,
+        });
+        let _ = rpc.membership.set(membership.clone());
+        let users = Arc::new(Directory::new(config.requirepass.get()));
+        if stored_version.is_none() && maps.borrow().epoch == 0 {
+            // The other initial members may need this node's reply before there can be a first map.
+            credentials::update(peers, &ClusterMap::default(), &users);
+        }
+        let (removed_sender, removed) = channel(false);
+        let service = membership.clone();
+        stop.run(env, "membership", async move {
+            service.run().await;
+            removed_sender.send_replace(true);
+        });
+        Ok(Metadata { group: meta, membership, users, maps, removed })
+    }
+}
+
+impl Metadata {
+    /// Waits for a map that is at least as new as any this node has acted on. The cached map and the local log can
+    /// both be older. Fails if the node is removed first.
+    async fn current_map(
+        &mut self,
+        dir: &DataDir,
+        identity: &Identity,
+        stored_version: Option<u64>,
+    ) -> Result<Arc<ClusterMap>, Error> {
+        let me = identity.number();
+        let is_current = |map: &Arc<ClusterMap>| {
+            map.epoch > 0
+                && Some(map.membership.version) >= stored_version
+                && identity.assigned.is_none_or(|_| map.membership.last_number >= me)
+                && !map.is_removed(me)
+        };
+        tokio::select! {
+            biased;
+            Ok(map) = self.maps.wait_for(is_current) => Ok(map.clone()),
+            _ = self.removed.wait_for(|removed| *removed) => {
+                record_removal(dir);
+                Err(Error::Removed(Fence::Removed.message(&identity.name)))
+            }
+        }
+    }
+}
+
+/// Returns the function that applies each new cluster map to this node.
+fn map_applier(
+    settings: &Settings,
+    users: Arc<Directory>,
+    peers: Peers,
+    topology: Topology,
+    mut known: Vec<Contact>,
+) -> impl FnMut(&Arc<ClusterMap>) + use<> {
+    let mut shared_settings = settings::Follower::new(settings.clone());
+    move |map| {
+        shared_settings.follow(&map.shared_settings);
+        users.set(&map.users);
+        credentials::update(&peers, map, &users);
+        contacts::follow(&peers, &mut known, map);
+        // Last, so that a task woken by the topology sees the new settings, users and peers.
+        topology.set_map(map.clone());
+    }
+}
+
+/// Stops the node when it is removed. Call this only after the replicas have opened: an interrupted repair leaves a
+/// replaced identity, and must find its damage again.
+fn stop_on_removal(node: &Node, stop: &Stop, mut removed: Receiver<bool>) {
     let (asked_to_stop, dir) = (node.asked_to_stop.clone(), node.dir.clone());
-    stop.run(&env, "removal", async move {
+    stop.run(&node.env, "removal", async move {
         if removed.wait_for(|removed| *removed).await.is_ok() {
             record_removal(&dir);
             asked_to_stop.send_replace(true);
         }
     });
-    let _ = rpc.node.set(Arc::downgrade(&node));
+}
+
+/// Opens the remaining services to peers and spawns their background tasks.
+fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
+    let env = &node.env;
+    let _ = rpc.node.set(Arc::downgrade(node));
     let _ = rpc.publisher.set(node.publisher.clone());
     let _ = rpc.forwarder.set(node.forwarder.clone());
     let _ = rpc.checksums.set(node.checksums.clone());
-    stop.run(&env, "checksums", node.checksums.clone().run());
-    stop.run(&env, "migrations", node.migrations.clone().run());
-    stop.run(&env, "archiver", node.archiver.clone().run());
-    stop.run(&env, "announce", wiring::announcer(&node).run());
-    stop.run(&env, "subscriptions", node.publisher.clone().follow_map());
-    stop.run(&env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
-    stop.run(&env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
-    stop.run(&env, "ready", watch::ready(node.clone()));
-    stop.run(&env, "users", watch::users(node.clone()));
-    stop.run(&env, "settings", watch::settings(node.clone()));
-    stop.run(&env, "space", watch::space(node.clone()));
-    stop.run(
-        &env,
-        "address",
-        address::update(node.metadata.clone(), location.host, node.config.advertised_tls_port()),
-    );
-    Ok(node)
+    stop.run(env, "checksums", node.checksums.clone().run());
+    stop.run(env, "migrations", node.migrations.clone().run());
+    stop.run(env, "archiver", node.archiver.clone().run());
+    stop.run(env, "announce", wiring::announcer(node).run());
+    stop.run(env, "subscriptions", node.publisher.clone().follow_map());
+    stop.run(env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
+    stop.run(env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
+    stop.run(env, "ready", watch::ready(node.clone()));
+    stop.run(env, "users", watch::users(node.clone()));
+    stop.run(env, "settings", watch::settings(node.clone()));
+    stop.run(env, "space", watch::space(node.clone()));
 }
 
 pub(super) fn peer_identity(identity: &Identity) -> PeerIdentity {
