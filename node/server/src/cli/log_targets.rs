@@ -1,4 +1,4 @@
-//! Builds the log filter. Module names of release 0.1.0 still select the code that has since moved.
+//! Builds the log filter. Released module names still select the code that has since moved.
 
 use tracing_subscriber::filter::{ParseError, Targets};
 
@@ -31,6 +31,25 @@ const MOVED: [(&str, &str); 20] = [
     ("topology", "weir_cluster::topology"),
 ];
 
+/// The released and current paths of modules in other crates. Only modules that log are listed.
+const RENAMED: &[(&str, &str)] = &[
+    ("weir_integrity", "weir_membership::integrity"),
+    ("weir_join", "weir_membership::join"),
+    ("weir_raft::compaction", "weir_raft::log::compactor"),
+    ("weir_raft::connection", "weir_raft::transport::connection"),
+    ("weir_raft::latency", "weir_raft::transport::latency"),
+    ("weir_raft::lost_tail", "weir_raft::election::lost_tail"),
+    ("weir_raft::machine", "weir_raft::snapshot::builder"),
+    ("weir_raft::peer_server", "weir_raft::server"),
+    ("weir_raft::reversion", "weir_raft::replication::reversion"),
+    ("weir_raft::snapshot_receiver", "weir_raft::replication::snapshot_receiver"),
+    ("weir_raft::snapshot_transfer", "weir_raft::replication::snapshot_sender"),
+    ("weir_shard::dead_letters", "weir_shard::background::dead_letters"),
+    ("weir_shard::level_check", "weir_shard::write::level_check"),
+    ("weir_shard::tiering", "weir_shard::storage::tiering"),
+    ("weir_store::reclaim", "weir_store::writer::reclaim"),
+];
+
 /// Parses the `log` setting.
 pub(super) fn filter(setting: &str) -> Result<Targets, ParseError> {
     let given: Targets = format!("{QUIET},{setting}").parse()?;
@@ -45,12 +64,33 @@ pub(super) fn filter(setting: &str) -> Result<Targets, ParseError> {
             continue;
         }
         for (target, level) in &directives {
-            if let Some(rest) = target.strip_prefix(&old).or_else(|| old.starts_with(target).then_some("")) {
+            if let Some(rest) = selected_below(target, &old) {
                 filter = filter.with_target(format!("{new}{rest}"), *level);
             }
         }
     }
-    Ok(filter)
+    Ok(with_renamed(&filter))
+}
+
+/// Repeats each directive that selects a module only by its released path, for the current path.
+fn with_renamed(given: &Targets) -> Targets {
+    let mut directives: Vec<_> = given.iter().collect();
+    directives.sort_by_key(|(target, _)| target.len());
+    let mut filter = given.clone();
+    for (old, new) in RENAMED {
+        for (target, level) in directives.iter().filter(|(target, _)| !new.starts_with(target)) {
+            if let Some(rest) = selected_below(target, old) {
+                filter = filter.with_target(format!("{new}{rest}"), *level);
+            }
+        }
+    }
+    // A directive for exactly the current path takes precedence.
+    filter.with_targets(directives)
+}
+
+/// The path below `module` that `target` selects. It is empty if `target` selects the whole module.
+fn selected_below<'a>(target: &'a str, module: &str) -> Option<&'a str> {
+    target.strip_prefix(module).or_else(|| module.starts_with(target).then_some(""))
 }
 
 #[cfg(test)]
@@ -66,6 +106,13 @@ mod tests {
             ("info,weir_server::script::api=debug", "weir_script::api::redis", true),
             ("info,weir_server::script=off,weir_server=debug", "weir_script::api::redis", false),
             ("info,weir_server=debug,weir_cluster=warn", "weir_cluster::topology", false),
+            ("info,weir_shard::tiering=debug", "weir_shard::storage::tiering::rewrite", true),
+            ("info,weir_join::lobby=debug", "weir_membership::join::lobby", true),
+            ("info,weir_join::lobby=debug", "weir_membership::join::admit", false),
+            ("weir_membership=warn,weir_join=debug", "weir_membership::join::lobby", true),
+            ("weir_join=debug,weir_membership::join=off", "weir_membership::join::lobby", false),
+            ("weir_raft=debug,weir_raft::latency=off", "weir_raft::transport::latency", false),
+            ("weir_raft=debug,weir_raft::transport=off", "weir_raft::transport::latency", false),
             ("debug", "h2::codec", false),
         ] {
             let filter = super::filter(setting).unwrap();
