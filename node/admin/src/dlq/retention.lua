@@ -30,7 +30,7 @@ local function earlier(a, b)
     return (not a or (b and is_before(b, a))) and b or a
 end
 
--- Bounds on the stored size of an entry; see node/stream/src/block.rs. Entries may share their field names.
+-- Bounds on the stored size of an entry; see node/stream/src/containers/block.rs. Entries may share their field names.
 local function bytes_at_least(fields)
     local bytes = 4
     for i = 2, #fields, 2 do bytes = bytes + #fields[i] + 1 end

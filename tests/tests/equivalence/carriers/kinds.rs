@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use weir_stream::transfer::{Change, Initial};
 
-const SNAPSHOT_SOURCE: &str = "../../../node/stream/src/snapshot.rs";
+const SNAPSHOT_SOURCE: &str = "../../../node/stream/src/snapshot/mod.rs";
 
 /// The variants of an enum, which serde lists when it meets an unknown one.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
