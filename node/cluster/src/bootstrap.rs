@@ -140,7 +140,7 @@ impl Introduction {
     }
 }
 
-/// Runs rounds on the default peer ports until this node is a member. The server uses `weir_join`, which also finds
+/// Runs rounds on the default peer ports until this node is a member. The server uses `weir_membership::join`, which also finds
 /// other ports and serves `weir init`.
 ///
 /// # Errors

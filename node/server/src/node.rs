@@ -58,7 +58,7 @@ pub struct Node {
     /// Plans and carries out membership changes.
     pub membership: Arc<weir_membership::Service>,
     /// Compares the replicas of each shard.
-    pub checksums: Arc<weir_integrity::Checksums>,
+    pub checksums: Arc<weir_membership::integrity::Checksums>,
     /// Moves slots out of the shards that it leads.
     pub migrations: Arc<weir_migration::Migrations>,
     /// Uploads to the continuous archive.

@@ -33,8 +33,6 @@ const MOVED: [(&str, &str); 20] = [
 
 /// The released and current paths of modules in other crates. Only modules that log are listed.
 const RENAMED: &[(&str, &str)] = &[
-    ("weir_integrity", "weir_membership::integrity"),
-    ("weir_join", "weir_membership::join"),
     ("weir_raft::compaction", "weir_raft::log::compactor"),
     ("weir_raft::connection", "weir_raft::transport::connection"),
     ("weir_raft::latency", "weir_raft::transport::latency"),
@@ -107,10 +105,6 @@ mod tests {
             ("info,weir_server::script=off,weir_server=debug", "weir_script::api::redis", false),
             ("info,weir_server=debug,weir_cluster=warn", "weir_cluster::topology", false),
             ("info,weir_shard::tiering=debug", "weir_shard::storage::tiering::rewrite", true),
-            ("info,weir_join::lobby=debug", "weir_membership::join::lobby", true),
-            ("info,weir_join::lobby=debug", "weir_membership::join::admit", false),
-            ("weir_membership=warn,weir_join=debug", "weir_membership::join::lobby", true),
-            ("weir_join=debug,weir_membership::join=off", "weir_membership::join::lobby", false),
             ("weir_raft=debug,weir_raft::latency=off", "weir_raft::transport::latency", false),
             ("weir_raft=debug,weir_raft::transport=off", "weir_raft::transport::latency", false),
             ("debug", "h2::codec", false),

@@ -25,7 +25,7 @@ use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
-use weir_integrity::Witness;
+use weir_membership::integrity::Witness;
 use weir_membership::{Context, Service, contacts};
 use weir_raft::{Group, PeerIdentity, Peers, Registry};
 use weir_shard::{Shards, StreamCache};
@@ -76,7 +76,7 @@ pub(super) async fn start(mut member: Member, stop: &Arc<Stop>) -> Result<Arc<No
         member.start_metadata(stop, &starter, &identity, &topology, bootstrap_map, stored_version).await?;
     let first_map = meta.current_map(&member.dir, &identity, stored_version).await?;
     let stored_location = Location::of(own_entry(&first_map, &identity)?);
-    let host = weir_join::locate(&member.config, &identity, &stored_location).host;
+    let host = weir_membership::join::locate(&member.config, &identity, &stored_location).host;
 
     // Follow changes to the map.
     let Member { env, config, dir, wal, peers, registry, rpc, tls } = member;
@@ -335,7 +335,7 @@ async fn advertise(
     stored: Location,
 ) {
     if maps.wait_for(|map| map.level().has(Feature::Membership)).await.is_ok() {
-        let location = dir.read(|now| weir_join::locate(&config, &now.identity, &stored));
+        let location = dir.read(|now| weir_membership::join::locate(&config, &now.identity, &stored));
         membership.advertise(location).await;
     }
 }

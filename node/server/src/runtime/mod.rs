@@ -1,6 +1,6 @@
 //! One node from its data directory to its listeners, and back. `main.rs` starts nodes here, and the simulator.
 //!
-//! Up: claim the directory, open the ports and the log, bootstrap or join the cluster (`weir_join`), start the meta
+//! Up: claim the directory, open the ports and the log, bootstrap or join the cluster (`weir_membership::join`), start the meta
 //! group, learn the map, start the replicas, let clients in. Down: hand leadership over, let clients go, stop the
 //! groups, flush and close the log.
 
@@ -80,7 +80,7 @@ impl RunningNode {
     /// # Errors
     /// [`Error::Removed`], or [`Error::Damaged`] after a rollback.
     pub fn check_fence(&self) -> Result<(), Error> {
-        weir_join::check_fence(&self.resources.dir)
+        weir_membership::join::check_fence(&self.resources.dir)
     }
 
     /// Whether the node has `--replace` and has stopped for a reason that the next [`start_node`] repairs.

@@ -15,7 +15,7 @@ use weir_cluster::map::MetaCommand;
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_env::Env;
-use weir_integrity::{Checksums, Witness};
+use weir_membership::integrity::{Checksums, Witness};
 use weir_raft::{CallFrom, Group, Nonce, PeerHandler};
 
 /// The peer port opens before the node has started, so each service is set when it becomes available.

@@ -21,7 +21,7 @@ use weir_cluster::key::Key;
 use weir_cluster::{Error, credentials};
 use weir_config::{Config, Durability};
 use weir_env::Env;
-use weir_join::{Candidate, ClientPort, Outcome, check_fence};
+use weir_membership::join::{Candidate, ClientPort, Outcome, check_fence};
 use weir_raft::{Peers, serve_peers};
 use weir_store::{Owner, Wal, WalOptions};
 
@@ -64,9 +64,9 @@ async fn attempt(
     damaged: bool,
 ) -> Result<Option<Arc<Node>>, Error> {
     let (dir, stop, registry) = (resources.dir.clone(), resources.stop.clone(), resources.registry.clone());
-    let repair = weir_join::open_directory(env, config, &dir, damaged)?;
+    let repair = weir_membership::join::open_directory(env, config, &dir, damaged)?;
     let stored = dir.read(Stored::clone);
-    let config = Arc::new(weir_join::adapt_settings(env, config, &stored).await);
+    let config = Arc::new(weir_membership::join::adapt_settings(env, config, &stored).await);
 
     let tls = Tls::open(env, &config)?;
     let client_listeners = bind_all(env, &config).await?;
@@ -111,7 +111,7 @@ async fn attempt(
             dialer: tls.as_deref().and_then(Tls::dialer),
             repair: repair.as_ref(),
         };
-        if weir_join::enroll(candidate, ports.collect()).await? == Outcome::Admitted {
+        if weir_membership::join::enroll(candidate, ports.collect()).await? == Outcome::Admitted {
             return Ok(None);
         }
     }

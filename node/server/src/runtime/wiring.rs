@@ -25,7 +25,7 @@ use weir_cluster::topology::Topology;
 use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
-use weir_integrity::Checksums;
+use weir_membership::integrity::Checksums;
 use weir_migration::export::Exports;
 use weir_raft::{Group, Peers};
 use weir_script::Host;

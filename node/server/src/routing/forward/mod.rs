@@ -300,10 +300,10 @@ impl Forwarder {
                 peers.call_shared(leader, rpc, encode(true), limit).await
             }
             // Dropping the call ends the wait at the leader.
-            _ => Box::pin(peers.call_work(leader, rpc, encode(false), limit)).await,
+            _ => peers.call_work(leader, rpc, encode(false), limit).await,
         };
         if matches!(&result, Err(weir_raft::Error::Remote { reason, .. }) if reason == UNKNOWN_SCRIPT) {
-            result = Box::pin(peers.call_work(leader, rpc, encode(false), limit)).await;
+            result = peers.call_work(leader, rpc, encode(false), limit).await;
         }
         match result {
             Ok(bytes)
