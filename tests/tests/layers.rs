@@ -1,30 +1,12 @@
-//! The top-level modules of the server's crates and of the simulator must not import each other in a cycle.
+//! The top-level modules of a crate must not import each other in a cycle.
 //! Cargo enforces the same between crates.
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [&str; 18] = [
-    "node/server",
-    "node/console",
-    "node/shard",
-    "node/membership",
-    "node/join",
-    "node/recover",
-    "node/integrity",
-    "node/migration",
-    "node/backup",
-    "node/archiver",
-    "node/auth",
-    "node/script",
-    "node/cluster",
-    "node/command",
-    "node/config",
-    "node/cli",
-    "node/rdb",
-    "sim",
-];
+/// The crates outside `node`.
+const OTHER_CRATES: [&str; 6] = ["client", "sim", "ops/bench", "tests", "tests/checker", "tests/harness"];
 
 /// Stands for the items that `lib.rs` or `main.rs` defines or imports by a glob.
 const ROOT: &str = "(root)";
@@ -36,11 +18,13 @@ type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 #[test]
 fn top_level_modules_form_no_cycle() {
-    for name in CRATES {
-        let mut sources = Sources::new();
-        read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src"), &[], &mut sources);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let node_crates = std::fs::read_dir(root.join("node")).unwrap().map(|entry| entry.unwrap().path());
+    for dir in node_crates.filter(|path| path.is_dir()).chain(OTHER_CRATES.map(|name| root.join(name))) {
+        let (name, mut sources) = (dir.display(), Sources::new());
+        read(&dir.join("src"), &[], &mut sources);
         let graph = imports(&sources);
-        assert!(!graph.is_empty(), "found no imports in {name}");
+        assert!(sources.len() == 1 || !graph.is_empty(), "found no imports in {name}");
         let cycle = cyclic_imports(graph);
         assert!(
             cycle.is_empty(),
