@@ -27,6 +27,16 @@ impl Watch {
         Watch { available: None, forwarded_from: forwarded.then_some(deliveries) }
     }
 
+    /// Call before `check` if a read has returned nil since the last one. That read was not lost, so it has no allowance.
+    pub(crate) fn check_timed_out_read(&self, now: Duration) -> Result<(), String> {
+        match self.available {
+            Some((since, _)) if now - since > STALL_MAX => {
+                Err("a read timed out with jobs available".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn check(
         &mut self,
         now: Duration,
@@ -77,5 +87,14 @@ mod tests {
             watch.check(Duration::from_secs(seconds), &policy, &retry, deliveries).is_ok()
         };
         assert!(passes(9, 0) && !passes(10, 0) && !passes(4, 1));
+    }
+
+    #[test]
+    fn a_forwarded_read_that_returns_nil_gets_no_allowance() {
+        let mut watch = Watch::new(true, 0);
+        let retry = State { retries_waiting: 1, ..State::default() };
+        watch.check(Duration::ZERO, &Policy::default(), &retry, 0).unwrap();
+        assert!(watch.check_timed_out_read(Duration::from_secs(2)).is_ok());
+        assert!(watch.check_timed_out_read(Duration::from_secs(8)).is_err());
     }
 }
