@@ -1,6 +1,6 @@
 //! The types that configure openraft, and their encoding in the log and between nodes.
 //!
-//! Changing the bytes of [`wire`] needs a new format level; see `docs/formats.md`.
+//! Changing the bytes of [`wire`] needs a new format level; see `docs/internals/formats.md`.
 
 pub(crate) mod runtime;
 pub(crate) mod types;
