@@ -105,10 +105,10 @@ test-long *args:
 lint-docs:
     RUSTDOCFLAGS="-D warnings" cargo doc --profile {{ if profile == "release" { "dev" } else { profile } }} --workspace --no-deps --quiet
 
-# Type-check the server and the client for macOS, and the client for Windows (--quick)
+# Type-check the server and the client for macOS, and the client for Windows
 [private, group("check")]
-check-targets *args:
-    ops/release/check-targets {{args}}
+check-targets:
+    ops/release/check-targets
 
 # Check dependency licences, bans and sources
 [private, group("check")]

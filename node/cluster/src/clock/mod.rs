@@ -239,7 +239,6 @@ impl StampClock {
     }
 
     /// The node's own wall clock, for bugs that are planted.
-    #[cfg(debug_assertions)]
     pub fn wall_ms(&self) -> u64 {
         self.clock.wall_ms()
     }
