@@ -147,7 +147,11 @@ fn clients(node: &Node, out: &mut Fields) {
 }
 
 fn memory(node: &Node, out: &mut Fields) {
-    let data = node.shards.data_bytes();
+    // Each size is read once, so that the fields add up while eviction runs.
+    let stats: Vec<_> =
+        node.shards.all().iter().map(|shard| shard.machine(|machine| machine.stats())).collect();
+    let cached = node.shards.cache().cached_bytes();
+    let data = stats.iter().map(|shard| shard.memory_bytes).sum::<u64>() + cached;
     let resident = resident_bytes(node).unwrap_or(data);
     node.metrics.memory_peak.raise(resident);
     let peak = node.metrics.memory_peak.get();
@@ -166,9 +170,9 @@ fn memory(node: &Node, out: &mut Fields) {
     out.put("used_memory_dataset", data);
     out.put("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * data as f64 / resident.max(1) as f64));
     sized(out, "used_memory_pinned", node.shards.pinned_bytes());
-    sized(out, "used_memory_stream_cache", node.shards.cache().cached_bytes());
+    sized(out, "used_memory_stream_cache", cached);
     sized(out, "stream_cache_limit", node.shards.cache().budget_bytes());
-    sized(out, "used_disk_streams", node.shards.cold_bytes());
+    sized(out, "used_disk_streams", stats.iter().map(|shard| shard.cold_bytes).sum());
     sized(
         out,
         "used_disk_block_files",
