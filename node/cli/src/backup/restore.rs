@@ -32,7 +32,10 @@ A full restore into another cluster adds missing users and functions. Otherwise 
 A restore from the archive needs enough memory for the largest shard.";
 
 pub(super) fn command() -> Command {
-    let mode = |name, help| flags::option(name, "MODE", help).value_parser(MODES);
+    let mode = |name, help| {
+        let default = "add in a full restore into another cluster, otherwise skip";
+        flags::option(name, "MODE", help).help(format!("{help} [default: {default}]")).value_parser(MODES)
+    };
     Command::new("restore")
         .about("Restore a backup or a point in time into the running cluster")
         .args([
