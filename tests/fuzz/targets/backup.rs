@@ -33,7 +33,7 @@ fn keys(contents: &[u8]) {
     let mut slice = Slice::default();
     if backup::chunks(contents).all(|chunk| chunk.is_ok_and(|fragments| slice.apply(&fragments).is_ok())) {
         let mut copy = Slice::default();
-        slice.chunks(1000).for_each(|chunk| copy.apply(&chunk).expect("exported keys load"));
+        slice.chunks(1000).for_each(|chunk| copy.apply(&chunk.unwrap()).expect("exported keys load"));
         assert_eq!(copy.stats().keys, slice.stats().keys);
     }
 }

@@ -25,7 +25,7 @@ fn import(file: &[u8]) -> Option<Slice> {
 fn export(slice: &Slice, version: u16) -> Vec<u8> {
     let (mut file, format) = (Vec::new(), Format::writable(version).expect("a known version"));
     let mut writer = Writer::new(&mut file, format, 0, &std::env::temp_dir()).expect("memory is writable");
-    for fragment in slice.chunks(1000).flatten() {
+    for fragment in slice.chunks(1000).flat_map(Result::unwrap) {
         writer.push(&fragment).expect("the fragments are whole keys");
     }
     writer.finish().expect("memory is writable");
