@@ -7,13 +7,11 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use weir_env::time::Instant;
-use weir_env::{BoxStream, Clock, Env, Listener, Net, Stream};
+use weir_env::{Addressed, BoxStream, Clock, Env, Listener, Net};
 use weir_resp::Decoder;
 
 /// What a scripted node does with a command.
@@ -170,42 +168,7 @@ impl Net for TestNet {
                 });
             }
         }
-        Ok(Box::new(TestStream(here)))
-    }
-}
-
-struct TestStream(DuplexStream);
-
-impl Stream for TestStream {
-    fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Err(ErrorKind::Unsupported.into())
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Err(ErrorKind::Unsupported.into())
-    }
-}
-
-impl AsyncRead for TestStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for TestStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        let nowhere = SocketAddr::from(([0; 4], 0));
+        Ok(Box::new(Addressed { inner: here, peer_addr: nowhere, local_addr: nowhere }))
     }
 }

@@ -23,17 +23,8 @@ pub struct PendingSummary {
 
 impl FromValue for PendingSummary {
     fn from_value(value: Value) -> Result<Self, Value> {
-        match value {
-            Value::Array(parts) if parts.len() == 4 => {
-                let mut parts = parts.into_iter();
-                let mut next = || parts.next().unwrap_or(Value::Null);
-                let count = u64::from_value(next())?;
-                let (first, last) = (Option::from_value(next())?, Option::from_value(next())?);
-                let consumers = Vec::from_value(next())?;
-                Ok(PendingSummary { count, range: first.zip(last), consumers })
-            }
-            other => Err(other),
-        }
+        let (count, first, last, consumers) = FromValue::from_value(value)?;
+        Ok(PendingSummary { count, range: Option::zip(first, last), consumers })
     }
 }
 
@@ -53,20 +44,10 @@ pub struct PendingEntry {
 
 impl FromValue for PendingEntry {
     fn from_value(value: Value) -> Result<Self, Value> {
-        match value {
-            Value::Array(parts) if parts.len() == 4 => {
-                let mut parts = parts.into_iter();
-                let mut next = || parts.next().unwrap_or(Value::Null);
-                Ok(PendingEntry {
-                    id: EntryId::from_value(next())?,
-                    consumer: Bytes::from_value(next())?,
-                    // -1 stands for one that was given back: as idle as can be.
-                    idle: Duration::from_millis(u64::try_from(i64::from_value(next())?).unwrap_or(u64::MAX)),
-                    deliveries: u64::from_value(next())?,
-                })
-            }
-            other => Err(other),
-        }
+        let (id, consumer, idle_ms, deliveries): (_, _, i64, _) = FromValue::from_value(value)?;
+        // -1 stands for one that was given back: as idle as can be.
+        let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or(u64::MAX));
+        Ok(PendingEntry { id, consumer, idle, deliveries })
     }
 }
 

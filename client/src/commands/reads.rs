@@ -214,18 +214,11 @@ pub struct Claimed {
 
 impl FromValue for Claimed {
     fn from_value(value: Value) -> Result<Self, Value> {
-        match value {
-            Value::Array(parts) if parts.len() == 4 => {
-                let mut parts = parts.into_iter();
-                let mut next = || parts.next().unwrap_or(Value::Null);
-                let entry = Entry::from_value(Value::Array(vec![next(), next()]))?;
-                // -1 stands for one that was given back: as idle as can be.
-                let idle_ms = u64::try_from(i64::from_value(next())?).unwrap_or(u64::MAX);
-                let deliveries = u64::from_value(next())?;
-                Ok(Claimed { entry, idle: Duration::from_millis(idle_ms), deliveries })
-            }
-            other => Err(other),
-        }
+        let (id, fields, idle_ms, deliveries) = FromValue::from_value(value)?;
+        let entry = Entry::from_value(Value::Array(vec![id, fields]))?;
+        // -1 stands for one that was given back: as idle as can be.
+        let idle = Duration::from_millis(u64::try_from(i64::from_value(idle_ms)?).unwrap_or(u64::MAX));
+        Ok(Claimed { entry, idle, deliveries: u64::from_value(deliveries)? })
     }
 }
 

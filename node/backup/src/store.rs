@@ -327,9 +327,7 @@ async fn blocking<T: Send + 'static>(
     env: &Env,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let (done, result) = oneshot::channel();
-    env.spawn.blocking("backup", Box::new(move || drop(done.send(work()))));
-    result.await.unwrap_or_else(|_| Err(interrupted()))
+    env.spawn.compute("backup", work).await.unwrap_or_else(|_| Err(interrupted()))
 }
 
 fn interrupted() -> Error {

@@ -100,10 +100,7 @@ fn closed() -> ApiError {
 }
 
 pub(crate) fn array(value: &Value) -> Result<&[Value], ApiError> {
-    match value {
-        Value::Array(items) => Ok(items),
-        _ => Err(ApiError::unexpected_reply()),
-    }
+    value.array().ok_or_else(ApiError::unexpected_reply)
 }
 
 pub(crate) fn string(value: &Value) -> Result<&Bytes, ApiError> {

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod addressed;
 mod clock;
 pub mod console;
 mod disk;
@@ -21,6 +22,7 @@ mod spawn;
 mod system;
 pub mod time;
 
+pub use addressed::Addressed;
 pub use clock::Clock;
 pub use disk::{Disk, File, OpenMode};
 pub use env::Env;

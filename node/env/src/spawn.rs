@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 /// A task's body.
@@ -41,6 +41,19 @@ pub trait Spawn: Send + Sync {
     /// if there is a tokio runtime around the caller. It is dropped when it ends, when it
     /// panics, and when the simulated node crashes.
     fn writer(&self, name: &'static str, body: Box<dyn WriterLoop>, wake: Arc<Wake>);
+}
+
+impl dyn Spawn {
+    /// Starts `work` as a [`Spawn::blocking`] job. The receiver fails if the job panics or the runtime ends.
+    pub fn compute<R: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> oneshot::Receiver<R> {
+        let (done, result) = oneshot::channel();
+        self.blocking(name, Box::new(move || drop(done.send(work()))));
+        result
+    }
 }
 
 /// A loop that does blocking work in steps, so that whoever runs it decides how to wait between them.

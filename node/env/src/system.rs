@@ -5,16 +5,13 @@ mod disk;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use rand::TryRngCore;
 use rand::rngs::OsRng;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::env::Env;
@@ -86,7 +83,7 @@ impl Net for SystemNet {
     async fn connect(&self, addr: &str) -> io::Result<BoxStream> {
         let stream = TcpStream::connect(&*crate::resolver::resolve(addr).await?).await?;
         tune(&stream)?;
-        Ok(Box::new(SystemStream(stream)))
+        Ok(Box::new(stream))
     }
 
     async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
@@ -106,7 +103,7 @@ impl Listener for SystemListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
         tune(&stream)?;
-        Ok((Box::new(SystemStream(stream)), peer))
+        Ok((Box::new(stream), peer))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -114,19 +111,17 @@ impl Listener for SystemListener {
     }
 }
 
-struct SystemStream(TcpStream);
-
-impl Stream for SystemStream {
+impl Stream for TcpStream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.0.peer_addr()
+        TcpStream::peer_addr(self)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        TcpStream::local_addr(self)
     }
 
     fn set_keepalive(&self, idle: Duration) -> io::Result<()> {
-        let socket = SockRef::from(&self.0);
+        let socket = SockRef::from(self);
         if idle.is_zero() {
             return socket.set_keepalive(false);
         }
@@ -134,42 +129,6 @@ impl Stream for SystemStream {
         let interval = (idle / KEEPALIVE_PROBES).max(Duration::from_secs(1));
         let probes = TcpKeepalive::new().with_time(idle).with_interval(interval);
         socket.set_tcp_keepalive(&probes.with_retries(KEEPALIVE_PROBES))
-    }
-}
-
-impl AsyncRead for SystemStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for SystemStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
     }
 }
 

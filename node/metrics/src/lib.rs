@@ -140,9 +140,22 @@ impl Histogram {
     }
 }
 
+/// The nearest-rank percentile: the smallest value that `share` (0 to 1) of `sorted` do not exceed.
+/// Returns the default value if there are no samples.
+pub fn percentile<T: Copy + Default>(sorted: &[T], share: f64) -> T {
+    let rank = (sorted.len() as f64 * share).ceil() as usize;
+    sorted.get(rank.min(sorted.len()).saturating_sub(1)).copied().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_percentile_is_one_of_the_values() {
+        assert_eq!([0.0, 0.5, 0.99].map(|share| percentile(&[1, 2, 3, 4], share)), [1, 2, 4]);
+        assert_eq!(percentile::<u32>(&[], 0.5), 0);
+    }
 
     #[test]
     fn a_value_counts_in_the_first_bucket_whose_bound_it_does_not_exceed() {

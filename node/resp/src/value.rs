@@ -50,6 +50,16 @@ impl Value {
         }
     }
 
+    /// The elements of an array.
+    pub fn array(&self) -> Option<&[Value]> {
+        if let Value::Array(items) = self { Some(items) } else { None }
+    }
+
+    /// The elements of an array. Other replies have none.
+    pub fn items(&self) -> &[Value] {
+        self.array().unwrap_or_default()
+    }
+
     /// Whether this is one of the nulls.
     pub fn is_nil(&self) -> bool {
         matches!(self, Value::NilBulk | Value::NilArray | Value::Null)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 use weir_env::{Env, File, OpenMode};
 
 use crate::error::Error;
@@ -28,10 +27,7 @@ pub(crate) async fn off_thread<R: Send + 'static>(
     name: &'static str,
     job: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, Error> {
-    let (tx, rx) = oneshot::channel();
-    env.spawn.blocking(name, Box::new(move || drop(tx.send(job()))));
-    // Gone only when the job panicked or the runtime ends.
-    rx.await.map_err(|_| Error::Closed)
+    env.spawn.compute(name, job).await.map_err(|_| Error::Closed)
 }
 
 /// Segment files open for reading.

@@ -1,5 +1,5 @@
 /// Counts of durations by powers of two of a microsecond.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
     /// `buckets[i]` counts durations below `2^i` microseconds and at least half of that; the last one counts the rest.
     pub buckets: [u64; Self::BUCKETS],
@@ -34,12 +34,6 @@ impl Histogram {
             }
         }
         self.max_us
-    }
-}
-
-impl Default for Histogram {
-    fn default() -> Self {
-        Self { buckets: [0; Self::BUCKETS], count: 0, sum_us: 0, max_us: 0 }
     }
 }
 

@@ -57,10 +57,7 @@ pub(crate) fn text(argument: impl fmt::Display) -> Bytes {
 }
 
 pub(crate) fn array(value: &Value) -> Result<&[Value], UnexpectedReply> {
-    match value {
-        Value::Array(items) => Ok(items),
-        _ => Err(UnexpectedReply),
-    }
+    value.array().ok_or(UnexpectedReply)
 }
 
 pub(crate) fn string(value: &Value) -> Result<&Bytes, UnexpectedReply> {

@@ -48,18 +48,20 @@ impl Changes {
             let mut words = line.bytes()?.splitn(3, |byte| *byte == b' ').skip(1);
             Some((words.next()?.to_vec(), words.next()?.to_vec()))
         };
-        Ok(Changes::new(catalog.users.clone(), &elements(&lines).iter().filter_map(parse).collect(), mode))
+        Ok(Changes::new(catalog.users.clone(), &lines.items().iter().filter_map(parse).collect(), mode))
     }
 
     pub(super) async fn of_libraries(target: &Target, catalog: &Catalog, mode: &str) -> Result<Changes> {
         let libraries = target.call(&["FUNCTION", "LIST", "WITHCODE"]).await?;
         let field = |library: &Value, name: &str| {
-            let pair = elements(library)
+            let pair = library
+                .items()
                 .chunks_exact(2)
                 .find(|pair| pair[0].bytes().is_some_and(|key| key == name))?;
             Some(pair[1].bytes()?.to_vec())
         };
-        let present = elements(&libraries)
+        let present = libraries
+            .items()
             .iter()
             .filter_map(|one| Some((field(one, "library_name")?, field(one, "library_code")?)));
         let stored = catalog.libraries.iter().map(|(name, code)| (name.clone().into_bytes(), code.to_vec()));
@@ -112,12 +114,5 @@ impl Changes {
         };
         let parts: Vec<String> = parts.into_iter().filter_map(part).collect();
         (!parts.is_empty()).then(|| format!("{title}: {}", parts.join("; ")))
-    }
-}
-
-fn elements(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(elements) => elements,
-        _ => &[],
     }
 }

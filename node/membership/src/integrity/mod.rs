@@ -3,7 +3,6 @@
 //! [`Witness`] fences a node whose data directory went back in time. [`Checksums`] raises an alarm when replicas have
 //! different states at the same log index.
 
-mod blocking;
 mod checksums;
 mod codec;
 mod witness;

@@ -42,16 +42,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
 }
 
 /// The message of a storage or network error. openraft's default type repeats every error in the chain.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct Cause(String);
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Cause {}
 
 impl openraft::errors::ErrorSource for Cause {
     fn from_error<E: std::error::Error + 'static>(error: &E) -> Self {

@@ -4,7 +4,6 @@ use std::any::Any;
 use std::io;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use weir_env::Env;
 use weir_store::{BlockAddress, BlockRecord, FileSet};
 
@@ -51,8 +50,7 @@ pub(crate) async fn off_thread<R: Send + 'static>(
     env: &Env,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, weir_store::Error> {
-    let (done, result) = oneshot::channel();
-    env.spawn.blocking("snapshot codec", Box::new(move || drop(done.send(work()))));
+    let result = env.spawn.compute("snapshot codec", work);
     // Without threads the work is already done, and other tasks need their turn.
     tokio::task::yield_now().await;
     result.await.map_err(|_| weir_store::Error::Closed)

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{AsyncWrite, DuplexStream, WriteHalf};
 use tokio::sync::mpsc;
 use weir_env::time::{Instant, sleep};
 use weir_env::{
-    BoxFuture, BoxStream, Clock, Env, Job, Listener, Net, Next, Spawn, Stream, TaskHandle, Wake, WriterLoop,
+    Addressed, BoxFuture, BoxStream, Clock, Env, Job, Listener, Net, Next, Spawn, TaskHandle, Wake,
+    WriterLoop,
 };
 
 /// The time from waking the WAL's writer until its sync has ended.
@@ -72,7 +73,7 @@ type Written = Arc<Mutex<Vec<u8>>>;
 #[derive(Clone, Default)]
 pub(super) struct MemoryNet {
     /// By port.
-    listeners: Arc<Mutex<Vec<mpsc::UnboundedSender<MemoryStream>>>>,
+    listeners: Arc<Mutex<Vec<mpsc::UnboundedSender<BoxStream>>>>,
     dialed: Arc<Mutex<Vec<(SocketAddr, Written)>>>,
 }
 
@@ -120,26 +121,28 @@ impl Net for MemoryNet {
     async fn connect(&self, addr: &str) -> io::Result<BoxStream> {
         let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
         let ((near, far), written) = (tokio::io::duplex(1 << 20), Written::default());
-        let accepted = MemoryStream { pipe: far, addr, written: None };
+        let accepted = Box::new(Addressed { inner: far, peer_addr: addr, local_addr: addr });
         let listeners = self.listeners.lock();
         listeners[usize::from(addr.port()) - 1]
             .send(accepted)
             .map_err(|_| io::ErrorKind::ConnectionRefused)?;
         self.dialed.lock().push((addr, written.clone()));
-        Ok(Box::new(MemoryStream { pipe: near, addr, written: Some(written) }))
+        let (reader, pipe) = tokio::io::split(near);
+        let inner = tokio::io::join(reader, Recorder { pipe, written });
+        Ok(Box::new(Addressed { inner, peer_addr: addr, local_addr: addr }))
     }
 }
 
 struct MemoryListener {
     addr: SocketAddr,
-    incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<MemoryStream>>,
+    incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<BoxStream>>,
 }
 
 #[async_trait::async_trait]
 impl Listener for MemoryListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let stream = self.incoming.lock().await.recv().await.ok_or(io::ErrorKind::NotConnected)?;
-        Ok((Box::new(stream), self.addr))
+        Ok((stream, self.addr))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -147,28 +150,16 @@ impl Listener for MemoryListener {
     }
 }
 
-struct MemoryStream {
-    pipe: DuplexStream,
-    addr: SocketAddr,
-    written: Option<Written>,
+/// Keeps a copy of what is written.
+struct Recorder {
+    pipe: WriteHalf<DuplexStream>,
+    written: Written,
 }
 
-impl AsyncRead for MemoryStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        out: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.pipe).poll_read(cx, out)
-    }
-}
-
-impl AsyncWrite for MemoryStream {
+impl AsyncWrite for Recorder {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.pipe).poll_write(cx, data))?;
-        if let Some(written) = &self.written {
-            written.lock().extend_from_slice(&data[..count]);
-        }
+        self.written.lock().extend_from_slice(&data[..count]);
         Poll::Ready(Ok(count))
     }
 
@@ -178,15 +169,5 @@ impl AsyncWrite for MemoryStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.pipe).poll_shutdown(cx)
-    }
-}
-
-impl Stream for MemoryStream {
-    fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.addr)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.addr)
     }
 }

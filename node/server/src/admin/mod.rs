@@ -11,7 +11,6 @@ mod site;
 
 pub use site::Site;
 
-use crate::net::Addressed;
 use axum::Router;
 use http::{HeaderValue, Request, header};
 use hyper::body::Incoming;
@@ -25,7 +24,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 use weir_console::{Peer, Transport};
-use weir_env::{BoxStream, Env, Listener};
+use weir_env::{Addressed, BoxStream, Env, Listener};
 
 /// A connection that sends no complete request head within this time is closed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use weir_cluster::error::data_dir_error;
 use weir_cluster::identity::draw_hex;
 use weir_cluster::level::Feature;
@@ -62,19 +62,14 @@ pub(crate) async fn follow(
 async fn save_map(env: Env, mut map: watch::Receiver<Arc<ClusterMap>>, path: PathBuf) {
     loop {
         let now = map.borrow_and_update().clone();
-        let (done, written) = oneshot::channel();
         let (disk, copy) = (env.disk.clone(), path.clone());
-        env.spawn.blocking(
-            "map copy",
-            Box::new(move || {
-                if let Err(e) = disk.write_atomic(&copy, &encode_map(&now)) {
-                    // Only a copy: the meta group has the map.
-                    tracing::warn!("{}", data_dir_error(&copy, "cannot be written", &e));
-                }
-                let _ = done.send(());
-            }),
-        );
-        let _ = written.await;
+        let write = move || {
+            if let Err(e) = disk.write_atomic(&copy, &encode_map(&now)) {
+                // Only a copy: the meta group has the map.
+                tracing::warn!("{}", data_dir_error(&copy, "cannot be written", &e));
+            }
+        };
+        let _ = env.spawn.compute("map copy", write).await;
         if map.changed().await.is_err() {
             return;
         }

@@ -2,7 +2,6 @@
 
 use super::connection::Connection;
 use crate::client::Kind;
-use crate::net::Addressed;
 use crate::node::Node;
 use crate::session::{Session, Written};
 use std::net::SocketAddr;
@@ -12,7 +11,7 @@ use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::Semaphore;
 use weir_cluster::acl::check::Checked;
 use weir_config::descriptors::Budget;
-use weir_env::{BoxStream, Listener};
+use weir_env::{Addressed, BoxStream, Listener};
 use weir_shard::backlog::Backlog;
 
 /// Wait after a failed accept: without free file descriptors it would fail again at once.

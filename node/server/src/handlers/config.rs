@@ -1,11 +1,10 @@
 //! CONFIG: what is set, and changing it while the node runs.
 
-use super::{acl, info};
+use super::{acl, bulk, info};
 use crate::control;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use weir_cluster::level::Feature;
 use weir_command::error;
 use weir_command::errors::UNKNOWN;
@@ -37,10 +36,6 @@ const ALIASES: [(&str, &str); 1] = [("lua-time-limit", "busy-reply-threshold")];
 fn setting_name(key: &[u8]) -> String {
     let name = String::from_utf8_lossy(key).to_ascii_lowercase();
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, key)| (*key).to_owned())
-}
-
-fn bulk(text: impl Into<String>) -> Reply {
-    Reply::Bulk(Bytes::from(text.into()))
 }
 
 fn synced(durability: Durability) -> &'static str {
@@ -169,11 +164,9 @@ pub(super) async fn rewrite(node: &Arc<Node>) -> Reply {
     let Some(file) = node.config.file.clone() else {
         return error("ERR The server is running without a config file");
     };
-    let (done, written) = oneshot::channel();
     let (disk, changed) = (node.env.disk.clone(), node.settings.changed());
-    let write = move || drop(done.send(weir_config::settings::rewrite(&*disk, &file, &changed)));
-    node.env.spawn.blocking("settings file", Box::new(write));
-    match written.await {
+    let write = move || weir_config::settings::rewrite(&*disk, &file, &changed);
+    match node.env.spawn.compute("settings file", write).await {
         Ok(Ok(())) => Reply::Ok,
         Ok(Err(why)) => error(format!("ERR Rewriting config file: {why}")),
         Err(_) => error("ERR Rewriting config file: it was given up"),

@@ -7,7 +7,6 @@ use super::scripts::kill;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use weir_cluster::functions::{Declared, FunctionLibrary, Functions, FunctionsChange, Libraries, check};
 use weir_cluster::map::MetaCommand;
 use weir_command::error;
@@ -180,12 +179,9 @@ async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary)
         out_of_memory: false,
         database: None,
     });
-    let (done, ended) = oneshot::channel();
     let scripts = node.scripts.clone();
-    let load = move || {
-        let _ = done.send(scripts.with_vm(|vm| vm.declared(&job)).flatten());
-    };
-    node.env.spawn.blocking("script", Box::new(load));
+    let load = move || scripts.with_vm(|vm| vm.declared(&job)).flatten();
+    let ended = node.env.spawn.compute("script", load);
     let functions = ended.await.map_err(|_| "ERR the library could not be loaded")??;
     Ok((name, FunctionLibrary { text, functions }))
 }

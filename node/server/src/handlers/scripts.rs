@@ -4,7 +4,6 @@ use crate::control::scripts;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use weir_command::error;
 use weir_command::request::scripts::{ScriptCache, Scripting, Text};
 use weir_script::Source;
@@ -44,12 +43,9 @@ pub(super) async fn later(node: &Arc<Node>, call: Scripting) -> Reply {
 
 async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, String> {
     let source = Arc::new(Source::new(text.clone())?);
-    let (done, ended) = oneshot::channel();
     let (scripts, compiled) = (node.scripts.clone(), source.clone());
-    let compile = move || {
-        let _ = done.send(scripts.with_vm(|vm| vm.compile(&compiled).map(drop)).flatten());
-    };
-    node.env.spawn.blocking("script", Box::new(compile));
+    let compile = move || scripts.with_vm(|vm| vm.compile(&compiled).map(drop)).flatten();
+    let ended = node.env.spawn.compute("script", compile);
     ended.await.map_err(|_| "ERR the script could not be compiled")??;
     node.scripts.remember(text, &node.topology.map().scripts)?;
     scripts::load(&node.metadata, &source).await?;

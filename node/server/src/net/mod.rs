@@ -1,11 +1,8 @@
 //! Opens the node's ports, bounds their connections and provides TLS.
 
-mod addressed;
 mod bind;
 mod bounded;
 pub mod tls;
-
-pub(crate) use addressed::Addressed;
 
 use crate::client::Kind;
 use bind::Port;

@@ -6,7 +6,6 @@
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use weir_cluster::Error;
 use weir_config::{Config, TlsAuthClients};
 use weir_env::time::sleep;
@@ -193,17 +192,9 @@ impl Tls {
     pub async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK).await;
-            let (done, looked) = oneshot::channel();
             let tls = self.clone();
-            self.env.spawn.blocking(
-                "certificates",
-                Box::new(move || {
-                    // Told by `reload`.
-                    let _ = tls.reload();
-                    let _ = done.send(());
-                }),
-            );
-            let _ = looked.await;
+            // `reload` reports its own errors.
+            let _ = self.env.spawn.compute("certificates", move || tls.reload()).await;
         }
     }
 }

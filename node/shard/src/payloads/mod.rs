@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use weir_cluster::ShardId;
 use weir_config::settings::Settings;
 use weir_env::Spawn;
@@ -121,8 +121,7 @@ impl Payloads {
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Option<R> {
-        let (done, result) = oneshot::channel();
-        self.spawn.blocking("blocks", Box::new(move || drop(done.send(work()))));
+        let result = self.spawn.compute("blocks", work);
         // Without threads the work is already done, and other tasks need their turn.
         tokio::task::yield_now().await;
         result.await.ok()

@@ -118,9 +118,7 @@ impl Trials {
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> oneshot::Receiver<R> {
-        let (done, ended) = oneshot::channel();
-        self.spawn.blocking("script", Box::new(move || drop(done.send(work()))));
-        ended
+        self.spawn.compute("script", work)
     }
 
     /// Runs a round of short requests. Their reaches do not meet.

@@ -1,5 +1,6 @@
 //! Times and names in findings.
 
+use crate::terminal::rough_duration;
 use std::fmt::Write;
 use std::time::Duration;
 use weir_admin::Name;
@@ -9,13 +10,7 @@ const ARGUMENT_BYTES_MAX: usize = 200;
 
 /// Rounds down to one unit.
 pub(super) fn span(time: Duration) -> String {
-    match time.as_secs() {
-        0..2 => format!("{} ms", time.as_millis()),
-        seconds @ 2..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
+    if time.as_secs() < 2 { format!("{} ms", time.as_millis()) } else { rough_duration(time) }
 }
 
 /// A name as the prompt of redis-cli reads it. It has no character that a shell would execute if it is pasted there.

@@ -1,6 +1,5 @@
 //! Holds this node's checkpoints and hashes them, one at a time.
 
-use crate::integrity::blocking;
 use parking_lot::Mutex;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
@@ -57,7 +56,7 @@ impl Hasher {
                 hasher.write(&bytes);
                 snapshot.check().ok().map(|()| (more.then_some(snapshot), hasher))
             };
-            (snapshot, hasher) = match blocking::run(&self.env, "checksum", slice).await?? {
+            (snapshot, hasher) = match self.env.spawn.compute("checksum", slice).await.ok()?? {
                 (Some(snapshot), hasher) => (snapshot, hasher),
                 (None, hasher) => return Some(hasher.finish()),
             };

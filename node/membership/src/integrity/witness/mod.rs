@@ -8,7 +8,7 @@ mod file;
 mod history;
 mod replicas;
 
-use crate::integrity::{blocking, codec};
+use crate::integrity::codec;
 use bytes::Bytes;
 use evidence::{Evidence, Incarnation};
 use file::Record;
@@ -283,7 +283,7 @@ impl Witness {
             if saved.as_ref() != Some(&record) {
                 let (disk, dir) = (self.env.disk.clone(), self.dir.clone());
                 let save = move || record.save(&*disk, dir.path()).map(|()| record);
-                match blocking::run(&self.env, "witness", save).await {
+                match self.env.spawn.compute("witness", save).await.ok() {
                     Some(Ok(record)) => {
                         (saved, warned) = (Some(record), false);
                         self.run_stored.store(true, Ordering::Release);

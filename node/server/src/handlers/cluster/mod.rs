@@ -19,6 +19,7 @@ pub mod slots;
 pub(crate) use replication::Replication;
 pub(crate) use roles::{Caller, Roles};
 
+use super::bulk;
 use super::scope::{Scope, read_replica};
 use crate::control::announce::report_replicas;
 use crate::node::Node;
@@ -26,9 +27,10 @@ use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::map::ShardEntry;
 use weir_cluster::topology::View;
+use weir_command::error;
 use weir_raft::NodeId;
 use weir_shard::{Answer, ReadMode};
-use weir_stream::{Query, Refusal, Reply, SLOT_COUNT, Slot, key_slot};
+use weir_stream::{Query, Reply, SLOT_COUNT, Slot, key_slot};
 
 /// Runs `args` (with `CLUSTER` first) and answers. A client that speaks TLS is told TLS ports.
 pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
@@ -73,14 +75,6 @@ pub(crate) async fn execute_for(node: &Arc<Node>, args: &[Bytes], caller: Caller
 /// The node whose shard ID and epoch the caller's address reports.
 fn represented(roles: &Roles<'_>) -> NodeId {
     roles.myself().map_or(roles.view.me, |myself| roles.represented(&myself))
-}
-
-fn error(text: impl Into<String>) -> Reply {
-    Reply::Error(Refusal::Text(text.into()))
-}
-
-fn bulk(text: impl Into<String>) -> Reply {
-    Reply::Bulk(Bytes::from(text.into()))
 }
 
 fn integer(arg: &[u8]) -> Option<i64> {

@@ -9,7 +9,6 @@ use crate::routing::router::Access;
 use crate::session::{Queued, Transaction};
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use weir_cluster::functions::NO_CLUSTER;
 use weir_command::error;
 use weir_command::errors::OUT_OF_MEMORY;
@@ -145,7 +144,6 @@ async fn without_keys(
     bytes: usize,
     until: Instant,
 ) -> Done {
-    let (done, ended) = oneshot::channel();
     let (scripts, running, now_ms) = (node.scripts.clone(), job.clone(), node.stamp_clock.now_ms());
     let steps_max = steps_max(node.settings.busy_reply_threshold.size());
     let run = move || {
@@ -153,10 +151,9 @@ async fn without_keys(
         scripts.show(&progress);
         // No slot is here.
         let mut trial = Trial::new(Machine::new(), now_ms);
-        let _ = done.send(scripts.script(&running, &mut trial, false, &progress));
+        scripts.script(&running, &mut trial, false, &progress)
     };
-    node.env.spawn.blocking("script", Box::new(run));
-    match ended.await {
+    match node.env.spawn.compute("script", run).await {
         Ok((Err((End::Elsewhere(slot), _)), _)) => {
             let job = Arc::new(weir_script::Invocation { reach: Reach::Slot(slot), ..job.again() });
             send(node, client, Slot(slot), ShardRequest::Script(Runnable::Script(job), access), bytes, until)

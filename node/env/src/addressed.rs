@@ -1,17 +1,20 @@
 //! Makes a connection out of any byte stream.
 
+use crate::Stream;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use weir_env::Stream;
 
 /// A byte stream with the addresses of the connection that it stands for.
-pub(crate) struct Addressed<T> {
-    pub(crate) inner: T,
-    pub(crate) peer_addr: SocketAddr,
-    pub(crate) local_addr: SocketAddr,
+pub struct Addressed<T> {
+    /// The byte stream.
+    pub inner: T,
+    /// The other end.
+    pub peer_addr: SocketAddr,
+    /// This end.
+    pub local_addr: SocketAddr,
 }
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Stream for Addressed<T> {
