@@ -2,8 +2,16 @@
 
 use crate::faults::Fault;
 use std::fmt::Write;
+use std::process::ExitCode;
 use weir_checker::check::Violation;
 use weir_checker::history::{History, Outcome, What};
+
+/// The exit code for the result of a run. Prints the error, if there is one.
+pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("{program}: {error:#}");
+    ExitCode::FAILURE
+}
 
 /// A phase that is over. Times are microseconds since the start of the run.
 #[derive(Debug, Clone, Copy)]

@@ -188,20 +188,3 @@ fn save(out: &Path, text: &str) -> Result<(), String> {
 fn display(path: &Path) -> String {
     escape::terminal(&path.to_string_lossy())
 }
-
-/// The smallest value that `part` of `sorted` do not exceed.
-fn percentile<T: Copy + Default>(sorted: &[T], part: f64) -> T {
-    let rank = (sorted.len() as f64 * part).ceil() as usize;
-    sorted.get(rank.saturating_sub(1).min(sorted.len().saturating_sub(1))).copied().unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_percentile_is_one_of_the_values() {
-        assert_eq!([0.0, 0.5, 0.99].map(|part| percentile(&[1, 2, 3, 4], part)), [1, 2, 4]);
-        assert_eq!(percentile::<u32>(&[], 0.5), 0);
-    }
-}

@@ -70,7 +70,7 @@ struct Times {
 impl Times {
     fn of(mut all: Vec<f64>) -> Self {
         all.sort_by(f64::total_cmp);
-        let at = |part: f64| super::percentile(&all, part);
+        let at = |part: f64| weir_metrics::percentile(&all, part);
         Self {
             samples: all.len(),
             min_ms: all.first().copied().unwrap_or_default(),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use weir_metrics::percentile;
 
 use super::{
-    percentile,
     run::{CURVE_STEP, EventResult, Gap, Measured, Throughput, Writes},
     spec::Spec,
 };

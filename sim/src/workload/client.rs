@@ -192,7 +192,7 @@ impl Client {
                 self.connections.remove(&at);
                 return None;
             }
-            Ok(answer) => fate_of(answer),
+            Ok(answer) => Fate::of(answer.map_err(ReadError::into_io)),
         };
         self.learn(key, &at, &fate);
         Some(fate)
@@ -312,24 +312,13 @@ impl Client {
                 if answer.is_err() {
                     self.connections.remove(at);
                 }
-                fate_of(answer)
+                Fate::of(answer.map_err(ReadError::into_io))
             }
             Err(_) => {
                 self.connections.remove(at);
                 Fate::Unknown(format!("{at}: no answer in time"))
             }
         }
-    }
-}
-
-fn fate_of(answer: Result<Value, ReadError>) -> Fate {
-    match answer.map_err(ReadError::into_io) {
-        Ok(Value::Error(text)) => {
-            let text = String::from_utf8_lossy(&text).into_owned();
-            if text.starts_with("UNKNOWN") { Fate::Unknown(text) } else { Fate::Refused(text) }
-        }
-        Ok(value) => Fate::Done(value),
-        Err(error) => Fate::Unknown(error.to_string()),
     }
 }
 

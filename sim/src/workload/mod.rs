@@ -390,16 +390,20 @@ impl Worker {
     async fn make_streams(&mut self) {
         for key in 0..self.stage.keys.len() {
             let name = self.stage.keys[key].clone();
-            for group in GROUPS {
-                let command = words(&["XGROUP", "CREATE", &name, group, "0", "MKSTREAM"]);
-                // An earlier attempt of unknown end may have made it.
-                if let Err(error) = self.client.insist(&name, &command).await
-                    && !error.starts_with("BUSYGROUP")
-                {
-                    self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
-                }
-            }
+            self.create_groups(&name).await;
             self.add_until_done(key).await;
+        }
+    }
+
+    async fn create_groups(&mut self, stream: &str) {
+        for group in GROUPS {
+            let command = words(&["XGROUP", "CREATE", stream, group, "0", "MKSTREAM"]);
+            // An earlier attempt of unknown end may have made it.
+            if let Err(error) = self.client.insist(stream, &command).await
+                && !error.starts_with("BUSYGROUP")
+            {
+                self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
+            }
         }
     }
 }
@@ -415,7 +419,7 @@ async fn pause_after(outcome: Option<&Outcome>) {
     sleep(Duration::from_millis(ms)).await;
 }
 
-fn words(words: &[&str]) -> Vec<String> {
+pub(crate) fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|&word| word.to_owned()).collect()
 }
 

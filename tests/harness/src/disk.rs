@@ -23,6 +23,22 @@ pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The total size of the files below `dir`. Files that disappear meanwhile count as empty.
+///
+/// # Panics
+/// `dir` cannot be read.
+pub fn bytes_in(dir: &Path) -> u64 {
+    fn size(entry: fs::DirEntry) -> u64 {
+        match entry.metadata() {
+            Ok(meta) if meta.is_dir() => {
+                fs::read_dir(entry.path()).map_or(0, |dir| dir.flatten().map(size).sum())
+            }
+            other => other.map_or(0, |meta| meta.len()),
+        }
+    }
+    fs::read_dir(dir).expect("a directory").flatten().map(size).sum()
+}
+
 impl Cluster {
     /// Empties the data directory of a stopped node, as a new disk would.
     ///

@@ -474,6 +474,11 @@ impl Cluster {
         self.nodes[node].as_mut().with_context(|| format!("{} does not run", name(node)))
     }
 
+    /// The process ID of each node. Fails if one is not running.
+    pub fn pids(&mut self) -> Result<Vec<u32>> {
+        (0..self.len()).map(|node| Ok(self.process(node)?.pid())).collect()
+    }
+
     /// Whether the node was started and not killed or stopped by us.
     pub fn runs(&self, node: usize) -> bool {
         self.nodes[node].is_some()

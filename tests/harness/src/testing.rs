@@ -1,7 +1,8 @@
 //! Shared by the tests in `tests/`: small clusters in temporary directories and short calls.
 
-use crate::client::slot_map;
+use crate::client::{ClusterClient, slot_map};
 use crate::connection::{Connection, show, words};
+use crate::operator::Output;
 use crate::process::{Cluster, ClusterOptions, weir_binary};
 use crate::slots::slot_of;
 use std::ops::{Deref, DerefMut};
@@ -14,8 +15,11 @@ use weir_resp::Value;
 pub const STEADY_TIMEOUTS: [(&str, &str); 2] =
     [("election-timeout-ms-min", "700"), ("election-timeout-ms-max", "1000")];
 
+/// The arguments that open a node's plain port.
+pub const PLAIN: &str = "--plain-port {plain-port}";
+
 /// How long to wait for something that must happen.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A cluster whose data goes with it.
 #[derive(Debug)]
@@ -105,12 +109,43 @@ pub async fn wait_for<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) 
     }
 }
 
+/// As [`wait_for`], until `condition` holds.
+pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    wait_for(what, async || condition().await.then_some(())).await;
+}
+
+/// As [`wait_until`], with its own time limit, which also ends a `condition` that hangs.
+pub async fn wait_within(limit: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    assert!(tokio::time::timeout(limit, poll).await.is_ok(), "timed out waiting until {what}");
+}
+
 /// A connection to a node.
 ///
 /// # Panics
 /// It is refused.
 pub async fn connect(cluster: &Cluster, node: usize) -> Connection {
     Connection::open(&cluster.address(node), Duration::from_secs(5)).await.expect("a connection")
+}
+
+/// As [`connect`], to a port on the loopback address.
+pub async fn connect_to(port: u16) -> Connection {
+    Connection::open(&format!("127.0.0.1:{port}"), PATIENCE).await.expect("a connection")
+}
+
+/// As [`connect`], to the node's plain port.
+pub async fn plain(cluster: &Cluster, node: usize) -> Connection {
+    connect_to(cluster.plain_port(node)).await
+}
+
+/// A cluster client whose seeds are all nodes except `node`.
+pub fn client_without(cluster: &Cluster, node: usize) -> ClusterClient {
+    let others: Vec<String> = (0..cluster.len()).filter(|n| *n != node).map(|n| cluster.address(n)).collect();
+    ClusterClient::new(&others, Duration::from_secs(6))
 }
 
 /// A reply in one line (see [`show`]) to a command line without spaces in its arguments.
@@ -128,6 +163,34 @@ pub async fn ask(connection: &mut Connection, command: &str) -> String {
 pub async fn ask_value(connection: &mut Connection, command: &str) -> Value {
     let reply = connection.call(&words(command), PATIENCE).await;
     reply.unwrap_or_else(|error| panic!("{command}: {error}"))
+}
+
+/// As [`ask`], for arguments that may contain spaces.
+pub async fn call(connection: &mut Connection, command: &[&str]) -> String {
+    show(&connection.call(command, PATIENCE).await.expect("a reply"))
+}
+
+/// As [`ask`], for a pushed message or the reply to a command that was already sent.
+pub async fn receive(connection: &mut Connection) -> String {
+    show(&tokio::time::timeout(PATIENCE, connection.receive()).await.expect("in time").expect("a reply"))
+}
+
+/// Runs a `weir` subcommand against a node, and asserts its exit code.
+pub async fn run_weir(cluster: &Cluster, node: usize, command: &str, code: i32) -> Output {
+    let output = cluster.weir(node, command).await.expect("weir starts");
+    assert_eq!(output.code, Some(code), "weir {command}: {output}");
+    output
+}
+
+/// Asserts that `text` contains `part`.
+#[track_caller]
+pub fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in:\n{text}");
+}
+
+/// One field of every object in a JSON array. Panics if `rows` is not an array.
+pub fn column(rows: &serde_json::Value, field: &str) -> serde_json::Value {
+    rows.as_array().expect("an array").iter().map(|row| row[field].clone()).collect()
 }
 
 /// Asks again and again until the reply is as wanted.

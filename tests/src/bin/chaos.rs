@@ -79,13 +79,7 @@ fn main() -> ExitCode {
         true => play(&arguments),
         false => prepare(arguments),
     };
-    match ran {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("chaos: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    weir_tests::report::exit_code("chaos", ran)
 }
 
 /// Outside: finds the program, then goes inside if the machine lets us.

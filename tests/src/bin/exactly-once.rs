@@ -40,13 +40,7 @@ struct Arguments {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
-    match run(&Arguments::parse()).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("exactly-once: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    weir_tests::report::exit_code("exactly-once", run(&Arguments::parse()).await)
 }
 
 fn stream(n: u64) -> String {

@@ -52,13 +52,7 @@ struct Arguments {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
-    match try_main(&Arguments::parse()).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("process-test: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    weir_tests::report::exit_code("process-test", try_main(&Arguments::parse()).await)
 }
 
 async fn try_main(arguments: &Arguments) -> Result<()> {

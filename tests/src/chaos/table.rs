@@ -119,8 +119,7 @@ impl Run {
 fn percentile(values: &[u64], percent: usize) -> u64 {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();
-    let rank = (sorted.len() * percent).div_ceil(100);
-    sorted.get(rank.max(1) - 1).copied().unwrap_or(0)
+    weir_metrics::percentile(&sorted, percent as f64 / 100.0)
 }
 
 #[cfg(test)]

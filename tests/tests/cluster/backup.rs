@@ -9,37 +9,23 @@ mod snapshots;
 mod system;
 
 use serde_json::Value;
-use std::time::Duration;
 use weir_harness::connection::Connection;
 use weir_harness::operator::Output;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{TestCluster, ask, start};
+use weir_harness::testing::{TestCluster, ask, run_weir, start};
 
 /// Starts a cluster whose plain port reaches all keys.
 async fn cluster(nodes: u16, shards: u32) -> TestCluster {
     start(nodes, &format!("--shards {shards} --plain-port {{plain-port}}")).await
 }
 
-async fn client(cluster: &Cluster, node: usize) -> Connection {
-    Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), Duration::from_secs(30))
-        .await
-        .unwrap()
-}
-
 /// Runs `weir backup COMMAND`, which must exit with `code`.
 async fn run(cluster: &Cluster, command: &str, code: i32) -> Output {
-    let output = cluster.weir(0, &format!("backup {command}")).await.unwrap();
-    assert_eq!(output.code, Some(code), "weir backup {command}: {output}");
-    output
+    run_weir(cluster, 0, &format!("backup {command}"), code).await
 }
 
 async fn run_json(cluster: &Cluster, command: &str, code: i32) -> Value {
     run(cluster, &format!("{command} --json"), code).await.json().unwrap()
-}
-
-#[track_caller]
-fn assert_has(text: &str, part: &str) {
-    assert!(text.contains(part), "no {part:?} in:\n{text}");
 }
 
 /// Writes a key of each type, and a stream `orders` with a group, pending entries and idempotent appends.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, connect, leader_of, metric, start, wait_for};
+use weir_harness::testing::{ask, connect, leader_of, metric, start, wait_until};
 
 /// The setup, each blocked command with its reply, and a pipeline. `@` is a hash tag, and `;` separates commands.
 type Case = (&'static str, &'static [(&'static str, &'static str)], &'static str);
@@ -56,12 +56,9 @@ const CASES: &[Case] = &[
 /// Sends the commands in one write and reads their replies.
 async fn pipeline(connection: &mut Connection, commands: &str) {
     let commands: Vec<_> = commands.split(';').map(words).filter(|command| !command.is_empty()).collect();
-    let mut bytes = String::new();
-    for command in &commands {
-        bytes += &format!("*{}\r\n", command.len());
-        bytes.extend(command.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
-    }
-    connection.send_raw(bytes.as_bytes()).await.expect("sent");
+    let mut bytes = Vec::new();
+    commands.iter().for_each(|command| weir_resp::encode_command(command, &mut bytes));
+    connection.send_raw(&bytes).await.expect("sent");
     for _ in commands {
         connection.receive().await.expect("a reply");
     }
@@ -69,8 +66,8 @@ async fn pipeline(connection: &mut Connection, commands: &str) {
 
 /// Waits until `count` clients are blocked in the shard on `leader`.
 async fn wait_blocked(cluster: &Cluster, leader: usize, count: usize) {
-    wait_for("the clients are blocked", async || {
-        (metric(cluster, leader, "weir_waiters", &[]).await == Some(count as f64)).then_some(())
+    wait_until("the clients are blocked", async || {
+        metric(cluster, leader, "weir_waiters", &[]).await == Some(count as f64)
     })
     .await;
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 use weir_client::FromValue;
-use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
+use weir_harness::testing::{ask, ask_until, client_without, connect, key_led_by, start};
 use weir_resp::Value;
 
 const WITHIN: Duration = Duration::from_secs(20);
@@ -76,8 +75,7 @@ mod system {
         // 1-0 is not old enough yet, or only just; its reader waits over the change of the leader.
         waiting.send(&claim).await.expect("sent");
         cluster.kill(0).await.expect("killed");
-        let others = [cluster.address(1), cluster.address(2)];
-        let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+        let mut client = client_without(&cluster, 0);
         let reply = client.insist(&key, &claim, WITHIN).await.expect("an answer");
         let reply = show(&reply);
         assert!(

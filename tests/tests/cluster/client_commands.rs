@@ -8,9 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use weir_client::{Add, Client, Entry, EntryId, Error, Options, Script, Tls, Value};
 use weir_harness::certificates::{Authority, Good};
-use weir_harness::testing::{TestCluster, ask, ask_value, connect, leader_of, prepare, start};
-
-pub(crate) const PLAIN: &str = "--plain-port {plain-port}";
+use weir_harness::testing::{PLAIN, TestCluster, ask, ask_value, connect, leader_of, prepare, start};
 
 type Outcome = anyhow::Result<()>;
 

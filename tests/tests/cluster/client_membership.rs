@@ -3,13 +3,10 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 use weir_client::{Client, EntryId};
-use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, leader_of, metric, start, wait_for};
-
-async fn receive(connection: &mut Connection) -> String {
-    let reply = tokio::time::timeout(Duration::from_secs(30), connection.receive()).await;
-    show(&reply.expect("in time").expect("a reply"))
-}
+use weir_harness::connection::words;
+use weir_harness::testing::{
+    ask, ask_until, connect, key_led_by, leader_of, metric, receive, start, wait_for, wait_until,
+};
 
 /// The values of one field in a reply to CLUSTER SHARDS.
 fn fields<'a>(shards: &'a str, name: &str) -> Vec<&'a str> {
@@ -113,7 +110,7 @@ async fn a_shard_with_a_majority_serves_after_a_restart_although_most_nodes_are_
     let key = key_led_by(&cluster, 0).await;
     let client = Client::connect([cluster.address(0)]).await.unwrap();
     client.xadd(&key).field("k", "v").await.unwrap();
-    wait_for("the map is cached", async || cluster.data(0).join("map").exists().then_some(())).await;
+    wait_until("the map is cached", async || cluster.data(0).join("map").exists()).await;
     for node in 0..3 {
         cluster.kill(node).await.unwrap();
     }

@@ -1,6 +1,6 @@
 //! The client's calls for policies, timers and retention, and its worker under a policy.
 
-use crate::client_commands::{LossyProxy, PLAIN, plain_address};
+use crate::client_commands::{LossyProxy, plain_address};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -10,7 +10,7 @@ use weir_client::{
     WorkerBuilder,
 };
 use weir_harness::process::example_binary;
-use weir_harness::testing::{TestCluster, ask, connect, start, wait_for};
+use weir_harness::testing::{PLAIN, TestCluster, ask, connect, start, wait_for};
 
 type Outcome = anyhow::Result<()>;
 

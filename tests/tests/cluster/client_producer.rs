@@ -32,8 +32,7 @@ async fn entries_are_there_once_and_in_order_although_leaders_die_meanwhile() {
         let leader = leader_of(&cluster, &key).await;
         cluster.kill(leader).await.expect("killed");
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        cluster.spawn(leader).expect("started");
-        cluster.wait_ready(leader).await.expect("ready");
+        cluster.start_node(leader).await.expect("ready");
     }
     let ids = producing.await.expect("all appended");
     let entries = client.xrange(&key, EntryId::MIN, EntryId::MAX).await.expect("read");

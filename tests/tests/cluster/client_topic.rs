@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use weir_client::{Client, Error, Topic, TopicConsumer};
-use weir_harness::testing::start;
+use weir_harness::testing::{start, wait_until};
 
 const PARTITIONS: u32 = 8;
 const KEYS: usize = 40;
@@ -58,14 +58,6 @@ async fn join(topic: &Topic, name: &str, lease: Duration, handled: &Handled) -> 
     consumer.await.expect("joined")
 }
 
-async fn until(what: &str, reached: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !reached() {
-        assert!(Instant::now() < deadline, "{what}: not within 30 s");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
 mod system {
     use super::*;
 
@@ -98,9 +90,9 @@ mod system {
             }
         });
         let one = join(&topic, "one", LONG, &handled).await;
-        until("the only member has all", || one.owned().len() == PARTITIONS as usize).await;
+        wait_until("the only member has all", async || one.owned().len() == PARTITIONS as usize).await;
         let two = join(&topic, "two", LONG, &handled).await;
-        until("two share", || one.owned().len() == 4 && two.owned().len() == 4).await;
+        wait_until("two share", async || one.owned().len() == 4 && two.owned().len() == 4).await;
         let three = join(&topic, "three", LONG, &handled).await;
         let all = [&one, &two, &three];
         let owned = || {
@@ -109,11 +101,11 @@ mod system {
             owned
         };
         let evenly = || all.iter().all(|member| (2..=3).contains(&member.owned().len()));
-        until("three share", || evenly() && owned() == (0..PARTITIONS).collect::<Vec<_>>()).await;
+        wait_until("three share", async || evenly() && owned() == (0..PARTITIONS).collect::<Vec<_>>()).await;
         two.stop().await.expect("left");
-        until("two share again", || one.owned().len() == 4 && three.owned().len() == 4).await;
+        wait_until("two share again", async || one.owned().len() == 4 && three.owned().len() == 4).await;
         producing.await.expect("all appended");
-        until("all is handled", || handled.count() >= 2000).await;
+        wait_until("all is handled", async || handled.count() >= 2000).await;
         let mut acknowledged = 0;
         for member in [one, three] {
             acknowledged += member.stop().await.expect("left").acknowledged;
@@ -153,21 +145,21 @@ mod system {
             consumer.await.expect("joined")
         });
         let dying = dying.await.expect("joined");
-        until("the only member has all", || dying.owned().len() == PARTITIONS as usize).await;
+        wait_until("the only member has all", async || dying.owned().len() == PARTITIONS as usize).await;
         let living = join(&topic, "living", LEASE, &handled).await;
-        until("two share", || living.owned().len() == 4 && dying.owned().len() == 4).await;
+        wait_until("two share", async || living.owned().len() == 4 && dying.owned().len() == 4).await;
         let producer = topic.producer();
         for n in 0..80 {
             let key = format!("key-{n}");
             producer.append(&key, [("key", key.clone()), ("n", n.to_string())]).await.expect("appended");
         }
-        until("it holds some", || *begun.lock().expect("unbroken") > 0).await;
+        wait_until("it holds some", async || *begun.lock().expect("unbroken") > 0).await;
         runtime.shutdown_background();
         let died = Instant::now();
-        until("the living one has all", || living.owned().len() == PARTITIONS as usize).await;
+        wait_until("the living one has all", async || living.owned().len() == PARTITIONS as usize).await;
         assert!(died.elapsed() >= LEASE / 2, "{:?}", died.elapsed());
         // With what the dead one held.
-        until("all is handled", || handled.0.lock().expect("unbroken").len() == 80).await;
+        wait_until("all is handled", async || handled.0.lock().expect("unbroken").len() == 80).await;
         living.stop().await.expect("left");
     }
 }

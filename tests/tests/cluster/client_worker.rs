@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_client::{Client, Delivery, EntryId, GroupStart, Observer, Options, WorkDone};
-use weir_harness::testing::{TestCluster, key_led_by, start, start_with_defaults};
-
-const WITHIN: Duration = Duration::from_secs(30);
+use weir_harness::testing::{PATIENCE, TestCluster, key_led_by, start, start_with_defaults, wait_until};
 
 async fn connect(cluster: &TestCluster) -> Client {
     Client::connect(cluster.addresses()).await.expect("connected")
@@ -23,14 +21,6 @@ async fn add(client: &Client, key: &str, numbers: std::ops::Range<usize>) {
     }
     for appended in sent {
         appended.await.expect("appended");
-    }
-}
-
-async fn until(what: &str, reached: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + WITHIN;
-    while !reached().await {
-        assert!(Instant::now() < deadline, "{what}: not within {WITHIN:?}");
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -109,7 +99,7 @@ async fn a_restarted_worker_goes_on_at_once_with_what_it_had() {
     let lease = Duration::from_secs(600);
     let hangs = |_: Delivery| std::future::pending::<Result<(), String>>();
     let first = client.worker("s", "g", "one").concurrency(4).lease(lease).run(hangs).await.expect("at work");
-    until("four are in hand", async || pending(&client, "s").await == 4).await;
+    wait_until("four are in hand", async || pending(&client, "s").await == 4).await;
     first.abort().await.expect("aborted");
     let order = Arc::new(Mutex::new(Vec::new()));
     let noted = order.clone();
@@ -119,7 +109,7 @@ async fn a_restarted_worker_goes_on_at_once_with_what_it_had() {
         std::future::ready(Ok::<(), String>(()))
     });
     let second = second.await.expect("at work");
-    until("all is done", async || order.lock().expect("unbroken").len() == 10).await;
+    wait_until("all is done", async || order.lock().expect("unbroken").len() == 10).await;
     let done = second.stop().await.expect("stopped");
     assert_eq!((done.acknowledged, done.claimed), (10, 4));
     let wanted: Vec<_> = (0..10).map(|n| (n.to_string(), if n < 4 { 2 } else { 1 })).collect();
@@ -141,7 +131,7 @@ async fn all_that_a_dead_consumer_held_is_taken_over_without_pauses() {
         std::future::ready(Ok::<(), String>(()))
     });
     let worker = worker.await.expect("at work");
-    until("all is done", async || pending(&client, "s").await == 0).await;
+    wait_until("all is done", async || pending(&client, "s").await == 0).await;
     let done = worker.stop().await.expect("stopped");
     assert_eq!((done.claimed, done.acknowledged, seen.count()), (200, 200, 200));
 }
@@ -162,11 +152,11 @@ async fn a_group_that_starts_with_new_entries_replays_nothing_after_a_restart() 
     add(&client, "s", 0..10).await;
     let first = at_work().await;
     add(&client, "s", 10..20).await;
-    until("the first life has done its part", async || seen.count() == 10).await;
+    wait_until("the first life has done its part", async || seen.count() == 10).await;
     first.stop().await.expect("stopped");
     add(&client, "s", 20..30).await;
     let second = at_work().await;
-    until("the second life has done the rest", async || seen.count() == 20).await;
+    wait_until("the second life has done the rest", async || seen.count() == 20).await;
     second.stop().await.expect("stopped");
     let wanted: BTreeMap<usize, usize> = (10..30).map(|n| (n, 1)).collect();
     assert_eq!(*seen.0.lock().expect("unbroken"), wanted);
@@ -202,8 +192,8 @@ async fn errors_panics_and_timeouts_are_retried_and_end_in_the_dead_letters() {
         .await
         .expect("at work");
     let dead = "{s}:dead";
-    until("three are dead", async || client.xlen(dead).await == Ok(3)).await;
-    until("nothing is pending", async || pending(&client, "s").await == 0).await;
+    wait_until("three are dead", async || client.xlen(dead).await == Ok(3)).await;
+    wait_until("nothing is pending", async || pending(&client, "s").await == 0).await;
     let done = worker.stop().await.expect("stopped");
     assert_eq!((done.acknowledged, done.failures, done.dead_lettered), (17, 10, 3));
     let mut letters = client.xrange(dead, EntryId::MIN, EntryId::MAX).await.expect("read");
@@ -254,7 +244,7 @@ async fn pauses_between_tries_grow() {
         })
         .await
         .expect("at work");
-    until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
+    wait_until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
     worker.stop().await.expect("stopped");
     let tries = tries.lock().expect("unbroken");
     let pauses: Vec<u128> = tries.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
@@ -272,7 +262,7 @@ async fn what_cannot_go_to_the_dead_letters_stays_pending() {
     assert_eq!(client.set("{s}:dead", "no stream").await, Ok(true));
     let worker = client.worker("s", "g", "one").deliveries_max(1).run(|_| async { Err("never") });
     let mut worker = worker.await.expect("at work");
-    let end = timeout(WITHIN, worker.ended()).await.expect("it ends by itself");
+    let end = timeout(PATIENCE, worker.ended()).await.expect("it ends by itself");
     let error = end.expect_err("a reason");
     assert_eq!(error.server().map(|refusal| refusal.code()), Some("WRONGTYPE"), "{error}");
     assert_eq!(pending(&client, "s").await, 1);
@@ -285,7 +275,7 @@ async fn an_entry_whose_worker_died_after_writing_the_letter_gets_no_second_one(
     add(&client, "s", 0..1).await;
     let fails = |_: Delivery| async { Err::<(), _>("never") };
     let first = client.worker("s", "g", "one").deliveries_max(1).run(fails).await.expect("at work");
-    until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
+    wait_until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
     assert_eq!(first.stop().await.expect("stopped").dead_lettered, 1);
     // As if the acknowledgement had not come to pass.
     let id = client.xrange("s", EntryId::MIN, EntryId::MAX).await.expect("read")[0].id;
@@ -293,7 +283,7 @@ async fn an_entry_whose_worker_died_after_writing_the_letter_gets_no_second_one(
     let claim = client.xclaim("s", "g", "crashed", Duration::ZERO, [id]).idle(hour).retry_count(1).force();
     assert_eq!(claim.await.expect("claimed").len(), 1);
     let second = client.worker("s", "g", "two").deliveries_max(1).run(fails).await.expect("at work");
-    until("nothing is pending", async || pending(&client, "s").await == 0).await;
+    wait_until("nothing is pending", async || pending(&client, "s").await == 0).await;
     let done = second.stop().await.expect("stopped");
     assert_eq!((done.dead_lettered, client.xlen("{s}:dead").await), (1, Ok(1)));
 }
@@ -314,8 +304,8 @@ async fn what_somebody_gave_up_for_good_goes_to_the_dead_letters_untried() {
         async { Ok::<(), String>(()) }
     });
     let worker = worker.await.expect("at work");
-    until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
-    until("nothing is pending", async || pending(&client, "s").await == 0).await;
+    wait_until("it is dead", async || client.xlen("{s}:dead").await == Ok(1)).await;
+    wait_until("nothing is pending", async || pending(&client, "s").await == 0).await;
     let done = worker.stop().await.expect("stopped");
     assert_eq!((done.dead_lettered, tried.load(Ordering::SeqCst)), (1, 0));
 }
@@ -338,7 +328,7 @@ async fn dead_letters_are_bounded() {
         })
         .await
         .expect("at work");
-    until("all are tried", async || tried.load(Ordering::SeqCst) == 200).await;
+    wait_until("all are tried", async || tried.load(Ordering::SeqCst) == 200).await;
     let done = worker.stop().await.expect("stopped");
     assert_eq!((done.dead_lettered, pending(&client, "s").await), (200, 0));
     let kept = client.xlen("{s}:dead").await.expect("a length");
@@ -360,7 +350,7 @@ async fn names_that_never_return_are_forgotten_once_they_hold_nothing() {
     let worker = client.worker("s", "g", "one").lease(lease).forget_after(Some(lease)).no_dead_letters();
     // It takes over what the holder has, and fails for ever.
     let worker = worker.run(|_| async { Err("never") }).await.expect("at work");
-    until("only the worker is left", async || {
+    wait_until("only the worker is left", async || {
         let names = client.xinfo_consumers("s", "g").await.expect("consumers");
         names.len() == 1 && names[0].name == "one" && names[0].pending == 1
     })
@@ -385,7 +375,7 @@ async fn a_stop_finishes_what_is_in_hand_and_leaves_the_rest() {
         }
     });
     let worker = worker.await.expect("at work");
-    until("four have begun", async || begun.load(Ordering::SeqCst) == 4).await;
+    wait_until("four have begun", async || begun.load(Ordering::SeqCst) == 4).await;
     // The handlers finish only after the stop was requested.
     let (done, ()) = tokio::join!(worker.stop(), async {
         sleep(Duration::from_millis(100)).await;
@@ -410,7 +400,7 @@ async fn a_stop_gives_back_what_waits_for_its_next_try() {
         async { Err("not now") }
     });
     let one = one.await.expect("at work");
-    until("it was tried", async || tried.load(Ordering::SeqCst) == 1).await;
+    wait_until("it was tried", async || tried.load(Ordering::SeqCst) == 1).await;
     assert_eq!(one.stop().await.expect("stopped").failures, 1);
     let deliveries = Arc::new(AtomicU64::new(0));
     let noted = deliveries.clone();
@@ -419,7 +409,7 @@ async fn a_stop_gives_back_what_waits_for_its_next_try() {
         std::future::ready(Ok::<(), String>(()))
     });
     let two = two.await.expect("at work");
-    until("another has done it", async || pending(&client, "s").await == 0).await;
+    wait_until("another has done it", async || pending(&client, "s").await == 0).await;
     assert_eq!(two.stop().await.expect("stopped").acknowledged, 1);
     assert_eq!(deliveries.load(Ordering::SeqCst), 2, "a failure counts");
 }
@@ -448,11 +438,11 @@ async fn workers_go_on_when_the_leader_dies() {
         let (client, key) = (client.clone(), key.clone());
         async move { add(&client, &key, 0..1500).await }
     });
-    until("work is under way", async || seen.count() > 100).await;
+    wait_until("work is under way", async || seen.count() > 100).await;
     cluster.kill(0).await.expect("killed");
     adding.await.expect("all added");
-    until("all is done", async || seen.count() == 1500).await;
-    until("nothing is pending", async || pending(&client, &key).await == 0).await;
+    wait_until("all is done", async || seen.count() == 1500).await;
+    wait_until("nothing is pending", async || pending(&client, &key).await == 0).await;
     let mut acknowledged = 0;
     for worker in workers {
         acknowledged += worker.stop().await.expect("stopped").acknowledged;
@@ -495,8 +485,8 @@ mod system {
             })
             .await
             .expect("at work");
-        until("the first worker hangs", async || begun.load(Ordering::SeqCst) == 48).await;
-        until("what it did is acknowledged", async || pending(&client, "s").await == 8).await;
+        wait_until("the first worker hangs", async || begun.load(Ordering::SeqCst) == 48).await;
+        wait_until("what it did is acknowledged", async || pending(&client, "s").await == 8).await;
         // It still renews its hold: nobody else may have them.
         let seen_by_two = seen.clone();
         let two = client.worker("s", "g", "two").concurrency(8).lease(lease).run(move |delivery| {
@@ -504,12 +494,12 @@ mod system {
             std::future::ready(Ok::<(), String>(()))
         });
         let two = two.await.expect("at work");
-        until("the second worker does the rest", async || seen.count() == 292).await;
+        wait_until("the second worker does the rest", async || seen.count() == 292).await;
         sleep(lease * 2).await;
         assert_eq!((seen.count(), pending(&client, "s").await), (292, 8), "a held entry was taken");
         let done = one.abort().await.expect("aborted");
         assert_eq!(done.acknowledged, 40);
-        until("the second worker takes over", async || pending(&client, "s").await == 0).await;
+        wait_until("the second worker takes over", async || pending(&client, "s").await == 0).await;
         let done = two.stop().await.expect("stopped");
         assert_eq!((done.acknowledged, done.claimed, done.failures), (260, 8, 0));
         let seen = seen.0.lock().expect("unbroken").clone();
@@ -533,14 +523,14 @@ mod system {
             }
         });
         let one = one.await.expect("at work");
-        until("the first worker has them all in hand", async || seen.count() > 0).await;
+        wait_until("the first worker has them all in hand", async || seen.count() > 0).await;
         let noted = seen.clone();
         let two = client.worker("s", "g", "two").lease(lease).run(move |delivery| {
             noted.note(&delivery);
             std::future::ready(Ok::<(), String>(()))
         });
         let two = two.await.expect("at work");
-        until("all is done", async || seen.count() == 10 && pending(&client, "s").await == 0).await;
+        wait_until("all is done", async || seen.count() == 10 && pending(&client, "s").await == 0).await;
         assert_eq!(two.stop().await, Ok(WorkDone::default()));
         assert_eq!(one.stop().await.expect("stopped").acknowledged, 10);
         let seen = seen.0.lock().expect("unbroken").clone();

@@ -7,10 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::{TestCluster, ask, connect, metric, prepare};
+use weir_harness::testing::{PATIENCE, TestCluster, ask, connect, metric, prepare};
 
 const HOUR_MS: i64 = 3_600_000;
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than it takes to confirm a step.
 const OBSERVATION: Duration = Duration::from_secs(4);
 /// One key in each of three shards.
@@ -33,7 +32,7 @@ impl Clocks {
             cluster.set_variable(node, "WEIR_TEST_CLOCK", &file.display().to_string());
         }
         cluster.start_all().await.unwrap();
-        let mut clocks = Self { client: ClusterClient::new(&cluster.addresses(), TIMEOUT), cluster };
+        let mut clocks = Self { client: ClusterClient::new(&cluster.addresses(), PATIENCE), cluster };
         assert_eq!(clocks.hours_ahead().await, [0; 3]);
         clocks
     }
@@ -47,7 +46,7 @@ impl Clocks {
 
     async fn call(&mut self, command: &str) -> String {
         let command = words(command);
-        show(&self.client.insist(&command[1], &command, TIMEOUT).await.unwrap())
+        show(&self.client.insist(&command[1], &command, PATIENCE).await.unwrap())
     }
 
     /// How far a new id in each shard is ahead of real time.
@@ -64,7 +63,7 @@ impl Clocks {
     }
 
     async fn reaches(&mut self, hours: i64) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + PATIENCE;
         while self.hours_ahead().await != [hours; 3] {
             assert!(Instant::now() < deadline, "ids did not move {hours} h ahead");
             sleep(Duration::from_millis(100)).await;
@@ -80,7 +79,7 @@ impl Clocks {
     }
 
     async fn wait_for_alarm(&self, raised: bool) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + PATIENCE;
         for node in 0..self.cluster.len() {
             while metric(&self.cluster, node, "weir_clock_refused_step_ms", &[]).await.map(|ms| ms > 0.0)
                 != Some(raised)

@@ -13,15 +13,13 @@ use anyhow::Result;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
 use std::path::PathBuf;
-use std::time::Duration;
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
 use weir_harness::testing::{
-    TestCluster, ask, ask_value, connect, http_get, prepare, script, start, wait_for,
+    PATIENCE, TestCluster, ask, ask_value, connect, http_get, plain, prepare, script, start, wait_until,
 };
 use weir_resp::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
 const VALUE_BYTES: u64 = 1000;
 /// Block files are as large as segments of the log.
@@ -45,12 +43,6 @@ async fn start_uncached() -> Result<TestCluster> {
     Ok(cluster)
 }
 
-/// A connection that reaches all keys.
-async fn plain(cluster: &Cluster, node: usize) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    Connection::open(&address, TIMEOUT).await.expect("a connection")
-}
-
 /// A connection that reads from the node's own replicas.
 async fn local(cluster: &Cluster, node: usize) -> Connection {
     let mut client = connect(cluster, node).await;
@@ -66,7 +58,7 @@ async fn append(client: &mut Connection, keys: &[&str], numbers: impl IntoIterat
             client.send(&["XADD", key, &format!("{n}-1"), "v", &value(n)]).await.expect("sent");
         }
         for n in batch.iter().flat_map(|n| keys.iter().map(move |_| n)) {
-            let reply = tokio::time::timeout(TIMEOUT, client.receive()).await.expect("in time");
+            let reply = tokio::time::timeout(PATIENCE, client.receive()).await.expect("in time");
             assert_eq!(show(&reply.expect("a reply")), format!("{n}-1"));
         }
     }
@@ -104,7 +96,7 @@ async fn total(cluster: &Cluster, node: usize, name: &str) -> u64 {
 
 async fn wait_metric(cluster: &Cluster, node: usize, name: &str, wanted: impl Fn(u64) -> bool) {
     let what = format!("{name} of node {node} is as expected");
-    wait_for(&what, async || wanted(total(cluster, node, name).await).then_some(())).await;
+    wait_until(&what, async || wanted(total(cluster, node, name).await)).await;
 }
 
 /// Waits until all but 1 MiB of so many entries are in the node's block files.

@@ -90,8 +90,3 @@ impl Http {
         Response { status: head[9..12].parse().unwrap(), head, body }
     }
 }
-
-/// One field of each element.
-fn column(rows: &Value, field: &str) -> Value {
-    rows.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
-}

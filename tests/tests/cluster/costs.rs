@@ -1,7 +1,7 @@
 //! What commands cost in log entries and syncs. The bounds leave room for background entries and a slow machine.
 
 use crate::pipelines::{LEADER, Pipeline, SHARD, both_ports, settled_cluster};
-use weir_harness::testing::{TestCluster, ask, connect, metric, wait_for};
+use weir_harness::testing::{TestCluster, ask, connect, metric, wait_until};
 
 async fn count(cluster: &TestCluster, node: usize, name: &str, labels: &[&str]) -> u64 {
     metric(cluster, node, name, labels).await.unwrap_or_else(|| panic!("no metric {name}")) as u64
@@ -47,7 +47,7 @@ async fn a_lone_write_takes_one_sync_per_node() {
         // The followers learn of the commit before the next write, so no sync can serve both.
         let index = applied(LEADER).await;
         for node in (0..3).filter(|node| *node != LEADER) {
-            wait_for("the follower applies it", async || (applied(node).await >= index).then_some(())).await;
+            wait_until("the follower applies it", async || applied(node).await >= index).await;
         }
     }
     let mut total = 0;

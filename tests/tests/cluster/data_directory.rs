@@ -4,6 +4,7 @@ use crate::space::Mount;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use weir_harness::disk::copy_dir;
 use weir_harness::process::{Process, READY_WITHIN, weir_binary};
 use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare, start};
 
@@ -223,20 +224,12 @@ async fn the_log_of_another_node_is_refused() {
     }
     let (own, aside) = (cluster.data(0).join("wal"), cluster.dir.path().join("aside"));
     std::fs::rename(&own, &aside).expect("moved");
-    copy_dir(&cluster.data(1).join("wal"), &own);
+    copy_dir(&cluster.data(1).join("wal"), &own).expect("copied");
     refuses(&cluster, 0, |_| {}, &["holds the log of n2 (", "not that of n1 ("]).await;
     std::fs::remove_dir_all(&own).expect("removed");
     std::fs::rename(&aside, &own).expect("moved back");
     cluster.start_all().await.expect("as before");
     assert_eq!(length(&cluster, "s").await, "1");
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("a directory");
-    for entry in std::fs::read_dir(from).expect("a directory") {
-        let entry = entry.expect("an entry");
-        std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copied");
-    }
 }
 
 mod system {

@@ -1,16 +1,12 @@
 //! Databases 1 to 15 on the plain port.
 
 use anyhow::Result;
-use std::time::Duration;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_until, connect, http_get, script, start, wait_for};
-
-const PLAIN: &str = "--plain-port {plain-port}";
+use weir_harness::testing::{PLAIN, ask, ask_until, connect, http_get, plain, script, start, wait_for};
 
 async fn open(cluster: &Cluster, node: usize, database: u8) -> Result<Connection> {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    let mut connection = Connection::open(&address, Duration::from_secs(30)).await?;
+    let mut connection = plain(cluster, node).await;
     assert_eq!(ask(&mut connection, &format!("SELECT {database}")).await, "OK");
     Ok(connection)
 }

@@ -2,14 +2,14 @@
 
 mod retention;
 
-use crate::listing::{PLAIN, plain, write};
+use crate::listing::write;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::time::Instant;
 use weir_client::{Client, Delivery};
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_until, leader_of, script, start, wait_for};
+use weir_harness::testing::{PLAIN, ask, ask_until, leader_of, plain, run_weir, script, start, wait_for};
 
 /// Adds the entries 1-0 to `count`-0 to `key`, and lets its new group `g` fail them all.
 pub(crate) async fn dead_letter(c: &mut Connection, key: &str, dead: &str, count: usize) {
@@ -34,8 +34,7 @@ pub(crate) fn letter(dead: &str, stream: &str, group: &str, id: &str) -> String 
 
 /// Runs `weir dlq`, checks its exit code, and returns standard output followed by standard error.
 async fn dlq(cluster: &Cluster, command: &str, code: i32) -> String {
-    let output = cluster.weir(0, &format!("dlq {command}")).await.unwrap();
-    assert_eq!(output.code, Some(code), "weir dlq {command}: {output}");
+    let output = run_weir(cluster, 0, &format!("dlq {command}"), code).await;
     output.stdout + &output.stderr
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use weir_client::Client;
 use weir_harness::connection::{Connection, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, start, wait_for};
+use weir_harness::testing::{ask, plain, start, wait_for};
 
 /// The user from `docs/pitfalls.md`.
 const READ_ONLY_RULES: &str =
@@ -46,10 +46,6 @@ fn found_on(report: &Value, subject: &str) -> BTreeSet<String> {
     items(&report["findings"]).iter().flat_map(of_finding).collect()
 }
 
-async fn connect_plain(cluster: &Cluster) -> Connection {
-    Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(0)), Duration::from_secs(5)).await.unwrap()
-}
-
 /// Pipelines commands, none of which may fail.
 async fn run_all(connection: &mut Connection, commands: impl IntoIterator<Item = impl AsRef<str>>) {
     let commands: Vec<_> = commands.into_iter().map(|command| words(command.as_ref())).collect();
@@ -76,7 +72,7 @@ async fn an_ordinary_workload_raises_no_alarm_and_needs_only_read_permissions() 
         producer.append(&format!("key-{n}"), [("n", n.to_string())]).await.unwrap();
     }
     // A burst that is partly in flight, and a group whose consumers are still starting.
-    let mut plain = connect_plain(&cluster).await;
+    let mut plain = plain(&cluster, 0).await;
     run_all(&mut plain, ["SELECT 2", "XGROUP CREATE jobs a 0 MKSTREAM", "XGROUP CREATE jobs b 0"]).await;
     run_all(&mut plain, ["XADD jobs MAXLEN ~ 10000 * task email"; 300]).await;
     run_all(&mut plain, ["XREADGROUP GROUP a w1 COUNT 50 STREAMS jobs >", "KEYS *"]).await;

@@ -13,7 +13,7 @@ use weir_harness::connection::{Connection, show, words};
 use weir_harness::ports::{OFFSETS, free_ports};
 use weir_harness::process::{Cluster, ClusterOptions, Host, Process, READY_WITHIN, name, weir_binary};
 use weir_harness::resources::{admit, require_open_files};
-use weir_harness::testing::{ask, ask_until, connect, http_get, metric};
+use weir_harness::testing::{ask, ask_until, connect, http_get, metric, plain};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -101,8 +101,7 @@ mod system {
         let (_dir, mut cluster) =
             prepare_with("127.0.0.1", r#"ulimit -n 1024; ulimit -Sn 256; exec "$@""#, &arguments);
         cluster.start_all().await.expect("ready");
-        let mut early =
-            Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(0)), PATIENCE).await.expect("open");
+        let mut early = plain(&cluster, 0).await;
         assert_eq!(ask(&mut early, "SET a 1").await, "OK");
         let mut idle = Vec::new();
         for offset in OFFSETS {
@@ -121,8 +120,7 @@ mod system {
         // The only possible majority is the crowded node and a peer that has to connect to it again.
         cluster.kill(1).await.expect("killed");
         cluster.kill(2).await.expect("killed");
-        cluster.spawn(1).expect("started");
-        cluster.wait_ready(1).await.expect("ready");
+        cluster.start_node(1).await.expect("ready");
         ask_until(&mut early, "SET a 2", |reply| reply == "OK").await;
         drop(idle);
         ask_until(&mut early, "CLIENT LIST", |list| list.matches("laddr=").count() == 1).await;

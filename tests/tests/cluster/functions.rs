@@ -3,21 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, connect, key_led_by, start, start_with_defaults};
+use weir_harness::connection::show;
+use weir_harness::testing::{ask, call, connect, key_led_by, plain, start, start_with_defaults};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const LIBRARY: &str = "#!lua name=lib
     redis.register_function('add', function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end)";
-
-async fn plain(cluster: &TestCluster, node: usize) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    Connection::open(&address, PATIENCE).await.expect("a connection")
-}
-
-async fn call(c: &mut Connection, args: &[&str]) -> String {
-    show(&c.call(args, PATIENCE).await.expect("an answer"))
-}
 
 #[tokio::test]
 async fn functions_and_scripts_are_known_everywhere_and_survive_kill_9_of_all() {

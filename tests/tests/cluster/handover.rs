@@ -1,31 +1,19 @@
 //! What clients see while slots move: blocked readers, pipelines, transactions, scripts, WAIT and the plain port.
 
 use std::cell::Cell;
-use std::time::Duration;
-use weir_harness::connection::{Connection, show, words};
+use weir_harness::connection::words;
 use weir_harness::slots::slot_of;
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, leader_of, start, wait_for};
-
-const WITH_PLAIN: &str = "--plain-port {plain-port}";
-
-async fn plain(cluster: &TestCluster, node: usize) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    Connection::open(&address, Duration::from_secs(5)).await.expect("a connection")
-}
+use weir_harness::testing::{
+    PLAIN, TestCluster, ask, ask_until, connect, leader_of, plain, receive, start, wait_until,
+};
 
 async fn move_slots(cluster: &TestCluster, slots: impl std::fmt::Display, shard: u32) {
     cluster.operate(0, &format!("slots move {slots} --to {shard}")).await.unwrap();
 }
 
-async fn reply(connection: &mut Connection) -> String {
-    show(
-        &tokio::time::timeout(Duration::from_secs(30), connection.receive()).await.expect("a reply").unwrap(),
-    )
-}
-
 #[tokio::test]
 async fn blocked_readers_and_watched_keys_follow_their_slot() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let source = leader_of(&cluster, "{b}").await;
     let mut writer = plain(&cluster, 0).await;
     ask(&mut writer, "XGROUP CREATE {b}s g $ MKSTREAM").await;
@@ -46,13 +34,13 @@ async fn blocked_readers_and_watched_keys_follow_their_slot() {
         reader.send(&words(command)).await.unwrap();
     }
     let blocked = async || weir_harness::testing::metric(&cluster, source, "weir_waiters", &["0"]).await;
-    wait_for("all readers are blocked", async || (blocked().await == Some(5.0)).then_some(())).await;
+    wait_until("all readers are blocked", async || blocked().await == Some(5.0)).await;
 
     move_slots(&cluster, slot_of(b"b"), 1).await;
     assert_eq!(ask(&mut writer, "XADD {b}s 1-1 f v").await, "1-1");
     assert_eq!(ask(&mut writer, "RPUSH {b}list x").await, "1");
     for (reader, command, expected) in &mut readers {
-        assert_eq!(reply(reader).await, *expected, "{command}");
+        assert_eq!(receive(reader).await, *expected, "{command}");
     }
     for (connection, expected) in [(&mut untouched, "[2]"), (&mut touched, "nil")] {
         ask(connection, "MULTI").await;
@@ -63,7 +51,7 @@ async fn blocked_readers_and_watched_keys_follow_their_slot() {
 
 #[tokio::test]
 async fn the_plain_port_shows_no_error_no_reordering_and_every_key_while_slots_move() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let (mut writer, mut counter) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
     let script = "EVAL return(redis.call('INCR',KEYS[1])) 1 {b}script";
     for command in ["SET {b}n 0", "SET {c}n 0", "SET {b}script 0"] {
@@ -83,7 +71,7 @@ async fn the_plain_port_shows_no_error_no_reordering_and_every_key_while_slots_m
             for _ in 0..20 {
                 count += 1;
                 assert_eq!(
-                    [reply(&mut writer).await, reply(&mut writer).await],
+                    [receive(&mut writer).await, receive(&mut writer).await],
                     [count.to_string(), count.to_string()]
                 );
             }
@@ -105,7 +93,7 @@ async fn the_plain_port_shows_no_error_no_reordering_and_every_key_while_slots_m
 
 #[tokio::test]
 async fn wait_counts_the_replicas_of_the_new_shard_after_the_old_one_is_removed() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let mut writers = Vec::new();
     for key in ["a", "b", "c"] {
         for mut writer in [connect(&cluster, leader_of(&cluster, key).await).await, plain(&cluster, 0).await]
@@ -126,7 +114,7 @@ async fn wait_counts_the_replicas_of_the_new_shard_after_the_old_one_is_removed(
 
 #[tokio::test]
 async fn flushall_during_a_copy_leaves_no_key_and_the_migration_finishes() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let mut client = plain(&cluster, 0).await;
     for key in 0..50 {
         ask(&mut client, &format!("SETRANGE {{b}}{key} 10000 x")).await;

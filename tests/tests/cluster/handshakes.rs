@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::slots::SLOTS;
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
+use weir_harness::testing::{ask, ask_until, call, connect, key_led_by, start};
 use weir_resp::Value;
 
 /// Sends all of it at once, as StackExchange.Redis does, and answers one reply a line.
@@ -292,12 +292,6 @@ async fn spark_redis_reads_a_batch_again() {
     assert_eq!(ask(&mut c, &format!("XPENDING {key} spark-source")).await, "[0, nil, nil, nil]");
 }
 
-/// One command, whose words may have spaces in them, and its reply in one line.
-async fn say(c: &mut Connection, command: &[&str]) -> String {
-    c.send(command).await.expect("sent");
-    show(&c.receive().await.expect("a reply"))
-}
-
 /// Its lock waits for copies of what it wrote; its buckets, scripts and streams are plain commands.
 #[tokio::test]
 async fn redisson_connects_locks_and_consumes() {
@@ -349,18 +343,18 @@ async fn redisson_connects_locks_and_consumes() {
     for reply in ["nil", "[1, 2]"] {
         assert_eq!(show(&c.receive().await.expect("a reply")), reply);
     }
-    let left = say(&mut waits, &["EVAL", LOCK, "1", &lock, "30000", "two:1"]).await;
+    let left = call(&mut waits, &["EVAL", LOCK, "1", &lock, "30000", "two:1"]).await;
     assert!(left.parse::<u64>().is_ok_and(|left| (1..=30_000).contains(&left)), "{left}");
     let channel = format!("redisson_lock__channel:{lock}");
     assert_eq!(ask(&mut waits, &format!("SUBSCRIBE {channel}")).await, format!("[subscribe, {channel}, 1]"));
     let latch = format!("redisson_unlock_latch:{lock}:5d2c");
     let unlock = ["EVAL", UNLOCK, "3", &lock, &channel, &latch, "0", "30000", "one:1", "publish", "13500"];
     for _ in 0..2 {
-        assert_eq!(say(&mut c, &unlock).await, "1");
+        assert_eq!(call(&mut c, &unlock).await, "1");
     }
     assert_eq!(show(&waits.receive().await.expect("a message")), format!("[message, {channel}, 0]"));
 
-    let sha = say(&mut c, &["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).await;
+    let sha = call(&mut c, &["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).await;
     assert_eq!(ask(&mut c, &format!("EVALSHA {sha} 1 {{{tag}}}:n")).await, "1");
     assert_eq!(ask(&mut c, &format!("SET {{{tag}}}:bucket tea")).await, "OK");
     assert_eq!(ask(&mut c, &format!("GET {{{tag}}}:bucket")).await, "tea");

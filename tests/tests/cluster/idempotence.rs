@@ -3,7 +3,7 @@
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::{key_led_by, start, wait_for};
+use weir_harness::testing::{client_without, key_led_by, start, wait_until};
 
 const WITHIN: Duration = Duration::from_secs(20);
 
@@ -33,8 +33,7 @@ async fn a_retry_gets_the_first_id_from_the_next_leader_and_from_restarted_nodes
         assert_eq!(insist(client, &key, "XLEN KEY").await, "22", "{when}");
     };
     cluster.kill(0).await.expect("killed");
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut client = client_without(&cluster, 0);
     same(&mut client, "at the next leader").await;
     for node in [1, 2] {
         cluster.kill(node).await.expect("killed");
@@ -62,9 +61,9 @@ async fn the_next_leader_frees_the_expired_records_of_an_idle_stream() {
     assert!(show(&info).contains("pids-tracked, 2500, iids-tracked, 2500"), "{}", show(&info));
     cluster.kill(0).await.expect("killed");
     let mut client = ClusterClient::new(&[cluster.address(1), cluster.address(2)], Duration::from_secs(6));
-    wait_for("the records are freed", async || {
+    wait_until("the records are freed", async || {
         let info = insist(&mut client, &key, "XINFO STREAM KEY").await;
-        info.contains("pids-tracked, 0, iids-tracked, 0").then_some(())
+        info.contains("pids-tracked, 0, iids-tracked, 0")
     })
     .await;
 }

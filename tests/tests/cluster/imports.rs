@@ -1,8 +1,7 @@
 //! HIMPORT: what a connection prepared, and the hashes that it makes of it.
 
-use std::time::Duration;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, connect, key_led_by, script, start};
+use weir_harness::testing::{ask, connect, key_led_by, plain, script, start};
 
 /// Sends all lines at once.
 async fn pipelined(c: &mut Connection, lines: &[String]) -> Vec<String> {
@@ -51,8 +50,7 @@ async fn what_is_prepared_follows_transactions_and_stays_with_its_connection() {
 #[tokio::test]
 async fn a_client_of_the_plain_port_prepares_once_for_all_nodes() {
     let cluster = start(3, "--plain-port {plain-port}").await;
-    let address = format!("127.0.0.1:{}", cluster.plain_port(1));
-    let mut c = Connection::open(&address, Duration::from_secs(5)).await.expect("a connection");
+    let mut c = plain(&cluster, 1).await;
     script(&mut c, "HIMPORT PREPARE f b a => OK").await;
     for node in 0..3 {
         let key = key_led_by(&cluster, node).await;

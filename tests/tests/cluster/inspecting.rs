@@ -1,19 +1,17 @@
 //! `weir streams`, `weir tail`, and databases in `weir consumers`.
 
-use crate::listing::{PLAIN, STREAMS, plain, write};
+use crate::listing::{STREAMS, write};
 use anyhow::Result;
 use serde_json::json;
 use weir_client::{Client, Options};
 use weir_harness::connection::show;
 use weir_harness::operator::Running;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_until, leader_of, start, wait_for};
+use weir_harness::testing::{PLAIN, ask, ask_until, leader_of, plain, run_weir, start, wait_for};
 
 /// The output of a command that must succeed.
 async fn run(cluster: &Cluster, command: &str) -> String {
-    let output = cluster.weir(0, command).await.unwrap();
-    assert!(output.success(), "weir {command}: {output}");
-    output.stdout
+    run_weir(cluster, 0, command, 0).await.stdout
 }
 
 async fn assert_fails(cluster: &Cluster, command: &str, reason: &str) {

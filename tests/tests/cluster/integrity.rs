@@ -4,9 +4,8 @@ use serde_json::json;
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, start, wait_for};
+use weir_harness::testing::{PATIENCE, TestCluster, ask, ask_until, connect, start, wait_for, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const FENCED: &str = "went back in time";
 const SMALL: &str = "--shards 1 --wal-segment-bytes 1048576";
 /// Safe to repeat.
@@ -44,9 +43,9 @@ async fn wait_for_evidence(cluster: &TestCluster, node: usize) {
     let stored = || std::fs::read(cluster.data(node).join("witness")).ok();
     for _ in 0..2 {
         let before = stored();
-        wait_for("evidence is stored", async || {
+        wait_until("evidence is stored", async || {
             run(cluster, "SET k v").await;
-            (stored() != before).then_some(())
+            stored() != before
         })
         .await;
     }
@@ -215,8 +214,7 @@ async fn replicas_agree_when_busy_and_write_nothing_when_idle() {
         () = busy => {}
         _ = futures_util::future::join_all([write(), write(), write()]) => {}
     }
-    wait_for("a comparison adds no log entry", async || (compare().await == compare().await).then_some(()))
-        .await;
+    wait_until("a comparison adds no log entry", async || compare().await == compare().await).await;
 }
 
 /// The planted bug needs debug assertions.
@@ -229,15 +227,15 @@ async fn a_diverged_replica_raises_an_alarm_until_it_is_replaced() {
     cluster.set_variable(2, "WEIR_TEST_BUG", "half-exec");
     cluster.start_all().await.unwrap();
     let mut leader = connect(&cluster, 0).await;
-    wait_for("n1 commits a transaction", async || {
+    wait_until("n1 commits a transaction", async || {
         for command in ["MULTI", "SET a 1", "SET a 2"] {
             ask(&mut leader, command).await;
         }
-        (ask(&mut leader, "EXEC").await == "[OK, OK]").then_some(())
+        ask(&mut leader, "EXEC").await == "[OK, OK]"
     })
     .await;
     let alarms = async |cluster: &TestCluster| metric(cluster, 1, "weir_checksum_mismatches", &[]).await;
-    wait_for("n2 logs it", async || log_of(&cluster, 1).contains("data on n3 differs").then_some(())).await;
+    wait_until("n2 logs it", async || log_of(&cluster, 1).contains("data on n3 differs")).await;
     assert_eq!(alarms(&cluster).await, Some(1.0));
     for command in ["status", "verify"] {
         let output = cluster.weir(0, command).await.unwrap();

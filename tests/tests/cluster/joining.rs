@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::ports::free_ports;
 use weir_harness::testing::{
-    TestCluster, ask, ask_until, connect, leader_of, prepare, script, start, wait_for,
+    TestCluster, ask, ask_until, connect, leader_of, prepare, script, start, wait_for, wait_until,
 };
 
 const SMALL: &str = "--shards 1 --wal-segment-bytes 1mb";
@@ -30,9 +30,9 @@ async fn node_id(cluster: &TestCluster, node: usize) -> String {
 
 async fn with_a_key(arguments: &str) -> TestCluster {
     let cluster = start(3, &format!("{SMALL} {arguments}")).await;
-    wait_for("the key is written", async || {
+    wait_until("the key is written", async || {
         let mut leader = connect(&cluster, leader_of(&cluster, "k").await).await;
-        (ask(&mut leader, "SET k kept").await == "OK").then_some(())
+        ask(&mut leader, "SET k kept").await == "OK"
     })
     .await;
     cluster

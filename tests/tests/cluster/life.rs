@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 use weir_harness::client::{ClusterClient, parse_moved, slot_map};
 use weir_harness::connection::{Connection, show, words};
+use weir_harness::disk::bytes_in;
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Process, READY_WITHIN, Signal, weir_binary};
 use weir_harness::slots::slot_of;
 use weir_harness::testing::{
-    STEADY_TIMEOUTS, TestCluster, ask, ask_until, connect, http_get, key_led_by, metric, start,
+    STEADY_TIMEOUTS, TestCluster, ask, ask_until, client_without, connect, http_get, key_led_by, metric,
+    start,
 };
 
 fn dev(dir: &std::path::Path, port: u16, more: &str) -> Process {
@@ -78,7 +80,7 @@ async fn dev_keeps_its_data_where_it_is_told() {
             let length = client.insist(key, &["XLEN", key], within).await.expect("read");
             assert_eq!(show(&length), round.to_string());
         }
-        let bytes = bytes_below(&data);
+        let bytes = bytes_in(&data);
         assert!(bytes < 120 << 20, "{bytes} bytes for a few entries");
         // The last round ends without a goodbye.
         process.signal(if round == 2 { Signal::Kill } else { Signal::Terminate }).expect("sent");
@@ -213,8 +215,7 @@ async fn sigterm_hands_leadership_over_and_releases_blocked_readers() {
         Err(_closed) => {}
     }
 
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut client = client_without(&cluster, 0);
     client.insist(&key, &["XADD", &key, "*", "a", "2"], Duration::from_secs(10)).await.expect("added");
     // Without a handover, a follower would have started an election because its leader fell silent.
     for (node, offset) in before {
@@ -300,8 +301,7 @@ async fn each_node_tells_what_it_holds_and_a_failover_is_in_the_log_and_the_metr
     };
     let before = (told(port).await.2, taken_over());
     cluster.kill(0).await.expect("killed");
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut client = client_without(&cluster, 0);
     client.insist(&key, &["XLEN", &key], Duration::from_secs(20)).await.expect("another leads");
     let deadline = Instant::now() + Duration::from_secs(15);
     loop {
@@ -359,8 +359,7 @@ async fn a_node_that_was_away_long_catches_up_by_a_snapshot() {
         ask(&mut c, "BGSAVE").await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    cluster.spawn(2).expect("it starts");
-    cluster.wait_ready(2).await.expect("ready");
+    cluster.start_node(2).await.expect("ready");
     let mut follower =
         Connection::open(&cluster.address(2), Duration::from_secs(5)).await.expect("a connection");
     assert_eq!(ask(&mut follower, "READONLY").await, "OK");
@@ -370,8 +369,7 @@ async fn a_node_that_was_away_long_catches_up_by_a_snapshot() {
     // And it can carry on alone with one other.
     ask_until(&mut c, "WAIT 2 100", |n| n == "2").await;
     cluster.kill(0).await.expect("killed");
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut client = client_without(&cluster, 0);
     let pending =
         client.insist(&key, &["XPENDING", &key, "g"], Duration::from_secs(20)).await.expect("answered");
     assert!(show(&pending).starts_with("[10, "), "{}", show(&pending));
@@ -414,17 +412,6 @@ async fn a_dead_node_takes_one_line_and_another_when_it_is_back() {
 fn sum_in(page: &str, name: &str) -> f64 {
     let lines = page.lines().filter(|line| line.starts_with(&format!("{name}{{")));
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
-}
-
-fn bytes_below(dir: &std::path::Path) -> u64 {
-    let entries = std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry"));
-    let bytes = entries.map(|entry| match entry.metadata() {
-        Ok(about) if about.is_dir() => bytes_below(&entry.path()),
-        Ok(about) => about.len(),
-        // Files come and go.
-        Err(_) => 0,
-    });
-    bytes.sum()
 }
 
 mod system {

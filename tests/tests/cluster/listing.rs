@@ -6,18 +6,10 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::Duration;
 use weir_harness::connection::{Connection, show};
-use weir_harness::process::Cluster;
 use weir_harness::slow::{Conditions, Quality};
 use weir_harness::testing::{
-    ask, connect, key_led_by, prepare, prepare_with_defaults, script, start, wait_for,
+    PLAIN, ask, connect, key_led_by, plain, prepare, prepare_with_defaults, script, start, wait_until,
 };
-
-pub(crate) const PLAIN: &str = "--plain-port {plain-port}";
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(crate) async fn plain(cluster: &Cluster, node: usize) -> Connection {
-    Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), TIMEOUT).await.unwrap()
-}
 
 /// Pipelines commands that must succeed. They are separated by semicolons or newlines.
 pub(crate) async fn write(connection: &mut Connection, commands: &str) {
@@ -230,10 +222,7 @@ async fn a_silent_or_dead_leader_is_a_missing_shard() -> Result<()> {
         assert_eq!(keys(&mut c, &format!("KEY {near}")).await, near);
         if silent {
             cluster.resume(2)?;
-            wait_for("the shard is back", async || {
-                (list(&mut c, "").await["totals"]["streams"] == 2).then_some(())
-            })
-            .await;
+            wait_until("the shard is back", async || list(&mut c, "").await["totals"]["streams"] == 2).await;
         }
     }
     assert_eq!(list(&mut c, &format!("KEY {far}")).await["missing_shards"], missing);

@@ -3,18 +3,9 @@
 mod from_weir;
 mod system;
 
-use std::time::Duration;
-use weir_harness::connection::Connection;
 use weir_harness::operator::Output;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, script, start};
-
-const PLAIN: &str = "--plain-port {plain-port}";
-const PATIENCE: Duration = Duration::from_secs(30);
-
-async fn connect_to(port: u16) -> Connection {
-    Connection::open(&format!("127.0.0.1:{port}"), PATIENCE).await.expect("a connection")
-}
+use weir_harness::testing::{PLAIN, ask, plain, script, start};
 
 fn check(output: &Output, code: i32, text: &str) {
     assert!(
@@ -32,7 +23,7 @@ async fn import(cluster: &Cluster, arguments: &str, code: i32, text: &str) -> Ou
 #[tokio::test]
 async fn a_scanned_source_keeps_active_times() {
     let (source, target) = tokio::join!(start(3, PLAIN), start(1, PLAIN));
-    let mut old = connect_to(source.plain_port(0)).await;
+    let mut old = plain(&source, 0).await;
     let data = "
         XADD s 1-1 f v                     => 1-1
         XGROUP CREATE s g 0                => OK
@@ -47,7 +38,7 @@ async fn a_scanned_source_keeps_active_times() {
     import(&target, &format!("{url} --follow"), 1, "--follow needs replication").await;
     let url = format!("{url} --scan");
     import(&target, &url, 0, "Imported 32 keys").await;
-    let mut new = connect_to(target.plain_port(0)).await;
+    let mut new = plain(&target, 0).await;
     for command in ["XINFO STREAM s FULL", "PEXPIRETIME expiring", "LRANGE list:29 0 -1"] {
         assert_eq!(ask(&mut new, command).await, ask(&mut old, command).await, "{command}");
     }

@@ -9,9 +9,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{TestCluster, ask, connect, start, wait_for};
-
-const WITHIN: Duration = Duration::from_secs(30);
+use weir_harness::testing::{PATIENCE, TestCluster, ask, connect, plain, start, wait_for, wait_until};
 
 /// Sends all commands, then checks that none has failed.
 async fn pipeline<A: AsRef<[u8]>>(client: &mut Connection, commands: &[Vec<A>]) {
@@ -19,7 +17,8 @@ async fn pipeline<A: AsRef<[u8]>>(client: &mut Connection, commands: &[Vec<A>]) 
         client.send(command).await.expect("sent");
     }
     for _ in commands {
-        let reply = tokio::time::timeout(WITHIN, client.receive()).await.expect("in time").expect("a reply");
+        let reply =
+            tokio::time::timeout(PATIENCE, client.receive()).await.expect("in time").expect("a reply");
         assert!(!show(&reply).starts_with('-'), "{}", show(&reply));
     }
 }
@@ -99,8 +98,7 @@ async fn times_are_exact_and_also_in_seconds() {
 #[tokio::test]
 async fn the_worst_groups_of_any_database_are_listed_past_the_limit() {
     let cluster = start(1, "--plain-port {plain-port}").await;
-    let address = format!("127.0.0.1:{}", cluster.plain_port(0));
-    let mut client = Connection::open(&address, WITHIN).await.expect("a connection");
+    let mut client = plain(&cluster, 0).await;
     let ordinary = (0..300).map(|n| {
         format!(
             "XGROUP CREATE s{n} g 0 MKSTREAM\nXADD s{n} 1 f v\nXADD s{n} 2 f v\nXADD s{n} 3 f v
@@ -182,14 +180,14 @@ async fn a_dead_follower_of_an_idle_shard_is_behind() {
         (up, lags, page.value("weir_shards_under_replicated", &[]))
     };
     let healthy = ([1.0; 2], [0.0; 2], 0.0);
-    wait_for("the follower is in sync", async || (state(&cluster).await == healthy).then_some(())).await;
+    wait_until("the follower is in sync", async || state(&cluster).await == healthy).await;
     cluster.kill(follower).await.expect("killed");
     let down = async || Some(state(&cluster).await).filter(|(up, ..)| *up == [0.0; 2]);
     let (_, [entries, seconds], under_replicated) = wait_for("the follower is down", down).await;
     assert!(entries >= 1.0 && seconds > 0.0 && under_replicated == 1.0, "{entries} {seconds}");
-    wait_for("its lag grows", async || (state(&cluster).await.1[1] > seconds).then_some(())).await;
+    wait_until("its lag grows", async || state(&cluster).await.1[1] > seconds).await;
     cluster.start_node(follower).await.expect("restarted");
-    wait_for("the follower is back", async || (state(&cluster).await == healthy).then_some(())).await;
+    wait_until("the follower is back", async || state(&cluster).await == healthy).await;
 }
 
 #[tokio::test]

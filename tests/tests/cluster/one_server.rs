@@ -4,37 +4,21 @@ mod lookups;
 mod settings;
 mod system;
 
-use std::time::Duration;
 use tokio::time::timeout;
-use weir_harness::connection::{Connection, show, words};
+use weir_harness::connection::{Connection, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, script, start};
+use weir_harness::testing::{
+    PATIENCE, PLAIN, ask, ask_until, call, connect, key_led_by, plain, receive, script, start,
+};
 
-const WITH_PLAIN: &str = "--plain-port {plain-port}";
-const PATIENCE: Duration = Duration::from_secs(30);
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-
-async fn plain(cluster: &Cluster, node: usize) -> Connection {
-    Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), PATIENCE)
-        .await
-        .expect("a connection")
-}
 
 async fn each_node(cluster: &Cluster) -> [Connection; 3] {
     [plain(cluster, 0).await, plain(cluster, 1).await, plain(cluster, 2).await]
 }
 
-async fn next(connection: &mut Connection) -> String {
-    show(&timeout(PATIENCE, connection.receive()).await.expect("in time").expect("still open"))
-}
-
 async fn send(connection: &mut Connection, line: &str) {
     connection.send(&words(line)).await.expect("sent");
-}
-
-/// As `ask`, for arguments with spaces.
-async fn call(connection: &mut Connection, command: &[&str]) -> String {
-    show(&connection.call(command, PATIENCE).await.expect("a reply"))
 }
 
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
@@ -50,7 +34,7 @@ fn assert_fields(info: &str, expected: &[(&str, &str)]) {
 
 #[tokio::test]
 async fn info_counts_the_whole_cluster_also_from_a_node_without_replicas() {
-    let mut cluster = start(3, WITH_PLAIN).await;
+    let mut cluster = start(3, PLAIN).await;
     let empty = cluster.join(0, "").await.expect("joined");
     let [mut first, mut second, mut third] = each_node(&cluster).await;
     let mut front = plain(&cluster, empty).await;
@@ -96,7 +80,7 @@ async fn info_counts_the_whole_cluster_also_from_a_node_without_replicas() {
 #[tokio::test]
 async fn publish_and_pubsub_count_the_subscribers_of_all_nodes() {
     const MESSAGES: usize = 2000;
-    let mut cluster = start(3, WITH_PLAIN).await;
+    let mut cluster = start(3, PLAIN).await;
     let mut subscribers = each_node(&cluster).await;
     for subscriber in &mut subscribers {
         script(subscriber, "SUBSCRIBE news => [subscribe, news, 1]\n PSUBSCRIBE x* => [psubscribe, x*, 2]")
@@ -140,11 +124,11 @@ async fn publish_and_pubsub_count_the_subscribers_of_all_nodes() {
     }
     publisher.send_raw(&pipeline).await.expect("sent");
     for reply in replies {
-        assert_eq!(next(&mut publisher).await, reply);
+        assert_eq!(receive(&mut publisher).await, reply);
     }
     for subscriber in &mut subscribers {
         for n in 0..MESSAGES {
-            assert_eq!(next(subscriber).await, format!("[message, news, {n}]"));
+            assert_eq!(receive(subscriber).await, format!("[message, news, {n}]"));
         }
     }
 
@@ -152,7 +136,7 @@ async fn publish_and_pubsub_count_the_subscribers_of_all_nodes() {
     let mut both = plain(&cluster, 1).await;
     ask(&mut both, "HELLO 3").await;
     script(&mut both, "SUBSCRIBE own => [subscribe, own, 1]\n PUBLISH own m => 1").await;
-    assert_eq!(next(&mut both).await, "[message, own, m]");
+    assert_eq!(receive(&mut both).await, "[message, own, m]");
 
     cluster.pause(2).expect("stopped");
     for _ in 0..200 {
@@ -162,7 +146,7 @@ async fn publish_and_pubsub_count_the_subscribers_of_all_nodes() {
 
 #[tokio::test]
 async fn scripts_are_found_killed_and_limited_through_any_node() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let key = key_led_by(&cluster, 1).await;
     let [mut first, mut second, mut third] = each_node(&cluster).await;
     let [one, two, three] = [
@@ -196,7 +180,7 @@ async fn scripts_are_found_killed_and_limited_through_any_node() {
             ask_until(&mut third, "FUNCTION STATS", |stats| stats.contains("spin")).await;
         }
         ask_until(&mut third, kill, |reply| reply == "OK").await;
-        let reply = next(&mut first).await;
+        let reply = receive(&mut first).await;
         assert!(reply.contains("killed"), "{reply}");
         ask_until(&mut third, kill, |reply| reply.starts_with("-NOTBUSY")).await;
     }
@@ -219,7 +203,7 @@ async fn scripts_are_found_killed_and_limited_through_any_node() {
 
 #[tokio::test]
 async fn clients_and_their_commands_are_seen_and_controlled_through_any_node() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let key = key_led_by(&cluster, 1).await;
     let [mut admin, mut second, mut third] = each_node(&cluster).await;
     let (second_id, third_id) = (ask(&mut second, "CLIENT ID").await, ask(&mut third, "CLIENT ID").await);
@@ -234,20 +218,20 @@ async fn clients_and_their_commands_are_seen_and_controlled_through_any_node() {
 
     send(&mut third, &format!("BLPOP {key} 0")).await;
     ask_until(&mut admin, &format!("CLIENT UNBLOCK {third_id}"), |reply| reply == "1").await;
-    assert_eq!(next(&mut third).await, "nil");
+    assert_eq!(receive(&mut third).await, "nil");
 
     assert_eq!(ask(&mut admin, "CLIENT PAUSE 600000 WRITE").await, "OK");
     send(&mut third, &format!("SET {key} v")).await;
     ask_until(&mut admin, &format!("CLIENT LIST ID {third_id}"), |line| line.contains(" cmd=set ")).await;
     script(&mut second, &format!("GET {key} => nil\n CLIENT UNPAUSE => OK")).await;
-    assert_eq!(next(&mut third).await, "OK");
+    assert_eq!(receive(&mut third).await, "OK");
 
     let mut monitor = plain(&cluster, 0).await;
     assert_eq!(ask(&mut monitor, "MONITOR").await, "OK");
     assert!(ask(&mut third, "AUTH nobody secret").await.starts_with("-WRONGPASS"));
-    assert!(next(&mut monitor).await.ends_with(r#""AUTH" "(redacted)" "(redacted)""#));
+    assert!(receive(&mut monitor).await.ends_with(r#""AUTH" "(redacted)" "(redacted)""#));
     assert_eq!(ask(&mut second, "ECHO seen").await, "seen");
-    assert!(next(&mut monitor).await.ends_with(r#""ECHO" "seen""#));
+    assert!(receive(&mut monitor).await.ends_with(r#""ECHO" "seen""#));
     assert!(ask(&mut admin, "ACL LOG").await.contains("username, nobody"));
     script(&mut second, "ACL LOG RESET => OK\n ACL LOG => []\n CONFIG SET slowlog-log-slower-than 0 => OK")
         .await;

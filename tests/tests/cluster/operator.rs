@@ -4,30 +4,15 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{Connection, words};
-use weir_harness::operator::{Output, Running};
+use weir_harness::connection::words;
+use weir_harness::operator::Running;
 use weir_harness::process::{Cluster, weir_binary};
-use weir_harness::testing::{ask, connect, http_get, prepare, script, start, wait_for};
-
-/// Runs a command that must exit with `code`.
-async fn run(cluster: &Cluster, node: usize, command: &str, code: i32) -> Output {
-    let output = cluster.weir(node, command).await.unwrap();
-    assert_eq!(output.code, Some(code), "weir {command}: {output}");
-    output
-}
+use weir_harness::testing::{
+    ask, assert_has, column, connect, http_get, plain, prepare, run_weir, script, start, wait_until,
+};
 
 async fn run_json(cluster: &Cluster, node: usize, command: &str, code: i32) -> Value {
-    run(cluster, node, &format!("{command} --json"), code).await.json().unwrap()
-}
-
-/// One field of each element of an array.
-fn column(rows: &Value, field: &str) -> Value {
-    rows.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
-}
-
-#[track_caller]
-fn assert_has(text: &str, part: &str) {
-    assert!(text.contains(part), "no {part:?} in:\n{text}");
+    run_weir(cluster, node, &format!("{command} --json"), code).await.json().unwrap()
 }
 
 #[tokio::test]
@@ -53,11 +38,11 @@ async fn status_is_healthy_under_writes_and_sees_a_kill_at_once() {
     assert_eq!(column(&status["nodes"], "safe_to_stop"), json!([false, false, false]));
 
     cluster.kill(1).await.unwrap();
-    let page = run(&cluster, 0, "status", 1).await.stdout;
+    let page = run_weir(&cluster, 0, "status", 1).await.stdout;
     for part in ["is unavailable", "1/3 nodes up", "n1, n2 (down), n3 (down)", "weir recover"] {
         assert_has(&page, part);
     }
-    run(&cluster, 0, "status --wait --timeout 200ms", 1).await;
+    run_weir(&cluster, 0, "status --wait --timeout 200ms", 1).await;
 
     let waiting = cluster.spawn_weir(2, "status --wait").unwrap();
     cluster.spawn(1).unwrap();
@@ -70,34 +55,34 @@ async fn status_is_healthy_under_writes_and_sees_a_kill_at_once() {
 async fn a_change_needs_consent_can_be_reattached_and_outlives_its_node() {
     let mut cluster = start(1, "--shards 2").await;
     assert_eq!(ask(&mut connect(&cluster, 0).await, "SET k v").await, "OK");
-    assert_has(&run(&cluster, 0, "node remove n1 --yes", 1).await.stderr, "weir start --join");
+    assert_has(&run_weir(&cluster, 0, "node remove n1 --yes", 1).await.stderr, "weir start --join");
     let second = cluster.join(0, "").await.unwrap();
-    wait_for("the new node is reported as idle", async || {
+    wait_until("the new node is reported as idle", async || {
         let status = run_json(&cluster, 0, "status --wait", 0).await;
-        (column(&status["warnings"], "code") == json!(["single-replica", "idle-node"])).then_some(())
+        column(&status["warnings"], "code") == json!(["single-replica", "idle-node"])
     })
     .await;
 
     let plan = run_json(&cluster, 0, "node drain n1 --dry-run", 0).await;
     assert_eq!(column(&plan["steps"], "to"), json!([["n2"], ["n2"], ["n2"]]));
-    let unconfirmed = run(&cluster, 0, "node drain n1", 1).await.stderr;
+    let unconfirmed = run_weir(&cluster, 0, "node drain n1", 1).await.stderr;
     assert_has(&unconfirmed, "add n2, remove n1");
     assert_has(&unconfirmed, "--yes");
     assert_has(run_json(&cluster, 0, "node drain n9 --yes", 1).await["error"].as_str().unwrap(), "n1, n2");
     assert_eq!(column(&run_json(&cluster, 0, "status --wait", 0).await["nodes"], "replicas"), json!([2, 0]));
 
     assert_eq!(run_json(&cluster, 0, "node drain n1 --yes --no-wait", 0).await["done"], false);
-    assert_has(&run(&cluster, 0, "node drain n1", 0).await.stdout, "n1 is drained");
+    assert_has(&run_weir(&cluster, 0, "node drain n1", 0).await.stdout, "n1 is drained");
     let status = run_json(&cluster, second, "status --wait", 0).await;
     assert_eq!(column(&status["nodes"], "state"), json!(["drained", "active"]));
     for probe in ["/readyz", "/safe-to-stop"] {
         let admin_port = cluster.port(0) + 20_000;
-        wait_for(probe, async || http_get(admin_port, probe).await.0.contains("200").then_some(())).await;
+        wait_until(probe, async || http_get(admin_port, probe).await.0.contains("200")).await;
     }
 
     assert_eq!(run_json(&cluster, 0, "node remove n1 --yes", 0).await["done"], true);
     assert_eq!(column(&run_json(&cluster, second, "status --wait", 0).await["nodes"], "name"), json!(["n2"]));
-    run(&cluster, second, "node remove n1 --yes", 1).await;
+    run_weir(&cluster, second, "node remove n1 --yes", 1).await;
     assert_eq!(run_json(&cluster, second, "node remove n1 --if-exists --yes", 0).await["changes"], false);
     assert_eq!(ask(&mut connect(&cluster, second).await, "GET k").await, "v");
 }
@@ -106,7 +91,7 @@ async fn a_change_needs_consent_can_be_reattached_and_outlives_its_node() {
 async fn only_administrators_and_named_users_may_call_weir() {
     let cluster = start(1, "--shards 1 --requirepass pw --plain-port {plain-port}").await;
     let address = format!("127.0.0.1:{}", cluster.plain_port(0));
-    let mut client = Connection::open(&address, Duration::from_secs(30)).await.unwrap();
+    let mut client = plain(&cluster, 0).await;
     assert_eq!(ask(&mut client, "WEIR PEERPORT").await, (cluster.port(0) + 10_000).to_string());
     let session = "
         WEIR STATUS    => -NOAUTH Authentication required.
@@ -153,7 +138,7 @@ async fn every_command_connects_with_tls_and_never_prints_the_password() {
     script(&mut connect(&cluster, 0).await, "AUTH hunter@2 => OK\nXGROUP CREATE s g 0 MKSTREAM => OK").await;
 
     for command in ["status --wait", "init", "rebalance", "upgrade finalize", "verify", "consumers s g"] {
-        let output = run(&cluster, 0, &format!("{command} --url {url} {tls} --json --yes"), 0).await;
+        let output = run_weir(&cluster, 0, &format!("{command} --url {url} {tls} --json --yes"), 0).await;
         assert!(output.json().is_ok() && !output.to_string().contains("hunter"), "{output}");
     }
     for (arguments, code, hint) in [
@@ -166,7 +151,7 @@ async fn every_command_connects_with_tls_and_never_prints_the_password() {
         (format!("node remove {url}"), 2, "node name"),
         ("status --help".to_owned(), 0, "WEIR_URL"),
     ] {
-        let output = run(&cluster, 0, &arguments, code).await.to_string();
+        let output = run_weir(&cluster, 0, &arguments, code).await.to_string();
         assert!(output.contains(hint) && !output.contains("hunter"), "{arguments}: {output}");
     }
 

@@ -1,8 +1,8 @@
 //! What is on disk: everything after a restart, no more than a bound, and the modes of durability.
 
-use std::path::Path;
 use std::time::Duration;
 use weir_harness::connection::show;
+use weir_harness::disk::bytes_in;
 use weir_harness::testing::{
     TestCluster, ask, ask_until, ask_value, connect, http_get, key_led_by, metric_in, start,
     start_with_defaults,
@@ -76,7 +76,7 @@ async fn the_log_is_dropped_behind_snapshots() {
     // 30 MB were written; a few segments, their reserve and snapshots remain.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(15);
     loop {
-        let used = disk_usage(&cluster.data(0));
+        let used = bytes_in(&cluster.data(0));
         if used < 12 << 20 {
             break;
         }
@@ -84,18 +84,6 @@ async fn the_log_is_dropped_behind_snapshots() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(ask(&mut c, "XLEN s").await, "10");
-}
-
-fn disk_usage(dir: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(dir) else { return 0 };
-    entries
-        .flatten()
-        .map(|entry| match entry.metadata() {
-            Ok(meta) if meta.is_dir() => disk_usage(&entry.path()),
-            Ok(meta) => meta.len(),
-            Err(_) => 0,
-        })
-        .sum()
 }
 
 #[tokio::test]

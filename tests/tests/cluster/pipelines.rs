@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::timeout;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, metric, start, wait_for};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, metric, plain, start, wait_until};
 use weir_resp::encode_command;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -21,20 +21,15 @@ pub(crate) async fn settled_cluster() -> TestCluster {
     let cluster = start(3, "--plain-port {plain-port}").await;
     for node in 0..3 {
         let leads = async || metric(&cluster, node, "weir_raft_is_leader", &[&node.to_string()]).await;
-        wait_for("the preferred node leads", async || (leads().await == Some(1.0)).then_some(())).await;
+        wait_until("the preferred node leads", async || leads().await == Some(1.0)).await;
     }
     ask_until(&mut connect(&cluster, LEADER).await, "DEL {q}", |reply| reply == "0").await;
-    ask_until(&mut through_follower(&cluster).await, "DEL {q}", |reply| reply == "0").await;
+    ask_until(&mut plain(&cluster, FOLLOWER).await, "DEL {q}", |reply| reply == "0").await;
     cluster
 }
 
-async fn through_follower(cluster: &TestCluster) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(FOLLOWER));
-    Connection::open(&address, PATIENCE).await.expect("a connection")
-}
-
 pub(crate) async fn both_ports(cluster: &TestCluster) -> [Connection; 2] {
-    [connect(cluster, LEADER).await, through_follower(cluster).await]
+    [connect(cluster, LEADER).await, plain(cluster, FOLLOWER).await]
 }
 
 /// Commands with their expected replies.
@@ -146,7 +141,7 @@ async fn commands_succeed_in_a_pipeline_whose_script_gets_busy() {
     let cluster = settled_cluster().await;
     let (mut pipeline, mut other) = (Pipeline::default(), connect(&cluster, LEADER).await);
     assert_eq!(ask(&mut other, "CONFIG SET busy-reply-threshold 1").await, "OK");
-    let (mut c, ended) = (through_follower(&cluster).await, Cell::new(false));
+    let (mut c, ended) = (plain(&cluster, FOLLOWER).await, Cell::new(false));
     let script = async {
         Pipeline::default().script("for _ = 1, 2e7 do end return 1", "1 {q}z", 1).check(&mut other).await;
         ended.set(true);
@@ -239,7 +234,7 @@ async fn a_mixed_pipeline_pauses_while_its_large_replies_are_unread() {
 #[tokio::test]
 async fn a_follower_forwards_new_scripts_and_large_replies() {
     let cluster = settled_cluster().await;
-    let (mut c, mut other) = (through_follower(&cluster).await, through_follower(&cluster).await);
+    let (mut c, mut other) = (plain(&cluster, FOLLOWER).await, plain(&cluster, FOLLOWER).await);
     let mut pipeline = Pipeline::default();
     // The leader meets each script once by itself or in a pipeline, and then knows it.
     for (alone, text) in [(true, "a"), (true, "a"), (false, "b"), (false, "b")] {

@@ -3,22 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{TestCluster, ask, ask_until, ask_value, connect, key_led_by, prepare, start};
+use weir_harness::connection::{show, words};
+use weir_harness::testing::{PLAIN, ask, ask_until, ask_value, connect, key_led_by, plain, prepare, start};
 use weir_resp::Value;
 
-const WITH_PLAIN: &str = "--plain-port {plain-port}";
 /// Longer than the write timeout and two elections.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-async fn plain(cluster: &TestCluster, node: usize) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    Connection::open(&address, Duration::from_secs(5)).await.expect("a connection")
-}
-
 #[tokio::test]
 async fn any_node_does_what_any_other_leads() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let keys = [key_led_by(&cluster, 0).await, key_led_by(&cluster, 1).await, key_led_by(&cluster, 2).await];
     for node in 0..3 {
         let mut c = plain(&cluster, node).await;
@@ -77,7 +71,7 @@ async fn any_node_does_what_any_other_leads() {
 
 #[tokio::test]
 async fn pipelines_keep_their_order_and_transactions_are_one_unit() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let (here, there) = (key_led_by(&cluster, 0).await, key_led_by(&cluster, 1).await);
     let mut c = plain(&cluster, 0).await;
     for n in 1..=500 {
@@ -119,7 +113,7 @@ async fn pipelines_keep_their_order_and_transactions_are_one_unit() {
 
 #[tokio::test]
 async fn with_one_shard_keys_of_one_command_may_lie_anywhere() {
-    let cluster = start(3, &format!("{WITH_PLAIN} --shards 1")).await;
+    let cluster = start(3, &format!("{PLAIN} --shards 1")).await;
     let mut c = plain(&cluster, 2).await;
     for (command, reply) in [
         ("MSET a 1 b 2 c 3", "OK"),
@@ -145,7 +139,7 @@ async fn with_one_shard_keys_of_one_command_may_lie_anywhere() {
 
 #[tokio::test]
 async fn readers_wait_at_the_leader_and_go_with_their_client() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let key = key_led_by(&cluster, 1).await;
     let (mut reader, mut writer) = (plain(&cluster, 0).await, plain(&cluster, 2).await);
     let mut leader = connect(&cluster, 1).await;
@@ -188,7 +182,7 @@ async fn readers_wait_at_the_leader_and_go_with_their_client() {
 
 #[tokio::test]
 async fn a_failover_behind_the_plain_port_loses_nothing_that_was_answered() {
-    let mut cluster = prepare(3, WITH_PLAIN);
+    let mut cluster = prepare(3, PLAIN);
     cluster.start_all().await.expect("ready");
     let key = key_led_by(&cluster, 1).await;
     let mut c = plain(&cluster, 0).await;
@@ -253,7 +247,7 @@ async fn a_failover_behind_the_plain_port_loses_nothing_that_was_answered() {
 
 #[tokio::test]
 async fn users_are_checked_at_the_plain_port_too() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let key = key_led_by(&cluster, 1).await;
     let mut c = plain(&cluster, 0).await;
     assert_eq!(ask(&mut c, "ACL SETUSER u on nopass ~mine:* +@all").await, "OK");

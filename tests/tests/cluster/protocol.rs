@@ -1,12 +1,9 @@
 //! Bytes that are no commands, commands that are none of ours, and connections that misbehave: each ends in one clear
 //! error, and nobody else notices.
 
-use std::time::Duration;
 use tokio::time::timeout;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, start, wait_for};
-
-const PATIENCE: Duration = Duration::from_secs(30);
+use weir_harness::testing::{PATIENCE, TestCluster, ask, ask_until, connect, start, wait_for};
 
 /// Sends bytes on a new connection and returns all replies up to the point where the server closes it.
 async fn replies_until_closed(cluster: &TestCluster, bytes: &[u8]) -> Vec<String> {

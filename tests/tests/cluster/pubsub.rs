@@ -2,13 +2,8 @@
 
 use std::time::Duration;
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, ask_until, connect, key_led_by, start};
-
-async fn next(c: &mut Connection) -> String {
-    let value = tokio::time::timeout(Duration::from_secs(15), c.receive()).await.expect("a message in time");
-    show(&value.expect("still open"))
-}
+use weir_harness::connection::{show, words};
+use weir_harness::testing::{ask, ask_until, connect, key_led_by, receive, start};
 
 #[tokio::test]
 async fn a_message_reaches_the_clients_of_all_nodes_in_the_order_of_its_publisher() {
@@ -32,13 +27,13 @@ async fn a_message_reaches_the_clients_of_all_nodes_in_the_order_of_its_publishe
     }
     for (node, c) in publishers.iter_mut().enumerate() {
         for _ in 0..MESSAGES {
-            assert_eq!(next(c).await, "1", "n{}: the subscribers of this node are counted", node + 1);
+            assert_eq!(receive(c).await, "1", "n{}: the subscribers of this node are counted", node + 1);
         }
     }
     for c in &mut ears {
         let mut seen = [0; 3];
         for _ in 0..3 * MESSAGES {
-            let message = next(c).await;
+            let message = receive(c).await;
             let parts = message.trim_matches(['[', ']']).split(", ").collect::<Vec<_>>();
             let [_, "chan:*", channel, n] = parts[..] else { panic!("{message}") };
             let from: usize = channel[5..].parse().expect("a node");
@@ -65,7 +60,7 @@ async fn a_shard_channel_is_served_by_its_leader_and_heard_on_after_a_change_of_
     assert_eq!(ask(&mut ear, &format!("SSUBSCRIBE {channel}")).await, format!("[ssubscribe, {channel}, 1]"));
     let mut c = connect(&cluster, 0).await;
     assert_eq!(ask(&mut c, &format!("SPUBLISH {channel} one")).await, "1");
-    assert_eq!(next(&mut ear).await, format!("[smessage, {channel}, one]"));
+    assert_eq!(receive(&mut ear).await, format!("[smessage, {channel}, one]"));
     assert_eq!(ask(&mut c, &format!("PUBSUB SHARDNUMSUB {channel}")).await, format!("[{channel}, 1]"));
 
     // The node stands still until another leads its shard, and then hears what is published there.

@@ -1,26 +1,19 @@
 //! `weir import FILE` and `weir export`, with the files that real servers wrote for `node/rdb`.
 
-mod system;
+pub(crate) mod system;
 
 use std::fs;
 use weir_harness::connection::Connection;
 use weir_harness::operator::{Output, Running};
 use weir_harness::process::{Cluster, weir_binary};
-use weir_harness::testing::{ask, script, start};
+use weir_harness::testing::{PLAIN, ask, assert_has, plain, run_weir, script, start};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/rdb/tests/files");
-const PLAIN: &str = "--plain-port {plain-port}";
-
-async fn connect_plain(cluster: &Cluster) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(0));
-    Connection::open(&address, std::time::Duration::from_secs(5)).await.expect("a connection")
-}
 
 /// Runs `weir COMMAND`, and checks its exit code and that its output has each of `texts`.
 async fn expect(cluster: &Cluster, command: &str, code: i32, texts: &[&str]) -> Output {
-    let output = cluster.weir(0, command).await.expect("weir starts");
-    assert_eq!(output.code, Some(code), "weir {command}: {output}");
-    texts.iter().for_each(|text| assert!(output.to_string().contains(text), "no {text:?} in {output}"));
+    let output = run_weir(cluster, 0, command, code).await;
+    texts.iter().for_each(|text| assert_has(&output.to_string(), text));
     output
 }
 
@@ -37,7 +30,7 @@ fn strings_file(keys: &[(&str, Option<u64>)]) -> Vec<u8> {
 #[tokio::test]
 async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
     let cluster = start(3, PLAIN).await;
-    let mut weir = connect_plain(&cluster).await;
+    let mut weir = plain(&cluster, 0).await;
     let import = format!("import {FILES}/redis-8.10.rdb --database 0");
     expect(&cluster, &format!("{import} --dry-run"), 0, &["an array", "in database 2", "would be refused"])
         .await;
@@ -79,7 +72,7 @@ async fn an_import_changes_nothing_until_it_can_do_what_was_asked() {
 #[tokio::test]
 async fn all_files_are_checked_before_the_first_is_imported() {
     let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
-    let mut weir = connect_plain(&cluster).await;
+    let mut weir = plain(&cluster, 0).await;
     let file = |name: &str, bytes: &[u8]| {
         let path = directory.path().join(name);
         fs::write(&path, bytes).expect("writable");
@@ -124,7 +117,7 @@ async fn all_files_are_checked_before_the_first_is_imported() {
 async fn databases_keep_their_numbers_unless_they_are_mapped() {
     let (cluster, directory) =
         (start(1, &format!("{PLAIN} --shards 3")).await, tempfile::tempdir().expect("a directory"));
-    let mut weir = connect_plain(&cluster).await;
+    let mut weir = plain(&cluster, 0).await;
     let mut bytes = b"REDIS0009".to_vec();
     for (database, value) in [(0, b'a'), (1, b'b'), (20, b'c')] {
         bytes.extend([0xfe, database, 0, 1, b'k', 1, value]);
@@ -169,7 +162,7 @@ async fn databases_keep_their_numbers_unless_they_are_mapped() {
 #[tokio::test]
 async fn an_export_lists_what_its_version_cannot_carry() {
     let (cluster, directory) = (start(3, PLAIN).await, tempfile::tempdir().expect("a directory"));
-    let mut weir = connect_plain(&cluster).await;
+    let mut weir = plain(&cluster, 0).await;
     let import = format!("import {FILES}/redis-8.10.rdb --database 0 --skip-unsupported");
     expect(&cluster, &import, 0, &[]).await;
     script(&mut weir, "XCFGSET stream RETAIN-MAXLEN 1000 => OK\nACL SETUSER app on nopass => OK").await;
@@ -195,7 +188,7 @@ async fn an_export_lists_what_its_version_cannot_carry() {
 #[tokio::test]
 async fn an_export_names_policies_timers_and_retain_unacked_and_keeps_waiting_entries() {
     let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
-    let mut weir = connect_plain(&cluster).await;
+    let mut weir = plain(&cluster, 0).await;
     let setup = "XADD policy 1-0 f v => 1-0
         XGROUP CREATE policy g 0 => OK
         XGROUP POLICY policy g BACKOFF 3600000 => OK

@@ -1,25 +1,18 @@
 //! Writes that the plain port has forwarded to a leader that dies.
 
-use std::time::Duration;
-use weir_harness::connection::{Connection, show, words};
+use weir_harness::connection::{Connection, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, leader_of, metric, script, start, wait_for};
+use weir_harness::testing::{ask, leader_of, metric, plain, receive, script, start, wait_for};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Long elections let a slow machine finish a failover within the time for which commands are held.
 const SETTINGS: &str =
     "--shards 1 --plain-port {plain-port} --election-timeout-ms-min 500 --election-timeout-ms-max 1000";
 const POP_SCRIPT: &str = "return{redis.call('LPOP',KEYS[1])}";
 
 async fn connect(cluster: &Cluster, node: usize) -> Connection {
-    let mut connection =
-        Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), PATIENCE).await.unwrap();
+    let mut connection = plain(cluster, node).await;
     script(&mut connection, "SELECT 1 => OK").await;
     connection
-}
-
-async fn receive(connection: &mut Connection) -> String {
-    show(&tokio::time::timeout(PATIENCE, connection.receive()).await.unwrap().unwrap())
 }
 
 #[tokio::test]

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use weir_harness::connection::Connection;
 use weir_harness::process::{sim_binary, weir_binary};
-use weir_harness::testing::{http_get, script, start};
+use weir_harness::testing::{http_get, plain, script, start};
 
 const SETTINGS_INTRO: &str = "# Settings reference
 
@@ -181,8 +180,7 @@ impl Family {
 async fn scrape_all_families() -> BTreeMap<String, Family> {
     let declared = declared_metrics(&workspace().join("node"));
     let cluster = start(3, "--shards 1 --plain-port {plain-port}").await;
-    let address = format!("127.0.0.1:{}", cluster.plain_port(0));
-    let mut client = Connection::open(&address, Duration::from_secs(5)).await.expect("a connection");
+    let mut client = plain(&cluster, 0).await;
     let workload = "
         XGROUP CREATE s g 0 MKSTREAM     => OK
         XGROUP POLICY s g MAXDELIVER 3   => OK

@@ -1,25 +1,14 @@
 //! Reads on followers, and the roles that cluster clients see with and without replica ports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use weir_client::{Client, Options, Tls};
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::connection::{Connection, show};
 use weir_harness::testing::{
-    TestCluster, ask, ask_until, ask_value, connect, http_get, key_led_by, leader_of, metric_in, prepare,
-    script, start, wait_for,
+    TestCluster, ask, ask_until, ask_value, call, connect, connect_to, http_get, key_led_by, leader_of,
+    metric_in, plain, prepare, script, start, wait_for, wait_until,
 };
 use weir_resp::Value;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-async fn call(connection: &mut Connection, command: &[&str]) -> String {
-    show(&connection.call(command, TIMEOUT).await.expect("a reply"))
-}
-
-async fn open(port: u16) -> Connection {
-    Connection::open(&format!("127.0.0.1:{port}"), TIMEOUT).await.expect("a connection")
-}
 
 async fn follower_reads(cluster: &TestCluster, node: usize) -> f64 {
     let (_, page) = http_get(cluster.port(node) + 20_000, "/metrics").await;
@@ -28,10 +17,7 @@ async fn follower_reads(cluster: &TestCluster, node: usize) -> f64 {
 }
 
 fn items(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(items) => items,
-        other => panic!("{other:?}"),
-    }
+    value.array().unwrap_or_else(|| panic!("{value:?}"))
 }
 
 #[tokio::test]
@@ -215,7 +201,7 @@ async fn check_roles(cluster: &TestCluster, nodes: usize) -> Topology {
     let topology = wait_for("all nodes to agree", async || {
         let mut seen = Vec::new();
         for port in &ports {
-            let mut connection = open(*port).await;
+            let mut connection = connect_to(*port).await;
             ask(&mut connection, "CLUSTER INFO").await.contains("cluster_state:ok").then_some(())?;
             seen.push(Topology::from_nodes(&mut connection, *port).await);
         }
@@ -226,7 +212,7 @@ async fn check_roles(cluster: &TestCluster, nodes: usize) -> Topology {
     .await;
     assert_eq!(topology.ids.values().collect::<BTreeSet<_>>().len(), ports.len(), "{topology:?}");
     for port in ports {
-        let mut connection = open(port).await;
+        let mut connection = connect_to(port).await;
         assert_eq!(Topology::from_slots(&mut connection).await, topology);
         let mut shards = Topology::from_shards(&mut connection).await;
         shards.ids.retain(|port, _| topology.ids.contains_key(port));
@@ -243,7 +229,7 @@ async fn check_roles(cluster: &TestCluster, nodes: usize) -> Topology {
             assert!(info.contains("role:slave") && info.contains(&format!("master_port:{master}")), "{info}");
             assert!(hello.contains("role, replica"), "{hello}");
             let shard_id = ask(&mut connection, "CLUSTER MYSHARDID").await;
-            assert_eq!(shard_id, ask(&mut open(*master).await, "CLUSTER MYSHARDID").await);
+            assert_eq!(shard_id, ask(&mut connect_to(*master).await, "CLUSTER MYSHARDID").await);
             continue;
         }
         assert!(
@@ -270,7 +256,7 @@ async fn with_replica_ports_every_address_has_one_role_in_all_replies() {
     assert_eq!(topology.masters[&cluster.plain_port(1)], cluster.port(0));
 
     assert_eq!(ask(&mut connect(&cluster, 0).await, &format!("SET {key} v")).await, "OK");
-    let mut replica = open(cluster.plain_port(1)).await;
+    let mut replica = plain(&cluster, 1).await;
     let moved = format!("-MOVED ? {}", cluster.address(0));
     script(&mut replica, &format!("GET {key} => {moved}\nREADONLY => OK\nSET {key} w => {moved}")).await;
     ask_until(&mut replica, &format!("GET {key}"), |value| value == "v").await;
@@ -308,10 +294,7 @@ async fn tls_clients_are_given_the_tls_replica_port() {
         .flat_map(|node| [cluster.tls_port(node), cluster.plain_port(node)])
         .map(|port| format!("127.0.0.1:{port}"))
         .collect();
-    wait_for("the TLS ports of both roles", async || {
-        (BTreeSet::from_iter(client.nodes()) == expected).then_some(())
-    })
-    .await;
+    wait_until("the TLS ports of both roles", async || BTreeSet::from_iter(client.nodes()) == expected).await;
     let plaintext = Topology::from_slots(&mut connect(&cluster, 0).await).await;
     assert_eq!((plaintext.ids.len(), plaintext.masters.len()), (3, 0), "{plaintext:?}");
 }

@@ -5,7 +5,8 @@ use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::slots::slot_of;
 use weir_harness::testing::{
-    TestCluster, ask, ask_until, connect, key_led_by, metric, script, start, start_with_defaults,
+    TestCluster, ask, ask_until, client_without, connect, key_led_by, metric, script, start,
+    start_with_defaults,
 };
 use weir_resp::Value;
 
@@ -20,12 +21,6 @@ async fn insist(client: &mut ClusterClient, key: &str, lines: &str) -> Value {
         last = reply.unwrap_or_else(|error| panic!("{line}: {error}"));
     }
     last
-}
-
-/// A client of the nodes that are left when `node` is gone.
-fn client_without(cluster: &TestCluster, node: usize) -> ClusterClient {
-    let others: Vec<String> = (0..cluster.len()).filter(|n| *n != node).map(|n| cluster.address(n)).collect();
-    ClusterClient::new(&others, Duration::from_secs(6))
 }
 
 /// Everything about a stream but idle times, which pass: entries, counters, groups, consumers, pending lists. The

@@ -6,15 +6,15 @@ mod redis_interface;
 use crate::membership::writer::Writer;
 use anyhow::Result;
 use serde_json::{Value, json};
-use std::time::Duration;
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{Connection, show, words};
+use weir_harness::connection::{show, words};
 use weir_harness::process::Cluster;
 use weir_harness::slots::slot_of;
-use weir_harness::testing::{ask, ask_until, connect, leader_of, metric, script, start, wait_for};
+use weir_harness::testing::{
+    PATIENCE, PLAIN, ask, ask_until, column, connect, leader_of, metric, plain, script, start, wait_for,
+    wait_until,
+};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const PLAIN: &str = "--plain-port {plain-port}";
 const FUTURE_MS: u64 = 32_503_680_000_000;
 
 /// `%` stands for a key prefix.
@@ -32,11 +32,11 @@ const PREFIXES: usize = 30;
 
 /// Runs `commands` for every prefix, and returns the replies.
 async fn for_all_prefixes(cluster: &Cluster, commands: &str) -> Vec<String> {
-    let (mut client, mut replies) = (ClusterClient::new(&cluster.addresses(), TIMEOUT), Vec::new());
+    let (mut client, mut replies) = (ClusterClient::new(&cluster.addresses(), PATIENCE), Vec::new());
     for prefix in (0..PREFIXES).map(|n| format!("{{{n}}}")) {
         for command in commands.trim().split([';', '\n']) {
             let command = command.replace('%', &prefix).replace('$', &FUTURE_MS.to_string());
-            let reply = client.insist(&prefix, &words(&command), TIMEOUT).await.expect(&command);
+            let reply = client.insist(&prefix, &words(&command), PATIENCE).await.expect(&command);
             replies.push(format!("{command} => {}", show(&reply)));
         }
     }
@@ -47,14 +47,6 @@ fn shards(status: &Value) -> &[Value] {
     status["shards"].as_array().expect("shards")
 }
 
-fn field(list: &Value, name: &str) -> Value {
-    list.as_array().expect("a list").iter().map(|item| item[name].clone()).collect()
-}
-
-async fn plain(cluster: &Cluster, node: usize) -> Result<Connection> {
-    Ok(Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(node)), TIMEOUT).await?)
-}
-
 async fn assert_refused(cluster: &Cluster, command: &str, reason: &str) -> Result<()> {
     let output = cluster.weir(0, &format!("{command} --yes")).await?;
     assert!(!output.success() && output.stderr.contains(reason), "{command}: {output}");
@@ -63,9 +55,9 @@ async fn assert_refused(cluster: &Cluster, command: &str, reason: &str) -> Resul
 
 /// Stores `count` times 100 kB under one hash tag.
 async fn fill(cluster: &Cluster, tag: &str, count: usize) {
-    let (mut client, value) = (ClusterClient::new(&cluster.addresses(), TIMEOUT), "x".repeat(100_000));
+    let (mut client, value) = (ClusterClient::new(&cluster.addresses(), PATIENCE), "x".repeat(100_000));
     for key in (0..count).map(|n| format!("{{{tag}}}{n}")) {
-        client.insist(&key, &["SET", &key, &value], TIMEOUT).await.expect("a write");
+        client.insist(&key, &["SET", &key, &value], PATIENCE).await.expect("a write");
     }
 }
 
@@ -88,21 +80,21 @@ async fn all_state_survives_growing_shrinking_and_a_restart() -> Result<()> {
     cluster.start_node(added).await?;
 
     let plan = cluster.operate(0, "rebalance --shards 8 --json").await?.json()?;
-    assert_eq!(field(&plan["added_shards"], "shard"), json!([3, 4, 5, 6, 7]));
+    assert_eq!(column(&plan["added_shards"], "shard"), json!([3, 4, 5, 6, 7]));
     let status = cluster.wait_healthy(added).await?;
     assert!(shards(&status).iter().all(|shard| shard["keys"].as_u64() > Some(0)), "{status}");
-    assert_eq!(field(&status["nodes"], "replicas"), json!([6, 6, 6, 6]));
+    assert_eq!(column(&status["nodes"], "replicas"), json!([6, 6, 6, 6]));
     assert_eq!(for_all_prefixes(&cluster, READS).await, expected);
     assert_eq!(cluster.operate(1, "rebalance --shards 8 --json").await?.json()?["changes"], false);
     writer.reaches_every_shard().await;
 
     cluster.operate(1, "rebalance --shards 2").await?;
-    assert_eq!(field(&cluster.wait_healthy(0).await?["shards"], "shard"), json!([0, 1]));
+    assert_eq!(column(&cluster.wait_healthy(0).await?["shards"], "shard"), json!([0, 1]));
     writer.assert_nothing_lost().await;
     for node in 0..4 {
         let groups = cluster.data(node).join("groups");
         let is_deleted = |group: u32| !groups.join(group.to_string()).exists();
-        wait_for("the removed shards are deleted", async || (3..=8).all(is_deleted).then_some(())).await;
+        wait_until("the removed shards are deleted", async || (3..=8).all(is_deleted)).await;
         assert_eq!(metric(&cluster, node, "weir_shards", &[]).await, Some(2.0));
         cluster.kill(node).await?;
     }
@@ -122,7 +114,7 @@ async fn all_state_survives_growing_shrinking_and_a_restart() -> Result<()> {
 #[tokio::test]
 async fn a_second_shard_needs_consent_and_one_shard_allows_cross_slot_commands_again() -> Result<()> {
     let cluster = start(1, PLAIN).await;
-    let mut connection = plain(&cluster, 0).await?;
+    let mut connection = plain(&cluster, 0).await;
     script(&mut connection, "MSET a 1 b 2 => OK").await;
     for (command, reason) in [
         ("rebalance --shards 2", "--accept-crossslot-errors"),
@@ -163,7 +155,7 @@ async fn shards_are_balanced_by_bytes_within_the_memory_limit() -> Result<()> {
 
     let plan = cluster.operate(0, "rebalance --shards 2 --json").await?.json()?;
     assert!(plan["migrations"][0]["bytes"].as_u64() >= Some(3_000_000), "{plan}");
-    assert_eq!(field(&cluster.wait_healthy(0).await?["shards"], "keys"), json!([30, 30]));
+    assert_eq!(column(&cluster.wait_healthy(0).await?["shards"], "keys"), json!([30, 30]));
     Ok(())
 }
 
@@ -185,11 +177,11 @@ async fn a_hot_stream_gets_its_own_shard_and_its_subscribers_are_told() -> Resul
     );
     script(&mut connection, &format!("XLEN hot => -MOVED {slot} {}", cluster.address(2))).await;
     script(&mut connect(&cluster, 2).await, "XLEN hot => 1").await;
-    assert_eq!(show(&tokio::time::timeout(TIMEOUT, subscriber.receive()).await??), "[sunsubscribe, hot, 0]");
+    assert_eq!(show(&tokio::time::timeout(PATIENCE, subscriber.receive()).await??), "[sunsubscribe, hot, 0]");
 
     cluster.operate(0, &format!("slots move {slot} --to {before}")).await?;
     let status = cluster.wait_healthy(0).await?;
-    assert!(field(&status["warnings"], "code").to_string().contains("empty-shard"), "{status}");
+    assert!(column(&status["warnings"], "code").to_string().contains("empty-shard"), "{status}");
     ask_until(&mut connection, "XLEN hot", |reply| reply == "1").await;
     Ok(())
 }
@@ -198,10 +190,10 @@ async fn a_hot_stream_gets_its_own_shard_and_its_subscribers_are_told() -> Resul
 async fn a_slow_migration_shows_its_progress_and_what_blocks_it_and_can_be_cancelled() -> Result<()> {
     let mut cluster = start(3, "--shards 2 --replicas 1").await;
     fill(&cluster, "b", 30).await;
-    let before = field(&cluster.wait_healthy(0).await?["shards"], "slots");
+    let before = column(&cluster.wait_healthy(0).await?["shards"], "slots");
     cluster.operate(0, "slots move 0-9000 --to new --rate 20kb --no-wait").await?;
     let status = operation_where(&cluster, 1, |first| first["bytes"].as_u64() >= Some(3_000_000)).await;
-    assert_eq!(field(&status["operations"], "kind"), json!(["migrate", "migrate"]));
+    assert_eq!(column(&status["operations"], "kind"), json!(["migrate", "migrate"]));
     assert_eq!((&status["healthy"], &status["operations"][0]["blocked"]), (&json!(false), &json!(false)));
     assert_eq!(metric(&cluster, 2, "weir_migrations", &[]).await, Some(2.0));
     assert_eq!(
@@ -220,7 +212,7 @@ async fn a_slow_migration_shows_its_progress_and_what_blocks_it_and_can_be_cance
     assert!(cancelled.stdout.contains("has 2 shards"), "{cancelled}");
     let status = cluster.wait_healthy(0).await?;
     assert_eq!(
-        (field(&status["shards"], "slots"), field(&status["shards"], "keys")),
+        (column(&status["shards"], "slots"), column(&status["shards"], "keys")),
         (before, json!([30, 0]))
     );
     Ok(())

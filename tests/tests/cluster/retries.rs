@@ -9,18 +9,9 @@ pub(crate) mod fixture;
 mod protocol;
 mod stranded;
 
-use std::time::Duration;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
 use weir_harness::testing::{ask, metric, script, wait_for};
-
-const TIMEOUT: Duration = Duration::from_secs(30);
-const PLAIN: &str = "--plain-port {plain-port}";
-
-async fn plain(cluster: &Cluster, node: usize) -> Connection {
-    let address = format!("127.0.0.1:{}", cluster.plain_port(node));
-    Connection::open(&address, TIMEOUT).await.expect("a connection")
-}
 
 /// Creates the group `g` with a policy, and delivers the entry `1-1` to the consumer `ann`.
 async fn deliver_one(client: &mut Connection, key: &str, policy: &str) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, connect, leader_of, start};
+use weir_harness::testing::{TestCluster, ask, connect, leader_of, start, wait_within};
 use weir_resp::Value;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -17,12 +17,8 @@ async fn setup(arguments: &str) -> (TestCluster, Connection) {
     let cluster = start(3, arguments).await;
     // The keys belong to the last shard. Leadership stops moving once its preferred node leads it.
     let preferred = if arguments == ONE_SHARD { 0 } else { 2 };
-    let settled = async {
-        while leader_of(&cluster, "{q}").await != preferred {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, settled).await.expect("the preferred node leads");
+    let settled = async || leader_of(&cluster, "{q}").await == preferred;
+    wait_within(PATIENCE, "the preferred node leads", settled).await;
     let connection = to_leader(&cluster).await;
     (cluster, connection)
 }

@@ -3,14 +3,16 @@
 use futures_util::future::join_all;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
+use weir_harness::disk::bytes_in;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{TestCluster, ask, connect, http_get, leader_of, metric, prepare, script, start};
+use weir_harness::testing::{
+    TestCluster, ask, connect, http_get, leader_of, metric, prepare, script, start, wait_within,
+};
 use weir_tests::chaos::sandbox::mount_tmpfs;
 
 const MIB: usize = 1 << 20;
@@ -81,11 +83,7 @@ async fn churn(cluster: &Cluster, keys: &[&str], entry: usize, live: usize, tota
 }
 
 async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition().await {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
+    wait_within(PATIENCE, what, condition).await;
 }
 
 async fn expect_probe(cluster: &Cluster, node: usize, path: &str, code: &str, text: &str) {
@@ -112,14 +110,6 @@ async fn expect_writes_to_resume(cluster: &Cluster) {
 
 async fn ask_node(cluster: &Cluster, node: usize, command: &str) -> String {
     show(&connect(cluster, node).await.call(&words(command), PATIENCE).await.expect("a reply"))
-}
-
-fn bytes_in(dir: &Path) -> usize {
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(meta) if meta.is_dir() => bytes_in(&entry.path()),
-        other => other.map_or(0, |meta| meta.len() as usize),
-    };
-    std::fs::read_dir(dir).expect("a directory").flatten().map(size).sum()
 }
 
 /// The entry that deletes the data also makes a regular snapshot due, which keeps a quarter of the threshold as a tail.
@@ -226,7 +216,7 @@ mod system {
 
             let reply = ask_node(&cluster, leader_of(&cluster, "a").await, delete).await;
             assert!(!reply.starts_with('-'), "{delete}: {reply}");
-            eventually("the files shrink", async || (0..3).all(|n| bytes_in(&cluster.data(n)) < 8 * MIB))
+            eventually("the files shrink", async || (0..3).all(|n| bytes_in(&cluster.data(n)) < 8 << 20))
                 .await;
             expect_all_ready(&cluster).await;
             expect_writes_to_resume(&cluster).await;

@@ -225,8 +225,7 @@ async fn a_cluster_keeps_the_block_settings_that_it_was_founded_with() {
     let mut cluster = prepare(1, "");
     for bytes in ["1000", "2000"] {
         cluster.set_variable(0, "WEIR_STREAM_NODE_MAX_BYTES", bytes);
-        cluster.spawn(0).expect("starts");
-        cluster.wait_ready(0).await.expect("ready");
+        cluster.start_node(0).await.expect("ready");
         let mut c = connect(&cluster, 0).await;
         script(&mut c, "CONFIG GET stream-node-max-bytes => [stream-node-max-bytes, 1000]").await;
         cluster.terminate(0).await.expect("stops");

@@ -4,11 +4,11 @@
 use crate::environment::wait_for_log;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use weir_client::{Client, EntryId, Error, Options, Tls, TlsReason};
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::process::Signal;
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare};
+use weir_harness::testing::{TestCluster, ask, ask_until, connect, prepare, wait_within};
 
 const HERE: &str = "127.0.0.1";
 
@@ -123,12 +123,8 @@ async fn wrong_expired_and_missing_certificates_are_typed_errors_within_the_dead
     dial(&addresses, Some(Tls::insecure().certificate(&app.cert, &app.key))).await.expect("not looked at");
     ours.sign(dir, "node", &[HERE], Good::Now);
     // Noticed by itself.
-    let until_good = async {
-        while dial(&addresses, Some(good.clone())).await.is_err() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), until_good).await.expect("the new certificate is shown");
+    let until_good = async || dial(&addresses, Some(good.clone())).await.is_ok();
+    wait_within(Duration::from_secs(10), "the new certificate is shown", until_good).await;
 }
 
 #[tokio::test]

@@ -8,15 +8,14 @@ use anyhow::{Result, ensure};
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-use weir_harness::connection::Connection;
 use weir_harness::process::{Cluster, ClusterOptions, Host, weir_binary};
-use weir_harness::testing::{STEADY_TIMEOUTS, ask, ask_until, connect, prepare, script, wait_for};
+use weir_harness::testing::{
+    PLAIN, STEADY_TIMEOUTS, TestCluster, ask, ask_until, connect, plain, prepare, script, wait_for,
+};
 
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
 const NEWEST_LEVEL: u32 = 7;
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn run(command: &mut Command) -> Result<()> {
     ensure!(command.status()?.success(), "{command:?} failed");
@@ -37,7 +36,7 @@ pub(crate) async fn grow_and_check(cluster: &mut Cluster, replies: &str) -> Resu
     cluster.operate(0, "rebalance --replicas 3").await?;
     cluster.wait_healthy(0).await?;
     cluster.terminate(0).await?;
-    let mut plain = Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(second)), TIMEOUT).await?;
+    let mut plain = plain(cluster, second).await;
     wait_for("every shard has a leader", async || ask(&mut plain, "DBSIZE").await.parse::<u64>().ok()).await;
     script(&mut plain, replies).await;
     Ok(())
@@ -133,7 +132,7 @@ async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -
     assert!(status["level"] == 3 && status["operations"][0]["kind"] == "migrate", "{status}");
     cluster.operate(0, "rebalance --cancel").await?;
     cluster.operate(0, "slots move --key unfinished --to new").await?;
-    let mut plain = connect_plain(&cluster).await?;
+    let mut plain = plain(&cluster, 0).await;
     assert!(ask(&mut plain, "SELECT 1").await.contains("needs format level 4"));
     finalize_twice(&cluster).await?;
     script(&mut plain, "SELECT 1 => OK\nMSET a 1 b 2 => OK\nDBSIZE => 2").await;
@@ -142,45 +141,30 @@ async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -
 
 #[tokio::test]
 async fn data_of_level_4_opens_whole_with_its_databases_and_grows() -> Result<()> {
-    let mut cluster = prepare(1, "--plain-port {plain-port}");
-    let replies = unpack(4, cluster.dir.path())?;
-    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
-    cluster.start_node(0).await?;
-    script(&mut connect(&cluster, 0).await, &replies).await;
-    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    let (mut cluster, replies) = start_and_check(4).await?;
     cluster.operate(0, "rebalance --cancel").await?;
-    grow_and_check(&mut cluster, &(replies + &plain_replies)).await
+    grow_and_check(&mut cluster, &replies).await
 }
 
 #[tokio::test]
 async fn data_of_level_5_opens_whole_with_its_block_files_and_grows() -> Result<()> {
-    let mut cluster = prepare(1, "--plain-port {plain-port}");
-    let replies = unpack(5, cluster.dir.path())?;
-    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
-    cluster.start_node(0).await?;
-    script(&mut connect(&cluster, 0).await, &replies).await;
-    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    let (mut cluster, replies) = start_and_check(5).await?;
     let resources = &cluster.weir(0, "status --json").await?.json()?["nodes"][0]["resources"];
     assert!(
         resources["cold_bytes"].as_u64() > Some(0) && resources["damaged_block_files"] == 0,
         "{resources}"
     );
     cluster.operate(0, "rebalance --cancel").await?;
-    grow_and_check(&mut cluster, &(replies + &plain_replies)).await
+    grow_and_check(&mut cluster, &replies).await
 }
 
 #[tokio::test]
 async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() -> Result<()> {
-    let mut cluster = prepare(1, "--plain-port {plain-port}");
-    let replies = unpack(6, cluster.dir.path())?;
-    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
-    cluster.start_node(0).await?;
-    script(&mut connect(&cluster, 0).await, &replies).await;
-    script(&mut connect_plain(&cluster).await?, &plain_replies).await;
+    let (mut cluster, replies) = start_and_check(6).await?;
     cluster.operate(0, "rebalance --cancel").await?;
     finalize_twice(&cluster).await?;
     // Level 7 adds a field to XINFO POLICY. An idle shard switches up to a second after the finalize.
-    let mut plain = connect_plain(&cluster).await?;
+    let mut plain = plain(&cluster, 0).await;
     for (database, tag) in [(0, "snapshot"), (0, "log"), (1, "first"), (2, "second")] {
         ask(&mut plain, &format!("SELECT {database}")).await;
         ask_until(&mut plain, &format!("XINFO POLICY {{{tag}}}jobs g"), |reply| reply.contains("skipped"))
@@ -190,7 +174,7 @@ async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() ->
         Some(fields) => format!("{fields}, skipped, 0]\n"),
         None => format!("{line}\n"),
     };
-    grow_and_check(&mut cluster, &(replies + &plain_replies).lines().map(add_field).collect::<String>()).await
+    grow_and_check(&mut cluster, &replies.lines().map(add_field).collect::<String>()).await
 }
 
 #[tokio::test]
@@ -199,7 +183,7 @@ async fn data_of_level_7_opens_whole_with_its_skipped_and_finished_entries_and_g
     let mut replies = unpack(7, cluster.dir.path())?;
     let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
     cluster.start_node(0).await?;
-    script(&mut connect_plain(&cluster).await?, &format!("{replies}{plain_replies}")).await;
+    script(&mut plain(&cluster, 0).await, &format!("{replies}{plain_replies}")).await;
     cluster.operate(0, "rebalance --cancel").await?;
     for key in ["{snapshot}kept", "{log}kept"] {
         replies += &format!("XGROUP SETID {key} slow $ => OK\nXRANGE {key} - + => [[1-1, [n, 1]]]\n");
@@ -207,6 +191,13 @@ async fn data_of_level_7_opens_whole_with_its_skipped_and_finished_entries_and_g
     grow_and_check(&mut cluster, &(replies + &plain_replies)).await
 }
 
-async fn connect_plain(cluster: &Cluster) -> Result<Connection> {
-    Ok(Connection::open(&format!("127.0.0.1:{}", cluster.plain_port(0)), TIMEOUT).await?)
+/// Starts a node on the stored data of `level` and checks the replies of both ports. Returns those as one script.
+async fn start_and_check(level: u32) -> Result<(TestCluster, String)> {
+    let mut cluster = prepare(1, PLAIN);
+    let replies = unpack(level, cluster.dir.path())?;
+    let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
+    cluster.start_node(0).await?;
+    script(&mut connect(&cluster, 0).await, &replies).await;
+    script(&mut plain(&cluster, 0).await, &plain_replies).await;
+    Ok((cluster, replies + &plain_replies))
 }

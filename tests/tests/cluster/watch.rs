@@ -2,10 +2,9 @@
 //! compares.
 
 use std::time::Duration;
-use weir_harness::client::ClusterClient;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::testing::{
-    ask, ask_until, connect, key_led_by, script, start, start_with_defaults, wait_for,
+    ask, ask_until, client_without, connect, key_led_by, script, start, start_with_defaults, wait_for,
 };
 
 const WITHIN: Duration = Duration::from_secs(20);
@@ -102,8 +101,7 @@ async fn transactions_that_watch_never_overtake_each_other_also_when_leaders_cha
             })
         })
         .collect();
-    let others = [cluster.address(1), cluster.address(2)];
-    let mut client = ClusterClient::new(&others, Duration::from_secs(6));
+    let mut client = client_without(&cluster, 0);
     let mut reach = async |wanted: usize| {
         wait_for("enough transactions commit", async || {
             let length = client.insist(&key, &["XLEN", &key], WITHIN).await.expect("a length");

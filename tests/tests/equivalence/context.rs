@@ -1,6 +1,6 @@
 //! The ways in which a command can reach a shard: a wrapper around it, and a route.
 
-use crate::wire::{Command, command, execute, is_error, items, large_entry, pipeline, plain, write};
+use crate::wire::{Command, command, execute, is_error, large_entry, pipeline, plain, write};
 use std::fmt;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
@@ -73,7 +73,7 @@ impl Wrapper {
             Self::Bare => replies.to_vec(),
             Self::Pipeline => replies[2..replies.len() - 1].to_vec(),
             Self::ScriptInMulti => Self::Script.inner_replies(&Self::Multi.inner_replies(replies)),
-            Self::Multi | Self::Watch | Self::Script => match items(last) {
+            Self::Multi | Self::Watch | Self::Script => match last.items() {
                 [] => vec![cause(replies.iter().find(|reply| is_error(reply)).unwrap_or(last))],
                 inner => inner.to_vec(),
             },

@@ -2,7 +2,7 @@
 
 use crate::context::{Context, Nodes, Route, TAG, info_field};
 use crate::observe::Differences;
-use crate::wire::{commands, execute, is_error, items, large_entry, pipeline, write};
+use crate::wire::{commands, execute, is_error, large_entry, pipeline, write};
 use std::collections::BTreeMap;
 use weir_harness::connection::{Connection, show};
 use weir_harness::testing::ask;
@@ -31,7 +31,7 @@ fn summary(reply: &Value) -> String {
 
 /// The entries in a reply to XREADGROUP for one stream.
 fn delivered(reply: &Value) -> &[Value] {
-    items(reply).first().map_or(&[], |stream| items(&items(stream)[1]))
+    reply.items().first().map_or(&[], |stream| stream.items()[1].items())
 }
 
 /// Creates the stream `@template` with the group `g`, in both databases.

@@ -1,6 +1,6 @@
 //! Reads everything that a client can see of a key, and collects differences.
 
-use crate::wire::{commands, field, items, pipeline};
+use crate::wire::{commands, field, pipeline};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use weir_harness::connection::{Connection, show};
@@ -41,14 +41,15 @@ fn read_value(key: &str, state: &[Value]) -> String {
 fn read_details(key: &str, state: &[Value]) -> String {
     match show(&state[0]).as_str() {
         "hash" => {
-            let names: Vec<_> = items(&state[1]).iter().step_by(2).map(show).collect();
+            let names: Vec<_> = state[1].items().iter().step_by(2).map(show).collect();
             format!("HPEXPIRETIME {key} FIELDS {} {}", names.len(), names.join(" "))
         }
         "stream" => {
             let groups = field(&state[1], "groups").unwrap_or_else(|| panic!("{key}: {}", show(&state[1])));
-            items(groups)
+            groups
+                .items()
                 .iter()
-                .map(|group| format!("XINFO POLICY {key} {};", show(&items(group)[1])))
+                .map(|group| format!("XINFO POLICY {key} {};", show(&group.items()[1])))
                 .chain([format!("XINFO POLICY {key}")])
                 .collect()
         }

@@ -83,17 +83,9 @@ pub(crate) fn is_error(reply: &Value) -> bool {
     matches!(reply, Value::Error(_))
 }
 
-/// The elements of an array. Other replies have none.
-pub(crate) fn items(reply: &Value) -> &[Value] {
-    match reply {
-        Value::Array(items) => items,
-        _ => &[],
-    }
-}
-
 /// A value in an array of alternating names and values.
 pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = items(reply).chunks_exact(2);
+    let mut pairs = reply.items().chunks_exact(2);
     pairs.find(|pair| pair[0].bytes().is_some_and(|found| found == name)).map(|pair| &pair[1])
 }
 

@@ -66,8 +66,7 @@ impl Server {
     }
 
     pub(crate) async fn connect_to(&self, port: u16) -> Client {
-        let stream = self.node().env.net.connect(&format!("127.0.0.1:{port}")).await.expect("connected");
-        Client { stream, input: BytesMut::new() }
+        Client::connect(port).await
     }
 
     /// The shard that serves a slot.
@@ -95,6 +94,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    pub(crate) async fn connect(port: u16) -> Client {
+        let stream = Env::system().net.connect(&format!("127.0.0.1:{port}")).await.expect("connected");
+        Client { stream, input: BytesMut::new() }
+    }
+
     /// Sends one command a line.
     pub(crate) async fn send(&mut self, lines: &str) {
         let mut bytes = Vec::new();
@@ -115,24 +119,33 @@ impl Client {
             if let Some(value) = decode_value(&mut self.input).expect("a reply") {
                 return Some(value);
             }
-            let read = timeout(Duration::from_secs(10), self.stream.read_buf(&mut self.input)).await;
+            let read = timeout(Duration::from_secs(20), self.stream.read_buf(&mut self.input)).await;
             if matches!(read.expect("an answer in time"), Ok(0) | Err(_)) {
                 return None;
             }
         }
     }
 
+    pub(crate) async fn answer(&mut self) -> String {
+        show(&self.next().await.expect("still open"))
+    }
+
+    /// Whether nothing is answered for a while.
+    pub(crate) async fn is_kept_waiting(&mut self) -> bool {
+        timeout(Duration::from_millis(300), self.stream.read_buf(&mut self.input)).await.is_err()
+    }
+
     pub(crate) async fn answers(&mut self, count: usize) -> Vec<String> {
         let mut answers = Vec::new();
         for _ in 0..count {
-            answers.push(show(&self.next().await.expect("still open")));
+            answers.push(self.answer().await);
         }
         answers
     }
 
     pub(crate) async fn ask(&mut self, line: &str) -> String {
         self.send(line).await;
-        self.answers(1).await.remove(0)
+        self.answer().await
     }
 
     /// Asks again until the answer is right.

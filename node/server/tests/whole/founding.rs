@@ -10,21 +10,22 @@ use weir_config::{Config, Sources};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
 use weir_harness::ports::free_ports;
+use weir_harness::testing::wait_within;
 use weir_server::runtime::{RunningNode, start_node};
 
-struct Place {
+pub(crate) struct Place {
     dir: tempfile::TempDir,
-    ports: Vec<u16>,
+    pub(crate) ports: Vec<u16>,
 }
 
 impl Place {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         weir_harness::resources::admit();
         let first = free_ports(3);
         Place { dir: tempfile::tempdir().unwrap(), ports: (first..first + 3).collect() }
     }
 
-    fn config(&self, number: usize, more: &[(&str, &str)]) -> Config {
+    pub(crate) fn config(&self, number: usize, more: &[(&str, &str)]) -> Config {
         let list: Vec<String> =
             self.ports.iter().enumerate().map(|(i, port)| format!("n{}=127.0.0.1:{port}", i + 1)).collect();
         let mut flags: std::collections::BTreeMap<String, String> = [
@@ -100,12 +101,8 @@ async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
     // One leaves in order: what it led is led by another at once, and comes back to it later.
     nodes[1].shutdown().await;
     assert_eq!(nodes[1].stopped().await, Ok(()));
-    let served = async {
-        while !nodes[0].node().topology.view().all_served() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(30), served).await.expect("the others serve everything");
+    let served = async || nodes[0].node().topology.view().all_served();
+    wait_within(Duration::from_secs(30), "the others serve everything", served).await;
     drop(nodes);
     // The first and third go on running in this process; a second life of n2 joins them.
     let again = place.start(2).await;
@@ -116,12 +113,9 @@ async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
     drop(again);
 
     let elsewhere = start_node(Env::system(), place.config(2, &[("advertise", "localhost")])).await.unwrap();
-    let told = async {
-        while maps[0].node(2).map(|n| &n.host) == elsewhere.node().topology.map().node(2).map(|n| &n.host) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(30), told).await.expect("the map takes the new address");
+    let told =
+        async || maps[0].node(2).map(|n| &n.host) != elsewhere.node().topology.map().node(2).map(|n| &n.host);
+    wait_within(Duration::from_secs(30), "the map takes the new address", told).await;
     elsewhere.shutdown().await;
     drop(elsewhere);
 

@@ -3,7 +3,8 @@
 use crate::connection::{Client, Server, script};
 use crate::waits::Cluster;
 use std::time::Duration;
-use weir_env::time::{Instant, sleep, timeout};
+use weir_env::time::Instant;
+use weir_harness::testing::wait_within;
 
 /// A connection for each command, parked in this order.
 async fn waiting<const N: usize>(server: &Server, commands: [&str; N]) -> [Client; N] {
@@ -17,10 +18,6 @@ async fn waiting<const N: usize>(server: &Server, commands: [&str; N]) -> [Clien
     clients.try_into().ok().expect("as many")
 }
 
-async fn answer(client: &mut Client) -> String {
-    client.answers(1).await.remove(0)
-}
-
 #[tokio::test]
 async fn who_waits_longest_is_served_first_and_each_once() {
     let server = Server::start().await;
@@ -28,10 +25,10 @@ async fn who_waits_longest_is_served_first_and_each_once() {
     let commands = ["BLPOP k 0", "BRPOP {k}o k 0", "BLMPOP 0 1 k LEFT COUNT 2", "BLPOP k 0"];
     let [mut first, mut second, mut third, mut fourth] = waiting(&server, commands).await;
     assert_eq!(c.ask("RPUSH k 1 2 3 4 5").await, "5");
-    assert_eq!(answer(&mut first).await, "[k 1]");
-    assert_eq!(answer(&mut second).await, "[k 5]");
-    assert_eq!(answer(&mut third).await, "[k [2 3]]");
-    assert_eq!(answer(&mut fourth).await, "[k 4]");
+    assert_eq!(first.answer().await, "[k 1]");
+    assert_eq!(second.answer().await, "[k 5]");
+    assert_eq!(third.answer().await, "[k [2 3]]");
+    assert_eq!(fourth.answer().await, "[k 4]");
     assert_eq!(c.ask("EXISTS k").await, "0");
 }
 
@@ -44,14 +41,14 @@ async fn who_comes_too_late_keeps_place_and_deadline() {
     let [mut greedy, mut hurried, mut patient] = waiting(&server, commands).await;
     // All three are woken, and the first takes everything.
     assert_eq!(c.ask("RPUSH k 1 2 3").await, "3");
-    assert_eq!(answer(&mut greedy).await, "[k [1 2 3]]");
+    assert_eq!(greedy.answer().await, "[k [1 2 3]]");
     server.parked(2).await;
-    assert_eq!(answer(&mut hurried).await, "nil");
+    assert_eq!(hurried.answer().await, "nil");
     let waited = began.elapsed();
     assert!((800..1500).contains(&waited.as_millis()), "{waited:?}");
     let [mut later] = waiting_behind(&server, 1, "BLPOP k 0").await;
     assert_eq!(c.ask("RPUSH k 4 5").await, "2");
-    assert_eq!((answer(&mut patient).await, answer(&mut later).await), ("[k 4]".into(), "[k 5]".into()));
+    assert_eq!((patient.answer().await, later.answer().await), ("[k 4]".into(), "[k 5]".into()));
 }
 
 async fn waiting_behind(server: &Server, others: usize, command: &str) -> [Client; 1] {
@@ -69,7 +66,7 @@ async fn a_client_that_has_gone_takes_nothing() {
     drop(gone);
     server.parked(1).await;
     assert_eq!(c.ask("RPUSH k 1").await, "1");
-    assert_eq!(answer(&mut next).await, "1");
+    assert_eq!(next.answer().await, "1");
     assert_eq!(c.ask("LRANGE {k}l 0 -1").await, "[1]");
 }
 
@@ -83,7 +80,7 @@ async fn whatever_brings_elements_wakes() {
     let commands = ["BLPOP k 0", "BLMOVE {k}n k LEFT LEFT 0"];
     let [mut last, mut chained] = waiting(&server, commands).await;
     assert_eq!(c.ask("LMOVE {k}a {k}n LEFT LEFT").await, "1");
-    assert_eq!((answer(&mut chained).await, answer(&mut last).await), ("1".into(), "[k 1]".into()));
+    assert_eq!((chained.answer().await, last.answer().await), ("1".into(), "[k 1]".into()));
     for (commands, answers, wanted) in [
         ("RENAME {k}b k", 1, "[k 2]"),
         ("COPY {k}c k", 1, "[k 3]"),
@@ -91,7 +88,7 @@ async fn whatever_brings_elements_wakes() {
     ] {
         let [mut waiter] = waiting(&server, ["BLPOP k 0"]).await;
         c.send(commands).await;
-        assert_eq!(answer(&mut waiter).await, wanted, "{commands}");
+        assert_eq!(waiter.answer().await, wanted, "{commands}");
         c.answers(answers).await;
     }
 }
@@ -103,22 +100,22 @@ async fn the_first_key_that_has_something_is_taken_from_and_other_types_are_no_l
     let [mut both, mut exact] =
         waiting(&server, ["BLPOP {k}a {k}b 0", "BLMOVEM {k}s {k}t LEFT LEFT 0 EXACTLY 3 OBO"]).await;
     c.send("MULTI\nRPUSH {k}b 2\nRPUSH {k}a 1\nEXEC").await;
-    assert_eq!(answer(&mut both).await, "[{k}a 1]");
+    assert_eq!(both.answer().await, "[{k}a 1]");
     c.answers(4).await;
     // Too few for one, and enough for another behind it.
     let [mut single] = waiting_behind(&server, 1, "BLPOP {k}s 0").await;
     assert_eq!(c.ask("RPUSH {k}s 1").await, "1");
-    assert_eq!(answer(&mut single).await, "[{k}s 1]");
+    assert_eq!(single.answer().await, "[{k}s 1]");
     assert_eq!(c.ask("RPUSH {k}s 1 2 3 4").await, "4");
-    assert_eq!(answer(&mut exact).await, "[3 2 1]");
+    assert_eq!(exact.answer().await, "[3 2 1]");
     // A waiter is not disturbed by a string, unless it is woken for another key.
     let [mut one, mut two] = waiting(&server, ["BLPOP {k}x 0", "BLPOP {k}x {k}y 0"]).await;
     assert_eq!(c.ask("SET {k}x v").await, "OK");
     assert_eq!(c.ask("RPUSH {k}y 1").await, "1");
-    assert!(answer(&mut two).await.starts_with("-WRONGTYPE"));
+    assert!(two.answer().await.starts_with("-WRONGTYPE"));
     assert_eq!(c.ask("LRANGE {k}y 0 -1").await, "[1]");
     c.send("DEL {k}x\nRPUSH {k}x 1").await;
-    assert_eq!(answer(&mut one).await, "[{k}x 1]");
+    assert_eq!(one.answer().await, "[{k}x 1]");
 }
 
 #[tokio::test]
@@ -144,7 +141,7 @@ async fn nothing_to_take_is_told_as_redis_tells_it() {
         waiter.send("BLMOVE nn {nn}l LEFT LEFT 0").await;
         server.parked(1).await;
         assert_eq!(c.ask(&format!("CLIENT UNBLOCK {id} {how}")).await, "1");
-        assert_eq!(answer(&mut waiter).await, wanted);
+        assert_eq!(waiter.answer().await, wanted);
     }
 }
 
@@ -152,16 +149,9 @@ async fn nothing_to_take_is_told_as_redis_tells_it() {
 async fn a_client_that_knows_no_cluster_waits_at_whichever_node_leads() {
     let cluster = Cluster::start().await;
     let (shard, key) = cluster.led().remove(0);
-    let parked = |wanted: usize| {
-        let shard = shard.clone();
-        async move {
-            let reached = async {
-                while shard.parked() != wanted {
-                    sleep(Duration::from_millis(2)).await;
-                }
-            };
-            timeout(Duration::from_secs(10), reached).await.expect("parked");
-        }
+    let parked = async |wanted: usize| {
+        wait_within(Duration::from_secs(10), "the clients are parked", async || shard.parked() == wanted)
+            .await
     };
     let (mut c, mut gone, mut waiter) =
         (cluster.connect().await, cluster.connect_plain(1).await, cluster.connect_plain(2).await);
@@ -172,8 +162,9 @@ async fn a_client_that_knows_no_cluster_waits_at_whichever_node_leads() {
     drop(gone);
     parked(1).await;
     assert_eq!(c.ask(&format!("RPUSH {key} 1")).await, "1");
-    assert_eq!(waiter.answer().await, format!("[{key}, 1]"));
-    assert_eq!(waiter.ask(&format!("BLPOP {key} 0.05")).await, "NilArray");
+    assert_eq!(waiter.answer().await, format!("[{key} 1]"));
+    waiter.send(&format!("BLPOP {key} 0.05")).await;
+    assert_eq!(waiter.next().await, Some(weir_resp::Value::NilArray));
 }
 
 #[tokio::test]
@@ -183,14 +174,14 @@ async fn members_of_sorted_sets_are_waited_for_like_elements() {
     let commands = ["BZPOPMAX {z}o z 0", "BZMPOP 0 1 z MIN COUNT 2", "BZPOPMIN z 0", "BZPOPMIN z 0"];
     let [mut first, mut second, mut third, mut fourth] = waiting(&server, commands).await;
     assert_eq!(c.ask("ZADD z 1 a 2 b 3 c 4 d").await, "4");
-    assert_eq!(answer(&mut first).await, "[z d 4]");
-    assert_eq!(answer(&mut second).await, "[z [[a 1] [b 2]]]");
-    assert_eq!(answer(&mut third).await, "[z c 3]");
+    assert_eq!(first.answer().await, "[z d 4]");
+    assert_eq!(second.answer().await, "[z [[a 1] [b 2]]]");
+    assert_eq!(third.answer().await, "[z c 3]");
     server.parked(1).await;
     // Whatever else brings members wakes too.
     assert_eq!(c.ask("SADD {z}s m").await, "1");
     assert_eq!(c.ask("ZUNIONSTORE z 1 {z}s WEIGHTS 1.5").await, "1");
-    assert_eq!(answer(&mut fourth).await, "[z m 1.5]");
+    assert_eq!(fourth.answer().await, "[z m 1.5]");
     assert_eq!(c.ask("EXISTS z").await, "0");
     assert_eq!(c.ask("BZPOPMIN z 0.01").await, "nil");
     assert_eq!(c.ask("BZMPOP x 1 z MIDDLE").await, "-ERR syntax error");

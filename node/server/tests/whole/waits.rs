@@ -1,16 +1,13 @@
 //! What WAIT, WAITAOF and FLUSHALL say, against three whole nodes in this process: numbers that are proven, and an end
 //! when nothing more can be proven here.
 
-use bytes::BytesMut;
-use std::collections::BTreeMap;
+use crate::connection::Client;
+use crate::founding::Place;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use weir_config::{Config, Sources};
+use weir_env::Env;
 use weir_env::time::{Instant, sleep, timeout};
-use weir_env::{BoxStream, Env};
-use weir_harness::ports::{PLAIN_OFFSET, free_ports};
-use weir_harness::testing::STEADY_TIMEOUTS;
-use weir_resp::{Value, decode_value, encode_command};
+use weir_harness::ports::PLAIN_OFFSET;
+use weir_harness::testing::{STEADY_TIMEOUTS, wait_within};
 use weir_server::runtime::{RunningNode, start_node};
 use weir_shard::ShardHandle;
 use weir_stream::key_slot;
@@ -18,8 +15,7 @@ use weir_stream::key_slot;
 /// Three nodes and six shards, so that a node leads more than one.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<RunningNode>,
-    ports: Vec<u16>,
-    _dir: tempfile::TempDir,
+    place: Place,
 }
 
 impl Cluster {
@@ -28,30 +24,16 @@ impl Cluster {
     }
 
     async fn start_in(durability: &str) -> Cluster {
-        weir_harness::resources::admit();
-        let dir = tempfile::tempdir().expect("a directory");
-        let first = free_ports(3);
-        let ports = Vec::from_iter(first..first + 3);
-        let list: Vec<String> =
-            ports.iter().enumerate().map(|(i, port)| format!("n{}=127.0.0.1:{port}", i + 1)).collect();
-        let starts = ports.iter().enumerate().map(|(i, port)| {
-            let flags: BTreeMap<String, String> = [
-                ("name", format!("n{}", i + 1)),
-                ("dir", dir.path().join(i.to_string()).display().to_string()),
-                ("port", port.to_string()),
-                ("plain-port", (port + PLAIN_OFFSET).to_string()),
-                ("cluster", list.join(",")),
-                ("shards", "6".to_owned()),
-                ("wal-segment-bytes", "1mb".to_owned()),
-                ("durability", durability.to_owned()),
-                ("follower-read-staleness-ms-max", "300".to_owned()),
-            ]
-            .into_iter()
-            .chain(STEADY_TIMEOUTS.map(|(key, value)| (key, value.to_owned())))
-            .map(|(key, value)| (key.to_owned(), value))
-            .collect();
-            let config = Config::load(&Sources { flags, ..Sources::default() }).expect("settings");
-            start_node(Env::system(), config)
+        let place = Place::new();
+        let starts = place.ports.iter().zip(1..).map(|(port, number)| {
+            let plain_port = (port + PLAIN_OFFSET).to_string();
+            let settings = [
+                ("plain-port", plain_port.as_str()),
+                ("shards", "6"),
+                ("durability", durability),
+                ("follower-read-staleness-ms-max", "300"),
+            ];
+            start_node(Env::system(), place.config(number, &[&settings[..], &STEADY_TIMEOUTS].concat()))
         });
         let nodes = futures_util::future::join_all(starts).await;
         let nodes: Vec<RunningNode> = nodes.into_iter().map(|node| node.expect("started")).collect();
@@ -64,7 +46,7 @@ impl Cluster {
             }
         };
         timeout(Duration::from_secs(40), settled).await.expect("two shards led by each node");
-        Cluster { nodes, ports, _dir: dir }
+        Cluster { nodes, place }
     }
 
     /// A connection to the first node.
@@ -74,18 +56,12 @@ impl Cluster {
 
     /// A connection to another node.
     async fn connect_to(&self, node: usize) -> Client {
-        self.connect_at(self.ports[node]).await
+        Client::connect(self.place.ports[node]).await
     }
 
     /// A connection to a node's port for clients that know no cluster.
     pub(crate) async fn connect_plain(&self, node: usize) -> Client {
-        self.connect_at(self.ports[node] + PLAIN_OFFSET).await
-    }
-
-    async fn connect_at(&self, port: u16) -> Client {
-        let net = &self.nodes[0].node().env.net;
-        let stream = net.connect(&format!("127.0.0.1:{port}")).await.expect("connected");
-        Client { stream, input: BytesMut::new() }
+        Client::connect(self.place.ports[node] + PLAIN_OFFSET).await
     }
 
     /// The shards that the first node leads, each with a key of it.
@@ -102,52 +78,6 @@ impl Cluster {
     }
 }
 
-pub(crate) struct Client {
-    stream: BoxStream,
-    input: BytesMut,
-}
-
-impl Client {
-    pub(crate) async fn send(&mut self, line: &str) {
-        let mut bytes = Vec::new();
-        encode_command(line.split(' ').collect::<Vec<_>>(), &mut bytes);
-        self.stream.write_all(&bytes).await.expect("sent");
-    }
-
-    pub(crate) async fn answer(&mut self) -> String {
-        let read = async {
-            loop {
-                if let Some(value) = decode_value(&mut self.input).expect("a reply") {
-                    return show(&value);
-                }
-                assert_ne!(self.stream.read_buf(&mut self.input).await.expect("open"), 0, "closed");
-            }
-        };
-        timeout(Duration::from_secs(20), read).await.expect("an answer in time")
-    }
-
-    pub(crate) async fn ask(&mut self, line: &str) -> String {
-        self.send(line).await;
-        self.answer().await
-    }
-
-    /// Whether nothing is answered for a while.
-    async fn is_kept_waiting(&mut self) -> bool {
-        timeout(Duration::from_millis(300), self.stream.read_buf(&mut self.input)).await.is_err()
-    }
-}
-
-fn show(value: &Value) -> String {
-    match value {
-        Value::Error(text) => format!("-{}", String::from_utf8_lossy(text)),
-        Value::Int(n) => n.to_string(),
-        Value::Array(items) => format!("{:?}", items.iter().map(show).collect::<Vec<_>>()).replace('"', ""),
-        value => value
-            .bytes()
-            .map_or_else(|| format!("{value:?}"), |text| String::from_utf8_lossy(text).into_owned()),
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
     let cluster = Cluster::start().await;
@@ -157,27 +87,27 @@ async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
     // What FLUSHALL wrote is waited for as any write is.
     assert_eq!(wait.ask("FLUSHALL").await, "OK");
     assert_eq!(wait.ask("WAIT 2 0").await, "2");
-    assert_eq!(wait.ask("WAITAOF 1 2 0").await, "[1, 2]");
+    assert_eq!(wait.ask("WAITAOF 1 2 0").await, "[1 2]");
 
     // One of two shards goes elsewhere: the minimum over both cannot rise any more.
     for (_, key) in &led {
         assert_eq!(wait.ask(&format!("XADD {key} 1-1 a 1")).await, "1-1");
         assert_eq!(sync.ask(&format!("XADD {key} 2-1 a 1")).await, "2-1");
     }
-    assert_eq!(sync.ask("WAITAOF 1 2 0").await, "[1, 2]");
+    assert_eq!(sync.ask("WAITAOF 1 2 0").await, "[1 2]");
     wait.send("WAIT 5 0").await;
     sync.send("WAITAOF 1 5 0").await;
     assert!(wait.is_kept_waiting().await && sync.is_kept_waiting().await);
     let second = cluster.nodes[1].node().number();
     led[0].0.group().transfer_leader(second).await.expect("handed over");
     assert_eq!(wait.answer().await, "2");
-    assert_eq!(sync.answer().await, "[1, 2]");
+    assert_eq!(sync.answer().await, "[1 2]");
 
     // No quorum is left: nothing more is proven here, by nobody.
     let (mut wait, mut sync) = (cluster.connect().await, cluster.connect().await);
     assert_eq!(wait.ask(&format!("XADD {} 3-1 a 1", led[1].1)).await, "3-1");
     assert_eq!(sync.ask(&format!("XADD {} 4-1 a 1", led[1].1)).await, "4-1");
-    assert_eq!(sync.ask("WAITAOF 1 2 0").await, "[1, 2]");
+    assert_eq!(sync.ask("WAITAOF 1 2 0").await, "[1 2]");
     wait.send("WAIT 5 0").await;
     sync.send("WAITAOF 1 5 0").await;
     assert!(wait.is_kept_waiting().await && sync.is_kept_waiting().await);
@@ -185,13 +115,9 @@ async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
         node.shutdown().await;
     }
     assert_eq!(wait.answer().await, "2");
-    assert_eq!(sync.answer().await, "[1, 2]");
-    let alone = async {
-        while !cluster.nodes[0].node().shards.led().is_empty() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), alone).await.expect("no shard is served any more");
+    assert_eq!(sync.answer().await, "[1 2]");
+    let alone = async || cluster.nodes[0].node().shards.led().is_empty();
+    wait_within(Duration::from_secs(10), "no shard is served any more", alone).await;
     assert_eq!(wait.ask("FLUSHALL").await, "-CLUSTERDOWN The cluster is down");
 }
 
@@ -203,9 +129,9 @@ async fn where_syncs_come_later_waitaof_counts_the_disks_that_have_it() {
     assert_eq!(c.ask(&format!("XADD {key} 1-1 a 1")).await, "1-1");
     assert_eq!(c.ask("WAIT 2 0").await, "2");
     // All three sync within a second or so.
-    assert_eq!(c.ask("WAITAOF 1 2 20000").await, "[1, 2]");
+    assert_eq!(c.ask("WAITAOF 1 2 20000").await, "[1 2]");
     // More than there are: the number proven, at the deadline.
-    assert_eq!(c.ask("WAITAOF 0 5 100").await, "[1, 2]");
+    assert_eq!(c.ask("WAITAOF 0 5 100").await, "[1 2]");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,12 +172,8 @@ async fn a_follower_read_without_a_leader_is_held_once() {
     let mut c = cluster.connect().await;
     assert_eq!(c.ask("READONLY").await, "OK");
     // Until it has heard how far its leader is, a replica sends its readers there.
-    let served = async {
-        while c.ask(&format!("XLEN {key}")).await != "0" {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), served).await.expect("the replica serves reads");
+    let served = async || c.ask(&format!("XLEN {key}")).await == "0";
+    wait_within(Duration::from_secs(10), "the replica serves reads", served).await;
     for other in &cluster.nodes[1..] {
         other.close().await;
     }

@@ -74,9 +74,7 @@ fn a_reader_that_claims_is_told_when_to_look_again() {
 #[test]
 fn many_vanished_entries_do_not_make_a_claim_long() {
     let mut shard = pending(1);
-    for at in 2..10_000 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 2..10_000, "f v");
     shard.run(xreadgroup("g", "a", "s", ">"));
     shard.run(xtrim("s", maxlen(1)));
     shard.run(xadd("s", "10001-1", "f v"));
@@ -93,9 +91,7 @@ fn a_read_keeps_to_its_budget_over_all_its_streams() {
     let mut shard = Shard::new();
     for stream in ["s", "{s}2"] {
         shard.run(xgroup_create(stream, "g", "0"));
-        for at in 1..=3 {
-            shard.run(xadd(stream, &format!("{at}-1"), &format!("f {}", "v".repeat(100))));
-        }
+        shard.append(stream, 1..=3, &format!("f {}", "v".repeat(100)));
     }
     fn keys<Id: Copy>(from: Id) -> Vec<(Key, Id)> {
         vec![(key("s"), from), (key("{s}2"), from)]

@@ -8,9 +8,7 @@ use weir_stream::*;
 fn how_many_entries_a_block_takes_is_the_same_in_all_builds() {
     let mut shard = Shard::new();
     shard.run(Command::Configure(Settings { stream_node_max_entries: 100, stream_node_max_bytes: 4096 }));
-    for at in 1..=40 {
-        shard.run(xadd("s", &format!("{at}-1"), &format!("f {}", "v".repeat(200))));
-    }
+    shard.append("s", 1..=40, &format!("f {}", "v".repeat(200)));
     let about = Trim { to: TrimTo::MaxLen(21), approximate: true, limit: None };
     assert_eq!(shard.run(xtrim("s", about)), "19");
 }
@@ -93,9 +91,7 @@ fn an_emptied_stream_keeps_its_key_its_last_id_and_its_groups() {
 fn a_trim_takes_whole_blocks_first_and_single_entries_only_when_exact() {
     let mut shard = Shard::new();
     shard.run(Command::Configure(Settings { stream_node_max_entries: 10, stream_node_max_bytes: 0 }));
-    for at in 1..=95 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=95, "f v");
     let about = |max: u64, limit| Trim { to: TrimTo::MaxLen(max), approximate: true, limit };
     assert_eq!(shard.run(xtrim("s", about(42, None))), "50");
     assert_eq!(shard.run(xtrim("s", about(0, Some(9)))), "0");

@@ -11,9 +11,7 @@ fn shard_with(n: u64) -> Shard {
 }
 
 fn fill(shard: &mut Shard, n: u64) {
-    for at in 1..=n {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=n, "f v");
     shard.run(xgroup_create("s", "g", "0"));
 }
 

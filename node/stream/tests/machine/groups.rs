@@ -6,9 +6,7 @@ use weir_stream::*;
 /// Entries 1-1 .. n-1 and a group g that starts before them.
 fn shard_with(entries: u64) -> Shard {
     let mut shard = Shard::new();
-    for at in 1..=entries {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=entries, "f v");
     shard.run(xgroup_create("s", "g", "0"));
     shard
 }

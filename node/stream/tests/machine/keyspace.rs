@@ -218,9 +218,7 @@ fn a_flush_leaves_an_empty_shard_that_still_owns_its_slots() {
 fn a_large_value_leaves_as_garbage_and_a_small_one_at_once() {
     let mut shard = Shard::new();
     shard.run(xgroup_create("s", "g", "0"));
-    for at in 1..=10_000 {
-        shard.run(xadd("s", &format!("{at}-1"), "field a-value-of-some-forty-bytes-to-fill-the-blocks"));
-    }
+    shard.append("s", 1..=10_000, "field a-value-of-some-forty-bytes-to-fill-the-blocks");
     shard.run(xreadgroup("g", "c", "s", ">"));
     let view = shard.machine.clone();
     shard.run(xtrim("s", maxlen(10)));

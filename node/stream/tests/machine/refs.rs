@@ -6,9 +6,7 @@ use weir_stream::*;
 /// Entries 1-1 .. 6-1; `g` has four of them pending, `h` two.
 fn held() -> Shard {
     let mut shard = Shard::new();
-    for at in 1..=6 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=6, "f v");
     for (group, count) in [("g", 4), ("h", 2)] {
         shard.run(xgroup_create("s", group, "0"));
         let read = Xreadgroup { count: Some(count), ..xreadgroup_call(group, "c", "s", ">") };
@@ -52,9 +50,7 @@ fn a_trim_of_acked_entries_leaves_what_groups_hold_and_says_how_many_went() {
 fn an_approximate_trim_of_acked_entries_looks_at_whole_blocks_and_at_its_limit() {
     let mut shard = Shard::new();
     shard.run(Command::Configure(Settings { stream_node_max_entries: 10, stream_node_max_bytes: 0 }));
-    for at in 1..=95 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=95, "f v");
     shard.run(xgroup_create("s", "g", "0"));
     shard.run(xreadgroup("g", "c", "s", ">"));
     shard.run(xack("s", "g", &(1..=50).map(|at| format!("{at}-1 ")).collect::<String>()));

@@ -74,9 +74,7 @@ fn a_restored_machine_goes_on_like_the_one_it_was_taken_from() {
 #[test]
 fn a_stream_with_holes_and_a_cut_front_comes_back_from_its_snapshot() {
     let mut shard = Shard::new();
-    for at in 1..=350 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=350, "f v");
     shard.run(xgroup_create("s", "g", "0"));
     shard.run(xreadgroup("g", "c", "s", ">"));
     for (deleted, min) in [("1-1 100-1 101-1", "50-1"), ("150-1 151-1 152-1", "151-0"), ("350-1", "9999-0")] {

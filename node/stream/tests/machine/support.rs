@@ -29,6 +29,13 @@ impl Shard {
         show(&outcome.reply)
     }
 
+    /// Adds an entry with the ID `N-1` for each number.
+    pub(crate) fn append(&mut self, stream: &str, numbers: impl Iterator<Item = u64>, fields: &str) {
+        for at in numbers {
+            self.run(xadd(stream, &format!("{at}-1"), fields));
+        }
+    }
+
     /// Queries and shows the reply.
     pub(crate) fn ask(&self, query: Query) -> String {
         match self.machine.query(self.now_ms, &query) {

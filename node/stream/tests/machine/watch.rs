@@ -21,9 +21,7 @@ pub(crate) fn touches(shard: &mut Shard, command: Command) -> bool {
 
 fn busy() -> Shard {
     let mut shard = Shard::new();
-    for at in 1..=9 {
-        shard.run(xadd("s", &format!("{at}-1"), "f v"));
-    }
+    shard.append("s", 1..=9, "f v");
     shard.run(xgroup_create("s", "g", "0"));
     shard
 }
@@ -120,9 +118,7 @@ fn no_key_comes_back_with_a_version_that_was_seen() {
     let seen = version(&shard, "s");
     for undo in [del("s"), Command::Flush] {
         shard.run(undo);
-        for at in 1..=9 {
-            shard.run(xadd("s", &format!("{at}-1"), "f v"));
-        }
+        shard.append("s", 1..=9, "f v");
         assert_eq!(shard.run(exec_watched("s", seen)), "nil-array");
     }
 }

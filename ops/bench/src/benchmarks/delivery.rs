@@ -84,8 +84,5 @@ async fn consume(
 
 /// The entries of one stream: `[[key, [entry, ...]]]`.
 fn entries(reply: &Value) -> Option<&[Value]> {
-    fn items(value: &Value) -> Option<&[Value]> {
-        if let Value::Array(items) = value { Some(items) } else { None }
-    }
-    items(items(items(reply)?.first()?)?.get(1)?)
+    reply.array()?.first()?.array()?.get(1)?.array()
 }

@@ -48,7 +48,7 @@ pub(crate) async fn idle(plan: &Plan, report: &mut Report) -> Result<()> {
     const SHARDS: u32 = 8;
     let mut cluster = weir::with_shards(plan, &plan.dir.join("idle"), SHARDS).await?;
     sleep(Duration::from_secs(3)).await;
-    let pids = pids(&mut cluster)?;
+    let pids = cluster.pids()?;
     let before = Usage::of(&pids, &plan.dir)?;
     sleep(plan.idle).await;
     let used = Usage::of(&pids, &plan.dir)?.since(&before).cpu_seconds;
@@ -70,7 +70,7 @@ pub(crate) async fn failover(plan: &Plan, report: &mut Report) -> Result<()> {
             gaps.push(gap);
         }
         gaps.sort_by(f64::total_cmp);
-        let of_100 = gaps[(gaps.len() * 99).div_ceil(100) - 1];
+        let of_100 = weir_metrics::percentile(&gaps, 0.99);
         let what = format!("writers' gap at {} of a leader", end.name());
         match end {
             End::Killed => {
@@ -140,8 +140,7 @@ async fn write_gap(cluster: &mut Cluster, round: usize, end: End) -> Result<f64>
     for writer in writers {
         writer.await?;
     }
-    cluster.spawn(leader)?;
-    cluster.wait_ready(leader).await?;
+    cluster.start_node(leader).await?;
     // Leaders spread again before the next round.
     sleep(Duration::from_secs(1)).await;
     let mut times = answers.lock().expect("answers").clone();
@@ -151,10 +150,6 @@ async fn write_gap(cluster: &mut Cluster, round: usize, end: End) -> Result<f64>
     }
     let gaps = times.windows(2).filter(|pair| pair[1] >= ended).map(|pair| (pair[1] - pair[0]).as_secs_f64());
     Ok(gaps.fold(0.0, f64::max))
-}
-
-fn pids(cluster: &mut Cluster) -> Result<Vec<u32>> {
-    (0..cluster.len()).map(|node| Ok(cluster.process(node)?.pid())).collect()
 }
 
 /// How long a server may take to load what it had.
@@ -179,15 +174,14 @@ pub(crate) async fn restart(
     let all = each * STREAMS;
     report.figure("filling, 60 connections x 100", per_second, "ops/s", format!("{all} entries"));
     let mut memory = 0.0;
-    for pid in pids(&mut cluster)? {
+    for pid in cluster.pids()? {
         memory += resident_bytes(pid)? / 3.0 / f64::from(1 << 20);
     }
     report.figure("memory of a node with that", memory, "MB", "resident");
 
     _ = cluster.terminate(0).await?;
     let began = Instant::now();
-    cluster.spawn(0)?;
-    cluster.wait_ready(0).await?;
+    cluster.start_node(0).await?;
     serves_all(&cluster.address(0), each).await?;
     let weir = began.elapsed().as_secs_f64();
     report.figure(

@@ -61,10 +61,7 @@ impl Figures {
 /// Quantiles by nearest rank. NaN without samples.
 pub(crate) fn quantiles<const N: usize>(mut samples: Vec<f64>, shares: [f64; N]) -> [f64; N] {
     samples.sort_by(f64::total_cmp);
-    shares.map(|share| {
-        let rank = (samples.len() as f64 * share).ceil() as usize;
-        samples.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
-    })
+    shares.map(|share| if samples.is_empty() { f64::NAN } else { weir_metrics::percentile(&samples, share) })
 }
 
 impl fmt::Display for Figure {

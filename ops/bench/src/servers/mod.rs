@@ -142,7 +142,7 @@ impl Server {
     /// Its processes.
     pub(crate) fn pids(&mut self) -> Result<Vec<u32>> {
         match &mut self.cluster {
-            Some(cluster) => (0..cluster.len()).map(|node| Ok(cluster.process(node)?.pid())).collect(),
+            Some(cluster) => cluster.pids(),
             None => Ok(self.processes.iter().map(Process::pid).collect()),
         }
     }

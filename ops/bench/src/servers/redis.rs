@@ -37,12 +37,7 @@ pub(crate) async fn start(program: &Path, dir: &Path, settings: &[&str]) -> Resu
 pub(crate) async fn with_replica(program: &Path, dir: &Path) -> Result<(Vec<Process>, String)> {
     let (primary, address) = start(program, &dir.join("primary"), &ALWAYS).await?;
     let (host, port) = address.split_once(':').context("address")?;
-    let of = format!("{host} {port}");
-    let mut settings = vec!["--replicaof", &of];
-    settings.extend(ALWAYS);
-    // The program reads "--replicaof host port" as one setting of two words.
-    let words: Vec<&str> =
-        settings.iter().flat_map(|word| if *word == of { vec![host, port] } else { vec![*word] }).collect();
+    let words = [&["--replicaof", host, port][..], &ALWAYS].concat();
     let (replica, _) = start(program, &dir.join("replica"), &words).await?;
     let deadline = Instant::now() + ANSWERS_WITHIN;
     let mut connection = answers(&primary, &address).await?;

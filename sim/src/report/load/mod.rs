@@ -22,7 +22,7 @@ use weir_env::Env;
 use self::ledger::Ledger;
 use super::spec::Spec;
 use crate::{
-    workload::{client::Client, keys_of_every_shard},
+    workload::{client::Client, keys_of_every_shard, words},
     world::{disk::medium::lock, net::Grid},
 };
 
@@ -191,8 +191,4 @@ fn stream_keys(spec: &Spec) -> Vec<String> {
 
 fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
-}
-
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|&word| word.to_owned()).collect()
 }

@@ -61,6 +61,13 @@ fn svg(height: u32, draw: impl FnOnce(&Area<'_>) -> Drawn) -> String {
     }
 }
 
+/// The margins of a chart, with `label_width` pixels for the labels on its left.
+fn frame<'a, 'b>(area: &'a Area<'b>, label_width: i32) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
+    let mut builder = ChartBuilder::on(area);
+    builder.margin(6).margin_right(20).x_label_area_size(40).y_label_area_size(label_width);
+    builder
+}
+
 fn font(size: u32) -> TextStyle<'static> {
     ("sans-serif", size).into_font().color(&INK)
 }
@@ -78,12 +85,7 @@ fn round_up(value: f64) -> f64 {
 fn draw_over_time(area: &Area<'_>, spec: &Spec, figures: &Figures) -> Drawn {
     let seconds = figures.curve.len() as f64 * CURVE_STEP.as_secs_f64();
     let most = round_up(figures.curve.iter().map(|(_, _, high)| *high).fold(1.0, f64::max));
-    let mut chart = ChartBuilder::on(area)
-        .margin(6)
-        .margin_right(20)
-        .x_label_area_size(40)
-        .y_label_area_size(60)
-        .build_cartesian_2d(0.0..seconds.max(1.0), 0.0..most)?;
+    let mut chart = frame(area, 60).build_cartesian_2d(0.0..seconds.max(1.0), 0.0..most)?;
     chart
         .configure_mesh()
         .disable_x_mesh()
@@ -123,12 +125,7 @@ fn draw_over_time(area: &Area<'_>, spec: &Spec, figures: &Figures) -> Drawn {
 fn draw_gaps(area: &Area<'_>, figures: &Figures) -> Drawn {
     let rows = figures.gaps.len() as f64;
     let most = round_up(figures.all_gaps.longest_ms.max(100.0));
-    let mut chart = ChartBuilder::on(area)
-        .margin(6)
-        .margin_right(20)
-        .x_label_area_size(40)
-        .y_label_area_size(280)
-        .build_cartesian_2d(0.0..most, 0.0..rows.max(1.0))?;
+    let mut chart = frame(area, 280).build_cartesian_2d(0.0..most, 0.0..rows.max(1.0))?;
     chart
         .configure_mesh()
         .disable_y_mesh()
@@ -164,12 +161,7 @@ fn draw_gaps(area: &Area<'_>, figures: &Figures) -> Drawn {
 
 fn draw_waits(area: &Area<'_>, figures: &Figures) -> Drawn {
     let rows = figures.waits.len() as f64;
-    let mut chart = ChartBuilder::on(area)
-        .margin(6)
-        .margin_right(20)
-        .x_label_area_size(40)
-        .y_label_area_size(80)
-        .build_cartesian_2d(0.0..100.0, 0.0..rows)?;
+    let mut chart = frame(area, 80).build_cartesian_2d(0.0..100.0, 0.0..rows)?;
     chart
         .configure_mesh()
         .disable_mesh()
@@ -205,12 +197,7 @@ fn draw_throughput(area: &Area<'_>, figures: &Figures) -> Drawn {
     let bounds: Vec<_> = figures.throughput.iter().collect();
     let most = round_up(bounds.iter().map(|(_, bound)| bound.per_second).fold(1.0, f64::max));
     let bars = bounds.len() as f64;
-    let mut chart = ChartBuilder::on(area)
-        .margin(6)
-        .margin_right(20)
-        .x_label_area_size(40)
-        .y_label_area_size(70)
-        .build_cartesian_2d(0.0..bars, 0.0..most)?;
+    let mut chart = frame(area, 70).build_cartesian_2d(0.0..bars, 0.0..most)?;
     chart
         .configure_mesh()
         .disable_x_mesh()

@@ -7,9 +7,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use weir_metrics::percentile;
 
 use super::{faults::Injection, millis};
-use crate::report::{load::ledger::Probe, percentile};
+use crate::report::load::ledger::Probe;
 
 /// A gap that begins up to this long after a fault has ended still counts for it.
 const AFTERMATH: Duration = Duration::from_secs(5);

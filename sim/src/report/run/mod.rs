@@ -16,6 +16,7 @@ mod setup;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use weir_cluster::map::ClusterMap;
+use weir_metrics::percentile;
 use weir_stream::key_slot;
 
 pub(crate) use self::{
@@ -26,7 +27,6 @@ pub(crate) use self::{
 use self::{events::Events, faults::Faults, gaps::Observation, page_cache::PageCaches};
 use super::{
     load::{Clients, Phase, ledger::Probe},
-    percentile,
     spec::{ClientKind, Spec},
 };
 use crate::{cluster::Cluster, invariants::nothing_panics};

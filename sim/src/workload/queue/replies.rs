@@ -24,15 +24,11 @@ pub(super) fn id(value: &Value) -> Option<Id> {
 }
 
 pub(super) fn ids(value: &Value) -> Option<Vec<Id>> {
-    array(value)?.iter().map(id).collect()
+    value.array()?.iter().map(id).collect()
 }
 
 fn count(value: &Value) -> Option<u64> {
     if let Value::Int(count) = value { u64::try_from(*count).ok() } else { None }
-}
-
-fn array(value: &Value) -> Option<&[Value]> {
-    if let Value::Array(items) = value { Some(items) } else { None }
 }
 
 fn field<'a>(pairs: &'a [Value], name: &str) -> Option<&'a Value> {
@@ -41,7 +37,7 @@ fn field<'a>(pairs: &'a [Value], name: &str) -> Option<&'a Value> {
 
 /// An entry's ID and token, and the fields after those of the job.
 fn entry(row: &Value) -> Option<(Id, u64, &[Value])> {
-    let [entry_id, Value::Array(fields)] = array(row)? else { return None };
+    let [entry_id, Value::Array(fields)] = row.array()? else { return None };
     let token = parse(fields.get(1)?)?;
     let sent = fields_of(token);
     let (job, rest) = fields.split_at_checked(sent.len())?;
@@ -54,12 +50,12 @@ fn entry(row: &Value) -> Option<(Id, u64, &[Value])> {
 
 fn jobs(rows: &Value) -> Option<Vec<(Id, u64)>> {
     let job = |row| entry(row).and_then(|(id, token, rest)| rest.is_empty().then_some((id, token)));
-    array(rows)?.iter().map(job).collect()
+    rows.array()?.iter().map(job).collect()
 }
 
 /// The IDs and tokens in a reply of XREADGROUP.
 pub(super) fn delivered(reply: &Value) -> Option<Vec<(Id, u64)>> {
-    if reply.is_nil() { Some(Vec::new()) } else { jobs(array(array(reply)?.first()?)?.get(1)?) }
+    if reply.is_nil() { Some(Vec::new()) } else { jobs(reply.array()?.first()?.array()?.get(1)?) }
 }
 
 fn letter(queue: &Queue, row: &Value) -> Option<Letter> {
@@ -76,9 +72,9 @@ fn letter(queue: &Queue, row: &Value) -> Option<Letter> {
 }
 
 fn group(groups: &Value, name: &str, pending: &Value) -> Option<Group> {
-    let mut groups = array(groups)?.iter().filter_map(array);
+    let mut groups = groups.array()?.iter().filter_map(Value::array);
     let info = groups.find(|info| field(info, "name").and_then(text) == Some(name))?;
-    let pending = array(pending)?.iter().map(|row| id(array(row)?.first()?)).collect::<Option<_>>()?;
+    let pending = pending.array()?.iter().map(|row| id(row.array()?.first()?)).collect::<Option<_>>()?;
     Some(Group { cursor: id(field(info, "last-delivered-id")?)?, pending })
 }
 
@@ -102,19 +98,19 @@ pub(super) fn state_commands(queue: &Queue) -> [Vec<String>; 9] {
 /// Parses the last of `replies`.
 pub(super) fn state(queue: &Queue, replies: &[Value]) -> Option<State> {
     let [entries, stream, groups, work, audit, consumers, policy, timers, letters] = replies.last_chunk()?;
-    let name = |consumer| Some(text(field(array(consumer)?, "name")?)?.to_owned());
-    let policy = array(policy)?;
+    let name = |consumer: &Value| Some(text(field(consumer.array()?, "name")?)?.to_owned());
+    let policy = policy.array()?;
     Some(State {
         entries: jobs(entries)?.into_iter().collect(),
-        entries_added: count(field(array(stream)?, "entries-added")?)?,
+        entries_added: count(field(stream.array()?, "entries-added")?)?,
         work: group(groups, WORK, work)?,
         audit: group(groups, AUDIT, audit)?,
-        consumers: array(consumers)?.iter().map(name).collect::<Option<_>>()?,
+        consumers: consumers.array()?.iter().map(name).collect::<Option<_>>()?,
         retries_waiting: count(field(policy, "waiting")?)?,
         redelivered: count(field(policy, "redelivered")?)?,
         dead_lettered: count(field(policy, "dead-lettered")?)?,
         timers: count(timers)?,
-        letters: array(letters)?.iter().map(|row| letter(queue, row)).collect::<Option<_>>()?,
+        letters: letters.array()?.iter().map(|row| letter(queue, row)).collect::<Option<_>>()?,
     })
 }
 

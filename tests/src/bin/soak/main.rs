@@ -60,13 +60,7 @@ fn main() -> ExitCode {
         Some(weir) if arguments.inside => run(&arguments, weir),
         _ => enter_sandbox(&arguments),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("soak: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    weir_tests::report::exit_code("soak", result)
 }
 
 fn enter_sandbox(arguments: &Arguments) -> Result<()> {

@@ -1,6 +1,6 @@
 //! `weir backup start`, and restores to a point in time.
 
-use super::{assert_has, client, cluster, contents, populate, run, run_json};
+use super::{cluster, contents, populate, run, run_json};
 use futures_util::FutureExt;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,9 @@ use std::time::Duration;
 use weir_backup::time;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, ask_value, key_led_by, leader_of, metric, prepare, script, wait_for};
+use weir_harness::testing::{
+    ask, ask_value, assert_has, key_led_by, leader_of, metric, plain, prepare, script, wait_for, wait_until,
+};
 
 /// A time that is after all earlier writes of `client` and before all later ones, even if the nodes' clocks differ a little.
 pub(super) async fn moment(client: &mut Connection) -> String {
@@ -52,15 +54,15 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     let dest = dir.display();
     let leader = leader_of(&old, "orders").await;
     let survivor = (leader + 1) % 3;
-    let mut c = client(&old, survivor).await;
+    let mut c = plain(&old, survivor).await;
     assert_eq!(ask(&mut c, "SET early 1").await, "OK");
     run(&old, &format!("start file://{dest}"), 0).await;
     assert_has(&run(&old, "start s3://elsewhere", 1).await.stderr, "already archives to");
     assert_has(&old.weir(0, "status").await.unwrap().stdout, "Archiving to file://");
     assert_eq!(ask(&mut c, "ACL SETUSER ann on >pw").await, "OK");
-    wait_for("the new user is archived", async || {
+    wait_until("the new user is archived", async || {
         let plan = run_json(&new, &format!("restore {dest} --dry-run"), 0).await;
-        (plan["plan"]["users"]["added"][0] == "ann").then_some(())
+        plan["plan"]["users"]["added"][0] == "ann"
     })
     .await;
 
@@ -73,7 +75,7 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     assert_eq!(ask(&mut c, "FLUSHALL").await, "OK");
     // A snapshot of the empty state would let every replica purge the writes that are not archived yet.
     for node in 0..3 {
-        assert_eq!(ask(&mut client(&old, node).await, "SAVE").await, "OK");
+        assert_eq!(ask(&mut plain(&old, node).await, "SAVE").await, "OK");
     }
     old.kill(leader).await.unwrap();
     bring_back(&away, &dir);
@@ -91,7 +93,7 @@ async fn an_outage_and_a_failover_leave_no_gap() {
     assert_has(&latest.stderr, "Restore 0 keys");
     assert_has(&latest.stderr, "pass an earlier time with --at");
     run(&new, &format!("restore {dest} --at {before_flush} --yes"), 0).await;
-    let mut c = client(&new, 0).await;
+    let mut c = plain(&new, 0).await;
     assert_eq!(contents(&mut c).await, expected);
     script(&mut c, "GET early => 1\nDBSIZE => 7\nACL USERS => [ann, default]").await;
 }
@@ -100,11 +102,11 @@ async fn an_outage_and_a_failover_leave_no_gap() {
 async fn a_node_that_is_replaced_during_an_outage_leaves_no_gap() {
     let mut cluster = cluster(3, 3).await;
     let (dir, away) = (cluster.dir.path().join("archive"), cluster.dir.path().join("away"));
-    let (mut c, dest, key) = (client(&cluster, 0).await, dir.display(), key_led_by(&cluster, 2).await);
+    let (mut c, dest, key) = (plain(&cluster, 0).await, dir.display(), key_led_by(&cluster, 2).await);
     // Purges the start of the log, so that the replacement receives a snapshot.
     let save = async |cluster: &Cluster| {
         for node in 0..3 {
-            assert_eq!(ask(&mut client(cluster, node).await, "SAVE").await, "OK");
+            assert_eq!(ask(&mut plain(cluster, node).await, "SAVE").await, "OK");
         }
     };
     script(&mut c, &format!("SET {key} {} => OK\nFLUSHALL => OK", "x".repeat(100_000))).await;
@@ -122,7 +124,7 @@ async fn a_node_that_is_replaced_during_an_outage_leaves_no_gap() {
     cluster.set_arguments(2, "--replace");
     cluster.start_node(2).await.unwrap();
     cluster.wait_healthy(2).await.unwrap();
-    wait_for("the replacement leads", async || (leader_of(&cluster, &key).await == 2).then_some(())).await;
+    wait_until("the replacement leads", async || leader_of(&cluster, &key).await == 2).await;
     bring_back(&away, &dir);
     archived(&mut c).await;
     assert_eq!(
@@ -136,10 +138,10 @@ async fn a_node_that_is_replaced_during_an_outage_leaves_no_gap() {
 #[tokio::test]
 async fn idle_times_are_restorable_and_no_write_depends_on_the_heartbeat() {
     let cluster = cluster(2, 2).await;
-    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("archive"));
+    let (mut c, dir) = (plain(&cluster, 0).await, cluster.dir.path().join("archive"));
     let (dest, heartbeat) = (dir.display(), dir.join("archive/heartbeat"));
     run(&cluster, &format!("start {dest}"), 0).await;
-    wait_for("the cluster is idle", async || heartbeat.exists().then_some(())).await;
+    wait_until("the cluster is idle", async || heartbeat.exists()).await;
     let idle = moment(&mut c).await;
     archived(&mut c).await;
     run(&cluster, &format!("restore {dest} --at {idle} --dry-run"), 0).await;
@@ -153,7 +155,7 @@ async fn idle_times_are_restorable_and_no_write_depends_on_the_heartbeat() {
 #[tokio::test]
 async fn one_deleted_stream_returns_with_its_groups() {
     let cluster = cluster(1, 2).await;
-    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("archive"));
+    let (mut c, dir) = (plain(&cluster, 0).await, cluster.dir.path().join("archive"));
     let dest = dir.display();
     run(&cluster, &format!("start {dest}"), 0).await;
     populate(&mut c).await;
@@ -212,7 +214,7 @@ async fn a_recovered_cluster_starts_an_archive_of_its_own() {
 #[tokio::test]
 async fn the_archive_follows_added_and_removed_shards() {
     let (old, new) = tokio::join!(cluster(1, 2), cluster(1, 1));
-    let (mut c, dir) = (client(&old, 0).await, old.dir.path().join("archive"));
+    let (mut c, dir) = (plain(&old, 0).await, old.dir.path().join("archive"));
     let dest = dir.display();
     run(&old, &format!("start {dest}"), 0).await;
     let mut moments = Vec::new();
@@ -232,7 +234,7 @@ async fn the_archive_follows_added_and_removed_shards() {
     archived(&mut c).await;
 
     assert_eq!(run_json(&new, &format!("verify {dest}"), 0).await["archive"]["gaps"], serde_json::json!([]));
-    let mut c = client(&new, 0).await;
+    let mut c = plain(&new, 0).await;
     for (round, at) in moments.iter().enumerate().rev().step_by(moments.len().div_ceil(8)) {
         run(&new, &format!("restore {dest} --at {at} --replace --yes"), 0).await;
         for key in 0..20 {
@@ -260,7 +262,7 @@ async fn start_refuses_unshared_folders_secrets_and_ordinary_users() {
     assert_has(&refusal, "node n2 cannot use file:///proc/self/cwd/mount: ");
     assert_has(&refusal, "does not see the same files");
 
-    let mut c = client(&cluster, 0).await;
+    let mut c = plain(&cluster, 0).await;
     assert_eq!(ask(&mut c, "CONFIG SET slowlog-log-slower-than 0").await, "OK");
     let refusal = ask(&mut c, "WEIR BACKUP START s3://id:hunter2@bucket").await;
     assert_has(&refusal, "cannot carry credentials");
@@ -282,7 +284,7 @@ async fn start_refuses_unshared_folders_secrets_and_ordinary_users() {
 async fn a_long_outage_ends_in_a_gap_instead_of_a_full_disk() {
     let cluster = cluster(1, 1).await;
     let (dir, away) = (cluster.dir.path().join("archive"), cluster.dir.path().join("away"));
-    let (mut c, dest) = (client(&cluster, 0).await, dir.display());
+    let (mut c, dest) = (plain(&cluster, 0).await, dir.display());
     run(&cluster, &format!("start {dest}"), 0).await;
     fs::rename(&dir, &away).unwrap();
     wait_failing(&cluster, 0).await;

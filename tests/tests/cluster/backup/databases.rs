@@ -1,9 +1,9 @@
 //! Backups, archives and RDB files carry all sixteen databases.
 
 use super::archive::moment;
-use super::{assert_has, client, cluster, contents, populate, run, run_json};
+use super::{cluster, contents, populate, run, run_json};
 use weir_harness::connection::Connection;
-use weir_harness::testing::{ask, script};
+use weir_harness::testing::{ask, assert_has, plain, script};
 
 /// The databases that get a key of each type.
 const FULL: [u8; 3] = [0, 1, 15];
@@ -33,7 +33,7 @@ async fn all_contents(client: &mut Connection) -> Vec<String> {
 #[tokio::test]
 async fn a_backup_and_an_export_have_every_database() {
     let (old, new) = tokio::join!(cluster(1, 3), cluster(1, 2));
-    let (mut from, mut to) = (client(&old, 0).await, client(&new, 0).await);
+    let (mut from, mut to) = (plain(&old, 0).await, plain(&new, 0).await);
     let (dest, file) = (old.dir.path().join("copies"), old.dir.path().join("out.rdb"));
     let (dest, file) = (dest.display(), file.display());
     populate_all(&mut from).await;
@@ -62,7 +62,7 @@ async fn a_backup_and_an_export_have_every_database() {
 #[tokio::test]
 async fn the_archive_has_every_database_in_its_bases_and_logs() {
     let (old, new) = tokio::join!(cluster(1, 3), cluster(1, 2));
-    let (mut from, mut to) = (client(&old, 0).await, client(&new, 0).await);
+    let (mut from, mut to) = (plain(&old, 0).await, plain(&new, 0).await);
     let dest = old.dir.path().join("archive");
     let dest = dest.display();
     script(&mut from, "SELECT 9 => OK\nSET in-base v => OK").await;

@@ -1,14 +1,14 @@
 //! Backups and the archive carry group policies, waiting retries, timers and `RETAIN-UNACKED`.
 
 use super::archive::moment;
-use super::{client, cluster, run};
+use super::{cluster, run};
 use crate::retries::fixture::{await_deadlines, check, start_deadlines, write};
-use weir_harness::testing::script;
+use weir_harness::testing::{plain, script};
 
 #[tokio::test]
 async fn a_backup_and_a_point_in_time_restore_bring_back_policies_and_timers() {
     let (old, new) = tokio::join!(cluster(1, 1), cluster(1, 2));
-    let (from, to) = (&mut client(&old, 0).await, &mut client(&new, 0).await);
+    let (from, to) = (&mut plain(&old, 0).await, &mut plain(&new, 0).await);
     let dir = old.dir.path().display();
     // The archive has everything in its log, and the backup in a snapshot.
     run(&old, &format!("start file://{dir}/archive"), 0).await;

@@ -3,7 +3,7 @@
 use super::archive::{archived, moment};
 use super::proxy::{Fault, Proxy};
 use super::system::{ID, SECRET, spawn_server};
-use super::{assert_has, client, contents, populate};
+use super::{contents, populate};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use weir_harness::certificates::{Authority, Good};
 use weir_harness::connection::words;
 use weir_harness::operator::{Output, Running};
 use weir_harness::process::Process;
-use weir_harness::testing::{TestCluster, ask, prepare, wait_for};
+use weir_harness::testing::{TestCluster, ask, assert_has, plain, prepare, wait_for};
 
 const SLOW_DOWN: Fault = Fault::Error(503, "SlowDown");
 
@@ -96,7 +96,7 @@ impl Setup {
         let mut faults = [Fault::Cut, SLOW_DOWN, Fault::Error(400, "RequestTimeout")].into_iter().cycle();
         let mut seen = BTreeSet::new();
         self.proxy.inject(move |line| seen.insert(line.to_owned()).then(|| faults.next()).flatten());
-        let mut c = client(&self.cluster, 0).await;
+        let mut c = plain(&self.cluster, 0).await;
         populate(&mut c).await;
         let expected = contents(&mut c).await;
         for _ in 0..2 {
@@ -135,7 +135,7 @@ impl Setup {
         self.run("start s3://weir/old").await;
         wait_for("the index is written", async || self.proxy.take("PUT /weir/old/archive/index/root").pop())
             .await;
-        let mut c = client(&self.cluster, 0).await;
+        let mut c = plain(&self.cluster, 0).await;
         assert_eq!(ask(&mut c, "SET late 1").await, "OK");
         self.run("stop").await;
         assert_eq!(ask(&mut c, "DEL late").await, "1");
@@ -158,7 +158,7 @@ impl Setup {
 #[ignore = "long: run by `just test-long`"]
 async fn create_and_restore_outlast_two_minutes_of_errors_and_stalls() {
     let (setup, outage) = (Setup::start().await, Duration::from_secs(120));
-    let mut c = client(&setup.cluster, 0).await;
+    let mut c = plain(&setup.cluster, 0).await;
     for key in 0..32 {
         assert_eq!(ask(&mut c, &format!("SETRANGE k{key} 1100000 x")).await, "1100001");
     }
@@ -180,7 +180,7 @@ async fn create_and_restore_outlast_two_minutes_of_errors_and_stalls() {
 #[ignore = "long: run by `just test-long`"]
 async fn an_idle_cluster_makes_fewer_than_20_requests_a_minute() {
     let setup = Setup::start().await;
-    let mut c = client(&setup.cluster, 0).await;
+    let mut c = plain(&setup.cluster, 0).await;
     populate(&mut c).await;
     setup.run("start s3://weir/a").await;
     wait_for("the cluster is idle", async || setup.proxy.take("PUT /weir/a/archive/heartbeat").pop()).await;

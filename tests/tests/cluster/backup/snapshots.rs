@@ -1,17 +1,17 @@
 //! `weir backup create`, and restores of its backups.
 
-use super::{assert_has, client, cluster, contents, populate, run, run_json};
+use super::{cluster, contents, populate, run, run_json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
-use weir_harness::testing::{ask, ask_until, script};
+use weir_harness::testing::{ask, ask_until, assert_has, plain, script};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
 
 #[tokio::test]
 async fn a_backup_restores_keys_users_and_functions_into_another_shape() {
     let (old, new) = tokio::join!(cluster(1, 3), cluster(1, 2));
-    let (mut from, mut to) = (client(&old, 0).await, client(&new, 0).await);
+    let (mut from, mut to) = (plain(&old, 0).await, plain(&new, 0).await);
     let dir = old.dir.path().join("copies");
     let dest = dir.display();
     populate(&mut from).await;
@@ -67,7 +67,7 @@ async fn a_backup_restores_keys_users_and_functions_into_another_shape() {
 #[tokio::test]
 async fn the_plan_lists_what_would_expire_and_a_flag_keeps_it() {
     let cluster = cluster(1, 1).await;
-    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("copies"));
+    let (mut c, dir) = (plain(&cluster, 0).await, cluster.dir.path().join("copies"));
     let dest = dir.display();
     script(
         &mut c,
@@ -91,7 +91,7 @@ async fn the_plan_lists_what_would_expire_and_a_flag_keeps_it() {
 async fn a_killed_restore_can_be_run_again() {
     const KEYS: usize = 40_000;
     let cluster = cluster(1, 1).await;
-    let (mut c, dir) = (client(&cluster, 0).await, cluster.dir.path().join("copies"));
+    let (mut c, dir) = (plain(&cluster, 0).await, cluster.dir.path().join("copies"));
     let dest = dir.display();
     for batch in 0..KEYS / 1000 {
         let pairs = (0..1000).flat_map(|n| [format!("{{{batch}}}{n}"), n.to_string()]);
@@ -114,7 +114,7 @@ async fn a_killed_restore_can_be_run_again() {
 async fn the_first_format_stays_readable() {
     let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/backup/testdata/version-1");
     let cluster = cluster(1, 1).await;
-    let mut c = client(&cluster, 0).await;
+    let mut c = plain(&cluster, 0).await;
     let report = run_json(&cluster, &format!("verify {recorded}"), 0).await;
     for source in [format!("--backup {}", report["backups"][0]["id"].as_str().unwrap()), String::new()] {
         run(&cluster, &format!("restore {recorded} --yes {source}"), 0).await;

@@ -1,14 +1,14 @@
 //! Backups in a real S3 server, which `ops/s3-server` starts.
 
 use super::archive::{archived, moment};
-use super::{assert_has, client, cluster, contents, populate};
+use super::{cluster, contents, populate};
 use std::path::Path;
 use std::time::Duration;
 use weir_harness::connection::words;
 use weir_harness::operator::{Output, Running};
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Process, Signal};
-use weir_harness::testing::{ask, prepare};
+use weir_harness::testing::{ask, assert_has, plain, prepare};
 
 pub(super) const ID: &str = "weir-test-id";
 pub(super) const SECRET: &str = "weir-test-secret";
@@ -48,7 +48,7 @@ async fn a_destroyed_cluster_is_restored_from_s3() {
 
     let wrong = [s3[0], s3[1], ("AWS_SECRET_ACCESS_KEY", "wrong-secret")];
     assert_has(&run(&old, &wrong, "list s3://weir/a", 1).await.stderr, "SignatureDoesNotMatch");
-    let mut c = client(&old, 0).await;
+    let mut c = plain(&old, 0).await;
     run(&old, &s3, "start s3://weir/a", 0).await;
     server.signal(Signal::Stop).unwrap();
     populate(&mut c).await;
@@ -69,7 +69,7 @@ async fn a_destroyed_cluster_is_restored_from_s3() {
 
     run(&new, &s3, "prune s3://weir/a --keep 1 --yes", 0).await;
     run(&new, &s3, "verify s3://weir/a", 0).await;
-    let mut c = client(&new, 0).await;
+    let mut c = plain(&new, 0).await;
     for source in [format!("--at {before_flush}"), format!("--backup {}", id.as_str().unwrap())] {
         run(&new, &s3, &format!("restore s3://weir/a {source} --yes"), 0).await;
         assert_eq!(contents(&mut c).await, expected);

@@ -1,9 +1,9 @@
 //! Each kind of command gives the same replies whether the entries are in memory or on disk.
 
-use super::{SMALL_FILES, TIMEOUT, append, number, start_uncached, total};
+use super::{SMALL_FILES, append, number, start_uncached, total};
 use anyhow::Result;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{ask, ask_value, connect, script, start};
+use weir_harness::testing::{PATIENCE, ask, ask_value, connect, script, start};
 use weir_resp::Value;
 
 /// `%` stands for a hash tag. No command may fail.
@@ -47,8 +47,8 @@ fn timeless(reply: &Value) -> String {
 }
 
 async fn assert_same(clients: &mut [Connection; 2], command: &[&str]) -> Result<()> {
-    let cold = timeless(&clients[0].call(command, TIMEOUT).await?);
-    let warm = timeless(&clients[1].call(command, TIMEOUT).await?);
+    let cold = timeless(&clients[0].call(command, PATIENCE).await?);
+    let warm = timeless(&clients[1].call(command, PATIENCE).await?);
     let same = cold.bytes().zip(warm.bytes()).take_while(|(a, b)| a == b).count().saturating_sub(60);
     assert!(cold == warm, "{command:?}\ncold: {:.200}\nwarm: {:.200}", &cold[same..], &warm[same..]);
     Ok(())
@@ -66,7 +66,7 @@ async fn commands_reply_the_same_from_disk_as_from_memory() -> Result<()> {
         script(client, "SAVE => OK").await;
         let dump = ask_value(client, "DUMP {t}s").await;
         let restore = [b"RESTORE", &b"{t}restored"[..], b"0", dump.bytes().expect("a payload")];
-        assert_eq!(show(&client.call(&restore, TIMEOUT).await?), "OK");
+        assert_eq!(show(&client.call(&restore, PATIENCE).await?), "OK");
         script(client, "SAVE => OK").await;
         dumps.push(dump);
     }

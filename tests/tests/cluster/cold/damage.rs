@@ -1,11 +1,11 @@
 //! Damaged block files are never served, and are repaired from another replica.
 
-use super::{SMALL_FILES, append, assert_entries, block_files, local, plain, start_limited};
+use super::{SMALL_FILES, append, assert_entries, block_files, local, start_limited};
 use super::{total, value, wait_cold, wait_metric};
 use anyhow::Result;
 use std::path::PathBuf;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, prepare, script, wait_for};
+use weir_harness::testing::{ask, plain, prepare, script, wait_for, wait_until};
 
 const ENTRIES: u64 = 5000;
 
@@ -41,7 +41,7 @@ async fn a_read_and_the_scrub_find_damage_and_another_replica_repairs_it() -> Re
     assert_entries(&mut local(&cluster, reading).await, "s", 1..=ENTRIES).await;
     for (node, file) in [reading, scrubbing].into_iter().zip(corrupted) {
         wait_repaired(&cluster, node).await;
-        wait_for("the corrupted file is deleted", async || (!file.exists()).then_some(())).await;
+        wait_until("the corrupted file is deleted", async || !file.exists()).await;
         // The snapshot that released this file may precede the repair of the other.
         script(&mut local(&cluster, node).await, "SAVE => OK").await;
     }

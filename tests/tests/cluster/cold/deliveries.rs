@@ -1,8 +1,8 @@
 //! Group reads without COUNT on a backlog that no reply can hold.
 
-use super::{append, plain, start_limited};
+use super::{append, start_limited};
 use weir_harness::connection::show;
-use weir_harness::testing::{ask, ask_value, script};
+use weir_harness::testing::{ask, ask_value, plain, script};
 
 #[tokio::test]
 async fn a_group_read_without_count_delivers_only_what_its_reply_holds() {

@@ -1,19 +1,17 @@
 //! Block files are written once, and give their space back.
 
-use super::{
-    MIB, append, assert_entries, block_file_bytes, block_files, number, plain, start_limited, total,
-};
+use super::{MIB, append, assert_entries, block_file_bytes, block_files, number, start_limited, total};
 use super::{start_uncached, wait_metric};
 use anyhow::Result;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, script, wait_for};
+use weir_harness::testing::{ask, plain, script, wait_until};
 
 /// Takes snapshots, which release obsolete files, until the files are that small.
 async fn wait_files_within(cluster: &Cluster, bytes: u64) {
     let mut client = plain(cluster, 0).await;
-    wait_for("the block files shrink", async || {
+    wait_until("the block files shrink", async || {
         script(&mut client, "SAVE => OK").await;
-        (block_file_bytes(cluster, 0) <= bytes).then_some(())
+        block_file_bytes(cluster, 0) <= bytes
     })
     .await;
 }
@@ -39,7 +37,7 @@ async fn sparse_files_are_compacted_and_trimmed_files_are_deleted() -> Result<()
 
     // No SAVE follows: the node frees the space by itself.
     script(&mut client, "XTRIM kept MAXLEN 0 => 4000").await;
-    wait_for("all block files are deleted", async || block_files(&cluster, 0).is_empty().then_some(())).await;
+    wait_until("all block files are deleted", async || block_files(&cluster, 0).is_empty()).await;
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! Block files and retention by bytes wait for format level 5.
 
-use super::{append, assert_entries, block_files, number, plain, wait_cold};
+use super::{append, assert_entries, block_files, number, wait_cold};
 use crate::upgrade::{start_level_1, unpack};
 use anyhow::Result;
-use weir_harness::testing::{ask, connect, prepare, script};
+use weir_harness::testing::{ask, connect, plain, prepare, script};
 
 #[tokio::test]
 async fn data_of_the_release_moves_to_block_files_once_the_level_is_raised() -> Result<()> {

@@ -1,9 +1,9 @@
 //! Catch-up, replacement, resharding, backup and import of streams that exceed `maxmemory`.
 
-use super::{MIB, append, assert_entries, local, plain, start_limited, total, wait_cold, wait_metric};
+use super::{MIB, append, assert_entries, local, start_limited, total, wait_cold, wait_metric};
 use anyhow::Result;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, connect, script};
+use weir_harness::testing::{ask, connect, plain, script};
 
 const ENTRIES: u64 = 6000;
 

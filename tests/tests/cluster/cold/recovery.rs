@@ -1,8 +1,8 @@
 //! `weir recover` with block files.
 
-use super::{append, assert_entries, block_files, plain, start_limited, wait_cold};
+use super::{append, assert_entries, block_files, start_limited, wait_cold};
 use anyhow::Result;
-use weir_harness::testing::script;
+use weir_harness::testing::{plain, script};
 
 #[tokio::test]
 async fn recovery_prefers_the_copy_with_intact_block_files() -> Result<()> {

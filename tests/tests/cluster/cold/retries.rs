@@ -1,8 +1,8 @@
 //! Retries, dead letters and `RETAIN-UNACKED` of entries that are in block files.
 
-use super::{SMALL_FILES, append, plain, total, value, wait_cold};
+use super::{SMALL_FILES, append, total, value, wait_cold};
 use anyhow::Result;
-use weir_harness::testing::{ask, prepare, script, script_eventually};
+use weir_harness::testing::{ask, plain, prepare, script, script_eventually};
 
 const ENTRIES: u64 = 2000;
 const FAILING: u64 = 300;

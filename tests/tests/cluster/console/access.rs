@@ -1,11 +1,11 @@
 //! Who may use the console, and what it leaves to the probes.
 
-use super::{Http, column};
-use crate::listing::{PLAIN, STREAMS, plain, write};
+use super::Http;
+use crate::listing::{STREAMS, write};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use weir_harness::testing::{ask, start, wait_for};
+use weir_harness::testing::{PLAIN, ask, column, plain, start, wait_until};
 
 const READS: [&str; 10] = [
     "stream?key=b",
@@ -143,6 +143,5 @@ async fn probes_are_served_while_console_requests_hang() {
         assert_eq!(http.request("GET", path, "").await.status, 200);
     }
     drop(hanging);
-    wait_for("the console serves again", async || (http.get("streams").await.status == 200).then_some(()))
-        .await;
+    wait_until("the console serves again", async || http.get("streams").await.status == 200).await;
 }

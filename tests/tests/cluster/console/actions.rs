@@ -1,10 +1,10 @@
 //! Previews, and the actions that they lead to.
 
-use super::{Http, column};
-use crate::listing::{PLAIN, plain, write};
+use super::Http;
+use crate::listing::write;
 use serde_json::{Value, json};
 use weir_harness::connection::Connection;
-use weir_harness::testing::{TestCluster, ask, start};
+use weir_harness::testing::{PLAIN, TestCluster, ask, column, plain, start};
 
 /// Stream `s` in database 1 has the IDs 1-0 to 3000-0, except 2900-0. Consumer `a` holds the first 2,500 and `b` the next 100.
 async fn backlog(nodes: u16) -> (TestCluster, Connection, Http) {

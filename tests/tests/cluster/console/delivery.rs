@@ -1,10 +1,10 @@
 //! Policies, timers and dead letters.
 
-use super::{Http, column};
+use super::Http;
 use crate::dlq::{dead_letter, letter};
-use crate::listing::{PLAIN, plain, write};
+use crate::listing::write;
 use serde_json::{Value, json};
-use weir_harness::testing::{script, start};
+use weir_harness::testing::{PLAIN, column, plain, script, start};
 
 #[tokio::test]
 async fn policies_and_timers_are_shown() {

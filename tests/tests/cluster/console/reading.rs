@@ -1,10 +1,10 @@
 //! Pages of entries and pending entries.
 
-use super::{Http, column};
-use crate::listing::{PLAIN, plain, write};
+use super::Http;
+use crate::listing::write;
 use serde_json::{Value, json};
 use std::time::Duration;
-use weir_harness::testing::start;
+use weir_harness::testing::{PLAIN, column, plain, start};
 
 #[tokio::test]
 async fn pages_cover_a_stream_once_and_stay_small_whatever_its_values() {

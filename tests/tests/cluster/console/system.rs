@@ -1,11 +1,10 @@
 //! The console with a real browser and a real TLS client.
 
 use super::admin_port;
-use crate::listing::PLAIN;
 use crate::reference::workspace;
 use std::process::Command;
 use weir_harness::certificates::{Authority, Good};
-use weir_harness::testing::{start, start_with_defaults};
+use weir_harness::testing::{PLAIN, start, start_with_defaults};
 
 #[tokio::test]
 #[ignore = "system: run by `just test-system`"]

@@ -1,11 +1,11 @@
 //! A replay into a stream with `RETAIN` bounds loses neither letters nor jobs.
 
 use super::{dead_letter, letter, replay};
-use crate::listing::{PLAIN, plain, write};
+use crate::listing::write;
 use serde_json::json;
 use std::ops::Range;
 use weir_harness::connection::Connection;
-use weir_harness::testing::{ask, script, start};
+use weir_harness::testing::{PLAIN, ask, plain, script, start};
 
 const JOB: &str = "XADD s * n 0";
 

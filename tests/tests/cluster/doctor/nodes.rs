@@ -1,11 +1,11 @@
 //! Faults of nodes and of the cluster, and what cannot be checked.
 
-use super::{cases, connect_plain, doctor, found_on, items, run_all};
+use super::{cases, doctor, found_on, items, run_all};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{connect, prepare, start, wait_for};
+use weir_harness::testing::{connect, plain, prepare, start, wait_for, wait_until};
 
 /// Counts as exposed, but listens only on loopback: the second address is optional, and no machine has it.
 const EXPOSED: &str = "--bind 127.0.0.1,-192.0.2.1";
@@ -17,10 +17,7 @@ fn logged_codes(cluster: &Cluster, node: usize) -> Vec<String> {
 }
 
 async fn expect_logged(cluster: &Cluster, node: usize, expected: &[&str]) {
-    wait_for("the warnings are logged", async || {
-        (logged_codes(cluster, node).len() >= expected.len()).then_some(())
-    })
-    .await;
+    wait_until("the warnings are logged", async || logged_codes(cluster, node).len() >= expected.len()).await;
     assert_eq!(logged_codes(cluster, node), expected);
 }
 
@@ -89,7 +86,7 @@ async fn risky_settings_are_logged_at_start_and_found_on_their_nodes() {
     let lenient = doctor(&cluster, "--fail-on critical --ignore no-password,memory-full").await;
     assert_eq!((&lenient["ok"], &lenient["ignored"]), (&json!(true), &json!(["memory-full", "no-password"])));
     assert_eq!(cluster.weir(0, "doctor --ignore no-such-code").await.unwrap().code, Some(2));
-    run_all(&mut connect_plain(&cluster).await, ["CONFIG SET requirepass secret"]).await;
+    run_all(&mut plain(&cluster, 0).await, ["CONFIG SET requirepass secret"]).await;
     let secured = doctor(&cluster, &format!("--url redis://:secret@{}", cluster.address(0))).await;
     assert!(
         cases(&secured, "no-password").is_empty()

@@ -1,13 +1,13 @@
 //! Groups with a policy, and streams with RETAIN-UNACKED.
 
 use super::streams::{LONG_AGO_MS, age_first, create, follow_remedy, set};
-use super::{cases, connect_plain, doctor, found_on, run_all};
-use weir_harness::testing::{ask_until, start};
+use super::{cases, doctor, found_on, run_all};
+use weir_harness::testing::{ask_until, plain, start};
 
 #[tokio::test]
 async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
     let cluster = start(1, "--plain-port {plain-port}").await;
-    let plain = &mut connect_plain(&cluster).await;
+    let plain = &mut plain(&cluster, 0).await;
     for (key, count, policy) in [
         ("slow", 1, "ACKWAIT 86400000 MAXDELIVER 50"),
         ("waiting", 2, "BACKOFF 86400000"),

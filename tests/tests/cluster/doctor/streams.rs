@@ -1,10 +1,10 @@
 //! Anti-patterns of streams and groups.
 
-use super::{cases, connect_plain, doctor, found_on, items, run_all};
+use super::{cases, doctor, found_on, items, run_all};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{prepare, start};
+use weir_harness::testing::{plain, prepare, start};
 
 /// A time in 2020.
 pub(super) const LONG_AGO_MS: u64 = 1_600_000_000_000;
@@ -46,7 +46,7 @@ async fn each_anti_pattern_is_named_once_and_its_remedy_works() {
     // Keeps the huge stream in memory, because it cannot fill half of the machine's volume.
     (0..3).for_each(|node| cluster.set_variable(node, "WEIR_TEST_CACHE", "1000000000"));
     cluster.start_all().await.unwrap();
-    let plain = &mut connect_plain(&cluster).await;
+    let plain = &mut plain(&cluster, 0).await;
     create(plain, "unread", 3, 0).await;
     create(plain, "behind", 200, 1).await;
     create(plain, "stuck", 1, 1).await;
@@ -114,7 +114,7 @@ async fn each_anti_pattern_is_named_once_and_its_remedy_works() {
 #[tokio::test]
 async fn among_many_streams_the_worst_are_inspected_and_findings_are_grouped() {
     let cluster = start(1, "--shards 2 --plain-port {plain-port}").await;
-    let plain = &mut connect_plain(&cluster).await;
+    let plain = &mut plain(&cluster, 0).await;
     run_all(plain, (0..3000).map(|n| format!("XADD {{a*}}:{n} * a {}", "x".repeat(500)))).await;
     for n in 0..8 {
         let key = format!("small-{n}");
@@ -145,7 +145,7 @@ async fn among_many_streams_the_worst_are_inspected_and_findings_are_grouped() {
 #[tokio::test]
 async fn trimming_is_noticed_for_a_group_that_never_read() {
     let cluster = start(1, "--plain-port {plain-port}").await;
-    let plain = &mut connect_plain(&cluster).await;
+    let plain = &mut plain(&cluster, 0).await;
     run_all(plain, ["XGROUP CREATE s g $ MKSTREAM", "XADD s MAXLEN 1 * a 1", "XADD s MAXLEN 1 * a 1"]).await;
     let report = doctor(&cluster, "").await;
     assert!(found_on(&report, "stream").contains("trimmed-unread s"), "{report:#}");

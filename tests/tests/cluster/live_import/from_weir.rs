@@ -1,7 +1,7 @@
 //! Imports from another Weir cluster, through its export.
 
-use super::{PLAIN, connect_to, import};
-use weir_harness::testing::{ask, script, start};
+use super::import;
+use weir_harness::testing::{PLAIN, ask, plain, script, start};
 
 const QUEUE: &str = "
     SELECT 5                                                       => OK
@@ -18,7 +18,7 @@ const QUEUE: &str = "
 async fn a_queue_arrives_whole_and_verify_sees_each_part() {
     let shards = format!("{PLAIN} --shards 3");
     let (source, target) = tokio::join!(start(1, &shards), start(1, PLAIN));
-    let (mut old, mut new) = (connect_to(source.plain_port(0)).await, connect_to(target.plain_port(0)).await);
+    let (mut old, mut new) = (plain(&source, 0).await, plain(&target, 0).await);
     script(&mut old, &format!("SET k v => OK{QUEUE}")).await;
     let url = format!("redis://127.0.0.1:{}", source.plain_port(0));
     let (verify, replace) = (format!("{url} --verify"), format!("{} --replace", source.url(0)));

@@ -2,7 +2,8 @@
 
 mod disruptions;
 
-use super::{PATIENCE, PLAIN, check, connect_to, import};
+use super::{check, import};
+use crate::rdb::system::from_conda;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -11,7 +12,9 @@ use weir_harness::connection::{Connection, show, words};
 use weir_harness::operator::{Output, Running};
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Process, Signal};
-use weir_harness::testing::{ask, leader_of, script, start, wait_for};
+use weir_harness::testing::{
+    PATIENCE, PLAIN, ask, connect_to, leader_of, plain, script, start, wait_for, wait_until,
+};
 use weir_resp::Value;
 
 /// Commands that Redis rewrites for its replicas. Those after a `?` are missing from some versions.
@@ -103,13 +106,6 @@ impl Redis {
     }
 }
 
-fn from_conda(package: &str) -> PathBuf {
-    let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/conda-install");
-    let output = std::process::Command::new(install).arg(package).output().expect("ops/conda-install starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Path::new(String::from_utf8_lossy(&output.stdout).trim()).join(package)
-}
-
 /// `WEIR_TEST_REDIS` names another version to try.
 fn system_redis() -> PathBuf {
     std::env::var_os("WEIR_TEST_REDIS").unwrap_or_else(|| "redis-server".into()).into()
@@ -117,10 +113,10 @@ fn system_redis() -> PathBuf {
 
 async fn follow(cluster: &Cluster, arguments: &str) -> Running {
     let running = cluster.spawn_weir(0, &format!("import --follow {arguments}")).expect("weir starts");
-    wait_for("the import has caught up", async || {
+    wait_until("the import has caught up", async || {
         let progress = running.stderr().expect("its output");
         assert!(!progress.contains("error"), "{progress}");
-        progress.contains("Caught up").then_some(())
+        progress.contains("Caught up")
     })
     .await;
     running
@@ -158,7 +154,7 @@ async fn follows_every_kind_of_write(program: &Path, settings: &str) {
         "0 different, 0 missing, 0 only in the cluster",
     )
     .await;
-    let mut weir = connect_to(cluster.plain_port(0)).await;
+    let mut weir = plain(&cluster, 0).await;
     for command in ["DBSIZE", "XPENDING s g", "XRANGE s - + COUNT 1", "GET two", "EXISTS restored"] {
         assert_eq!(ask(&mut weir, command).await, ask(&mut redis.connection, command).await, "{command}");
     }
@@ -229,7 +225,7 @@ async fn a_second_follower_is_refused_and_a_slow_writer_is_noticed() {
         output = cut_over(running) => check(&output, 0, "clients are still writing"),
         () = writing => {}
     }
-    script(&mut connect_to(cluster.plain_port(0)).await, "GET counter => 1").await;
+    script(&mut plain(&cluster, 0).await, "GET counter => 1").await;
 }
 
 #[tokio::test]
@@ -238,19 +234,16 @@ async fn a_late_follower_keeps_a_key_whose_ttl_was_extended() {
     let program = system_redis();
     let (cluster, mut redis) = tokio::join!(start(1, PLAIN), Redis::start(&program, ""));
     let running = follow(&cluster, &redis.url()).await;
-    let mut weir = connect_to(cluster.plain_port(0)).await;
+    let mut weir = plain(&cluster, 0).await;
     script(&mut weir, "SET own v PX 50 => OK").await;
     running.signal(Signal::Stop).expect("it is running");
     redis.run("MULTI\nSET late v PX 50\nPEXPIRE late 5000000\nSET lapsed v PX 100\nEXEC").await;
-    wait_for("the deadlines have passed", async || {
-        (redis.call(&["EXISTS", "lapsed"]).await == "0").then_some(())
-    })
-    .await;
+    wait_until("the deadlines have passed", async || redis.call(&["EXISTS", "lapsed"]).await == "0").await;
     script(&mut weir, "GET own => v").await;
     running.signal(Signal::Continue).expect("it is running");
     check(&cut_over(running).await, 0, "The cluster has all writes");
     script(&mut weir, "GET late => v\nGET lapsed => nil").await;
-    wait_for("expiry has resumed", async || (ask(&mut weir, "EXISTS own").await == "0").then_some(())).await;
+    wait_until("expiry has resumed", async || ask(&mut weir, "EXISTS own").await == "0").await;
 }
 
 #[tokio::test]
@@ -273,7 +266,7 @@ async fn a_write_that_cannot_be_carried_stops_the_import() {
     let running = follow(&cluster, &format!("{url} --skip-unsupported")).await;
     redis.run("SELECT 1\nSET elsewhere w\nSELECT 0\nSET here v").await;
     check(&cut_over(running).await, 0, "Left behind: writes to other databases (1)");
-    script(&mut connect_to(cluster.plain_port(0)).await, "MGET here => [v]\nEXISTS elsewhere => 0").await;
+    script(&mut plain(&cluster, 0).await, "MGET here => [v]\nEXISTS elsewhere => 0").await;
 }
 
 #[tokio::test]
@@ -298,7 +291,7 @@ async fn follows_every_database_into_its_destination() {
         LRANGE y 0 -1 => [1]
         SELECT 15 => OK
         GET a => 15";
-    script(&mut connect_to(cluster.plain_port(0)).await, expected).await;
+    script(&mut plain(&cluster, 0).await, expected).await;
     for method in ["", "--scan"] {
         import(
             &cluster,
@@ -335,7 +328,7 @@ async fn a_managed_redis_is_scanned_over_tls() {
     let url = format!("{url} --source-tls-ca-cert {ca}");
     import(&cluster, &url.replace("secret", "wrong"), 1, "rejected the user or password").await;
     import(&cluster, &format!("{url} --database 0 --dry-run"), 0, "in database 3").await;
-    script(&mut connect_to(cluster.plain_port(0)).await, "DBSIZE => 0").await;
+    script(&mut plain(&cluster, 0).await, "DBSIZE => 0").await;
     import(&cluster, &url, 0, "SCAN and DUMP").await;
     import(&cluster, &format!("{} --verify", redis.url()), 0, "3001 identical").await;
     import(&cluster, &format!("{}/3 --skip-unsupported", redis.url()), 0, "Imported 1 key").await;
@@ -352,9 +345,9 @@ async fn follows_every_primary_of_a_cluster() {
     }
     low.run(&format!("CLUSTER MEET 127.0.0.1 {}", high.port)).await;
     for redis in [&mut low, &mut high] {
-        wait_for("the cluster has formed", async || {
+        wait_until("the cluster has formed", async || {
             let info = redis.call(&["CLUSTER", "INFO"]).await;
-            (info.contains("cluster_state:ok") && info.contains("slots_ok:16384")).then_some(())
+            info.contains("cluster_state:ok") && info.contains("slots_ok:16384")
         })
         .await;
     }
@@ -365,12 +358,11 @@ async fn follows_every_primary_of_a_cluster() {
     low.run("RPUSH b 2").await;
     high.run("MULTI\nRPUSH a 3\nLMOVE a {a}2 LEFT LEFT\nEXEC").await;
     check(&cut_over(running).await, 0, "The cluster has all writes");
-    script(&mut connect_to(cluster.plain_port(0)).await, "LRANGE b 0 -1 => [1, 2]\nLRANGE a 0 -1 => [3]")
-        .await;
+    script(&mut plain(&cluster, 0).await, "LRANGE b 0 -1 => [1, 2]\nLRANGE a 0 -1 => [3]").await;
     import(&cluster, &format!("{} --verify --scan", high.url()), 0, "3 identical").await;
 
     let running = follow(&cluster, &low.url()).await;
     high.run("FLUSHALL").await;
     check(&cut_over(running).await, 0, "deleted 2 imported keys");
-    script(&mut connect_to(cluster.plain_port(0)).await, "KEYS * => [b]").await;
+    script(&mut plain(&cluster, 0).await, "KEYS * => [b]").await;
 }

@@ -1,8 +1,8 @@
 //! `keyspace_hits` and `keyspace_misses`.
 
-use super::{WITH_PLAIN, call, field, plain};
+use super::field;
 use weir_harness::connection::Connection;
-use weir_harness::testing::{ask, start};
+use weir_harness::testing::{PLAIN, ask, call, plain, start};
 
 const DATA: &str = "SET {t}s 1; SET {t}gone 1; HSET {t}h f 1; SADD {t}e a; ZADD {t}z 1 a; RPUSH {t}l 1 2; \
                     XADD {t}x 1-1 f v; XGROUP CREATE {t}x g 0";
@@ -59,7 +59,7 @@ async fn take_counts(connection: &mut Connection) -> (u64, u64) {
 
 #[tokio::test]
 async fn each_lookup_is_counted_once_as_redis_counts_it() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let (mut client, mut observer) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
     for database in [0, 1] {
         run(&mut client, &format!("FLUSHALL; SELECT {database}; {DATA}")).await;
@@ -79,7 +79,7 @@ async fn each_lookup_is_counted_once_as_redis_counts_it() {
 /// The client's node builds the reply too if it applies the write before the leader's reply arrives.
 #[tokio::test]
 async fn forwarded_writes_are_counted_only_by_the_leader() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let writer = async |node| {
         let mut client = plain(&cluster, node).await;
         for _ in 0..20 {

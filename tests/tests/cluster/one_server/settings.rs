@@ -1,13 +1,13 @@
 //! CONFIG SET on the plain port.
 
-use super::{WITH_PLAIN, each_node, field, next, plain};
+use super::{each_node, field};
 use crate::upgrade::unpack;
 use std::collections::BTreeSet;
-use weir_harness::testing::{ask, ask_until, connect, prepare, script, start};
+use weir_harness::testing::{PLAIN, ask, ask_until, connect, plain, prepare, receive, script, start};
 
 #[tokio::test]
 async fn thirty_keys_that_expire_give_thirty_events_on_every_node() {
-    let cluster = start(3, WITH_PLAIN).await;
+    let cluster = start(3, PLAIN).await;
     let mut client = plain(&cluster, 1).await;
     assert_eq!(ask(&mut client, "CONFIG SET notify-keyspace-events Ex").await, "OK");
     let mut subscribers = each_node(&cluster).await;
@@ -22,7 +22,7 @@ async fn thirty_keys_that_expire_give_thirty_events_on_every_node() {
     for subscriber in &mut subscribers {
         let mut events = BTreeSet::new();
         for _ in &keys {
-            events.insert(next(subscriber).await);
+            events.insert(receive(subscriber).await);
         }
         assert_eq!(events, keys.iter().map(event).collect());
         assert_eq!(ask(subscriber, "PING").await, "[pong, ]", "no further event");
@@ -34,7 +34,7 @@ async fn thirty_keys_that_expire_give_thirty_events_on_every_node() {
 async fn behaviour_reaches_nodes_that_are_down_or_join_and_limits_stay_local() {
     const GET: &str = "CONFIG GET slowlog-max-len";
     let value = |value: u32| format!("[slowlog-max-len, {value}]");
-    let mut cluster = start(3, &format!("{WITH_PLAIN} --slowlog-max-len 50")).await;
+    let mut cluster = start(3, &format!("{PLAIN} --slowlog-max-len 50")).await;
     cluster.terminate(2).await.expect("stopped");
     let (mut first, mut second) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
     assert!(ask(&mut first, "CONFIG SET slowlog-max-len 6 maxmemory x").await.starts_with("-ERR"));
@@ -66,7 +66,7 @@ async fn behaviour_reaches_nodes_that_are_down_or_join_and_limits_stay_local() {
 
 #[tokio::test]
 async fn before_finalize_a_setting_applies_to_one_node_as_released() {
-    let mut cluster = prepare(1, WITH_PLAIN);
+    let mut cluster = prepare(1, PLAIN);
     unpack(2, cluster.dir.path()).expect("recorded data");
     cluster.start_node(0).await.expect("ready");
     let mut client = plain(&cluster, 0).await;

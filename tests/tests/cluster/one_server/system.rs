@@ -1,17 +1,16 @@
 //! phpredis and the Prometheus Redis exporter, both from Debian, on the plain ports of a default cluster.
 
-use super::{WITH_PLAIN, plain};
 use std::path::Path;
 use std::process::Command;
 use weir_harness::connection::words;
 use weir_harness::ports::free_ports;
 use weir_harness::process::Process;
-use weir_harness::testing::{ask, metric_in, start_with_defaults, wait_for};
+use weir_harness::testing::{PLAIN, ask, metric_in, plain, start_with_defaults, wait_for};
 
 #[tokio::test]
 #[ignore = "system: run by `just test-system`"]
 async fn phpredis_works_with_each_connection_on_another_node() {
-    let cluster = start_with_defaults(3, WITH_PLAIN).await;
+    let cluster = start_with_defaults(3, PLAIN).await;
     let output = Command::new("php")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/php/plain_port.php"))
         .args((0..3).map(|node| cluster.plain_port(node).to_string()))
@@ -26,7 +25,7 @@ async fn phpredis_works_with_each_connection_on_another_node() {
 async fn the_prometheus_exporter_counts_the_keys_of_each_database_through_any_node() {
     /// Database, keys, and how many of them have a TTL.
     const DATABASES: [(u8, u32, u32); 3] = [(0, 33, 5), (1, 20, 2), (15, 7, 0)];
-    let cluster = start_with_defaults(3, WITH_PLAIN).await;
+    let cluster = start_with_defaults(3, PLAIN).await;
     let mut client = plain(&cluster, 0).await;
     for (database, keys, expiring) in DATABASES {
         assert_eq!(ask(&mut client, &format!("SELECT {database}")).await, "OK");

@@ -1,17 +1,15 @@
 //! A real server saves a file, Weir imports and exports it, and the server loads the result. All three must agree.
 
-use super::{FILES, PLAIN, connect_plain, expect};
+use super::{FILES, expect};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use weir_harness::connection::{Connection, show};
 use weir_harness::ports::free_ports;
 use weir_harness::process::Process;
-use weir_harness::testing::{ask, ask_value, script, start, wait_for};
+use weir_harness::testing::{PATIENCE, PLAIN, ask, ask_value, plain, script, start, wait_for};
 use weir_resp::Value;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
 
 /// What commands return, by key and property.
@@ -41,7 +39,7 @@ async fn valkey_9_gets_its_data_back() {
 async fn newer_servers_load_every_older_version() {
     let (cluster, directory) = (start(1, PLAIN).await, tempfile::tempdir().expect("a directory"));
     expect(&cluster, &format!("import {FILES}/redis-8.10.rdb --database 0 --skip-unsupported"), 0, &[]).await;
-    let original = view(&mut connect_plain(&cluster).await).await;
+    let original = view(&mut plain(&cluster, 0).await).await;
     let (redis, valkey) = (from_conda("redis-server"), from_conda("valkey-server"));
     for (program, version) in (9..=13).map(|version| (&redis, version)).chain([(&valkey, 11)]) {
         let export = format!("export {}/dump.rdb --yes --rdb-version {version}", directory.path().display());
@@ -81,7 +79,7 @@ async fn round_trip(program: PathBuf, version: u16) {
 
     let file = directory.path().join("dump.rdb").display().to_string();
     expect(&cluster, &format!("import {file}"), 0, &["Imported 24 keys."]).await;
-    assert_includes(&view(&mut connect_plain(&cluster).await).await, &original);
+    assert_includes(&view(&mut plain(&cluster, 0).await).await, &original);
     expect(&cluster, &format!("import {file} --verify"), 0, &["24 identical"]).await;
 
     expect(&cluster, &format!("export {file} --yes --rdb-version {version}"), 0, &[]).await;
@@ -99,7 +97,7 @@ fn assert_includes(view: &View, reference: &View) {
     }
 }
 
-fn from_conda(package: &str) -> PathBuf {
+pub(crate) fn from_conda(package: &str) -> PathBuf {
     let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/conda-install");
     let output = std::process::Command::new(install).arg(package).output().expect("ops/conda-install starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -1,12 +1,12 @@
 //! `weir recover` with copies from different moments of a migration.
 
-use super::{field, fill, operation_where};
+use super::{fill, operation_where};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use weir_harness::disk::copy_dir;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{connect, script, start, wait_for};
+use weir_harness::testing::{column, connect, script, start, wait_for};
 
 /// Kills the nodes, and returns copies of their directories.
 fn copies(cluster: &mut Cluster, name: &str) -> Result<[PathBuf; 2]> {
@@ -28,7 +28,7 @@ async fn recover(cluster: &mut Cluster, source: &Path, destination: &Path, flags
         )
         .await?;
     cluster.start_node(0).await?;
-    Ok(field(&cluster.wait_healthy(0).await?["shards"], "keys"))
+    Ok(column(&cluster.wait_healthy(0).await?["shards"], "keys"))
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn every_slot_ends_with_one_owner_whichever_copies_survive() -> Result<()>
     assert_eq!(recover(&mut cluster, &during[0], &after[1], "").await?, json!([0, 21]));
     for (to, keys) in [("0", json!([21, 0])), ("1", json!([0, 21])), ("new", json!([0, 0, 21]))] {
         cluster.operate(0, &format!("slots move --key b --to {to}")).await?;
-        assert_eq!(field(&cluster.wait_healthy(0).await?["shards"], "keys"), keys);
+        assert_eq!(column(&cluster.wait_healthy(0).await?["shards"], "keys"), keys);
     }
 
     // Neither copy has the slot.

@@ -1,11 +1,13 @@
 //! Who may use the commands, and with which keys: ACLs, slots, databases and the format level.
 
-use super::{PLAIN, assert_error, dead_letter, deliver_one, plain};
+use super::{assert_error, dead_letter, deliver_one};
 use crate::upgrade::unpack;
 use anyhow::Result;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, connect, leader_of, prepare, script, script_eventually, start};
+use weir_harness::testing::{
+    PLAIN, ask, connect, leader_of, plain, prepare, script, script_eventually, start,
+};
 
 #[tokio::test]
 async fn a_policy_needs_permissions_on_both_keys() {

@@ -1,8 +1,10 @@
 //! Blocked readers, connected to the leader or forwarded to it by another node.
 
-use super::{PLAIN, TIMEOUT, deliver_one, plain};
+use super::deliver_one;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, ask_until, connect, leader_of, script, script_eventually, start};
+use weir_harness::testing::{
+    PATIENCE, PLAIN, ask, ask_until, connect, leader_of, plain, script, script_eventually, start,
+};
 
 /// A connection to the leader, and a reader.
 struct Clients {
@@ -23,7 +25,7 @@ impl Clients {
     }
 
     async fn woken(&mut self) -> String {
-        show(&tokio::time::timeout(TIMEOUT, self.reader.receive()).await.expect("woken").expect("a reply"))
+        show(&tokio::time::timeout(PATIENCE, self.reader.receive()).await.expect("woken").expect("a reply"))
     }
 }
 

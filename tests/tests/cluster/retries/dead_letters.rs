@@ -1,10 +1,10 @@
 //! The leader moves exhausted entries by itself, and keeps them pending while it cannot.
 
-use super::{TIMEOUT, assert_error, dead_letter, deliver_one, wait_metric};
+use super::{assert_error, dead_letter, deliver_one, wait_metric};
 use crate::listing::write;
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, connect, metric, script, script_eventually, start};
+use weir_harness::testing::{PATIENCE, ask, connect, metric, script, script_eventually, start};
 
 const FAILURES: &str = "weir_dead_letter_failures_total";
 
@@ -25,7 +25,7 @@ async fn entries_are_moved_without_a_reader_and_counted() {
         script(&mut client, &format!("XRANGE {{{key}}}:dead - + => {letter}\nXPENDING {key} g - + 9 => []"))
             .await;
     }
-    let event = tokio::time::timeout(TIMEOUT, events.receive()).await.expect("in time").expect("an event");
+    let event = tokio::time::timeout(PATIENCE, events.receive()).await.expect("in time").expect("an event");
     assert_eq!(show(&event), format!("[message, {channel}, xadd]"));
 
     deliver_one(&mut client, "c", "BACKOFF 0,3600000").await;

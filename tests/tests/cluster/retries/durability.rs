@@ -1,9 +1,8 @@
 //! Failover, restart and resharding keep the state, and its deadlines still take effect.
 
 use super::fixture::{await_deadlines, check, start_deadlines, write};
-use super::{PLAIN, plain};
 use anyhow::Result;
-use weir_harness::testing::{connect, leader_of, script, script_eventually, start};
+use weir_harness::testing::{PLAIN, connect, leader_of, plain, script, script_eventually, start};
 
 #[tokio::test]
 async fn the_state_survives_a_failover_and_restarts_from_the_log_and_from_snapshots() -> Result<()> {

@@ -1,9 +1,9 @@
 //! Transactions, scripts, RESP3 and bad input.
 
-use super::{TIMEOUT, assert_error, dead_letter, deliver_one};
+use super::{assert_error, dead_letter, deliver_one};
 use crate::listing::write;
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{ask, connect, script, script_eventually, start};
+use weir_harness::testing::{PATIENCE, ask, connect, script, script_eventually, start};
 
 #[tokio::test]
 async fn transactions_scripts_and_resp3_work_and_bad_input_changes_nothing() {
@@ -66,7 +66,7 @@ async fn scripts(client: &mut Connection) {
             redis.call('XSCHEDULE', 'CANCEL', KEYS[1], 'cancelled'),
             redis.call('XSCHEDULE', 'LIST', KEYS[1])[1][1],
             redis.call('XINFO', 'POLICY', KEYS[1], 'g')[2]}";
-    let reply = client.call(&["EVAL", lua, "2", "lua", "{lua}:dead"], TIMEOUT).await.expect("a reply");
+    let reply = client.call(&["EVAL", lua, "2", "lua", "{lua}:dead"], PATIENCE).await.expect("a reply");
     assert_eq!(show(&reply), "[1, kept, 50]");
     let letter = dead_letter("lua", 1, "ack-timeout");
     let expected = format!("XRANGE {{lua}}:dead - + => {letter}\nXRANGE lua (1-1 + => [[?-?, [n, 2]]]");
@@ -134,7 +134,7 @@ async fn bad_input(client: &mut Connection) {
     for (command, part) in cases.lines().map(|line| line.split_once(" => ").expect("a case")) {
         assert_error(client, command, part).await;
     }
-    let empty_token = client.call(&["XSCHEDULE", "ADD", "s", "", "IN", "1", "a", "1"], TIMEOUT).await;
+    let empty_token = client.call(&["XSCHEDULE", "ADD", "s", "", "IN", "1", "a", "1"], PATIENCE).await;
     assert!(empty_token.expect("a reply").error().is_some());
     script(client, &format!("XINFO POLICY s g => {before}\nXSCHEDULE LEN s => 0\nXLEN s => 1")).await;
 }

@@ -1,8 +1,10 @@
 //! Work is neither lost nor left where no worker gets it.
 
-use super::{PLAIN, TIMEOUT, deliver_one, plain};
+use super::deliver_one;
 use weir_harness::connection::{Connection, show, words};
-use weir_harness::testing::{ask, ask_until, script, script_eventually, start, wait_for};
+use weir_harness::testing::{
+    PATIENCE, PLAIN, ask, ask_until, plain, script, script_eventually, start, wait_for,
+};
 
 #[tokio::test]
 async fn skipped_entries_stay_and_timers_can_be_replaced() {
@@ -25,7 +27,7 @@ async fn skip_in_every_way(client: &mut Connection) {
         "XCFGSET s RETAIN-UNACKED yes; XGROUP CREATE s h 0; XGROUP CREATE s g $; \
          MULTI; XGROUP DESTROY s h; XGROUP CREATE s h 0; EXEC; XGROUP DESTROY s h",
     ] {
-        client.call(&["EVAL", fill, "1", "s"], TIMEOUT).await.expect("a reply");
+        client.call(&["EVAL", fill, "1", "s"], PATIENCE).await.expect("a reply");
         for command in commands.split("; ") {
             assert!(!ask(client, command).await.starts_with('-'), "{command}");
         }
@@ -90,12 +92,12 @@ async fn a_long_script_holds_only_the_timers_of_its_own_streams() {
     let (mut client, mut runner) = (plain(&cluster, 0).await, plain(&cluster, 0).await);
     let schedule = "for n = 1, 600 do for _, key in ipairs(KEYS) do
         redis.call('XSCHEDULE', 'ADD', key, n, 'IN', 50 * n, 'n', n) end end";
-    client.call(&["EVAL", schedule, "2", "{a}held", "{a}free"], TIMEOUT).await.expect("a reply");
+    client.call(&["EVAL", schedule, "2", "{a}held", "{a}free"], PATIENCE).await.expect("a reply");
     // The timers overtake it, so it runs again with a hold, and takes longer each time.
     let slow = "for i = 1, 2e6 * redis.call('XLEN', KEYS[1]) do end return redis.call('INCR', '{a}runs')";
     let scripts = async {
         loop {
-            runner.call(&["EVAL", slow, "1", "{a}held"], TIMEOUT).await.expect("a reply");
+            runner.call(&["EVAL", slow, "1", "{a}held"], PATIENCE).await.expect("a reply");
         }
     };
     let runs_ahead = async || {

@@ -1,11 +1,11 @@
 //! The load of a job queue with a policy, timers and RETAIN-UNACKED, for upgrades from format level 6.
 
-use super::TIMEOUT;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
+use weir_harness::testing::PATIENCE;
 
 const POISON_EVERY: u64 = 20;
 const TIMER_EVERY: u64 = 3;
@@ -22,7 +22,7 @@ impl Queue {
     async fn run(&mut self, commands: &str) -> String {
         let mut last = String::new();
         for command in commands.split(';') {
-            last = show(&self.client.insist("q", &words(command), TIMEOUT).await.expect(command));
+            last = show(&self.client.insist("q", &words(command), PATIENCE).await.expect(command));
         }
         last
     }
@@ -46,7 +46,7 @@ fn jobs_in(reply: &str) -> Vec<(&str, u64)> {
 
 /// Adds and handles jobs until `stop` is set, then checks that each was handled or dead-lettered, and has left the queue.
 pub(super) async fn run(addresses: Vec<String>, stop: Arc<AtomicBool>) {
-    let mut queue = Queue { client: ClusterClient::new(&addresses, TIMEOUT), handled: BTreeSet::new() };
+    let mut queue = Queue { client: ClusterClient::new(&addresses, PATIENCE), handled: BTreeSet::new() };
     for key in ["q", "{q}old"] {
         queue.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM; XCFGSET {key} RETAIN-UNACKED yes")).await;
     }
@@ -67,7 +67,7 @@ pub(super) async fn run(addresses: Vec<String>, stop: Arc<AtomicBool>) {
             queue.work().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, drain).await.expect("the queue empties");
+    tokio::time::timeout(PATIENCE, drain).await.expect("the queue empties");
     let mut dead: Vec<_> =
         jobs_in(&queue.run("XRANGE {q}dead - +").await).iter().map(|(_, job)| *job).collect();
     dead.sort_unstable();

@@ -1,6 +1,6 @@
 //! Rolling upgrades from the binary of each release.
 
-use super::{NEWEST_LEVEL, TIMEOUT, assert_refused, finalize_twice, queue, run};
+use super::{NEWEST_LEVEL, assert_refused, finalize_twice, queue, run};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +13,8 @@ use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
 use weir_harness::process::{Cluster, weir_binary};
 use weir_harness::testing::{
-    TestCluster, ask, ask_until, connect, key_led_by, leader_of, prepare_with_defaults, script, wait_for,
+    PATIENCE, TestCluster, ask, ask_until, connect, key_led_by, leader_of, prepare_with_defaults, script,
+    wait_until,
 };
 use weir_tests::workload::{self, Clients, Crowd, Stage};
 
@@ -65,10 +66,10 @@ async fn start_release(release: &Path) -> Result<TestCluster> {
 async fn wait_replicated(cluster: &Cluster) {
     // One key per shard.
     for key in ["a", "b", "c"] {
-        wait_for("all replicas have a write", async || {
+        wait_until("all replicas have a write", async || {
             let mut leader = connect(cluster, leader_of(cluster, key).await).await;
             let written = ask(&mut leader, &format!("SET {key} 1")).await == "OK";
-            (written && ask(&mut leader, "WAIT 2 1000").await == "2").then_some(())
+            written && ask(&mut leader, "WAIT 2 1000").await == "2"
         })
         .await;
     }
@@ -174,10 +175,10 @@ async fn a_node_that_died_before_the_upgrade_is_left_out_and_replaced() -> Resul
     cluster.start_node(2).await?;
     assert_eq!(cluster.wait_healthy(2).await?["level"], NEWEST_LEVEL);
     cluster.kill(0).await?;
-    let mut client = ClusterClient::new(&cluster.addresses(), TIMEOUT);
+    let mut client = ClusterClient::new(&cluster.addresses(), PATIENCE);
     for key in ["a", "b", "c"] {
         assert_eq!(
-            client.insist(key, &["GET", key], TIMEOUT).await.map(|value| show(&value)),
+            client.insist(key, &["GET", key], PATIENCE).await.map(|value| show(&value)),
             Ok("1".into())
         );
     }

@@ -2,7 +2,7 @@
 
 use crate::context::TAG;
 use crate::observe::{Differences, contents};
-use crate::wire::{data_file, items, lines, plain, write};
+use crate::wire::{data_file, lines, plain, write};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use weir_harness::connection::{Connection, show};
@@ -81,7 +81,7 @@ impl State {
         }
         for database in DATABASES {
             let connection = &mut plain(cluster, node, database).await;
-            let keys = Vec::from_iter(items(&ask_value(connection, "KEYS *").await).iter().map(show));
+            let keys = Vec::from_iter(ask_value(connection, "KEYS *").await.items().iter().map(show));
             let values = contents(connection, &keys).await;
             state.visible.extend(keys.into_iter().map(|key| (database, key)).zip(values.iter().map(show)));
         }

@@ -1,7 +1,7 @@
 //! The command table of the server under test, and the check that the cases cover it.
 
 use super::case::Case;
-use crate::wire::{Command, data_file, field, items, lines};
+use crate::wire::{Command, data_file, field, lines};
 use std::collections::{BTreeMap, BTreeSet};
 use weir_harness::connection::{Connection, show};
 use weir_harness::testing::{ask_value, connect, start};
@@ -13,11 +13,15 @@ pub(super) struct Table(BTreeMap<String, Vec<String>>);
 impl Table {
     pub(super) async fn read(connection: &mut Connection) -> Table {
         let reply = ask_value(connection, "COMMAND").await;
-        let rows = items(&reply).iter().flat_map(|row| match items(&items(row)[9]) {
+        let rows = reply.items().iter().flat_map(|row| match row.items()[9].items() {
             [] => std::slice::from_ref(row),
             subcommands => subcommands,
         });
-        Table(rows.map(items).map(|row| (show(&row[0]), items(&row[2]).iter().map(show).collect())).collect())
+        Table(
+            rows.map(Value::items)
+                .map(|row| (show(&row[0]), row[2].items().iter().map(show).collect()))
+                .collect(),
+        )
     }
 
     pub(super) fn name_of(&self, command: &Command) -> String {
@@ -35,7 +39,7 @@ impl Table {
 
 /// The keywords in a command's or argument's part of COMMAND DOCS.
 fn options(docs: &Value) -> Vec<String> {
-    let nested = field(docs, "arguments").into_iter().flat_map(items).flat_map(options);
+    let nested = field(docs, "arguments").into_iter().flat_map(Value::items).flat_map(options);
     nested.chain(field(docs, "token").map(show)).collect()
 }
 
@@ -58,7 +62,7 @@ async fn every_command_and_every_option_of_a_stream_command_has_a_case() {
     for (name, words) in used.iter().filter(|(name, _)| name.starts_with('x')) {
         let docs = ask_value(connection, &format!("COMMAND DOCS {name}")).await;
         let unused =
-            options(&items(&docs)[1]).into_iter().filter(|option| !words.contains(option.as_bytes()));
+            options(&docs.items()[1]).into_iter().filter(|option| !words.contains(option.as_bytes()));
         missing.extend(unused.map(|option| format!("{name} {option}")));
     }
     assert!(missing.is_empty(), "add these to tests/tests/equivalence/commands/cases.txt: {missing:?}");

@@ -57,7 +57,7 @@ impl Nodes {
     pub(super) async fn start(options: &Backlog, dir: &Path) -> Result<Nodes> {
         let arguments = ["--maxmemory".to_owned(), options.maxmemory.clone()];
         let (mut cluster, leaders) = options.setup.start(dir, &arguments).await?;
-        let monitor = Monitor::start(pids(&mut cluster)?);
+        let monitor = Monitor::start(cluster.pids()?);
         Ok(Nodes { cluster, monitor, keys: keys::spread(STREAMS), leaders })
     }
 
@@ -133,7 +133,7 @@ impl Nodes {
     async fn bring_back(&mut self, lengths: &[u64]) -> Result<f64> {
         let began = Instant::now();
         self.cluster.spawn(SUBJECT)?;
-        self.monitor.watch(pids(&mut self.cluster)?);
+        self.monitor.watch(self.cluster.pids()?);
         self.cluster.process(SUBJECT)?.wait_ready(CAUGHT_UP_WITHIN).await?;
         self.caught_up(SUBJECT, lengths).await?;
         Ok(began.elapsed().as_secs_f64())
@@ -143,8 +143,4 @@ impl Nodes {
         let mut connection = Connection::open(&self.cluster.address(node), PATIENCE).await?;
         expect(connection.call(command, PATIENCE).await?).with_context(|| command.join(" "))
     }
-}
-
-fn pids(cluster: &mut Cluster) -> Result<Vec<u32>> {
-    (0..cluster.len()).map(|node| Ok(cluster.process(node)?.pid())).collect()
 }

@@ -150,27 +150,20 @@ pub(super) async fn consume(
     }
     ensure!(delivered == length, "the group received {delivered} of the {length} entries of {key}");
     let summary = call(seeds, key, &["XPENDING", key, group]).await?;
-    ensure!(items(&summary).first() == Some(&Value::Int(0)), "{key} has pending entries: {}", show(&summary));
+    ensure!(summary.items().first() == Some(&Value::Int(0)), "{key} has pending entries: {}", show(&summary));
     Ok(())
 }
 
 /// Adds the IDs in a reply of XREADGROUP to `ids` and returns their number.
 fn collect_ids(reply: &Value, entry: Entry, ids: &mut Vec<Bytes>) -> Result<u64> {
-    let [stream] = items(reply) else { bail!("XREADGROUP did not return one stream") };
-    let entries = items(stream).get(1).map_or(&[][..], items);
+    let [stream] = reply.items() else { bail!("XREADGROUP did not return one stream") };
+    let entries = stream.items().get(1).map_or(&[][..], Value::items);
     ensure!(!entries.is_empty(), "XREADGROUP returned a stream without entries");
     for item in entries {
-        let [Value::Bulk(id), fields] = items(item) else { bail!("malformed entry {}", show(item)) };
-        let whole = matches!(items(fields), [_, Value::Bulk(value)] if value.len() == entry.bytes());
+        let [Value::Bulk(id), fields] = item.items() else { bail!("malformed entry {}", show(item)) };
+        let whole = matches!(fields.items(), [_, Value::Bulk(value)] if value.len() == entry.bytes());
         ensure!(whole, "wrong payload in entry {}", show(item));
         ids.push(id.clone());
     }
     Ok(entries.len() as u64)
-}
-
-fn items(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(items) => items,
-        _ => &[],
-    }
 }

@@ -46,7 +46,7 @@ impl Memory {
 impl Nodes {
     pub(super) async fn start(options: &Retries, dir: &Path) -> Result<Nodes> {
         let (mut cluster, leaders) = options.setup.start(dir, &[]).await?;
-        let pids = (0..cluster.len()).map(|node| Ok(cluster.process(node)?.pid())).collect::<Result<_>>()?;
+        let pids = cluster.pids()?;
         Ok(Nodes { cluster, leaders, pids, keys: keys::spread(options.streams) })
     }
 

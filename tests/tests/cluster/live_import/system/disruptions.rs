@@ -1,15 +1,15 @@
 //! `--follow` through flushes, breaks, restarts and huge commands of Redis 8, and next to other users of the cluster.
 
 use super::{Redis, cut_over, follow, from_conda};
-use crate::live_import::{PATIENCE, PLAIN, check, connect_to, import};
+use crate::live_import::{check, import};
 use weir_harness::connection::Connection;
 use weir_harness::process::Signal;
-use weir_harness::testing::{TestCluster, ask_until, script, start};
+use weir_harness::testing::{PATIENCE, PLAIN, TestCluster, ask_until, plain, script, start};
 
 async fn start_both(settings: &str) -> (TestCluster, Connection, Redis) {
     let (program, flags) = (from_conda("redis-server"), format!("{PLAIN} --shards 3"));
     let (cluster, redis) = tokio::join!(start(1, &flags), Redis::start(&program, settings));
-    let weir = connect_to(cluster.plain_port(0)).await;
+    let weir = plain(&cluster, 0).await;
     (cluster, weir, redis)
 }
 
