@@ -7,6 +7,7 @@ mod reclaim;
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ pub(crate) struct Writer {
     /// Whether anything but a marker was written since.
     dirty: bool,
     /// Former tails with bytes that are not synced. Not in mode `always`.
-    unsynced: Vec<(std::path::PathBuf, Box<dyn File>)>,
+    unsynced: Vec<(PathBuf, Box<dyn File>)>,
     /// Groups with written entries that are not synced.
     touched: BTreeMap<GroupId, Arc<Group>>,
     last_sync: Duration,
@@ -174,7 +175,8 @@ impl Writer {
             + hints.iter().map(|(_, hint)| record_bytes(hint.len()) as u64).sum::<u64>();
         let mut entries = 0;
         if payload > 0 {
-            self.start_batch(payload)?;
+            let spare = self.claim_space(payload)?;
+            self.start_batch(spare)?;
             let mut offset_of_first = Vec::with_capacity(ops.len());
             for op in ops {
                 offset_of_first.push(self.lay_out(op));
@@ -291,13 +293,24 @@ impl Writer {
         }
     }
 
-    /// Begins a batch with `payload` bytes of records: makes room, and puts the groups' states first in a new segment.
-    fn start_batch(&mut self, payload: u64) -> Result<(), Error> {
+    /// Returns a file and its size if `payload` bytes of records do not fit in the tail. An error leaves the log intact.
+    fn claim_space(&self, payload: u64) -> Result<Option<(PathBuf, u64)>, Error> {
         let head = self.head_bytes();
         let bytes = BATCH_HEADER_BYTES as u64 + payload + 8;
         let needed = if self.tail.fresh { bytes + head } else { bytes };
-        if !self.tail.fits(needed) {
-            self.roll(bytes + head)?;
+        if self.tail.fits(needed) {
+            return Ok(None);
+        }
+        let Shared { env, dir, spares, .. } = &*self.shared;
+        let least = capacity_for(bytes + head, 0);
+        let spare = spares.take(&*env.disk, dir, least.max(spares.segment_bytes()), least);
+        spare.map(Some).map_err(|e| Error::io("allocate a segment in", dir, e))
+    }
+
+    /// Begins a batch in the space from [`Self::claim_space`]. A new segment starts with the groups' states.
+    fn start_batch(&mut self, spare: Option<(PathBuf, u64)>) -> Result<(), Error> {
+        if let Some((path, capacity)) = spare {
+            self.roll(&path, capacity)?;
         }
         self.buffer.begin(self.tail.end());
         if self.tail.fresh {
@@ -367,17 +380,11 @@ impl Writer {
         self.buffer.push(kind, 0, group, at, data)
     }
 
-    /// Goes on in a new segment that has room for a batch of `bytes`.
-    fn roll(&mut self, bytes: u64) -> Result<(), Error> {
-        let shared = self.shared.clone();
-        let disk = &*shared.env.disk;
-        let capacity = capacity_for(bytes, shared.spares.segment_bytes());
+    /// Seals the tail and continues in `spare`.
+    fn roll(&mut self, spare: &Path, capacity: u64) -> Result<(), Error> {
+        let Shared { env, dir, .. } = &*self.shared;
         let number = self.tail.number + 1;
-        let (spare, capacity) = shared
-            .spares
-            .take(disk, &shared.dir, capacity, capacity_for(bytes, 0))
-            .map_err(|e| Error::io("allocate a segment in", &shared.dir, e))?;
-        let next = Tail::create(disk, &shared.dir, &spare, number, self.tail.end(), capacity)?;
+        let next = Tail::create(&*env.disk, dir, spare, number, self.tail.end(), capacity)?;
         self.segments.insert(number, SegmentInfo { capacity, live: 0 });
         let mut old = std::mem::replace(&mut self.tail, next);
         // The next segment's name is on disk by now, so its absence would be a loss.

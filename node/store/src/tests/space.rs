@@ -60,6 +60,27 @@ async fn a_full_disk_refuses_appends_but_not_votes_and_cuts_and_recovers_by_purg
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn compaction_waits_if_the_measured_free_space_is_gone() {
+    let (disk, options) = (FaultDisk::default(), options(Durability::Always));
+    let segment_bytes = options.segment_bytes as usize;
+    let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
+    let (idle, busy) = (wal.group(GroupId(0)), wal.group(GroupId(1)));
+    let large = entries(idle.id(), 1, 0, 0, 2 * segment_bytes);
+    append(&idle, large.clone()).await.unwrap().unwrap();
+    for at in 0..100 {
+        append(&busy, entries(busy.id(), 1, at, at, segment_bytes / 4)).await.unwrap().unwrap();
+    }
+    for (limit, purged, moved) in [(Some(disk.used()), 97, 0), (None, 98, 0), (None, 99, 1)] {
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        disk.limit(limit);
+        busy.purge(LogPosition::new(1, purged)).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        assert_eq!(wal.stats().entries_moved, moved);
+    }
+    assert_eq!(idle.read(0..1, 0).await.unwrap(), large);
+}
+
 fn segment(disk: &dyn Disk, name: &str, bytes: u64) -> PathBuf {
     disk.create_dir_all(Path::new(DIR)).unwrap();
     let path = Path::new(DIR).join(name);

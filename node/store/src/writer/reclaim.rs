@@ -122,12 +122,20 @@ impl Writer {
             self.reclaim.moving = None;
             return Ok(false);
         }
-        self.copy(&slice, bytes as u64)?;
+        match self.claim_space(bytes as u64) {
+            // Another program took the space since it was measured. Copying can wait for the next measurement.
+            Err(error) if error.is_full() => {
+                self.shared.budget.lock().free = 0;
+                self.reclaim.moving = None;
+                return Ok(false);
+            }
+            spare => self.start_batch(spare?)?,
+        }
+        self.copy(&slice)?;
         Ok(true)
     }
 
-    fn copy(&mut self, slice: &[Candidate], bytes: u64) -> Result<(), Error> {
-        self.start_batch(bytes)?;
+    fn copy(&mut self, slice: &[Candidate]) -> Result<(), Error> {
         let segment = u32::try_from(self.tail.number).expect("segment numbers fit");
         let mut copied = Vec::with_capacity(slice.len());
         for of_group in slice.chunk_by(|a, b| Arc::ptr_eq(&a.group, &b.group)) {
