@@ -38,9 +38,7 @@ def steps(first_seed: int) -> list[Step]:
              "just build", "cargo install --locked --force --path node/server --root target/release-test",
              "just release-test target/release-test/bin/weir target/release/weir-sim"),
         step("package", 25, "the server installs from its crates, within the size limit", "just --no-deps package"),
-        # It installs three times, and `release` tests the optimized binary.
-        step("install", 25, "the README's install commands, without optimization",
-             f"CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off just profile=dev test-long {INSTALL_TEST}"),
+        step("install", 25, "the README's install commands, without optimization", f"just profile=dev test-long {INSTALL_TEST}"),
         step("deploy", 20, "the Debian package, the image and the chart", "just deploy-test"),
         # `planted` covers the skipped tests.
         step("system", 20, "the system tests, with those too slow for each commit", "just test-system --skip _bugs_are_detected"),

@@ -81,11 +81,11 @@ impl Workspace {
         std::fs::write(self.dir.path().join(path), text).expect("a written file");
     }
 
-    /// Installs into a new root, and returns its `bin` directory.
+    /// Installs into a new root, and returns its `bin` directory. `just release-test` covers optimized builds.
     fn install(&self, line: &str, number: usize) -> PathBuf {
         let prefix = self.dir.path().join(format!("root-{number}"));
         let line = with_url(line).replace("--path ", &format!("--path {}/", quote(root())));
-        self.run(&format!("{line} --root {}", quote(&prefix)));
+        self.run(&format!("{line} --debug --root {}", quote(&prefix)));
         prefix.join("bin")
     }
 
@@ -95,6 +95,7 @@ impl Workspace {
             .args(["-c", line])
             .current_dir(&self.dir)
             .env("CARGO_TARGET_DIR", &self.target)
+            .env("CARGO_PROFILE_DEV_OPT_LEVEL", "0")
             .env_remove("RUSTFLAGS")
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
             .stderr(Stdio::inherit())
