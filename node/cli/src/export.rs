@@ -128,8 +128,8 @@ async fn export(target: &Target, path: &Path, name: &str, format: Format) -> Res
     let cut = exporter.cut().clone();
     let (sender, chunks) = mpsc::channel(2);
     let writer = tokio::task::spawn_blocking({
-        let (cut, directory, version) = (cut.clone(), directory.to_owned(), target.version());
-        move || write(&file, format, &cut, &directory, version.as_deref(), chunks)
+        let (cut, directory) = (cut.clone(), directory.to_owned());
+        move || write(&file, format, &cut, &directory, chunks)
     });
     let mut meter = Throughput::new("exporting", None);
     'shards: for shard in &cut.shards {
@@ -156,11 +156,10 @@ fn write(
     format: Format,
     cut: &Cut,
     directory: &Path,
-    version: Option<&str>,
     mut chunks: mpsc::Receiver<Vec<Fragment>>,
 ) -> io::Result<Written> {
     let now_ms = cut.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
-    let mut writer = Writer::with_version(file, format, now_ms, directory, version)?;
+    let mut writer = Writer::new(file, format, now_ms, directory)?;
     cut.libraries.iter().try_for_each(|(name, library)| writer.function(name.as_bytes(), &library.text))?;
     while let Some(chunk) = chunks.blocking_recv() {
         chunk.iter().try_for_each(|fragment| writer.push(fragment))?;

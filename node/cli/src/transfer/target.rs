@@ -33,8 +33,6 @@ pub(crate) struct Target(Arc<Inner>);
 struct Inner {
     route: Arc<Route>,
     level: Level,
-    /// The version of the nodes, unless they differ.
-    version: Option<String>,
     shards: Vec<u32>,
     /// For requests that belong to no shard.
     link: tokio::sync::Mutex<Link>,
@@ -64,14 +62,11 @@ impl Target {
         let connector = Connector::new(endpoint)?;
         let mut addresses = vec![connector.endpoint.address.clone()];
         addresses.extend(status.nodes.iter().map(|node| address_of(&connector, node).clone()));
-        let mut versions = status.nodes.iter().filter_map(|node| node.version.clone());
-        let version = versions.next().filter(|first| versions.all(|other| other == *first));
         let route = Arc::new(Route { connector, cluster_id: status.cluster_id, addresses });
         Ok(Target(Arc::new(Inner {
             link: Link::new(route.clone(), Prefer::Any).into(),
             route,
             level: Level(status.level),
-            version,
             shards: status.shards.iter().filter_map(|group| group.shard).collect(),
             cleanups: Mutex::default(),
             claim: Mutex::default(),
@@ -81,10 +76,6 @@ impl Target {
 
     pub(crate) fn cluster_id(&self) -> &str {
         &self.0.route.cluster_id
-    }
-
-    pub(crate) fn version(&self) -> Option<String> {
-        self.0.version.clone()
     }
 
     pub(crate) fn level(&self) -> Level {

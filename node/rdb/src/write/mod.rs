@@ -72,26 +72,12 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// `sink` failed.
     pub fn new(sink: W, format: Format, now_ms: u64, spool_directory: &Path) -> io::Result<Writer<W>> {
-        Self::with_version(sink, format, now_ms, spool_directory, None)
-    }
-
-    /// As [`Writer::new`], and records the version of the server that the data comes from, if it is known.
-    ///
-    /// # Errors
-    /// `sink` failed.
-    pub fn with_version(
-        sink: W,
-        format: Format,
-        now_ms: u64,
-        spool_directory: &Path,
-        server_version: Option<&str>,
-    ) -> io::Result<Writer<W>> {
-        let created = (now_ms / 1000).to_string();
         let mut output = Output::new(sink);
         output.put(|out| {
             out.extend_from_slice(format.header().as_bytes());
-            for (name, value) in [("weir-ver", server_version), ("ctime", Some(created.as_str()))] {
-                let Some(value) = value else { continue };
+            for (name, value) in
+                [("weir-ver", env!("CARGO_PKG_VERSION")), ("ctime", &(now_ms / 1000).to_string())]
+            {
                 out.push(format::AUX);
                 put_string(out, name.as_bytes());
                 put_string(out, value.as_bytes());
