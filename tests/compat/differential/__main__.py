@@ -389,6 +389,8 @@ def compare_with(path, options):
                     run.bad_input(examples.pop(0))
                 else:
                     run.session(seed, min(SESSION, options.commands - run.done), since, nests=name != "valkey")
+            except TimeoutError as error:
+                raise TimeoutError(f"no reply in the session of --seed {seed}") from error
             except Differs:
                 failures += 1
                 if options.bad_input:

@@ -112,6 +112,19 @@ async fn large_replies_and_long_commands_keep_their_place() {
 }
 
 #[tokio::test]
+async fn a_script_that_exceeds_both_limits_of_a_round_finishes() {
+    let cluster = settled_cluster().await;
+    let (mut pipeline, mut c) = (Pipeline::default(), connect(&cluster, LEADER).await);
+    for part in 0..6 {
+        let members: String = (0..10_000).map(|n| format!(" {n} {part}:{n}")).collect();
+        pipeline.command(&format!("ZADD {{q}}from{members}"), 10_000).check(&mut c).await;
+    }
+    // The one call uses up the round's time and its instructions.
+    let copy = "return redis.call('ZRANGESTORE', KEYS[1], KEYS[2], 0, -1)";
+    pipeline.script(copy, "2 {q}to {q}from", 60_000).check(&mut c).await;
+}
+
+#[tokio::test]
 async fn commands_behind_a_long_script_keep_their_order() {
     let cluster = settled_cluster().await;
     let long = format!("for _ = 1, 5e6 do end {INCR}");

@@ -149,9 +149,11 @@ impl ScriptQueue {
         let wait = async move {
             let mut groups = round.await.unwrap_or_default().into_iter();
             for reach in reaches {
-                let mut requests = groups.next().map(Group::discard).unwrap_or_default();
-                // Any of those that ran may be the slow one.
-                requests.iter_mut().filter(|one| one.discards > 0).for_each(|one| one.discards = u8::MAX);
+                let group = groups.next();
+                // Any request that started may be the slow one, also a script that ran out of instructions.
+                let started = group.as_ref().map_or(0, |group| group.len() + usize::from(group.met_long));
+                let mut requests = group.map(Group::discard).unwrap_or_default();
+                requests.iter_mut().take(started).for_each(|one| one.discards = u8::MAX);
                 let _ = ended.send((reach, requests));
             }
         };
