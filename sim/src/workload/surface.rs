@@ -44,7 +44,15 @@ impl Worker {
     /// Every stream has both groups before anybody uses it.
     pub(super) async fn make_surface(&mut self) {
         for unit in self.stage.surface.clone() {
-            self.create_groups(&stream_of(&unit)).await;
+            for group in GROUPS {
+                let stream = stream_of(&unit);
+                let command = words(&["XGROUP", "CREATE", &stream, group, "0", "MKSTREAM"]);
+                if let Err(error) = self.client.insist(&stream, &command).await
+                    && !error.starts_with("BUSYGROUP")
+                {
+                    self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
+                }
+            }
         }
     }
 }
