@@ -13,8 +13,6 @@ use weir_harness::process::{Cluster, ClusterOptions, name};
 
 /// Bytes of a node's disk, where it has one of its own.
 const DISK_BYTES: u64 = 256 << 20;
-/// Small segments, so that logs roll and disks fill within a round; snapshots several times a round.
-const ARGUMENTS: [&str; 4] = ["--wal-segment-bytes", "4mb", "--snapshot-log-bytes", "1mb"];
 
 /// What a run is made of.
 #[derive(Debug, Clone)]
@@ -74,7 +72,10 @@ impl World {
     pub async fn start(plan: &Plan) -> Result<World> {
         let nodes = usize::from(plan.nodes);
         let (mut hosts, mut disks, mut network, mut proxies) = (Vec::new(), Vec::new(), None, None);
-        let mut arguments: Vec<String> = ARGUMENTS.iter().map(|&word| word.to_owned()).collect();
+        // Small, so that logs roll and disks fill. A run with a planted bug is short, and needs snapshots in each round.
+        let log_bytes = if plan.planted.is_some() { "64kb" } else { "1mb" };
+        let mut arguments =
+            vec!["--wal-segment-bytes=4mb".into(), format!("--snapshot-log-bytes={log_bytes}")];
         if plan.sandbox {
             let net = Network::set_up(nodes, &plan.dir)?;
             for node in 0..nodes {
