@@ -64,3 +64,21 @@ impl Drop for Charge {
         self.load.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
+
+#[test]
+fn a_charge_is_released_before_its_client_wakes() {
+    use std::task::{Context, Wake};
+    struct Client(Arc<Load>);
+    impl Wake for Client {
+        fn wake(self: Arc<Self>) {
+            assert_eq!(self.0.bytes.load(Ordering::Relaxed), 0);
+        }
+    }
+    let load = Arc::new(Load { commands: 1.into(), bytes: 9.into() });
+    let (waker, (mut waiting, mut reply)) =
+        (Arc::new(Client(load.clone())).into(), super::Waiting::observer());
+    waiting._charge = Some(Charge { load, bytes: 9 });
+    assert!(std::pin::Pin::new(&mut reply).poll(&mut Context::from_waker(&waker)).is_pending());
+    waiting.answer(super::Answer::Moved);
+    assert!(reply.try_recv().is_ok());
+}

@@ -98,6 +98,8 @@ impl Waiting {
 
     /// Answers, unless nobody listens any more.
     pub(crate) fn answer(self, answer: Answer) {
+        // First, or the client's next command could be refused for the size of this one.
+        drop(self._charge);
         if let Some(sender) = self.sender {
             sender.send(answer);
         }

@@ -38,18 +38,21 @@ impl ScriptRequest {
 
     /// Hands it back without running it. The rest of its pipeline follows.
     pub(crate) fn give_back(self) {
+        drop(self._charge);
         self.sender.put_off_others();
         self.sender.send(Answer::Returned(Box::new(self.task)));
     }
 
     pub(crate) fn reply(self, reply: Reply, index: u64) {
         let index = if matches!(self.task, Pipelined::Read(_)) { 0 } else { index };
+        drop(self._charge);
         self.sender.send(Answer::Reply { reply, index });
     }
 
     /// A read has no effect, so its outcome is never unknown.
     pub(crate) fn fail(self, answer: Answer) {
         let is_read = matches!(self.task, Pipelined::Read(_));
+        drop(self._charge);
         self.sender.send(if is_read && matches!(answer, Answer::Unknown) { Answer::Moved } else { answer });
     }
 }
