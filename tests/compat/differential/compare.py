@@ -25,6 +25,7 @@ DIFFERENCES = {
     "unknown-command": (8, 10),
     "broken-exec": (8, 10),
     "plus-id": (7, 4),
+    "script-name": (7, 4),
     "stored-twice": (8, 10),
     "unbalanced": (8, 10),
     "new-fields": (8, 8),
@@ -60,7 +61,7 @@ def numbers(reply):
 
 
 # A run of some hundred thousand commands may not come upon these; some servers lack what they are about.
-RARE = {"lag", "producers", "restored-activity", "stored-twice"}
+RARE = {"lag", "producers", "restored-activity", "script-name", "stored-twice"}
 
 
 class Comparison:
@@ -100,6 +101,9 @@ class Comparison:
         if name == "SORT" and words.count("STORE") > 1 and self.version < (8, 10) and ours[0] == theirs[0] == "-":
             self.note("stored-twice")
             return True
+        if self.may_see("script-name") and ours[0] == theirs[0] == "-" and " script: on @" in theirs[1]:
+            self.note("script-name")
+            ours = ("-", re.sub(r" script: [0-9a-f]{40}, on @", " script: on @", ours[1]))
         if name == "OBJECT" and ours[0] == theirs[0] == "$" and ours != theirs:
             if theirs[1].startswith(b"template-"):
                 # Of HIMPORT.
