@@ -97,6 +97,7 @@ bugs! {
     SilentBackoff, "silent-backoff", "XNACK SILENT waits for BACKOFF";
     IgnoreReplace, "ignore-replace", "XSCHEDULE ADD REPLACE leaves a known token unchanged";
     PauseAllDatabases, "pause-all-databases", "An import that follows one database pauses expiry in all of them";
+    WaitIgnoresNewLeader, "wait-ignores-new-leader", "WAIT counts no replica of a shard that another node leads";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -240,11 +240,9 @@ pub struct Written {
     shards: Vec<(ShardId, Option<u64>)>,
     /// The last migration that is accounted for.
     migration: u64,
-    /// The shards that writes have moved to, which other nodes may lead.
-    migrated: Vec<ShardId>,
 }
 
-/// Stands for a shard's whole log, because a migration brought writes there.
+/// Stands for a shard's whole log, because a migration brought writes there or a write has no known index.
 const WHOLE_LOG: u64 = u64::MAX;
 
 fn last_migration(map: &ClusterMap) -> u64 {
@@ -274,26 +272,22 @@ impl Written {
         }
         for target in targets {
             *self.entry(target) = Some(WHOLE_LOG);
-            self.migrated.extend((!self.migrated.contains(&target)).then_some(target));
         }
         self.shards.retain(|(shard, _)| map.shard(*shard).is_some());
-        self.migrated.retain(|shard| map.shard(*shard).is_some());
     }
 
-    /// The shards whose index [`Written::follow_migrations`] has left open.
+    /// The shards whose index has to be looked up.
     pub(crate) fn unresolved(&self) -> Vec<ShardId> {
         self.iter().filter(|(_, index)| *index == Some(WHOLE_LOG)).map(|(shard, _)| shard).collect()
     }
 
-    pub(crate) fn has_migrated(&self) -> bool {
-        !self.migrated.is_empty()
-    }
-
-    /// Removes and returns those of the shards that writes have moved to that `chosen` selects.
-    pub(crate) fn take_migrated(&mut self, chosen: impl Fn(ShardId) -> bool) -> Vec<ShardId> {
-        let taken: Vec<_> = self.migrated.extract_if(.., |shard| chosen(*shard)).collect();
-        self.shards.retain(|(shard, _)| !taken.contains(shard));
-        taken
+    /// Records an acknowledged write. From now on, the end of its shard's log stands for each earlier write with an unknown
+    /// outcome: the connection may never write to that shard again.
+    pub(crate) fn acknowledge(&mut self, shard: ShardId, index: u64) {
+        for (_, known) in &mut self.shards {
+            known.get_or_insert(WHOLE_LOG);
+        }
+        self.note(shard, index);
     }
 
     /// Remembers a write that was answered. It stands above all that this connection sent before, so it covers a
@@ -467,5 +461,14 @@ mod tests {
         later.note_unknown(ShardId(2));
         written.append(&later);
         assert_eq!(written.iter().collect::<Vec<_>>(), [(ShardId(1), Some(9)), (ShardId(2), None)]);
+    }
+
+    #[test]
+    fn a_write_to_another_shard_lets_wait_resolve_an_unknown_write() {
+        let mut written = Written::default();
+        written.note_unknown(ShardId(1));
+        assert_eq!(written.unresolved(), []);
+        written.acknowledge(ShardId(2), 4);
+        assert_eq!(written.unresolved(), [ShardId(1)]);
     }
 }

@@ -48,6 +48,7 @@ pub(crate) mod time_follows_clocks;
 pub(crate) mod timers_fire_once;
 pub(crate) mod trims_are_exact;
 pub(crate) mod voters_are_caught_up;
+pub(crate) mod wait_converges;
 pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
 pub(crate) mod zone_loss_stops_no_shard;
@@ -70,6 +71,7 @@ pub(crate) const WORDS: [(&str, &str); 53] = [
         restores_are_exact::NAME,
         "a restored key appears at once and equals the backup, and each step runs once",
     ),
+    (wait_converges::NAME, "after the faults, WAIT counts all other replicas, whichever nodes lead"),
     (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),
     (surface::NAME, "transactions, entry deletions, XNACK and bit commands are linearizable"),

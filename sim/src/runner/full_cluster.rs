@@ -144,6 +144,7 @@ impl Run {
             } else {
                 Duration::MAX
             },
+            all_replicas_return: plan.scenario == Scenario::Wait,
             conditions,
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),

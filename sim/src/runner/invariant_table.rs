@@ -46,6 +46,7 @@ const TOPICS: [(&str, &str); 69] = [
     ("ends_in_time", "time"),
     ("records_expire_on_time", "time"),
     ("one_lease_holder", "time"),
+    ("wait_converges", "WAIT"),
     ("wait_is_on_disk", "WAIT"),
     ("waits_are_honest", "WAIT"),
     ("answers_are_in_time", "time"),

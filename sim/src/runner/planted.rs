@@ -20,7 +20,9 @@ impl Bug {
             ServerBug::NoSync => Scenario::PowerLoss,
             ServerBug::ReplyBeforeCommit => Scenario::Failover,
             ServerBug::ClockInApply | ServerBug::UnorderedApply => Scenario::Smoke,
-            ServerBug::WaitCountsSelf | ServerBug::WaitCountsUnsynced => Scenario::Wait,
+            ServerBug::WaitCountsSelf | ServerBug::WaitCountsUnsynced | ServerBug::WaitIgnoresNewLeader => {
+                Scenario::Wait
+            }
             ServerBug::NoReadIndex | ServerBug::DoneThoughOverwritten => Scenario::Partition,
             ServerBug::SnapshotWithoutPending | ServerBug::PurgeTooMuch => Scenario::SnapshotCatchUp,
             ServerBug::SnapshotWithoutDedup | ServerBug::KeepExpiredRecords => Scenario::ExactlyOnce,
@@ -116,6 +118,7 @@ impl Bug {
             }
             ServerBug::IgnoreProposals => &["mixed_pipelines_keep_order"],
             ServerBug::KeepExpiredRecords => &["records_expire_on_time"],
+            ServerBug::WaitIgnoresNewLeader => &["wait_converges"],
             ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
             ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],
             ServerBug::NoReadIndex => &["reads_are_fresh", "linearizable"],

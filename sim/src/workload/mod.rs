@@ -115,6 +115,8 @@ pub(crate) struct Stage {
     pub(crate) shards: u32,
     /// The most replicas that a shard can have.
     pub(crate) replicas: usize,
+    /// Whether every replica is running and reachable once the faults have ended.
+    pub(crate) all_replicas_return: bool,
     pub(crate) conditions: Option<Conditions>,
     /// How long the conditions may delay a write. Added to the timeouts of clients.
     pub(crate) write_time: Duration,

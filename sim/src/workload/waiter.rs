@@ -1,10 +1,15 @@
 //! XADD, then WAIT on the same connection. The moment it is answered, the disks of the other nodes are looked at.
 
-use rand::Rng;
-use weir_checker::history::{Outcome, What};
+use std::time::Duration;
 
-use super::{Worker, mark_of, pause_after, words};
-use crate::invariants::wait_is_on_disk;
+use rand::Rng;
+use tokio::time::{Instant, sleep};
+use weir_checker::history::{Outcome, What};
+use weir_checker::reply::Fate;
+use weir_resp::Value;
+
+use super::{Phase, Worker, mark_of, pause_after, words};
+use crate::invariants::{wait_converges, wait_is_on_disk};
 
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
@@ -32,6 +37,31 @@ pub(super) async fn run(mut me: Worker) {
             if let Err(text) = wait_is_on_disk::check(&me.stage.keys[key], token, count, holders) {
                 me.stage.recorder.violation(wait_is_on_disk::NAME, text);
             }
+        }
+    }
+    if me.stage.all_replicas_return {
+        converge(me).await;
+    }
+}
+
+/// Writes to every key over the connections that are still open, and repeats WAIT until it counts all replicas.
+async fn converge(mut me: Worker) {
+    while me.stage.phase.get() < Phase::Healed {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let others = me.stage.replicas as u64 - 1;
+    let command = words(&["WAIT", &others.to_string(), "200"]);
+    for key in 0..me.stage.keys.len() {
+        me.add_until_done(key).await;
+        let Some(node) = me.client.leader_of(&me.stage.keys[key]) else { continue };
+        let started = Instant::now();
+        while let Fate::Done(Value::Int(count)) = me.client.attempt_at(&node, &command).await
+            && (count as u64) < others
+        {
+            if let Err(text) = wait_converges::check(&node, count as u64, others, started.elapsed()) {
+                return me.stage.recorder.violation(wait_converges::NAME, text);
+            }
+            sleep(Duration::from_millis(100)).await;
         }
     }
 }

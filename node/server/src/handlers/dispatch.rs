@@ -4,7 +4,7 @@ use super::cluster::Caller;
 use super::flush::{LEADS_NOTHING, flush};
 use super::plain_port::{self, NO_CLUSTER};
 use super::scope::Scope;
-use super::wait::{Ends, deadline, wait, wait_aof, waited_for};
+use super::wait::Wait;
 use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;
 use crate::node::Node;
@@ -128,19 +128,11 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
 pub(crate) async fn later(
     node: Arc<Node>,
     call: Control,
-    mut written: Written,
+    written: Written,
     kind: Kind,
     caller: Caller,
 ) -> (Reply, Written) {
     let is_whole = kind == Kind::Whole;
-    let (mut resolved, mut until) = (Written::default(), None);
-    if let Control::Wait { timeout, .. } | Control::WaitAof { timeout, .. } = &call {
-        until = deadline(*timeout);
-        // The session keeps what stays unresolved, so that the next command tries again.
-        resolved = plain_port::log_ends(&node, &written.unresolved(), until).await;
-        written.unresolved().into_iter().for_each(|shard| written.note_unknown(shard));
-        written.append(&resolved);
-    }
     let scope = || Scope::of(&node, is_whole, caller);
     let reply = match call {
         Control::Info(sections) => Reply::text(info::info_for(&node, &sections, is_whole, caller)),
@@ -164,20 +156,15 @@ pub(crate) async fn later(
             let all = matches!(call, Control::Flush) && node.topology.map().level().has(Feature::Databases);
             return if is_whole { plain_port::flush(&node, all).await } else { flush(&node, all).await };
         }
-        Control::Wait { replicas, .. } if is_whole || written.has_migrated() => {
-            Reply::Int(plain_port::wait(&node, &written, replicas, until).await)
+        Control::Wait { replicas, timeout } => {
+            return Wait::start(&node, written, is_whole, timeout).await.replicated(replicas).await;
         }
-        Control::WaitAof { .. } if is_whole => {
-            error("ERR WAITAOF needs a connection to a node's client port")
+        Control::WaitAof { local, replicas, timeout } => {
+            return Wait::start(&node, written, is_whole, timeout).await.synced(local, replicas).await;
         }
-        Control::Wait { replicas, .. } => {
-            let ends = Ends::at(until);
-            Reply::Int(wait(&waited_for(&node, &written), replicas, &ends).await as i64)
-        }
-        Control::WaitAof { local, replicas, .. } => wait_aof(&node, written, local, replicas, until).await,
         other => error(format!("ERR {other:?} cannot be answered here")),
     };
-    (reply, resolved)
+    (reply, Written::default())
 }
 
 /// Executes ACL, SCRIPT, FUNCTION or CONFIG for `user`, without the connection's session.

@@ -89,7 +89,7 @@ async fn read_owners(node: &Node, query: &Query, until: Instant) -> Result<Vec<R
 }
 
 /// The shards that have slots.
-fn owners(node: &Node) -> Vec<ShardId> {
+pub(super) fn owners(node: &Node) -> Vec<ShardId> {
     node.topology.map().shards.iter().filter(|shard| !shard.slots.is_empty()).map(|shard| shard.id).collect()
 }
 
@@ -148,8 +148,11 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
 }
 
 /// The current end of each shard's log, found by an entry that changes nothing and is synced in every durability mode.
-/// Leaves out the shards that do not reply in time. Needs format level 3.
+/// Leaves out the shards that do not reply in time, and all below format level 3.
 pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Instant>) -> Written {
+    if !node.topology.map().level().has(Feature::DataMovement) {
+        return Written::default();
+    }
     let hold = Instant::now() + node.router.hold_max();
     let until = until.map_or(hold, |until| until.min(hold));
     let barrier = Forwarded::Write(Command::Transfer(Transfer::Found), None);
@@ -162,24 +165,6 @@ pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Inst
         }
     }
     written
-}
-
-/// WAIT for writes that any node led: the minimum over their shards.
-pub(super) async fn wait(node: &Arc<Node>, written: &Written, wanted: usize, until: Option<Instant>) -> i64 {
-    let all: Vec<(ShardId, Option<u64>)> = match written.is_empty() {
-        true => owners(node).into_iter().map(|shard| (shard, Some(0))).collect(),
-        false => written.iter().collect(),
-    };
-    let each = all.into_iter().map(|(shard, index)| async move {
-        // Of a write whose fate is unknown nothing can be proven.
-        let Some(index) = index else { return 0 };
-        let work = Forwarded::Replicas { index, wanted, until };
-        match node.forwarder.attempt(shard, vec![work]).await.pop() {
-            Some(Tried::Answered(Answer::Reply { reply: Reply::Int(count), .. })) => count,
-            _ => 0,
-        }
-    });
-    join_all(each).await.into_iter().min().unwrap_or(0)
 }
 
 /// CLIENT UNBLOCK of a client of the plain port: its reader waits where the shard is led.

@@ -1,179 +1,201 @@
-//! WAIT and WAITAOF.
+//! WAIT and WAITAOF: the minimum, over the shards that a connection wrote to, of what each shard's leader can prove.
 
 use super::plain_port;
 use crate::node::Node;
+use crate::routing::forward::Forwarded;
 use crate::session::Written;
 use futures_util::future::join_all;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use weir_cluster::ShardId;
 use weir_config::Durability;
-use weir_env::time::Instant;
-use weir_shard::ShardHandle;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Instant, sleep, sleep_until};
+use weir_shard::{Answer, ShardHandle};
 use weir_stream::Reply;
 
-/// Never, or that long from now.
-pub(super) fn deadline(timeout: Option<Duration>) -> Option<Instant> {
-    timeout.and_then(|timeout| Instant::now().checked_add(timeout))
-}
+/// How often WAITAOF checks the local WAL.
+const LOCAL_SYNC_POLL: Duration = Duration::from_millis(5);
+/// How often it asks the other voters, which sync at most once a second.
+const REMOTE_SYNC_POLL: Duration = Duration::from_millis(50);
 
-/// When a wait over several shards ends without enough: at its deadline, or once one shard cannot get there any more,
-/// since the answer is the minimum.
-pub(super) struct Ends {
+/// One WAIT or WAITAOF.
+pub(super) struct Wait<'a> {
+    node: &'a Node,
+    is_plain_port: bool,
     deadline: Option<Instant>,
-    over: watch::Sender<bool>,
+    /// The index of the last write to each shard. `None` if its outcome is unknown, so that nothing can be proven.
+    shards: Vec<(ShardId, Option<u64>)>,
+    /// The indexes that had to be looked up, for the session to keep.
+    resolved: Written,
+    /// Set when one shard has fallen short. The others then stop waiting, since the reply is the minimum.
+    given_up: watch::Sender<bool>,
 }
 
-impl Ends {
-    pub(super) fn at(deadline: Option<Instant>) -> Self {
-        Ends { deadline, over: watch::Sender::new(false) }
-    }
-
-    /// Ends all.
-    fn end(&self) {
-        self.over.send_replace(true);
-    }
-
-    /// Returns at the end.
-    async fn reached(&self) {
-        let mut over = self.over.subscribe();
-        // The sender lives as long as `self`.
-        let over = async { over.wait_for(|over| *over).await.is_ok() };
-        match self.deadline {
-            Some(deadline) => drop(weir_env::time::timeout_at(deadline, over).await),
-            None => drop(over.await),
-        }
-    }
-}
-
-/// A shard that WAIT looks at, with the index that matters there. `None`: nothing can be proven of what this connection
-/// wrote to one, as its fate is unknown or the shard is no longer here.
-type WaitedFor = Option<(ShardHandle, u64)>;
-
-/// The shards that WAIT looks at: those written to, or else all led here.
-pub(super) fn waited_for(node: &Node, written: &Written) -> Vec<WaitedFor> {
-    if written.is_empty() {
-        return node.shards.led().into_iter().map(|shard| Some((shard, 0))).collect();
-    }
-    written.iter().map(|(id, index)| Some((node.shards.get(id)?, index?))).collect()
-}
-
-/// How many other voters hold every write of this connection: the minimum over its shards.
-pub(super) async fn wait(shards: &[WaitedFor], wanted: usize, ends: &Ends) -> usize {
-    let each = shards.iter().map(|shard| async move {
-        let proven = match shard {
-            Some((shard, index)) => shard.wait_replicas(*index, wanted, ends.reached()).await,
-            None => 0,
+impl<'a> Wait<'a> {
+    /// A connection that has written nothing waits for all shards that its port serves.
+    pub(super) async fn start(
+        node: &'a Node,
+        mut written: Written,
+        is_plain_port: bool,
+        timeout: Option<Duration>,
+    ) -> Wait<'a> {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let resolved = plain_port::log_ends(node, &written.unresolved(), deadline).await;
+        written.unresolved().into_iter().for_each(|shard| written.note_unknown(shard));
+        written.append(&resolved);
+        let shards = match (written.is_empty(), is_plain_port) {
+            (false, _) => written.iter().collect(),
+            (true, true) => plain_port::owners(node).into_iter().map(|id| (id, Some(0))).collect(),
+            (true, false) => node.shards.led().iter().map(|shard| (shard.id(), Some(0))).collect(),
         };
-        if proven < wanted {
-            ends.end();
+        Wait { node, is_plain_port, deadline, shards, resolved, given_up: watch::Sender::new(false) }
+    }
+
+    /// WAIT.
+    pub(super) async fn replicated(self, wanted: usize) -> (Reply, Written) {
+        let count = async |id, index: Option<u64>| {
+            let proven = match (self.led(id), index) {
+                (_, None) => 0,
+                (Some(shard), Some(index)) => shard.wait_replicas(index, wanted, self.ended()).await,
+                (None, Some(_)) if planted(Bug::WaitIgnoresNewLeader) => 0,
+                (None, Some(index)) => self.ask_leader(id, index, wanted).await,
+            };
+            self.give_up_if(proven < wanted);
+            proven
+        };
+        let counts: Vec<_> = self.shards.iter().map(|(id, index)| count(*id, *index)).collect();
+        let least = join_all(counts).await.into_iter().min().unwrap_or(0);
+        (Reply::Int(least as i64), self.resolved)
+    }
+
+    /// WAITAOF. Each shard's leader counts as the local node.
+    pub(super) async fn synced(self, local: usize, wanted: usize) -> (Reply, Written) {
+        let count = async |id, index: Option<u64>| {
+            let proven = match (self.led(id), index) {
+                (_, None) => (false, 0),
+                (Some(shard), Some(index)) => futures_util::join!(
+                    self.synced_here(&shard, index, local > 0),
+                    self.synced_on_followers(&shard, index, wanted)
+                ),
+                (None, Some(index)) => self.synced_elsewhere(id, index, local > 0, wanted).await,
+            };
+            self.give_up_if(proven.1 < wanted);
+            proven
+        };
+        let counts: Vec<_> = self.shards.iter().map(|(id, index)| count(*id, *index)).collect();
+        let counts = join_all(counts).await;
+        let local = counts.iter().all(|(local, _)| *local);
+        let others = counts.iter().map(|(_, others)| *others).min().unwrap_or(0);
+        (Reply::Array(vec![Reply::Int(local.into()), Reply::Int(others as i64)]), self.resolved)
+    }
+
+    fn led(&self, id: ShardId) -> Option<ShardHandle> {
+        self.node.shards.get(id).filter(ShardHandle::leads)
+    }
+
+    /// Asks for one more replica at a time, so that there is a proven number whenever the wait ends.
+    async fn ask_leader(&self, id: ShardId, index: u64, wanted: usize) -> usize {
+        let ask = async |wanted: usize| {
+            let election = if wanted == 0 { Duration::ZERO } else { self.node.router.hold_max() };
+            let hold = Instant::now() + election;
+            let hold = self.deadline.map_or(hold, |deadline| deadline.min(hold));
+            let work = Forwarded::Replicas { index, wanted, until: self.deadline };
+            match self.node.forwarder.insist(id, work, hold).await {
+                Ok(Answer::Reply { reply: Reply::Int(count), .. }) => count as usize,
+                _ => 0,
+            }
+        };
+        let mut asked = wanted.min(1);
+        let mut proven = tokio::select! {
+            biased;
+            count = ask(asked) => count,
+            // On the plain port every command takes a round trip, so a shorter timeout must not always yield 0.
+            () = self.timed_out(), if !self.is_plain_port => return 0,
+        };
+        while proven >= asked && proven < wanted {
+            asked = proven + 1;
+            tokio::select! {
+                biased;
+                () = self.ended() => break,
+                count = ask(asked) => proven = proven.max(count),
+            }
         }
         proven
-    });
-    join_all(each).await.into_iter().min().unwrap_or(0)
-}
+    }
 
-/// How often the own disk is looked at while WAITAOF waits for it.
-const SYNC_LOOK: Duration = Duration::from_millis(5);
-
-/// How often others are asked what they have synced; they sync once a second at most.
-const SYNCED_ELSEWHERE_LOOK: Duration = Duration::from_millis(50);
-
-/// WAITAOF. For writes that have migrated to a shard with another leader, that leader counts as the local node.
-pub(super) async fn wait_aof(
-    node: &Arc<Node>,
-    mut written: Written,
-    local: usize,
-    replicas: usize,
-    deadline: Option<Instant>,
-) -> Reply {
-    let away = written.take_migrated(|shard| !node.shards.get(shard).is_some_and(|shard| shard.leads()));
-    let here = async {
-        let wanted = away.is_empty() || !written.is_empty();
-        if wanted { Some(wait_synced(node, &written, local, replicas, deadline).await) } else { None }
-    };
-    let elsewhere = async {
-        if away.is_empty() {
-            return None;
-        }
-        let ends = plain_port::log_ends(node, &away, deadline).await;
-        if ends.iter().count() < away.len() {
-            return Some([0, 0]);
-        }
-        Some([1, plain_port::wait(node, &ends, replicas, deadline).await])
-    };
-    let (here, elsewhere) = futures_util::join!(here, elsewhere);
-    let least = |at: usize| here.iter().chain(&elsewhere).map(|counts| counts[at]).min().unwrap_or(0);
-    Reply::Array(vec![Reply::Int(least(0)), Reply::Int(least(1))])
-}
-
-/// 1 when this node has synced every write of this connection, and how many other voters have.
-async fn wait_synced(
-    node: &Node,
-    written: &Written,
-    local: usize,
-    replicas: usize,
-    deadline: Option<Instant>,
-) -> [i64; 2] {
-    let shards = waited_for(node, written);
-    let ends = Ends::at(deadline);
-    let synced_here = || {
-        let synced = |(shard, index): &(ShardHandle, u64)| shard.group().durable_index() >= *index;
-        shards.iter().all(|shard| shard.as_ref().is_some_and(synced))
-    };
-    let led_here = || shards.iter().all(|shard| shard.as_ref().is_some_and(|(shard, _)| shard.leads()));
-    let own = async {
-        let look = async {
-            while local > 0 && !synced_here() && led_here() {
-                weir_env::time::sleep(SYNC_LOOK).await;
+    /// Where replicas acknowledge entries before syncing them, this appends an entry that they always sync.
+    async fn synced_elsewhere(&self, id: ShardId, index: u64, local: bool, wanted: usize) -> (bool, usize) {
+        let synced = match self.node.config.durability == Durability::Always || index == 0 {
+            true => Some(index),
+            false if !local && wanted == 0 => None,
+            false => {
+                let ends = plain_port::log_ends(self.node, &[id], self.deadline).await;
+                ends.iter().find_map(|(_, index)| index)
             }
         };
+        match synced {
+            Some(index) => (true, self.ask_leader(id, index, wanted).await),
+            None => (false, 0),
+        }
+    }
+
+    async fn synced_here(&self, shard: &ShardHandle, index: u64, waits: bool) -> bool {
+        let is_synced = || shard.group().durable_index() >= index;
+        self.until_ended(async {
+            while waits && !is_synced() && shard.leads() {
+                sleep(LOCAL_SYNC_POLL).await;
+            }
+        })
+        .await;
+        is_synced()
+    }
+
+    async fn synced_on_followers(&self, shard: &ShardHandle, index: u64, wanted: usize) -> usize {
+        if self.node.config.durability == Durability::Always {
+            return shard.wait_replicas(index, wanted, self.ended()).await;
+        }
+        let mut proven = 0;
+        self.until_ended(async {
+            while shard.leads() {
+                proven = proven.max(shard.group().synced_elsewhere(index).await);
+                if proven >= wanted {
+                    break;
+                }
+                sleep(REMOTE_SYNC_POLL).await;
+            }
+        })
+        .await;
+        proven
+    }
+
+    fn give_up_if(&self, fell_short: bool) {
+        if fell_short {
+            self.given_up.send_replace(true);
+        }
+    }
+
+    async fn until_ended(&self, work: impl Future<Output = ()>) {
         tokio::select! {
             biased;
-            () = look => {}
-            () = ends.reached() => {}
+            () = work => {}
+            () = self.ended() => {}
         }
-        i64::from(synced_here())
-    };
-    let others = async {
-        if node.config.durability == Durability::Always {
-            return wait(&shards, replicas, &ends).await;
-        }
-        wait_synced_elsewhere(&shards, replicas, &ends).await
-    };
-    let (own, others) = futures_util::join!(own, others);
-    [own, others as i64]
-}
+    }
 
-/// How many other voters have synced every write of this connection, where they confirm what is in memory alone: they
-/// are asked until it is enough, or the end.
-async fn wait_synced_elsewhere(shards: &[WaitedFor], wanted: usize, ends: &Ends) -> usize {
-    let mut proven = 0;
-    let look = async {
-        loop {
-            let each = shards.iter().map(|shard| async move {
-                match shard {
-                    Some((shard, index)) if shard.leads() => shard.group().synced_elsewhere(*index).await,
-                    _ => 0,
-                }
-            });
-            let now = join_all(each).await.into_iter().min().unwrap_or(0);
-            // What is on a disk stays there.
-            proven = proven.max(now);
-            if proven >= wanted || !shards.iter().all(|s| s.as_ref().is_some_and(|(shard, _)| shard.leads()))
-            {
-                return;
-            }
-            weir_env::time::sleep(SYNCED_ELSEWHERE_LOOK).await;
+    async fn ended(&self) {
+        let mut given_up = self.given_up.subscribe();
+        tokio::select! {
+            biased;
+            _ = given_up.wait_for(|given_up| *given_up) => {}
+            () = self.timed_out() => {}
         }
-    };
-    tokio::select! {
-        biased;
-        () = look => {}
-        () = ends.reached() => {}
     }
-    if proven < wanted {
-        ends.end();
+
+    async fn timed_out(&self) {
+        match self.deadline {
+            Some(deadline) => sleep_until(deadline).await,
+            None => std::future::pending().await,
+        }
     }
-    proven
 }

@@ -190,3 +190,27 @@ async fn a_follower_read_without_a_leader_is_held_once() {
     let hold_max = node.config.hold_max();
     assert!(held < hold_max + hold_max / 2, "held for {held:?}, {hold_max:?} is allowed");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waits_count_the_replicas_of_a_shard_that_another_node_leads() {
+    for durability in ["always", "everysec"] {
+        let cluster = Cluster::start_in(durability).await;
+        let (shard, key) = &cluster.led()[0];
+        let (mut c, mut plain) = (cluster.connect_to(1).await, cluster.connect_plain(2).await);
+        assert_eq!(plain.ask("WAITAOF 0 2 0").await, "[1 2]");
+        let second = cluster.nodes[1].node().number();
+        wait_within(Duration::from_secs(30), "the second node has taken a write", async || {
+            let _ = shard.group().transfer_leader(second).await;
+            c.ask(&format!("SET {key} 1")).await == "OK"
+        })
+        .await;
+        let first = cluster.nodes[0].node().number();
+        let _ = cluster.nodes[1].node().shards.get(shard.id()).unwrap().group().transfer_leader(first).await;
+        wait_within(Duration::from_secs(30), "leadership has returned", async || shard.serving()).await;
+        assert_eq!(plain.ask(&format!("SET {key} 2")).await, "OK");
+        for connection in [&mut c, &mut plain] {
+            assert_eq!(connection.ask("WAIT 2 0").await, "2");
+            assert_eq!(connection.ask("WAITAOF 1 2 0").await, "[1 2]");
+        }
+    }
+}

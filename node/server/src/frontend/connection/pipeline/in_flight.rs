@@ -390,7 +390,7 @@ impl InFlight {
             }
         };
         match done.written {
-            Some((shard, Some(index))) => written.note(shard, index),
+            Some((shard, Some(index))) => written.acknowledge(shard, index),
             Some((shard, None)) => written.note_unknown(shard),
             None => written.append(&done.written_more),
         }
