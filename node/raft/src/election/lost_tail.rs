@@ -191,7 +191,7 @@ impl LostTail {
     }
 
     /// The standing of every other voter; `None` where it could not be learned.
-    async fn ask(
+    pub(crate) async fn ask(
         &self,
         peers: &Peers,
         group: GroupId,

@@ -203,6 +203,15 @@ impl Group {
         self.0.lost_tail.synced_elsewhere(&self.0.peers, &voters, index, timeout).await
     }
 
+    /// Asks the leader for the last index of its log. `None` if no other node replies that it leads.
+    pub async fn leader_log_end(&self) -> Option<u64> {
+        let leader = self.0.status.borrow().leader?;
+        let timeout = Duration::from_millis(self.0.timings.election_min_ms);
+        let standing =
+            self.0.lost_tail.ask(&self.0.peers, self.id(), &[leader].into(), timeout).await.pop()??;
+        standing.last.filter(|_| standing.leads).map(|last| last.index)
+    }
+
     /// The last leader this replica accepted, and what was committed then; `None` since the start.
     pub fn leader_contact(&self) -> Option<crate::LeaderContact> {
         self.0.contact.last()

@@ -214,3 +214,26 @@ async fn waits_count_the_replicas_of_a_shard_that_another_node_leads() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_catches_up_before_it_replies_with_an_error() {
+    let cluster = Cluster::start().await;
+    let tag = &cluster.led()[0].1;
+    let (mut leader, mut follower) = (cluster.connect().await, cluster.connect_to(2).await);
+    assert_eq!(follower.ask("READONLY").await, "OK");
+    let missing = format!("XINFO GROUPS {tag}");
+    let served = async || follower.ask(&missing).await == "-ERR no such key";
+    wait_within(Duration::from_secs(10), "a real error is not redirected", served).await;
+    for n in 0..40 {
+        let key = format!("{{{tag}}}{n}");
+        assert_eq!(leader.ask(&format!("XGROUP CREATE {key} g 0 MKSTREAM")).await, "OK");
+        let read = match n % 2 {
+            0 => format!("XINFO CONSUMERS {key} g"),
+            _ => format!(
+                "EVAL_RO return(redis.call(ARGV[1],ARGV[2],KEYS[1],ARGV[3])) 1 {key} XINFO CONSUMERS g"
+            ),
+        };
+        let reply = follower.ask(&read).await;
+        assert!(reply == "[]" || reply.starts_with("-MOVED"), "{read}: {reply}");
+    }
+}

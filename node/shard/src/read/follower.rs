@@ -4,7 +4,7 @@ use crate::state::Core;
 use std::sync::Arc;
 use weir_env::time::{Duration, Instant, timeout};
 use weir_raft::Group;
-use weir_stream::Machine;
+use weir_stream::{Machine, Refusal, Reply};
 
 /// How long a read waits for committed entries to be applied before it is redirected to the leader.
 const APPLY_WAIT: Duration = Duration::from_millis(100);
@@ -47,6 +47,13 @@ impl Freshness {
         fresh.is_valid().then_some(fresh)
     }
 
+    /// Waits until this replica has applied the leader's whole log. Returns false if it cannot soon.
+    pub(crate) async fn catch_up(&self) -> bool {
+        let Some(end) = Box::pin(self.group.leader_log_end()).await else { return false };
+        let mut applied = self.core.watch_applied();
+        matches!(timeout(self.staleness_max, applied.wait_for(|applied| *applied >= end)).await, Ok(Ok(_)))
+    }
+
     /// As [`Freshness::wait`], and returns a clone of the state with the time of a read.
     pub(crate) async fn copy(&self) -> Option<(Machine, u64)> {
         self.wait().await?;
@@ -54,6 +61,11 @@ impl Freshness {
         let now_ms = now_ms(&self.core, &machine);
         Some((machine, now_ms))
     }
+}
+
+/// Whether `reply` is an error that a newer state may not give, such as NOGROUP.
+pub(crate) fn may_be_lag(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(Refusal::Text(_) | Refusal::Known(_))) && !reply.is_too_large()
 }
 
 /// The time of a follower's read. It follows the cluster clock, so that TTLs and idle times advance on an idle shard,

@@ -102,7 +102,7 @@ impl Reader {
         if state.machine.is_long(&request.query) {
             request.sender.put_off_others();
         } else if let Looked::Reply(reply) = request.look(&state.machine, now_ms, INLINE_REPLY) {
-            if !reply.is_too_large() {
+            if !reply.is_too_large() && !request.must_catch_up(&reply) {
                 return finish(&self.core, &mut state, request, reply);
             }
             request.sender.put_off_others();
@@ -110,7 +110,8 @@ impl Reader {
         // As it is now: reads behind this one may not show an older state.
         let machine = state.machine.clone();
         drop(state);
-        let apart = Apart { core: self.core.clone(), writes: self.writes.clone() };
+        let apart =
+            Apart { core: self.core.clone(), writes: self.writes.clone(), freshness: self.freshness.clone() };
         self.spawn.spawn("shard-read", Box::pin(apart.answer(request, machine, now_ms)));
     }
 
@@ -159,6 +160,10 @@ async fn yield_after_slice(began: &mut Instant) {
 }
 
 impl ReadRequest {
+    fn must_catch_up(&self, reply: &Reply) -> bool {
+        self.mode == ReadMode::Follower && follower::may_be_lag(reply)
+    }
+
     fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
         match self.mode {
             ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
@@ -168,8 +173,9 @@ impl ReadRequest {
     }
 }
 
-/// Reads that are long, and those that met keys whose deadline has passed.
+/// Reads that are long, that met expired keys, or that failed on a follower.
 struct Apart {
+    freshness: Freshness,
     core: Arc<Core>,
     writes: mpsc::WeakUnboundedSender<Submission>,
 }
@@ -177,8 +183,16 @@ struct Apart {
 impl Apart {
     /// The deletion of what is due is logged first, then the read looks again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
-        for _ in 0..DUE_ROUNDS_MAX {
+        for round in 0..DUE_ROUNDS_MAX {
             let keys = match self.look(&request, &machine, now_ms).await {
+                Looked::Reply(reply) if round == 0 && request.must_catch_up(&reply) => {
+                    if !self.freshness.catch_up().await {
+                        return request.sender.send(Answer::Moved);
+                    }
+                    machine = self.core.lock().machine.clone();
+                    now_ms = follower::now_ms(&self.core, &machine);
+                    continue;
+                }
                 Looked::Reply(Reply::NilArray) if request.park.is_some() => {
                     // Who waits has to have seen the state that it waits on.
                     let mut state = self.core.lock();

@@ -82,6 +82,8 @@ impl LongScripts {
             false => None,
         };
         let term = Some(core.term()).filter(|_| core.serving());
+        let caught_up =
+            term.is_none() && request.mode == ReadMode::Follower && self.freshness.catch_up().await;
         let (machine, now_ms) = match term {
             Some(_) => (core.lock().machine.clone(), core.clock.stamp_ms()),
             None if request.mode == ReadMode::Follower
@@ -123,6 +125,10 @@ impl LongScripts {
                 }
             }
             Some(term) => self.settle(group, term, rules, used).await,
+            None if !caught_up && group.may_have_lagged() => {
+                group.discard().into_iter().for_each(|request| request.fail(Answer::Moved));
+                None
+            }
             None => {
                 self.settlement.on_follower(group);
                 None

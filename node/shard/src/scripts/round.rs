@@ -138,6 +138,10 @@ impl ScriptRounds {
             && let Some((machine, now_ms)) = self.freshness.copy().await
         {
             for mut group in self.run(round, Replay::new(machine, Vec::new()), now_ms, false).await {
+                if group.may_have_lagged() {
+                    alone.push((group.reach, group.discard()));
+                    continue;
+                }
                 self.requeue(&mut group, &mut alone);
                 self.settlement.on_follower(group);
             }

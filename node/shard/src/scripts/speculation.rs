@@ -2,6 +2,7 @@
 
 use crate::batch::arrange::FedKeys;
 use crate::batch::growth::unapplied_bytes_max;
+use crate::read::follower::may_be_lag;
 use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
 use crate::request::{Answer, Pipelined, ScriptRequest};
 use crate::state::Core;
@@ -321,6 +322,14 @@ impl Group {
     pub(crate) fn take_command(&mut self) -> (Command, Vec<Mark>) {
         let marks = self.ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply)));
         (std::mem::take(&mut self.tried).into_command(self.now_ms), marks.collect())
+    }
+
+    /// Whether a script, or a command of a transaction, has failed in a way that a follower's lag may cause.
+    pub(crate) fn may_have_lagged(&self) -> bool {
+        self.ran.iter().any(|(_, reply)| match reply {
+            Reply::Array(replies) => replies.iter().any(may_be_lag),
+            reply => may_be_lag(reply),
+        })
     }
 
     /// Forgets the run, and returns all requests in their order.
