@@ -105,9 +105,6 @@ async fn wait_counts_the_replicas_of_the_new_shard_after_the_old_one_is_removed(
     cluster.operate(0, "rebalance --shards 1").await.unwrap();
     for writer in &mut writers {
         assert_eq!(ask(writer, "WAIT 2 20000").await, "2");
-    }
-    // The plain port has no WAITAOF.
-    for writer in writers.iter_mut().step_by(2) {
         assert_eq!(ask(writer, "WAITAOF 1 2 20000").await, "[1, 2]");
     }
 }

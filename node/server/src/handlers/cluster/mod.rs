@@ -4,7 +4,7 @@
 //! * `migration`: MIGRATION.
 //! * `replication`: the role in INFO, ROLE and HELLO.
 //! * `roles`: the addresses of each node and their roles, on which the others build.
-//! * [`slots`]: SLOTS and SHARDS.
+//! * `shards` and [`slots`]: SHARDS and SLOTS.
 //!
 //! Everything but the key counts is computed from one [`crate::topology::View`], so nodes that have heard the
 //! same answer the same.
@@ -13,6 +13,7 @@ pub mod lines;
 mod migration;
 mod replication;
 mod roles;
+mod shards;
 mod slot_stats;
 pub mod slots;
 
@@ -48,7 +49,7 @@ pub(crate) async fn execute_for(node: &Arc<Node>, args: &[Bytes], caller: Caller
         "slots" => slots::slots_for(&roles),
         "shards" => {
             report_replicas(&node.topology, &node.shards);
-            slots::shards_for(&Roles::new(&node.topology.view(), caller))
+            shards::reply(&Roles::new(&node.topology.view(), caller))
         }
         "nodes" => Reply::text(lines::nodes_for(&roles, node.env.clock.wall_ms())),
         "replicas" | "slaves" => replicas(&roles, &rest[0], node.env.clock.wall_ms()),
@@ -238,7 +239,7 @@ fn help() -> Reply {
         "REPLICAS <node-id>",
         "    The lines of the replicas of <node-id>.",
         "SHARDS",
-        "    Each shard with its slots and nodes.",
+        "    Each primary with its slots and replicas.",
         "SLAVES <node-id>",
         "    As REPLICAS.",
         "SAVECONFIG",

@@ -50,11 +50,10 @@ impl<'v> Replication<'v> {
             put("role", "master".into());
             put("connected_slaves", followers.len().to_string());
             for (i, ((follower, offset), (_, lag))) in followers.iter().zip(lags).enumerate() {
-                let state = if view.reachable(follower.node.number) { "online" } else { "wait_bgsave" };
                 let (host, port, lag) = (&follower.node.host, follower.port, lag.as_secs());
                 put(
                     &format!("slave{i}"),
-                    format!("ip={host},port={port},state={state},offset={offset},lag={lag}"),
+                    format!("ip={host},port={port},state=online,offset={offset},lag={lag}"),
                 );
             }
             return;
@@ -97,11 +96,11 @@ impl<'v> Replication<'v> {
         self.roles.master_of(&self.roles.myself()?)
     }
 
-    /// The listed followers of the shard, with the end of each one's log.
+    /// The listed, reachable followers of the shard, with the end of each one's log.
     fn followers(&self) -> Vec<(Endpoint<'v>, u64)> {
         let matched = self.shard.as_ref().map(|shard| shard.group().matched()).unwrap_or_default();
         let leader = Some(self.roles.view.me);
         let listed = |(node, index): (NodeId, u64)| Some((self.roles.follower(node, leader)?, index));
-        matched.into_iter().filter_map(listed).collect()
+        matched.into_iter().filter(|(node, _)| self.roles.view.reachable(*node)).filter_map(listed).collect()
     }
 }

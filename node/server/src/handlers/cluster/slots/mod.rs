@@ -1,4 +1,4 @@
-//! CLUSTER SLOTS and CLUSTER SHARDS.
+//! CLUSTER SLOTS.
 //!
 //! Without replica ports, an address appears in SLOTS both as a master and as a replica. Clients resolve that in
 //! different ways (ADR 0033), so the rows come in three groups, which still cover each slot once:
@@ -135,55 +135,7 @@ fn spokesman<'v>(view: &'v View, shard: &ShardEntry) -> Option<&'v NodeEntry> {
 
 /// CLUSTER SHARDS, on a plaintext client port.
 pub fn shards(view: &View) -> Reply {
-    shards_for(&Roles::new(view, Caller::default()))
-}
-
-pub(super) fn shards_for(roles: &Roles<'_>) -> Reply {
-    let view = roles.view;
-    let pair = |name: &str, value: Reply| (bulk(name), value);
-    let shard = |shard: &ShardEntry| {
-        let leader = view.leadership(shard.id).leader;
-        let listed = |node: NodeId| match Some(node) == leader {
-            true => Some(roles.client_port(view.map.node(node)?)),
-            false => roles.follower(node, leader),
-        };
-        let nodes = view.holders(shard).into_iter().filter_map(listed).map(|endpoint| {
-            let node = endpoint.node;
-            let role = if Some(node.number) == leader { "master" } else { "replica" };
-            let health = match view.health(shard, node.number) {
-                Health::Online => "online",
-                Health::Loading => "loading",
-                Health::Failed => "fail",
-            };
-            let report = view.reports(node.number).and_then(|reports| reports.get(&shard.id));
-            let (port, tls_port) = match view.replica_ports(node.number).filter(|_| endpoint.is_replica_port)
-            {
-                Some(ports) => (ports.plaintext, ports.tls),
-                None => (node.port, view.map.tls_ports.get(&node.number).copied().unwrap_or(0)),
-            };
-            let mut fields = vec![pair("id", bulk(endpoint.id()))];
-            if port != 0 && port != tls_port {
-                fields.push(pair("port", Reply::Int(i64::from(port))));
-            }
-            if tls_port != 0 {
-                fields.push(pair("tls-port", Reply::Int(i64::from(tls_port))));
-            }
-            fields.extend([
-                pair("ip", bulk(node.host.clone())),
-                pair("endpoint", bulk(node.host.clone())),
-                pair("role", bulk(role)),
-                pair("replication-offset", Reply::Int(report.map_or(0, |report| report.applied as i64))),
-                pair("health", bulk(health)),
-            ]);
-            Reply::Map(fields)
-        });
-        let bounds = shard.slots.iter().flat_map(|r| [r.first, r.last]);
-        Reply::Map(vec![
-            pair("slots", Reply::Array(bounds.map(|slot| Reply::Int(i64::from(slot.0))).collect())),
-            pair("nodes", Reply::Array(nodes.collect())),
-        ])
-    };
-    Reply::Array(view.map.shards.iter().map(shard).collect())
+    super::shards::reply(&Roles::new(view, Caller::default()))
 }
 
 /// Number of slots of a range.

@@ -207,3 +207,14 @@ fn replica_ports_are_hidden_below_format_level_4() {
     let nodes = lines::nodes_for(&Roles::new(&at_level_3(&[1, 2, 3]).view(), caller), 0);
     assert_eq!(nodes, lines::nodes(&at_level_3(&[]).view(), 0, false));
 }
+
+#[test]
+fn shards_list_a_primary_once_with_the_replicas_of_all_its_slots() {
+    let topology = cluster(&[1, 2, 1], &[], |map| map.shards[2].replicas = vec![1, 3]);
+    let Reply::Array(elements) = shards(&topology.view()) else { panic!() };
+    let [Reply::Map(first), _] = &elements[..] else { panic!("{elements:?}") };
+    assert_eq!(first[0].1, Reply::Array([0, 5460, 10922, 16383].map(Reply::Int).into()));
+    let Reply::Array(nodes) = &first[1].1 else { panic!() };
+    let port = |node: &Reply| if let Reply::Map(fields) = node { fields[1].1.clone() } else { panic!() };
+    assert_eq!(Vec::from_iter(nodes.iter().map(port)), [7001, 7003].map(Reply::Int));
+}
