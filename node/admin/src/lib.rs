@@ -27,3 +27,6 @@ pub use stream_query::{SplitAt, StreamOrder, StreamQuery};
 pub use streams::{GroupRow, Split, StreamList, StreamRow, StreamTotals};
 pub use table::format_table;
 pub use verification::{Alarm, Verdict};
+
+/// The client name that Weir's tools give in HELLO. Such a connection sees the real database numbers despite `plain-database`.
+pub const TOOL_NAME: &str = "weir-cli";

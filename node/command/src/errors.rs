@@ -46,8 +46,8 @@ pub const DISK_FULL: &str = "OOM disk full";
 pub const OUT_OF_MEMORY: &str = Cause::OutOfMemory.text();
 
 /// Follows an error on the plain port that comes from database 0 being sharded.
-pub const SHARDED_REMEDIES: &str = "Select a database from 1 to 15 (end the URL in /1), give the keys a common {hash tag}, \
-                                    or run a single shard (--shards 1)";
+pub const SHARDED_REMEDIES: &str = "This connection uses database 0, which is sharded. Set the client's database to one from \
+                                    1 to 15, start the nodes with --plain-database 1, or give the keys a common {hash tag}";
 
 /// Part of the error for a command on two databases that one shard does not hold.
 pub const SPANS_SHARDS: &str = "cannot involve both databases";

@@ -29,13 +29,26 @@ impl Standalone<'_> {
     /// # Errors
     /// The error reply.
     pub fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
+        self.parse_with_zero(Database::ZERO, row, args)
+    }
+
+    /// As [`Standalone::parse`], where the database number 0 in an argument stands for `zero`.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn parse_with_zero(
+        &self,
+        zero: Database,
+        row: &'static Row,
+        args: &[Bytes],
+    ) -> Result<Request, Refused> {
         let database = self.database;
         let numbered = database != Database::ZERO;
         let request = match row.name {
-            "select" => return Ok(Request::Control(Control::Select(number(&args[1])?))),
-            "move" => return self.move_key(args),
-            "copy" => return self.copy(args),
-            "swapdb" => return self.swap(args),
+            "select" => return Ok(Request::Control(Control::Select(number(&args[1], zero)?))),
+            "move" => return self.move_key(args, zero),
+            "copy" => return self.copy(args, zero),
+            "swapdb" => return self.swap(args, zero),
             "sort" | "sort_ro" if numbered || self.one_shard => {
                 return sort::in_whole_database(args, row.name == "sort", database);
             }
@@ -75,8 +88,8 @@ impl Standalone<'_> {
         matches!(row.name, "select" | "move" | "copy" | "swapdb") && unsharded.parse(row, args).is_ok()
     }
 
-    fn move_key(&self, args: &[Bytes]) -> Parsed {
-        let database = number(&args[2])?;
+    fn move_key(&self, args: &[Bytes], zero: Database) -> Parsed {
+        let database = number(&args[2], zero)?;
         if database == self.database {
             return Err(Refused::from(SAME_OBJECTS));
         }
@@ -84,8 +97,8 @@ impl Standalone<'_> {
         Ok(Request::write(Command::Move { key: args[1].clone(), database }))
     }
 
-    fn copy(&self, args: &[Bytes]) -> Parsed {
-        let (database, replace) = keys::copy_options(args, number)?;
+    fn copy(&self, args: &[Bytes], zero: Database) -> Parsed {
+        let (database, replace) = keys::copy_options(args, |arg| number(arg, zero))?;
         let (from, to) = (args[1].clone(), args[2].clone());
         match database.filter(|database| *database != self.database) {
             None if from == to => Err(Refused::from(SAME_OBJECTS)),
@@ -97,10 +110,10 @@ impl Standalone<'_> {
         }
     }
 
-    fn swap(&self, args: &[Bytes]) -> Parsed {
+    fn swap(&self, args: &[Bytes], zero: Database) -> Parsed {
         int32(&args[1]).map_err(|_| Refused::from("ERR invalid first DB index"))?;
         int32(&args[2]).map_err(|_| Refused::from("ERR invalid second DB index"))?;
-        let (first, second) = (number(&args[1])?, number(&args[2])?);
+        let (first, second) = (number(&args[1], zero)?, number(&args[2], zero)?);
         if first == second {
             return Ok(Request::Ready(Reply::Ok));
         }
@@ -124,6 +137,9 @@ impl Standalone<'_> {
     }
 }
 
-fn number(arg: &Bytes) -> Parsed<Database> {
-    u8::try_from(int32(arg)?).ok().and_then(Database::new).ok_or_else(|| Refused::from(OUT_OF_RANGE))
+fn number(arg: &Bytes, zero: Database) -> Parsed<Database> {
+    match u8::try_from(int32(arg)?).ok().and_then(Database::new) {
+        Some(Database::ZERO) => Ok(zero),
+        database => database.ok_or_else(|| Refused::from(OUT_OF_RANGE)),
+    }
 }

@@ -56,6 +56,12 @@ impl Config {
                 self.tls_port
             ));
         }
+        if self.plain_database > 15 {
+            return fail(format!(
+                "plain-database = {} does not exist: choose 1 to 15, or 0",
+                self.plain_database
+            ));
+        }
         self.check_replica_ports().or_else(fail)?;
         if ![0, 1, 3, 5].contains(&self.replicas) {
             return fail(format!(

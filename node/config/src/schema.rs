@@ -117,6 +117,7 @@ pub struct Config {
     pub port: u16,
     pub peer_port: u16,
     pub plain_port: u16,
+    pub plain_database: u32,
     pub replica_port: u16,
     #[serde(deserialize_with = "crate::members::member_list")]
     pub cluster: Vec<Member>,
@@ -284,6 +285,7 @@ impl Config {
         pairs! {
             "name" => self.name, "dir" => self.dir.display(), "port" => self.port,
             "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port,
+            "plain-database" => self.plain_database,
             "replica-port" => self.replica_port, "cluster" => list,
             "join" => seeds, "replace" => self.replace, "zone" => self.zone,
             "bind" => self.bind, "advertise" => self.advertise, "advertise-port" => self.effective_advertise_port(),

@@ -8,9 +8,10 @@
 //! that takes longer than it is counted for.
 
 use crate::progress::{End, Progress, STEPS_PER_SECOND};
+use crate::services::Services;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use weir_env::Clock;
 
@@ -70,10 +71,15 @@ impl From<Stopped> for mlua::Error {
 #[derive(Default)]
 pub(crate) struct Resources {
     pub(crate) clock: OnceLock<Arc<dyn Clock>>,
+    pub(crate) services: OnceLock<Weak<dyn Services>>,
     bytes: AtomicUsize,
 }
 
 impl Resources {
+    pub(crate) fn services(&self) -> Option<Arc<dyn Services>> {
+        self.services.get()?.upgrade()
+    }
+
     fn now(&self) -> Duration {
         self.clock.get().map_or(Duration::ZERO, |clock| clock.mono())
     }

@@ -3,6 +3,7 @@
 use crate::budget::{self, OUTPUT_BYTES_MAX, Reason, STEP, Stopped};
 use crate::job::{Invocation, Reach};
 use crate::progress::End;
+use crate::services::Services;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::acl::check;
@@ -21,6 +22,7 @@ use weir_stream::{Database, Reply, Trial, key_slot};
 pub(crate) struct Calls {
     pub(crate) job: Arc<Invocation>,
     pub(crate) trial: Trial,
+    node: Option<Arc<dyn Services>>,
     /// The selected database.
     database: Database,
     /// The reads so far. It makes each random choice differ from the last.
@@ -65,10 +67,16 @@ const COMMAND_WORK: usize = 64 * STEP;
 const ARGUMENT_BYTES: usize = 24;
 
 impl Calls {
-    pub(crate) fn new(job: Arc<Invocation>, trial: Trial, disk_full: bool) -> Calls {
+    pub(crate) fn new(
+        job: Arc<Invocation>,
+        trial: Trial,
+        disk_full: bool,
+        node: Option<Arc<dyn Services>>,
+    ) -> Calls {
         Calls {
             database: job.database.unwrap_or_default(),
             job,
+            node,
             initial_bytes: trial.memory_bytes(),
             initial_mark: trial.mark(),
             trial,
@@ -168,8 +176,11 @@ impl Calls {
             return parse_as(row, args);
         }
         let one_shard = self.job.reach == Reach::Shard;
+        // Only a connection that sees the real numbers can start a script in database 0.
+        let node = self.node.as_ref().filter(|_| self.job.database != Some(Database::ZERO));
+        let zero = node.map_or(Database::ZERO, |node| node.database_zero());
         Standalone { database: self.database, one_shard, atomic: true, together: &|_, _| false }
-            .parse(row, args)
+            .parse_with_zero(zero, row, args)
     }
 
     fn run(&mut self, row: &'static Row, args: &[Bytes]) -> Called {
@@ -253,7 +264,7 @@ impl Calls {
                 if self.job.database.is_some() =>
             {
                 error(format!(
-                    "{NOT_ALLOWED} while database 0 is sharded. Select a database from 1 to 15 (end the URL in /1)"
+                    "{NOT_ALLOWED} while database 0 is sharded. Select a database from 1 to 15, or set plain-database"
                 ))
             }
             _ => error(NOT_ALLOWED),

@@ -1,5 +1,7 @@
 //! What the scripts of a node share: the Luas, the texts that are known, and what SCRIPT KILL can reach.
 
+pub use crate::services::Services;
+
 use crate::budget::{OUTPUT_BYTES_MAX, Reason, Resources, Usage};
 use crate::function_index::Index;
 use crate::job::{Exec, Invocation, Runnable, Step};
@@ -26,14 +28,6 @@ const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Longer scripts may take a millisecond or more to compile.
 const COMPILE_INLINE_BYTES_MAX: usize = 8 << 10;
 
-/// What scripts need from their node.
-pub trait Services: Send + Sync {
-    /// The clock that limits a script's running time.
-    fn clock(&self) -> Arc<dyn Clock>;
-    /// Delivers a message that a script published.
-    fn publish_message(self: Arc<Self>, message: &Message);
-}
-
 /// See the module.
 #[derive(Default)]
 pub struct Host {
@@ -43,7 +37,6 @@ pub struct Host {
     functions: Mutex<Index>,
     /// Scripts that are given long to run.
     long: Mutex<Vec<Weak<Progress>>>,
-    services: OnceLock<Weak<dyn Services>>,
     resources: Arc<Resources>,
 }
 
@@ -68,7 +61,7 @@ impl Cached {
 impl Host {
     /// Connects the host to its node. Until then, published messages are dropped.
     pub fn attach<S: Services + 'static>(&self, services: &Arc<S>) {
-        let _ = self.services.set(Arc::<S>::downgrade(services));
+        let _ = self.resources.services.set(Arc::<S>::downgrade(services));
         let _ = self.resources.clock.set(services.clock());
     }
 
@@ -281,7 +274,7 @@ impl Host {
 
     /// Sends what a script published.
     pub fn publish(&self, messages: Vec<Message>) {
-        let Some(services) = self.services.get().and_then(Weak::upgrade) else { return };
+        let Some(services) = self.resources.services() else { return };
         for message in messages {
             services.clone().publish_message(&message);
         }

@@ -19,6 +19,7 @@ mod job;
 mod native;
 mod pattern;
 pub mod progress;
+mod services;
 pub mod source;
 mod values;
 pub mod vm;

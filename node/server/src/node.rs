@@ -32,6 +32,7 @@ use weir_config::settings::Settings;
 use weir_env::Env;
 use weir_raft::{Group, NodeId, Peers};
 use weir_store::Wal;
+use weir_stream::Database;
 
 /// See the module.
 pub struct Node {
@@ -114,6 +115,12 @@ impl Node {
     /// Whether commands on the plain port may involve the other nodes, which needs format level 4.
     pub(crate) fn is_one_server(&self) -> bool {
         self.topology.map().level().has(Feature::OneServer)
+    }
+
+    /// `plain-database`, once the format level has databases.
+    pub(crate) fn plain_database(&self) -> Database {
+        let exists = self.topology.map().level().has(Feature::Databases);
+        if exists { self.settings.database_zero() } else { Database::ZERO }
     }
 
     /// Updates the services that keep a copy of a setting, and the connections that are idle.

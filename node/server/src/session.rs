@@ -31,6 +31,10 @@ pub struct Session {
     pub readonly: bool,
     /// SELECT.
     pub database: Database,
+    /// The database that the number 0 stands for.
+    pub(crate) zero: Database,
+    /// Whether `zero` comes from `plain-database`.
+    pub(crate) follows_plain_database: bool,
     /// Between MULTI and EXEC.
     pub transaction: Option<Transaction>,
     /// WATCH: keys of one slot, and the versions that they had.
@@ -73,6 +77,8 @@ impl Session {
             watched: Vec::new(),
             watched_elsewhere: Vec::new(),
             database: Database::ZERO,
+            zero: Database::ZERO,
+            follows_plain_database: false,
             fieldsets: Fieldsets::default(),
             subscriptions: Subscriptions::default(),
             written: Written::default(),
@@ -127,7 +133,7 @@ impl Session {
         self.transaction = None;
         self.fieldsets = Fieldsets::default();
         self.unwatch();
-        self.select(Database::ZERO);
+        self.select(self.zero);
         self.reply_mode = ReplyMode::On;
         self.skip_next = false;
         self.client.update(|state| {
@@ -146,7 +152,22 @@ impl Session {
     /// SELECT.
     pub fn select(&mut self, database: Database) {
         self.database = database;
-        self.client.update(|state| state.database = database);
+        self.client.update(|state| state.database = self.shown_database());
+    }
+
+    /// The number of the selected database in CLIENT LIST and MONITOR.
+    pub(crate) fn shown_database(&self) -> Database {
+        if self.database == self.zero { Database::ZERO } else { self.database }
+    }
+
+    /// Sets the database that the number 0 stands for. `None` shows the real numbers from now on.
+    pub(crate) fn set_zero(&mut self, zero: Option<Database>) {
+        let at_zero = self.database == self.zero;
+        (self.zero, self.follows_plain_database) = (zero.unwrap_or_default(), zero.is_some());
+        self.client.update(|state| state.zero = self.zero);
+        if at_zero {
+            self.select(self.zero);
+        }
     }
 
     /// UNWATCH.

@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use weir_stream::StreamSettings;
+use weir_stream::{Database, StreamSettings};
 
 /// One value, read by whoever needs it at that moment.
 #[derive(Debug, Clone)]
@@ -146,6 +146,8 @@ settings! {
     subscriptions_max = "subscriptions-max", Number, 1..=i64::MAX, Node;
     /// What is told of keys.
     notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX, Cluster;
+    /// The database that number 0 stands for on the plain port.
+    plain_database = "plain-database", Number, 0..=15, Cluster;
     /// Commands of a connection in flight.
     pipeline_commands_max = "pipeline-commands-max", Number, 1..=1_000_000, Node;
     /// Commands of a transaction.
@@ -256,6 +258,11 @@ impl Settings {
         };
         let idmp = (self.stream_idmp_duration.get() as u32, self.stream_idmp_maxsize.get() as u32);
         StreamSettings::new(blocks(Setting::get), blocks(|setting| setting.initial), idmp)
+    }
+
+    /// `plain-database`.
+    pub fn database_zero(&self) -> Database {
+        Database::new(self.plain_database.get() as u8).unwrap_or_default()
     }
 
     /// The value in force, if the key is one of these.

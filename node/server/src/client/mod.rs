@@ -83,6 +83,8 @@ pub struct State {
     pub readonly: bool,
     /// SELECT.
     pub database: weir_stream::Database,
+    /// The database that the number 0 stands for.
+    pub zero: weir_stream::Database,
     /// MONITOR.
     pub monitors: bool,
     /// Channels, patterns and shard channels that it listens to.
@@ -229,6 +231,10 @@ impl Client {
     /// MONITOR.
     pub fn monitors(&self) -> bool {
         self.state.lock().monitors
+    }
+
+    pub(crate) fn zero(&self) -> weir_stream::Database {
+        self.state.lock().zero
     }
 
     /// Changes what is shown.

@@ -92,6 +92,7 @@ fn admit(
             node.metrics.connections_accepted.inc();
             let mut session = Session::new(client, &node.acl);
             session.written = Written::since(&node.topology.map());
+            session.set_zero((kind == Kind::Whole).then(|| node.plain_database()));
             let connection = Connection::new(node.clone(), stream, session);
             node.env.spawn.spawn("client", Box::pin(connection.serve()));
             Ok(())

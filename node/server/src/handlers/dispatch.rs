@@ -82,6 +82,9 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
                 ));
             }
             if let Some(name) = name {
+                if name == weir_admin::TOOL_NAME {
+                    session.set_zero(None);
+                }
                 session.client.update(|state| state.name = name);
             }
             if let Some(proto) = proto {

@@ -386,7 +386,9 @@ fn cluster(_: &Node, out: &mut Fields) {
 /// The client port has only database 0.
 fn keyspace(node: &Node, out: &mut Fields) {
     for (number, [keys, ending, in_part]) in out.statistics.databases(&node.topology.map()) {
-        if out.whole || number == 0 {
+        let is_zero = number == out.caller.zero.number();
+        if is_zero || out.whole && number != 0 {
+            let number = if is_zero { 0 } else { number };
             let counts = format_args!("keys={keys},expires={ending},avg_ttl=0,subexpiry={in_part}");
             out.put(format_args!("db{number}"), counts);
         }

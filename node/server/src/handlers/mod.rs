@@ -13,7 +13,7 @@ mod flush;
 mod functions;
 pub(crate) mod host;
 pub mod info;
-mod plain_port;
+pub(crate) mod plain_port;
 mod scan;
 mod scope;
 pub(crate) mod scripts;

@@ -103,6 +103,19 @@ pub(super) async fn db_size(node: &Arc<Node>, scope: &Scope) -> Reply {
     Reply::Int(counts.iter().map(count).sum())
 }
 
+/// Logs a warning if `plain-database` has no effect, or hides keys.
+pub(crate) async fn check_plain_database(node: &Arc<Node>) {
+    let database = node.settings.plain_database.get();
+    if let Err(why) = node.topology.map().level().require(Feature::Databases) {
+        tracing::warn!("plain-database has no effect yet: {why}");
+    } else if let Reply::Int(keys @ 1..) = db_size(node, &Scope::All).await {
+        tracing::warn!(
+            keys,
+            "plain-database = {database} hides the keys of database 0 from the plain port; the client port still serves them"
+        );
+    }
+}
+
 /// Empties database 0, or `all` databases: one log entry for each shard, and more if slots move meanwhile.
 pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
     let until = Instant::now() + node.router.hold_max();

@@ -20,7 +20,7 @@ use weir_command::request::pubsub::{Message, Scope};
 use weir_config::settings::Settings;
 use weir_env::{BoxFuture, Clock, Env};
 use weir_raft::{NodeId, Peers};
-use weir_stream::key_slot;
+use weir_stream::{Database, key_slot};
 
 /// Delivers messages to local subscribers and relays them to the other nodes.
 pub(crate) struct Publisher {
@@ -103,17 +103,27 @@ impl Publisher {
 
     fn deliver(&self, message: &Message, may_hear: impl Fn(&Client) -> bool) -> usize {
         let max = self.settings.pubsub_output_buffer_limit.size();
-        self.hub.deliver(message, |client, delivery| {
+        let give = |client: &Client, delivery| {
             if may_hear(client) && !client.deliver(delivery, max) {
                 self.metrics.pubsub_disconnected.inc();
             }
-        })
+        };
+        match self.settings.database_zero() {
+            zero if zero != Database::ZERO && message.scope == Scope::Keyspace => {
+                keyspace::deliver_renumbered(&self.hub, zero, message, give)
+            }
+            _ => self.hub.deliver(message, give),
+        }
     }
 }
 
 impl weir_script::Services for Publisher {
     fn clock(&self) -> Arc<dyn Clock> {
         self.env.clock.clone()
+    }
+
+    fn database_zero(&self) -> Database {
+        self.settings.database_zero()
     }
 
     fn publish_message(self: Arc<Self>, message: &Message) {

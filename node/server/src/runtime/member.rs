@@ -308,6 +308,7 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "ready", watch::ready(node.clone()));
     stop.run(env, "users", watch::users(node.clone()));
     stop.run(env, "settings", watch::settings(node.clone()));
+    stop.run(env, "plain-database", watch::plain_database(node.clone()));
     stop.run(env, "space", watch::space(node.clone()));
 }
 

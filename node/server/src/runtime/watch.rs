@@ -142,3 +142,17 @@ pub(super) async fn settings(node: Arc<Node>) {
         }
     }
 }
+
+/// Checks `plain-database` once the node is ready, and after each change for all nodes.
+pub(super) async fn plain_database(node: Arc<Node>) {
+    let (mut changed, mut checked) = (node.topology.changed(), 0);
+    loop {
+        let database = node.settings.plain_database.get();
+        if node.has_been_ready() && std::mem::replace(&mut checked, database) != database && database != 0 {
+            crate::handlers::plain_port::check_plain_database(&node).await;
+        }
+        if changed.changed().await.is_err() {
+            return;
+        }
+    }
+}

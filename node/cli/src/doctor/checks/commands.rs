@@ -1,4 +1,4 @@
-//! Commands whose cost grows with the data, in one node's slow log and statistics.
+//! Commands that are costly or that fail, in one node's slow log and statistics.
 
 use super::text::span;
 use super::{Check, Verdict, check};
@@ -18,6 +18,7 @@ const CALLS_MIN: u64 = 100;
 pub(super) const CHECKS: &[Check<Node>] = &[
     check("keys-command", "An application calls KEYS", keys_command),
     check("unbounded-read", "An application reads streams without COUNT", unbounded_read),
+    check("cross-slot", "An application combines keys of several slots", cross_slot),
 ];
 
 fn is(arg: &[u8], word: &str) -> bool {
@@ -64,4 +65,13 @@ fn unbounded_read(node: &Node, _: &Context) -> Verdict {
     };
     let remedy = "pass COUNT, and continue after the last ID, as in `XRANGE key (ID + COUNT 1000`";
     Ok(slow_calls(node, is_unbounded)?.map(|evidence| Case::new(Warning, evidence, remedy)))
+}
+
+fn cross_slot(node: &Node, _: &Context) -> Verdict {
+    let statistics = node.info.as_ref()?.get("errorstat_CROSSSLOT");
+    let errors = statistics.and_then(|text| text.strip_prefix("count=")?.parse().ok()).unwrap_or(0);
+    let remedy = "on the plain port, set the client's database to one from 1 to 15, or set plain-database; on the client port, \
+                  give the keys a common {hash tag}. `CONFIG RESETSTAT` clears the count";
+    let severity = if errors >= CALLS_MIN { Warning } else { Note };
+    Ok((errors > 0).then(|| Case::new(severity, format!("CROSSSLOT errors: {}", HumanCount(errors)), remedy)))
 }

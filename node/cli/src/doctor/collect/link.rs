@@ -5,7 +5,7 @@ use crate::doctor::facts::{Fact, Fields, Gap, parse_info};
 use bytes::Bytes;
 use std::time::Duration;
 use weir_client::FromValue;
-use weir_resp::encode_command;
+use weir_resp::{Value, encode_command};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -32,6 +32,11 @@ impl Link {
             }
             Err(failure) => Err(failure.into()),
         }
+    }
+
+    /// Any user may send HELLO, so this fails only if later calls do too.
+    pub(super) async fn use_real_database_numbers(&mut self) {
+        let _ = self.call::<Value>("HELLO 2 SETNAME", &[weir_admin::TOOL_NAME.as_bytes()]).await;
     }
 
     pub(super) async fn info(&mut self, sections: &str) -> Fact<Fields> {

@@ -41,6 +41,7 @@ impl Inspector {
         let connector = Connector::new(Endpoint::from_flags(matches)?)?;
         let mut entry = Link(Ok(connector.connect(&connector.endpoint.address).await?));
         let entry_info = entry.info("server weir").await;
+        entry.use_real_database_numbers().await;
         let no_plain_port = "databases 1 to 15 need a plain port: pass one in --url";
         Ok(Inspector {
             connector,
@@ -92,6 +93,7 @@ impl Inspector {
             let mut link = Link::open(&self.connector, &address).await;
             let cluster_id = link.info("weir").await.ok().and_then(|mut info| info.remove("cluster_id"));
             if cluster_id.is_some() && cluster_id.as_deref() == self.entry_field("cluster_id") {
+                link.use_real_database_numbers().await;
                 (self.plain, self.selected) = (link, 0);
             }
         }

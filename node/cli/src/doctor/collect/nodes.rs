@@ -10,7 +10,7 @@ use std::time::Duration;
 use weir_admin::{NodeStatus, Status};
 use weir_client::{FromValue, Value};
 
-const SECTIONS: &str = "server clients memory persistence commandstats weir";
+const SECTIONS: &str = "server clients memory persistence commandstats errorstats weir";
 /// The most plain ports that are tried. Each can cost a timeout.
 const PLAIN_ATTEMPTS_MAX: usize = 3;
 

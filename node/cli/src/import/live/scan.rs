@@ -55,6 +55,7 @@ pub(super) async fn download(
         }
     }
     if info.get("weir_version").is_some() {
+        scanner.wire.call::<Value>(&["HELLO", "2", "SETNAME", weir_admin::TOOL_NAME]).await?;
         scanner.file.put(&Record::Aux(AUX_OMISSION.to_owned(), WEIR_OMISSION.to_owned()))?;
     }
     if functions && since_7 {

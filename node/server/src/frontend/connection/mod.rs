@@ -144,6 +144,7 @@ impl Connection {
                 Err(_) => return Poll::Ready(()),
             };
             self.recheck_waiting();
+            self.follow_plain_database();
             if !self.may_still_listen() {
                 return Poll::Ready(());
             }

@@ -40,7 +40,7 @@ impl Connection {
         }
         let us = self.node.env.clock.wall_ms() * 1000;
         let line = monitor::line_in(
-            self.session.database,
+            self.session.shown_database(),
             us,
             &self.session.client.addr.to_string(),
             &without_secrets(row, args),

@@ -42,7 +42,9 @@ pub(crate) fn covers(call: &Control) -> bool {
 pub(crate) fn start(node: &Arc<Node>, session: &mut Session, call: Control) -> BoxFuture<'static, Reply> {
     let node = node.clone();
     match (Request::of(&call), call) {
-        (_, Control::Info(sections)) => Box::pin(info(node, sections)),
+        (_, Control::Info(sections)) => {
+            Box::pin(info(node, sections, Caller { zero: session.zero, ..Caller::default() }))
+        }
         (_, Control::Observe(ObserveCall::Monitor)) => Box::pin(monitor::start(node, session.client.clone())),
         (Some(request), Control::Client(call @ (ClientCall::Kill(_) | ClientCall::KillAddress(_)))) => {
             // Only this node knows the caller, which may be among the targets.
@@ -80,7 +82,7 @@ pub(super) async fn plain_ports(node: &Arc<Node>) -> Reply {
     merge::replies(&Request::PlainPort, replies.collect(), 0)
 }
 
-async fn info(node: Arc<Node>, sections: Vec<Bytes>) -> Reply {
+async fn info(node: Arc<Node>, sections: Vec<Bytes>, caller: Caller) -> Reply {
     let mut total = Statistics::default();
     if info::needs_statistics(&sections) {
         for response in everywhere(&node, &Request::Statistics).await {
@@ -89,7 +91,7 @@ async fn info(node: Arc<Node>, sections: Vec<Bytes>) -> Reply {
             }
         }
     }
-    Reply::text(info::render(&node, &sections, true, Caller::default(), total))
+    Reply::text(info::render(&node, &sections, true, caller, total))
 }
 
 async fn kill_clients(node: Arc<Node>, request: Request, here: Reply, by_address: bool) -> Reply {

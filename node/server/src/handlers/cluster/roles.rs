@@ -11,6 +11,7 @@ use weir_cluster::map::{NodeEntry, ShardEntry};
 use weir_cluster::topology::View;
 use weir_config::Config;
 use weir_raft::NodeId;
+use weir_stream::Database;
 
 /// The libraries that send `READONLY` only to addresses that are not a master, by the start of their `LIB-NAME`.
 const ONE_ROLE_LIBRARIES: [&[u8]; 3] = [b"ioredis", b"iovalkey", b"node-redis"];
@@ -28,6 +29,8 @@ pub(crate) struct Caller {
     pub(crate) readonly: bool,
     /// Its library cannot read from a replica whose address is also that of a master.
     pub(crate) one_role: bool,
+    /// The database that it knows as number 0.
+    pub(crate) zero: Database,
 }
 
 impl Caller {
@@ -38,6 +41,7 @@ impl Caller {
             tls: client.kind == Kind::Tls,
             replica_port: port != 0 && [config.replica_port, config.tls_replica_port].contains(&port),
             readonly: state.readonly,
+            zero: state.zero,
             one_role: ONE_ROLE_LIBRARIES.iter().any(|name| state.library_name.starts_with(name))
                 || state.name.starts_with(IOREDIS_REFRESHER),
         }

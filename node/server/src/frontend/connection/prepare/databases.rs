@@ -39,7 +39,15 @@ impl Connection {
         let atomic = self.session.transaction.is_some();
         let together = &|first, second| !atomic && shard(first) == shard(second);
         Standalone { database: self.database(), one_shard: map.shards.len() == 1, atomic, together }
-            .parse(row, args)
+            .parse_with_zero(self.session.zero, row, args)
+    }
+
+    /// Closes the connection once `plain-database` has changed, or one pool would show two sets of data.
+    pub(crate) fn follow_plain_database(&mut self) {
+        let session = &mut self.session;
+        if session.follows_plain_database && session.zero != self.node.settings.database_zero() {
+            session.closing |= session.zero != self.node.plain_database();
+        }
     }
 
     /// The slot of all keys of a command outside database 0. Channels belong to no database.
@@ -75,7 +83,7 @@ pub(crate) fn not_in_transaction(call: &Control, plain: bool) -> Reply {
         Control::DbSize | Control::Keys(_) | Control::Scan(_) | Control::RandomKey | Control::FlushDb
             if plain =>
         {
-            " while database 0 is sharded. Select a database from 1 to 15 (end the URL in /1)"
+            " while database 0 is sharded. Select a database from 1 to 15, or set plain-database"
         }
         _ => "",
     };

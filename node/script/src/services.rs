@@ -1,0 +1,18 @@
+//! The interface from scripts to their node.
+
+use std::sync::Arc;
+use weir_command::request::pubsub::Message;
+use weir_env::Clock;
+use weir_stream::Database;
+
+/// What scripts need from their node.
+pub trait Services: Send + Sync {
+    /// The clock that limits a script's running time.
+    fn clock(&self) -> Arc<dyn Clock>;
+    /// Delivers a message that a script published.
+    fn publish_message(self: Arc<Self>, message: &Message);
+    /// `plain-database`.
+    fn database_zero(&self) -> Database {
+        Database::ZERO
+    }
+}
