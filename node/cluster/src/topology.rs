@@ -47,6 +47,17 @@ pub struct ReplicaPorts {
     pub tls: u16,
 }
 
+/// A node's advertised ports for clients without cluster support; 0 = none. Part of the announcement's wire format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct PlainPorts {
+    /// `plain-port`.
+    pub plain: u16,
+    /// `sentinel-port`.
+    pub sentinel: u16,
+    /// `plain-port-tls`.
+    pub tls: bool,
+}
+
 /// The state of a replica as clients see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
@@ -71,6 +82,7 @@ pub struct View {
     space_low: Vec<NodeId>,
     reports: BTreeMap<NodeId, Arc<ReplicaReports>>,
     replica_ports: BTreeMap<NodeId, ReplicaPorts>,
+    plain_ports: BTreeMap<NodeId, PlainPorts>,
 }
 
 const NO_SHARD: u16 = u16::MAX;
@@ -111,6 +123,18 @@ impl View {
     /// The replica ports of `node`, if it has announced any and the format level allows them.
     pub fn replica_ports(&self, node: NodeId) -> Option<ReplicaPorts> {
         self.replica_ports.get(&node).copied().filter(|_| self.map.level().has(Feature::ReplicaPorts))
+    }
+
+    /// The plain and Sentinel ports that `node` has announced.
+    pub fn plain_ports(&self, node: NodeId) -> PlainPorts {
+        self.plain_ports.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The plain port of `node`, if a client of this node's plain port could switch to it now.
+    pub fn usable_plain_port(&self, node: NodeId) -> Option<u16> {
+        let ports = self.plain_ports(node);
+        (ports.plain != 0 && ports.tls == self.plain_ports(self.me).tls && self.reachable(node))
+            .then_some(ports.plain)
     }
 
     /// The nodes that have a replica of `shard` or are getting one: the leader, the other voters, then the rest.
@@ -215,6 +239,7 @@ impl Topology {
             view.space_low.retain(|node| !map.is_removed(*node));
             view.reports.retain(|node, _| !map.is_removed(*node));
             view.replica_ports.retain(|node, _| !map.is_removed(*node));
+            view.plain_ports.retain(|node, _| !map.is_removed(*node));
             view.leaders.retain(|shard, _| map.shard(*shard).is_some() || *shard >= map.next_shard());
             view.map = map;
             view.slots = Arc::new(slots);
@@ -282,6 +307,13 @@ impl Topology {
                 true => all.remove(&node),
                 false => all.insert(node, ports),
             };
+        }
+    }
+
+    /// Stores a node's plain and Sentinel ports.
+    pub fn set_plain_ports(&self, node: NodeId, ports: PlainPorts) {
+        if self.0.view.read().plain_ports(node) != ports {
+            self.update(|view| _ = view.plain_ports.insert(node, ports));
         }
     }
 

@@ -56,13 +56,19 @@ impl Config {
                 self.tls_port
             ));
         }
+        if !is_name(&self.sentinel_name) {
+            return fail(format!(
+                "sentinel-name {:?} is not valid: use letters, digits, `-`, `_` and `.`",
+                self.sentinel_name
+            ));
+        }
         if self.plain_database > 15 {
             return fail(format!(
                 "plain-database = {} does not exist: choose 1 to 15, or 0",
                 self.plain_database
             ));
         }
-        self.check_replica_ports().or_else(fail)?;
+        self.check_optional_ports().or_else(fail)?;
         if ![0, 1, 3, 5].contains(&self.replicas) {
             return fail(format!(
                 "replicas = {} is not supported: choose 1, 3 or 5, or 0 for the default",
@@ -218,7 +224,7 @@ impl Config {
         }
     }
 
-    fn check_replica_ports(&self) -> Result<(), String> {
+    fn check_optional_ports(&self) -> Result<(), String> {
         let mut taken = vec![
             self.port,
             self.tls_port,
@@ -226,8 +232,11 @@ impl Config {
             self.effective_peer_port(),
             self.effective_admin_port(),
         ];
-        for (key, port) in [("replica-port", self.replica_port), ("tls-replica-port", self.tls_replica_port)]
-        {
+        for (key, port) in [
+            ("replica-port", self.replica_port),
+            ("tls-replica-port", self.tls_replica_port),
+            ("sentinel-port", self.sentinel_port),
+        ] {
             if port != 0 && taken.contains(&port) {
                 return Err(format!(
                     "{key} {port} conflicts with another port of this node; choose a different one"
@@ -252,6 +261,10 @@ impl Config {
         let tls = self.tls_port != 0 || self.tls_cluster || self.plain_port_tls;
         let password = self.requirepass.get();
         let doubts = [
+            (
+                self.sentinel_port != 0 && self.plain_port == 0,
+                "sentinel-port directs clients to plain ports, and this node has none; set plain-port",
+            ),
             (
                 tls && self.plain_port != 0 && !self.plain_port_tls,
                 "TLS is on, but the plain port accepts unencrypted connections; set plain-port-tls, or plain-port = 0",

@@ -39,8 +39,9 @@ impl Budget {
         let admin = (total / 32).clamp(4, 60);
         let (peer, refusals) = (links + admin, admin / 4);
         let files = (total / 16).clamp(16, 256) + PER_SHARD * replicas_reserved(config);
-        let replica_ports = usize::from(config.replica_port != 0) + usize::from(config.tls_replica_port != 0);
-        let ports = LISTENERS + CLIENT_PORTS * refusals + replica_ports * (2 + refusals);
+        let optional = [config.replica_port, config.tls_replica_port, config.sentinel_port];
+        let optional = optional.iter().filter(|port| **port != 0).count();
+        let ports = LISTENERS + CLIENT_PORTS * refusals + optional * (2 + refusals);
         let reserved = files + ports + links + peer + admin;
         // The reserve covers the worst case. Under a tiny limit, serving a few clients matters more.
         let clients = total.saturating_sub(reserved).max(total / 8).max(1);

@@ -118,6 +118,8 @@ pub struct Config {
     pub peer_port: u16,
     pub plain_port: u16,
     pub plain_database: u32,
+    pub sentinel_port: u16,
+    pub sentinel_name: String,
     pub replica_port: u16,
     #[serde(deserialize_with = "crate::members::member_list")]
     pub cluster: Vec<Member>,
@@ -128,6 +130,8 @@ pub struct Config {
     pub bind: String,
     pub advertise: String,
     pub advertise_port: u16,
+    pub advertise_plain_port: u16,
+    pub advertise_sentinel_port: u16,
     pub admin_port: u16,
     pub admin_bind: String,
     pub console: bool,
@@ -224,6 +228,10 @@ pub struct Config {
 #[error("{0}")]
 pub struct ConfigError(pub String);
 
+fn advertised(port: u16, mapped: u16) -> u16 {
+    if port == 0 || mapped == 0 { port } else { mapped }
+}
+
 impl Config {
     /// This node in the list.
     pub fn me(&self) -> Option<&Member> {
@@ -243,6 +251,16 @@ impl Config {
     /// The port that TLS clients are redirected to; 0 if there is none.
     pub fn advertised_tls_port(&self) -> u16 {
         if self.tls_port == self.port { self.effective_advertise_port() } else { self.tls_port }
+    }
+
+    /// The plain port that clients are given; 0 if there is none.
+    pub fn advertised_plain_port(&self) -> u16 {
+        advertised(self.plain_port, self.advertise_plain_port)
+    }
+
+    /// The Sentinel port that clients are given; 0 if there is none.
+    pub fn advertised_sentinel_port(&self) -> u16 {
+        advertised(self.sentinel_port, self.advertise_sentinel_port)
     }
 
     /// `admin-port`, or its default.
@@ -286,9 +304,12 @@ impl Config {
             "name" => self.name, "dir" => self.dir.display(), "port" => self.port,
             "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port,
             "plain-database" => self.plain_database,
+            "sentinel-port" => self.sentinel_port, "sentinel-name" => self.sentinel_name,
             "replica-port" => self.replica_port, "cluster" => list,
             "join" => seeds, "replace" => self.replace, "zone" => self.zone,
             "bind" => self.bind, "advertise" => self.advertise, "advertise-port" => self.effective_advertise_port(),
+            "advertise-plain-port" => self.advertised_plain_port(),
+            "advertise-sentinel-port" => self.advertised_sentinel_port(),
             "admin-port" => self.effective_admin_port(), "admin-bind" => self.effective_admin_bind(),
             "console" => self.console,
             "log" => self.log, "log-json" => self.log_json,

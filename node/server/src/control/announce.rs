@@ -13,7 +13,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::clock::{Reading, StampClock};
 use weir_cluster::rpc::Rpc;
-use weir_cluster::topology::{Leadership, ReplicaPorts, ReplicaReport, ReplicaReports, Topology};
+use weir_cluster::topology::{Leadership, PlainPorts, ReplicaPorts, ReplicaReport, ReplicaReports, Topology};
 use weir_env::Env;
 use weir_env::time::{sleep, timeout};
 use weir_raft::{NodeId, Peers};
@@ -63,11 +63,12 @@ impl Announcement {
 }
 
 /// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it. From format
-/// level 4 on, a node with replica ports appends them.
+/// level 4 on, a node with replica ports appends them. Plain ports come last, and release 0.1.1 ignores them.
 struct Message {
     announcement: Announcement,
     replicas: Option<ReplicaReports>,
     replica_ports: Option<ReplicaPorts>,
+    plain_ports: Option<PlainPorts>,
 }
 
 impl Message {
@@ -75,7 +76,11 @@ impl Message {
         let (view, none) = (topology.view(), ReplicaReports::new());
         let (announcement, replicas) =
             (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
+        let plain_ports = view.plain_ports(view.me);
         let encoded = match view.replica_ports(view.me) {
+            ports if plain_ports != PlainPorts::default() => {
+                postcard::to_allocvec(&(announcement, replicas, ports.unwrap_or_default(), plain_ports))
+            }
             Some(ports) => postcard::to_allocvec(&(announcement, replicas, ports)),
             None => postcard::to_allocvec(&(announcement, replicas)),
         };
@@ -95,8 +100,9 @@ impl Message {
         let invalid = |e| format!("bad announcement: {e}");
         let (announcement, rest) = postcard::take_from_bytes(bytes).map_err(invalid)?;
         let (replicas, rest) = optional(rest).map_err(invalid)?;
-        let (replica_ports, _) = optional(rest).map_err(invalid)?;
-        Ok(Message { announcement, replicas, replica_ports })
+        let (replica_ports, rest) = optional(rest).map_err(invalid)?;
+        let (plain_ports, _) = optional(rest).map_err(invalid)?;
+        Ok(Message { announcement, replicas, replica_ports, plain_ports })
     }
 
     fn apply(self, topology: &Topology, sender: NodeId) {
@@ -105,6 +111,7 @@ impl Message {
         }
         topology.set_reports(sender, self.replicas);
         topology.set_replica_ports(sender, self.replica_ports.unwrap_or_default());
+        topology.set_plain_ports(sender, self.plain_ports.unwrap_or_default());
         topology.heard_from(sender);
         topology.set_space_low(sender, self.announcement.space_low);
         for (shard, heard) in self.announcement.leaders {

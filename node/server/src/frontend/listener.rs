@@ -11,7 +11,7 @@ use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::Semaphore;
 use weir_cluster::acl::check::Checked;
 use weir_config::descriptors::Budget;
-use weir_env::{Addressed, BoxStream, Listener};
+use weir_env::{Addressed, BoxFuture, BoxStream, Listener};
 use weir_shard::backlog::Backlog;
 
 /// Wait after a failed accept: without free file descriptors it would fail again at once.
@@ -37,6 +37,19 @@ const PROTECTED: &str = "-DENIED Redis is running in protected mode because prot
 /// Accepts for as long as it is polled. Connections go on when this is dropped;
 /// [`crate::client::Clients::kill_all`] closes them.
 pub async fn serve(node: Arc<Node>, listener: Box<dyn Listener>, kind: Kind) {
+    let start = |stream, mut session: Session| -> BoxFuture<'static, ()> {
+        session.written = Written::since(&node.topology.map());
+        session.set_zero((kind == Kind::Whole).then(|| node.plain_database()));
+        Box::pin(Connection::new(node.clone(), stream, session).serve())
+    };
+    accept(&node, listener, kind, &start).await;
+}
+
+/// Returns the task that serves an admitted connection. The task must remove the client from the registry.
+type Start<'a> = &'a (dyn Fn(BoxStream, Session) -> BoxFuture<'static, ()> + Sync);
+
+/// Applies TLS, protected mode and `maxclients` to each new connection.
+pub(super) async fn accept(node: &Arc<Node>, listener: Box<dyn Listener>, kind: Kind, start: Start<'_>) {
     let encrypted = kind == Kind::Tls || kind == Kind::Whole && node.config.plain_port_tls;
     let tls = node.tls.as_ref().and_then(|tls| tls.clients()).filter(|_| encrypted);
     let refusals = Arc::new(Semaphore::new(Budget::of(&node.config).refusals));
@@ -55,7 +68,7 @@ pub async fn serve(node: Arc<Node>, listener: Box<dyn Listener>, kind: Kind) {
             Some(tls) => tls.accept(stream),
             None => stream,
         };
-        let Err((stream, why)) = admit(&node, stream, addr, kind) else { continue };
+        let Err((stream, why)) = admit(node, stream, addr, kind, start) else { continue };
         node.metrics.connections_rejected.inc();
         // A refusal holds a descriptor too. Over TLS it waits for the client's handshake, so when too many are
         // in progress the connection is closed without a reply.
@@ -79,6 +92,7 @@ fn admit(
     stream: BoxStream,
     addr: SocketAddr,
     kind: Kind,
+    start: Start<'_>,
 ) -> Result<(), (BoxStream, &'static str)> {
     let local_addr =
         stream.local_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], node.config.port)));
@@ -90,11 +104,7 @@ fn admit(
     match node.clients.register(node.settings.maxclients.size(), addr, local_addr, kind, now, backlog) {
         Some(client) => {
             node.metrics.connections_accepted.inc();
-            let mut session = Session::new(client, &node.acl);
-            session.written = Written::since(&node.topology.map());
-            session.set_zero((kind == Kind::Whole).then(|| node.plain_database()));
-            let connection = Connection::new(node.clone(), stream, session);
-            node.env.spawn.spawn("client", Box::pin(connection.serve()));
+            node.env.spawn.spawn("client", start(stream, Session::new(client, &node.acl)));
             Ok(())
         }
         None => Err((stream, TOO_MANY)),

@@ -9,7 +9,7 @@ use weir_command::request::client::ClientCall;
 use weir_shard::Unblock;
 use weir_stream::Reply;
 
-pub(super) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall) -> Reply {
+pub(crate) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall) -> Reply {
     if let ClientCall::Kill(filter) = &call
         && let Some(user) = &filter.user
         && node.acl.get(user).is_none()

@@ -324,8 +324,7 @@ fn replication(node: &Node, out: &mut Fields) {
     let status = &replication.status;
     if out.whole {
         out.put("role", "master");
-        let others = view.map.nodes.iter().filter(|n| n.number != view.me && view.reachable(n.number));
-        out.put("connected_slaves", others.count());
+        replication.plain_replicas(|name, value| out.put(name, value));
     } else {
         replication.fields(node, |name, value| out.put(name, value));
     }

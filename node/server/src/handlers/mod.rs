@@ -3,7 +3,7 @@
 mod acl;
 pub(crate) mod all_nodes;
 mod backup;
-mod client;
+pub(crate) mod client;
 pub mod cluster;
 mod config;
 pub mod diagnostics;
@@ -25,6 +25,6 @@ pub(crate) mod weir;
 use bytes::Bytes;
 use weir_stream::Reply;
 
-fn bulk(text: impl Into<String>) -> Reply {
+pub(crate) fn bulk(text: impl Into<String>) -> Reply {
     Reply::Bulk(Bytes::from(text.into()))
 }

@@ -24,7 +24,7 @@ pub(super) const NO_CLUSTER: &str = "ERR This instance has cluster support disab
 
 /// The URL of this node's plain port, if it has one.
 pub(super) fn url(node: &Node) -> Option<String> {
-    let (map, port) = (node.topology.map(), node.config.plain_port);
+    let (map, port) = (node.topology.map(), node.config.advertised_plain_port());
     let host = &map.node(node.number()).filter(|_| port != 0)?.host;
     let scheme = if node.config.plain_port_tls { "rediss" } else { "redis" };
     let is_ipv6 = host.parse::<std::net::Ipv6Addr>().is_ok();

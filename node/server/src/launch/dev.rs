@@ -51,6 +51,8 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
             ("join", String::new()),
             ("replace", "false".to_owned()),
             ("advertise-port", "0".to_owned()),
+            ("advertise-plain-port", "0".to_owned()),
+            ("advertise-sentinel-port", "0".to_owned()),
         ] {
             sources.flags.insert(key.to_owned(), value);
         }
@@ -62,6 +64,7 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
             ("tls-port", first.tls_port),
             ("admin-port", first.admin_port),
             ("peer-port", first.peer_port),
+            ("sentinel-port", first.sentinel_port),
             ("replica-port", first.replica_port),
             ("tls-replica-port", first.tls_replica_port),
         ] {

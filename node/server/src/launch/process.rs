@@ -30,9 +30,14 @@ pub(super) fn hints(config: &Config) -> String {
         text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
         let scheme = if config.plain_port_tls { "rediss" } else { "redis" };
         let address = authority(&local_host(&config.bind), config.plain_port);
+        let database = if config.plain_database == 0 { "/1" } else { "" };
         text.push_str(&format!(
-            "  URL:  {scheme}://{address}/1 (acts as a single Redis, for any application)\n"
+            "  URL:  {scheme}://{address}{database} (acts as a single Redis, for any application)\n"
         ));
+    }
+    if config.sentinel_port != 0 {
+        let (sentinel, name) = (target(config.sentinel_port, config.plain_port_tls), &config.sentinel_name);
+        text.push_str(&format!("  ask:  redis-cli {sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {name}\n"));
     }
     let host = local_host(config.effective_admin_bind());
     let host = if host == "127.0.0.1" { "localhost" } else { &host };

@@ -46,8 +46,17 @@ pub async fn bind_all(env: &Env, config: &Config) -> Result<Vec<(Kind, Box<dyn L
 /// As [`bind_all`].
 pub async fn check_ports(env: &Env, config: &Config) -> Result<(), Error> {
     bind_all(env, config).await?;
+    bind_sentinel(env, config).await?;
     bind_peer(env, config, None).await?;
     bind_admin(env, config).await.map(drop)
+}
+
+/// Opens the Sentinel port, if there is one.
+pub(crate) async fn bind_sentinel(env: &Env, config: &Config) -> Result<Option<Box<dyn Listener>>, Error> {
+    let number = config.sentinel_port;
+    let port =
+        Port { number, role: "Sentinel", key: "sentinel-port", hosts: &config.bind, hosts_key: "bind" };
+    Ok(if number == 0 { None } else { Some(port.bind(env).await?) })
 }
 
 /// Opens the peer port, with a bound on its connections.

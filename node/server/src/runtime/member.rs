@@ -20,7 +20,7 @@ use weir_cluster::ids::META;
 use weir_cluster::level::{Feature, Level};
 use weir_cluster::local::{Contact, Fence};
 use weir_cluster::map::{ClusterMap, MetaMachine, NodeEntry};
-use weir_cluster::topology::{ReplicaPorts, Topology};
+use weir_cluster::topology::{PlainPorts, ReplicaPorts, Topology};
 use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_config::settings::Settings;
@@ -155,6 +155,8 @@ impl Member {
             me,
             ReplicaPorts { plaintext: config.replica_port, tls: config.tls_replica_port },
         );
+        let (plain, sentinel) = (config.advertised_plain_port(), config.advertised_sentinel_port());
+        topology.set_plain_ports(me, PlainPorts { plain, sentinel, tls: config.plain_port_tls });
         let _ = rpc.topology.set(topology.clone());
         topology
     }

@@ -8,9 +8,9 @@ use super::resources::Resources;
 use super::{peer_rpc::RpcHandler, watch};
 use crate::admin;
 use crate::client::Kind;
-use crate::frontend::listener;
+use crate::frontend::{listener, sentinel};
 use crate::net::tls::Tls;
-use crate::net::{bind_admin, bind_all, bind_peer};
+use crate::net::{bind_admin, bind_all, bind_peer, bind_sentinel};
 use crate::node::Node;
 use futures_util::future::LocalBoxFuture;
 use std::sync::Arc;
@@ -70,6 +70,8 @@ async fn attempt(
 
     let tls = Tls::open(env, &config)?;
     let client_listeners = bind_all(env, &config).await?;
+    // Only a check. The port stays closed during recovery, so that clients turn to another sentinel at once.
+    bind_sentinel(env, &config).await?;
     let peer_listener = bind_peer(env, &config, tls.as_deref()).await?;
     let admin_listener = bind_admin(env, &config).await?;
     let site = admin::Site::new(config.clone(), tls.clone());
@@ -127,6 +129,17 @@ async fn attempt(
     check_fence(&dir)?;
     let node = started?;
     site.open(&node);
+    let (closing, failure, sentinel) = (stop.closing(), stop.clone(), node.clone());
+    stop.run(env, "sentinel", async move {
+        match bind_sentinel(&sentinel.env, &sentinel.config).await {
+            Ok(Some(listener)) => tokio::select! {
+                () = closing => {}
+                () = sentinel::serve(sentinel, listener) => {}
+            },
+            Ok(None) => {}
+            Err(error) => failure.fail(error.to_string()),
+        }
+    });
     for (kind, listener) in client_listeners {
         let (closing, node) = (stop.closing(), node.clone());
         stop.run(env, "listener", async move {

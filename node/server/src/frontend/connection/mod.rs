@@ -22,7 +22,7 @@ mod output;
 mod pipeline;
 mod prepare;
 mod routing;
-mod subscriptions;
+pub(super) mod subscriptions;
 mod transaction;
 
 use crate::client::Kind;

@@ -197,7 +197,7 @@ fn subscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: 
         if session.subscriptions.add(kind, name.clone()) {
             node.pubsub.subscribe(kind, name.clone(), session.client.clone());
         }
-        answers.push(told(session, "subscribe", kind, Reply::Bulk(name)));
+        answers.push(confirmation(session, "subscribe", kind, Reply::Bulk(name)));
     }
     session.show_subscriptions();
     Reply::Many(answers)
@@ -209,20 +209,20 @@ fn unsubscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names
         false => names,
     };
     if names.is_empty() {
-        return Reply::Many(vec![told(session, "unsubscribe", kind, Reply::NilBulk)]);
+        return Reply::Many(vec![confirmation(session, "unsubscribe", kind, Reply::NilBulk)]);
     }
     let mut answers = Vec::with_capacity(names.len());
     for name in names {
         if session.subscriptions.remove(kind, &name) {
             node.pubsub.unsubscribe(kind, &name, session.client.id);
         }
-        answers.push(told(session, "unsubscribe", kind, Reply::Bulk(name)));
+        answers.push(confirmation(session, "unsubscribe", kind, Reply::Bulk(name)));
     }
     session.show_subscriptions();
     Reply::Many(answers)
 }
 
-fn told(session: &Session, verb: &str, kind: SubscriptionKind, name: Reply) -> Reply {
+pub(crate) fn confirmation(session: &Session, verb: &str, kind: SubscriptionKind, name: Reply) -> Reply {
     let prefix = match kind {
         SubscriptionKind::Channel => "",
         SubscriptionKind::Pattern => "p",
@@ -233,7 +233,7 @@ fn told(session: &Session, verb: &str, kind: SubscriptionKind, name: Reply) -> R
 }
 
 /// PING of a client that listens in version 2 is answered like a message.
-pub(super) fn pong(session: &Session, text: Option<&Bytes>) -> Option<Reply> {
+pub(crate) fn pong(session: &Session, text: Option<&Bytes>) -> Option<Reply> {
     let listens = session.proto == Proto::Resp2 && session.subscriptions.count(None) > 0;
     listens.then(|| {
         let text = text.cloned().unwrap_or_default();

@@ -72,6 +72,21 @@ impl<'v> Replication<'v> {
         put("connected_slaves", "0".into());
     }
 
+    /// The replicas in INFO on the plain port: other plain ports, and no more than WAIT can count. They forward to the
+    /// same leaders, so they have no lag.
+    pub(crate) fn plain_replicas(&self, mut put: impl FnMut(&str, String)) {
+        let (view, offset) = (self.roles.view, self.status.committed);
+        let shards = view.map.shards.iter().filter(|shard| !shard.slots.is_empty());
+        let voters = shards.map(|shard| shard.replicas.iter().filter(|node| view.reachable(**node)).count());
+        let others = view.map.nodes.iter().filter(|node| node.number != view.me);
+        let addresses = others.filter_map(|node| Some((&node.host, view.usable_plain_port(node.number)?)));
+        let addresses: Vec<_> = addresses.take(voters.min().unwrap_or(0).saturating_sub(1)).collect();
+        put("connected_slaves", addresses.len().to_string());
+        for (i, (host, port)) in addresses.into_iter().enumerate() {
+            put(&format!("slave{i}"), format!("ip={host},port={port},state=online,offset={offset},lag=0"));
+        }
+    }
+
     /// ROLE.
     pub(crate) fn role(&self) -> Reply {
         if self.is_master() {

@@ -1,0 +1,60 @@
+//! Chooses the plain port that Sentinel clients are directed to.
+
+use weir_cluster::topology::View;
+use weir_raft::NodeId;
+use weir_stream::Database;
+
+/// A plain port, which clients take for the master.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Primary {
+    pub(super) node: NodeId,
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+/// Every plain port serves all data, so any live one is correct. The leader of `plain_database`, or else of database 1,
+/// saves a hop, and all nodes agree on it without storing anything.
+///
+/// Returns `None` on a node that is cut off, so that its clients ask another sentinel.
+pub(super) fn choose(view: &View, plain_database: Database, current: Option<NodeId>) -> Option<Primary> {
+    let nodes = || view.map.nodes.iter().map(|node| node.number);
+    let slot = plain_database.home_slot().or_else(|| Database::all().find_map(Database::home_slot))?;
+    let shard = view.shard_of(slot)?.id;
+    let preferred = match view.live_leader(shard) {
+        Some(leader) => Some(leader.number),
+        None if nodes().filter(|node| view.reachable(*node)).count() * 2 <= nodes().count() => return None,
+        // Clients drop their connections at each change, so wait for the result of the election.
+        None => current,
+    };
+    preferred.into_iter().chain(nodes()).find_map(|node| {
+        Some(Primary { node, port: view.usable_plain_port(node)?, host: view.map.node(node)?.host.clone() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handlers::cluster::tests::topology;
+    use weir_cluster::ShardId;
+    use weir_cluster::topology::{Leadership, PlainPorts};
+
+    #[test]
+    fn the_choice_follows_the_leader_among_usable_ports() {
+        let topology = topology(1);
+        let ports = PlainPorts { plain: 6379, sentinel: 26379, tls: false };
+        (1..=3).for_each(|node| topology.set_plain_ports(node, ports));
+        let elect = |term, leader| {
+            (0..3)
+                .for_each(|id| topology.observe(ShardId(id), Leadership { term, leader, serving: None }, 1));
+        };
+        let chosen = || choose(&topology.view(), Database::ZERO, Some(2)).map(|primary| primary.node);
+        elect(1, None);
+        assert_eq!(chosen(), Some(2));
+        elect(2, Some(3));
+        assert_eq!(chosen(), Some(3));
+        topology.set_plain_ports(3, PlainPorts { tls: true, ..ports });
+        assert_eq!(chosen(), Some(1));
+        [2, 2, 3, 3].into_iter().for_each(|node| topology.missed(node));
+        assert_eq!(chosen(), None);
+    }
+}
