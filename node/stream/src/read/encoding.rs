@@ -20,6 +20,11 @@ const SHORT: usize = 64;
 const LIST_BYTES_MAX: usize = 8192;
 
 impl Machine {
+    /// Whether Redis would store the collection in a listpack or intset.
+    pub(super) fn is_compact(&self, key: &Key) -> bool {
+        !matches!(self.encoding(key), Reply::Bulk(name) if name == "hashtable" || name == "skiplist")
+    }
+
     pub(crate) fn encoding(&self, key: &Key) -> Reply {
         let Some(item) = self.keyspace.get(key) else { return Reply::NilBulk };
         Reply::Bulk(Bytes::from_static(match &item.value() {

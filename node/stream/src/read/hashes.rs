@@ -51,7 +51,7 @@ impl Machine {
             HashQuery::Strlen { field } => int(get(field).map_or(0, |field| field.value.len() as u64)),
             HashQuery::Draw { count, values } => draw(now_ms, hash, *count, *values, meter),
             HashQuery::Scan { cursor, count, pattern, values } => {
-                let (next, found) = scan_members(all(), *cursor, *count);
+                let (next, found) = scan_members(all(), *cursor, *count, self.is_compact(key));
                 let mut rows = Vec::new();
                 for (name, field) in found {
                     if pattern.as_ref().is_some_and(|pattern| !glob::fits_key(pattern, name)) {

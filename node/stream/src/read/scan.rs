@@ -13,10 +13,6 @@ const HASH_BITS: u32 = 48;
 /// A slot is walked whole for each call, so a call takes at least this share of its keys.
 const SHARES: usize = 64;
 
-/// A value of up to so many members, and of up to so many bytes, is scanned in one call.
-const FEW: usize = 512;
-const FEW_BYTES: usize = 64 << 10;
-
 /// Where a key stands in the order of SCAN: its slot, then a hash of its name.
 pub fn scan_position(key: &[u8]) -> u64 {
     (u64::from(key_slot(key).0) << HASH_BITS) | hash(key)
@@ -50,22 +46,21 @@ fn hash(name: &[u8]) -> u64 {
 
 /// About `count` of `members` from `cursor` on, and before them the next cursor, 0 at the end. Whoever is there from the
 /// first call to the last is answered. All members are looked at for each call, so it takes at least a share of them.
+/// As in Redis, a value that `is_compact` is returned at once.
 pub(crate) fn scan_members<'a, T>(
     members: impl Iterator<Item = (&'a [u8], T)>,
     cursor: u64,
     count: u64,
+    is_compact: bool,
 ) -> (u64, Vec<(&'a [u8], T)>) {
-    let members_only =
-        |found: Vec<(u64, &'a [u8], T)>| found.into_iter().map(|(_, member, with)| (member, with)).collect();
-    // No member stands at 0, where the scan begins.
-    let mut placed = members.map(|(member, with)| (hash(member) + 1, member, with));
-    let mut here: Vec<_> = placed.by_ref().take(FEW + 1).collect();
-    if here.len() <= FEW && here.iter().map(|(_, member, _)| member.len()).sum::<usize>() <= FEW_BYTES {
-        return (0, members_only(here));
+    if is_compact {
+        return (0, members.collect());
     }
-    let mut all = here.len();
-    here.retain(|(position, ..)| *position >= cursor);
-    here.extend(placed.inspect(|_| all += 1).filter(|(position, ..)| *position >= cursor));
+    // No member stands at 0, where the scan begins.
+    let placed = members.map(|(member, with)| (hash(member) + 1, member, with));
+    let mut all = 0;
+    let mut here: Vec<_> =
+        placed.inspect(|_| all += 1).filter(|(position, ..)| *position >= cursor).collect();
     here.sort_unstable_by_key(|(position, ..)| *position);
     let wanted = usize::try_from(count).unwrap_or(usize::MAX).max(all / SHARES);
     // Members with one position come together.
@@ -73,7 +68,7 @@ pub(crate) fn scan_members<'a, T>(
     let taken = here.partition_point(|(position, ..)| *position <= last);
     let next = here.get(taken).map_or(0, |(position, ..)| *position);
     here.truncate(taken);
-    (next, members_only(here))
+    (next, here.into_iter().map(|(_, member, with)| (member, with)).collect())
 }
 
 impl Machine {

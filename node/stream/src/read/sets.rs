@@ -49,7 +49,8 @@ impl Machine {
             SetQuery::Scan { cursor, count, pattern } => {
                 let Some(set) = set()? else { return Ok(scanned(0, Vec::new())) };
                 let members = set.members.iter().map(|(member, _)| (member, ()));
-                let (next, found) = scan_members(members, *cursor, *count);
+                let (next, found) =
+                    scan_members(members, *cursor, *count, keys.iter().all(|key| self.is_compact(key)));
                 let fits =
                     |member: &&[u8]| pattern.as_ref().is_none_or(|pattern| glob::fits_key(pattern, member));
                 Ok(scanned(next, meter.bulks(found.into_iter().map(|(member, ())| member).filter(fits))))

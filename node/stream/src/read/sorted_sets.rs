@@ -78,7 +78,8 @@ impl Machine {
             SortedSetQuery::Scan { cursor, count, pattern } => {
                 let set = one()?;
                 let members = set.iter().flat_map(|set| set.iter());
-                let (next, found) = scan_members(members, *cursor, *count);
+                let (next, found) =
+                    scan_members(members, *cursor, *count, keys.iter().all(|key| self.is_compact(key)));
                 let fits =
                     |member: &[u8]| pattern.as_ref().is_none_or(|pattern| glob::fits_key(pattern, member));
                 let found = found.into_iter().filter(|(member, _)| fits(member));

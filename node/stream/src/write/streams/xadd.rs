@@ -46,14 +46,15 @@ impl Machine {
 
     /// Adds the entry to its stream; answers its id and how many entries went. `None` if there is no stream.
     fn append(&mut self, unit: &mut Unit, add: &Xadd, refs: Refs) -> Option<Result<(EntryId, u64), Refusal>> {
-        let (settings, ceiling_ms) = (self.settings, self.record_ceiling_ms(unit));
+        let (settings, rules, ceiling_ms) = (self.settings, self.rules, self.record_ceiling_ms(unit));
         self.keyspace.try_change_stream(&add.key, |stream| {
             let id = choose_id(&add.id, stream.entries.last_id, unit.now_ms)?;
             stream.entries.append(id, &add.fields, &settings);
             if let AddId::Once(once) = &add.id {
                 stream.idempotence_mut().remember(once, id, unit.now_ms, ceiling_ms);
             }
-            let trimmed = add.trim.as_ref().map_or(0, |trim| stream.trim(unit, trim, refs, &settings));
+            let trimmed =
+                add.trim.as_ref().map_or(0, |trim| stream.trim_as_asked(unit, trim, refs, &settings, rules));
             Ok((id, trimmed + stream.keep_bounds(unit, &settings)))
         })
     }

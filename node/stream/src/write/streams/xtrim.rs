@@ -3,7 +3,7 @@
 use crate::command::{Key, Refs, Settings, Trim, TrimTo};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
-use crate::stream::Stream;
+use crate::stream::{Rules, Stream};
 use weir_types::EntryId;
 
 impl Machine {
@@ -17,8 +17,10 @@ impl Machine {
         if self.keyspace.stream(key)?.is_none() {
             return Ok(Reply::Int(0));
         }
-        let settings = self.settings;
-        let removed = self.keyspace.change_stream(key, |stream| stream.trim(unit, trim, refs, &settings));
+        let (settings, rules) = (self.settings, self.rules);
+        let removed = self
+            .keyspace
+            .change_stream(key, |stream| stream.trim_as_asked(unit, trim, refs, &settings, rules));
         let removed = removed.unwrap_or(0);
         if removed > 0 {
             unit.event(EventClass::Stream, "xtrim", key);
@@ -29,6 +31,27 @@ impl Machine {
 }
 
 impl Stream {
+    /// The trim of XADD or XTRIM. Whole blocks are too coarse for a small `MAXLEN ~`, so one that would leave more than
+    /// twice its length becomes exact.
+    pub(super) fn trim_as_asked(
+        &mut self,
+        unit: &mut Unit,
+        trim: &Trim,
+        refs: Refs,
+        settings: &Settings,
+        rules: Rules,
+    ) -> u64 {
+        let removed = self.trim(unit, trim, refs, settings);
+        let Trim { to: TrimTo::MaxLen(max), approximate: true, limit: None } = *trim else { return removed };
+        let surplus = self.entries.len.saturating_sub(max);
+        let is_coarse = surplus > max && removed + surplus <= trim.removals_max(settings);
+        // With ACKED, the surplus may be entries that have to stay.
+        if !is_coarse || refs == Refs::Acked || !rules.is_corrected() {
+            return removed;
+        }
+        removed + self.trim(unit, &Trim { approximate: false, ..*trim }, refs, settings)
+    }
+
     /// Trims to the retention limits, and returns the number of entries removed.
     pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings) -> u64 {
         let maxlen = self.retention.maxlen;
