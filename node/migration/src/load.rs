@@ -5,7 +5,7 @@ use weir_command::request::transfer::Step;
 use weir_command::table::WRITE;
 use weir_command::{Request, Standalone};
 use weir_stream::transfer::{self, LoadStep};
-use weir_stream::{Command, Database};
+use weir_stream::{Command, Database, HyperLogLogEdit, Query};
 
 /// Decodes a step's payload.
 ///
@@ -59,6 +59,9 @@ pub fn parse_write_in(database: Database, args: &[Bytes]) -> Result<Command, Str
     };
     match request.map_err(text)? {
         Request::Write(command, _) if row.is(WRITE) => Ok(command.in_database(database)),
+        Request::Read(Query::Cardinality { keys }, _) if keys.len() == 1 => {
+            Ok(Command::EditHyperLogLog { keys, edit: HyperLogLogEdit::CacheCount }.in_database(database))
+        }
         _ => Err(format!("ERR '{}' is not a command that writes keys", row.name)),
     }
 }

@@ -64,11 +64,12 @@ pub use command::{
     AddId, AddOnly, Added, Aggregate, Awaited, Batch, BitEdit, BitField, BitOperation, BitQuery, BitRange,
     Bounded, ClaimTime, Combination, Combine, Command, CommonPart, Condition, Context, Cost, DecodeError,
     Element, End, ExpireCondition, ExpireWhen, FieldAction, FieldCondition, Format, GroupChange, GroupReadId,
-    GroupStart, Growth, HashEdit, HashQuery, Idempotent, Impact, ImpactVisitor, Increment, IncrementWithin,
-    KeepUntil, Key, Keys, ListEdit, ListQuery, MemberBound, MemberRange, NackMode, Op, Overflow,
-    PendingRange, Query, ReadId, ReadLimits, ReadyAnswer, Refs, ScanPage, ScoreBound, ScoreEnd, Set,
-    SetCondition, SetEdit, SetMany, SetOperation, SetQuery, Settings, Sort, SortedSetEdit, SortedSetQuery,
-    Span, Stamp, StreamSettings, StringEdit, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup, receipt,
+    GroupStart, Growth, HashEdit, HashQuery, HyperLogLogEdit, Idempotent, Impact, ImpactVisitor, Increment,
+    IncrementWithin, KeepUntil, Key, Keys, ListEdit, ListQuery, MemberBound, MemberRange, NackMode, Op,
+    Overflow, PendingRange, Query, ReadId, ReadLimits, ReadyAnswer, Refs, ScanPage, ScoreBound, ScoreEnd,
+    Set, SetCondition, SetEdit, SetMany, SetOperation, SetQuery, Settings, Sort, SortedSetEdit,
+    SortedSetQuery, Span, Stamp, StreamSettings, StringEdit, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup,
+    receipt,
 };
 pub use dump::load as load_dump;
 pub use inspect::{

@@ -13,6 +13,7 @@ mod fields;
 pub(crate) mod functions;
 pub(crate) mod groups;
 pub(crate) mod hashes;
+pub(crate) mod hyperloglog;
 pub(crate) mod idempotence;
 pub(crate) mod increx;
 pub(crate) mod info;

@@ -7,6 +7,7 @@ mod acl;
 mod bits;
 mod connections;
 mod hashes;
+mod hyperloglog;
 pub mod introspect;
 mod keys;
 mod lists;
@@ -400,6 +401,7 @@ static SORTED: LazyLock<Vec<&'static Row>> = LazyLock::new(|| {
         streams::ROWS,
         keys::ROWS,
         bits::ROWS,
+        hyperloglog::ROWS,
         hashes::ROWS,
         sets::ROWS,
         sorted_sets::ROWS,

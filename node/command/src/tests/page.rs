@@ -48,7 +48,7 @@ const ABSENT: [(&str, &str); 24] = [
     ("failover", "a node transfers its leadership on SIGTERM"),
     ("geo", "use a sorted set of geohashes computed by the client"),
     ("hotkeys", "use `/metrics`"),
-    ("hyperloglog", "use a set"),
+    ("hyperloglog", "use PFCOUNT, or GET for the registers"),
     ("list", "use LRANGE"),
     ("lolwut", "use INFO for the server version"),
     ("memory|malloc-stats", "use MEMORY STATS"),

@@ -60,7 +60,9 @@ pub enum Note {
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Note::HyperLogLog => "a HyperLogLog: imported as a string, but Weir has no PF commands",
+            Note::HyperLogLog => {
+                "a HyperLogLog: imported as a string, which the PF commands read from format level 7"
+            }
             Note::ModuleMetadata => "imported without the metadata that a module attached",
             Note::DeadlineLowered => "a field's deadline is lowered to the year 4199",
         })

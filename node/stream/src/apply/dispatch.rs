@@ -30,6 +30,7 @@ impl Machine {
             Command::Set(set) => self.set(unit, set),
             Command::EditString { key, edit } => self.edit_string(unit, key, edit),
             Command::EditBits { keys, edit } => self.edit_bits(unit, keys, edit),
+            Command::EditHyperLogLog { keys, edit } => self.edit_hyperloglog(unit, keys, edit),
             Command::EditHash { key, edit } => {
                 self.with_events(unit, slice::from_ref(key), edit, |machine, unit| {
                     machine.edit_hash(unit, key, edit)

@@ -25,6 +25,7 @@ mod facts;
 mod format;
 pub(crate) mod fragment;
 mod hashes;
+mod hyperloglog;
 mod keys;
 mod lists;
 mod query;
@@ -50,6 +51,7 @@ pub use expiry::{ExpireCondition, ExpireWhen, KeepUntil};
 pub use facts::{Added, Context, Cost, Element, Growth, Impact, ImpactVisitor};
 pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
+pub use hyperloglog::HyperLogLogEdit;
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
 pub use query::Query;
@@ -68,6 +70,7 @@ pub use strings::{Bounded, CommonPart, Increment, IncrementWithin, Set, SetCondi
 pub use transfer::{Attempt, Following, Handover, LoadStep, Transfer};
 
 pub(crate) use facts::{database_wide, divisible, simple};
+pub(crate) use hyperloglog::HYPERLOGLOG_BYTES;
 pub(crate) use query::is_point_read;
 pub(crate) use scope::{Touch, Visitor};
 pub(crate) use settings::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT};
@@ -215,6 +218,8 @@ pub enum Command {
     },
     /// Policies, timers and RETAIN-UNACKED. Needs format level 6.
     Delivery(Box<DeliveryCommand>),
+    /// PFADD and PFMERGE. Needs format level 7.
+    EditHyperLogLog { keys: Vec<Key>, edit: HyperLogLogEdit },
 }
 
 impl Command {

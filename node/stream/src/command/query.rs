@@ -97,6 +97,8 @@ pub enum Query {
     DiskUsage { key: Key },
     /// Policies and timers. Needs format level 6.
     Delivery(DeliveryQuery),
+    /// PFCOUNT. Needs format level 7.
+    Cardinality { keys: Vec<Key> },
 }
 
 impl Query {

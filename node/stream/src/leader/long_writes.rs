@@ -1,11 +1,12 @@
 //! Which commands take long to apply. The server moves other tasks off their thread.
 
 use crate::command::{
-    Command, DeliveryCommand, GroupChange, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit, Transfer,
-    database_wide, divisible, simple,
+    Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit,
+    Transfer, database_wide, divisible, simple,
 };
 use crate::machine::Machine;
 use crate::read::STEP_BYTES;
+use crate::values::hyperloglog;
 
 /// Changing more elements than this takes several milliseconds.
 const MANY: u64 = 8192;
@@ -52,6 +53,10 @@ impl Machine {
             Command::EditBits { edit, .. } => {
                 whole().max(edit.padded_len() / STEP_BYTES).max(edit.weight() as u64 / MEMBER_BYTES)
             }
+            Command::EditHyperLogLog { edit: HyperLogLogEdit::Add(elements), .. } => {
+                8 * elements.len() as u64
+            }
+            Command::EditHyperLogLog { keys, .. } => keys.len() as u64 * hyperloglog::STEPS,
             Command::InDatabase { database, command } => self.in_database(*database).write_steps(command),
             Command::Checked { conditions, command } => {
                 self.write_steps(command).saturating_add(conditions.len() as u64)

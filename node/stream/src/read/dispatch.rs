@@ -42,6 +42,7 @@ impl Machine {
             Query::Strlen { key } => Ok(int(self.string(key)?.map_or(0, |value| value.len() as u64))),
             Query::GetRange { key, start, end } => self.get_range(key, *start, *end),
             Query::Bits { key, query } => self.read_bits(key, query),
+            Query::Cardinality { keys } => self.cardinality(keys).map(int),
             Query::Encoding { key } => Ok(self.encoding(key)),
             Query::RefCount { key } => Ok(self.keyspace.get(key).map_or(Reply::NilBulk, |_| Reply::Int(1))),
             Query::MemoryUsage { key } => Ok(self.keyspace.memory_of(key).map_or(Reply::NilBulk, int)),

@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::machine::Machine;
 use crate::stream::{EntryStore, Stream};
-use crate::values::{Item, List};
+use crate::values::{Item, List, hyperloglog};
 use weir_types::EntryId;
 
 /// Going through more than this takes a millisecond or so.
@@ -79,6 +79,7 @@ impl Machine {
             }
             Query::Sort { key, sort } => self.value_steps(key).saturating_mul(1 + sort.get.len() as u64),
             Query::Bits { query: BitQuery::Fields(fields), .. } => fields.len() as u64,
+            Query::Cardinality { keys } => keys.len() as u64 * hyperloglog::STEPS,
             Query::InDatabase { database, query } => self.in_database(*database).steps(query),
             Query::Keys { .. } => self.keyspace.stats().keys,
             Query::ScanPage(page) => self.scan_steps(cursor_position(page.cursor), page.count),

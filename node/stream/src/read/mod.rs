@@ -9,6 +9,7 @@ mod delivery;
 mod dispatch;
 mod encoding;
 mod hashes;
+mod hyperloglog;
 mod keys;
 mod lists;
 mod long;

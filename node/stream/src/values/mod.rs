@@ -5,6 +5,7 @@
 pub(crate) mod bits;
 mod collection;
 mod hash;
+pub(crate) mod hyperloglog;
 mod item;
 mod list;
 mod set;

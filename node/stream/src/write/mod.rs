@@ -10,6 +10,7 @@ mod events;
 mod expire;
 mod flush;
 mod hashes;
+mod hyperloglog;
 mod increments;
 mod keys;
 mod lists;

@@ -24,7 +24,8 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
+    HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule;
     DeliveryQuery: Policy Timers TimerCount Skipped;
     ReplySource: Command FirstPart Script Incomplete;
@@ -53,7 +54,7 @@ frozen! {
     Query: Xlen Xrange Xread Xpending XinfoStream XinfoGroups XinfoConsumers Get Exists Type Ttl Dump
         CountKeysInSlot GetKeysInSlot KeyCount XreadWithin Versions GetMany Strlen GetRange Encoding
         RefCount MemoryUsage Scan HaveGroup Digest Hash Sets SortedSets List Sort Lcs Draw OwnedSlots WithSlots
-        Bits InDatabase Keys ScanPage RandomKey DiskUsage Delivery;
+        Bits InDatabase Keys ScanPage RandomKey DiskUsage Delivery Cardinality;
     CommonPart: Text Length Places;
     ReadId: After Last LastEntry;
     HashEdit: Set SetNew Remove Increment IncrementFloat GetRemove GetExpire SetExpire Expire Persist

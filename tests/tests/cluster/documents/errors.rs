@@ -65,7 +65,7 @@ async fn common_mistakes_get_the_replies_in_the_index() {
         ("GET s", "WRONGTYPE"),
         ("XPENDING s other", "NOGROUP"),
         ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
-        ("PFCOUNT s", "ERR unknown command"),
+        ("GEOPOS s", "ERR unknown command"),
         ("SCRIPT KILL", "NOTBUSY"),
         ("HELLO 4", "NOPROTO"),
         ("AUTH nobody password", "WRONGPASS"),

@@ -253,7 +253,10 @@ async fn a_write_that_cannot_be_carried_stops_the_import() {
     let (cluster, mut redis) = tokio::join!(start(3, PLAIN), Redis::start(&program, ""));
     let url = format!("{}/0 --replace", redis.url());
     for (writes, cause) in [
-        ("PFADD visitors a", "`PFADD visitors`: Weir does not have this command"),
+        (
+            "GEOADD {p}all 1 1 a\nGEOSEARCHSTORE {p}near {p}all FROMMEMBER a BYRADIUS 1 m",
+            "`GEOSEARCHSTORE {p}near`: Weir does not have this command",
+        ),
         ("SET a 1\nRENAME a b", "different shards"),
         ("SELECT 1\nSET elsewhere v\nSELECT 0", "--skip-unsupported"),
     ] {

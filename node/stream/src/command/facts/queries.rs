@@ -15,6 +15,7 @@ impl Query {
             Query::Exists { keys }
             | Query::Versions { keys }
             | Query::GetMany { keys }
+            | Query::Cardinality { keys }
             | Query::Sets { keys, .. }
             | Query::SortedSets { keys, .. }
             | Query::HaveGroup { keys, .. } => Inner::Many(keys.iter()),
@@ -62,6 +63,7 @@ impl Query {
             Query::DiskUsage { .. } => Format::ColdStreams,
             Query::Delivery(query) => query.format(),
             Query::Bits { .. } => Format::Bits,
+            Query::Cardinality { .. } => Format::Corrections,
             Query::InDatabase { query, .. } => return (Format::Databases, Some(query)),
             Query::Keys { .. } | Query::ScanPage(_) | Query::RandomKey => Format::Databases,
             Query::Xlen { .. }
@@ -148,6 +150,7 @@ impl Query {
             | Query::OwnedSlots
             | Query::WithSlots(..)
             | Query::Bits { .. }
+            | Query::Cardinality { .. }
             | Query::DiskUsage { .. }
             | Query::Delivery(..) => named(self.keys(), selected, visit),
         }

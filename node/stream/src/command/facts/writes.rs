@@ -7,8 +7,8 @@ use super::cost::FIXED_BYTES;
 use super::{Added, Context, Cost, Growth, Impact, ImpactVisitor};
 use crate::command::keys::Inner;
 use crate::command::{
-    AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, Key, Keys,
-    ListEdit, SetEdit, SetMany, SortedSetEdit, Trim, TrimTo,
+    AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, HYPERLOGLOG_BYTES,
+    HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SortedSetEdit, Trim, TrimTo,
 };
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -55,6 +55,7 @@ macro_rules! bulk {
             | Command::SetManyIf { .. }
             | Command::EditString { .. }
             | Command::EditBits { .. }
+            | Command::EditHyperLogLog { .. }
             | Command::EditHash { .. }
             | Command::EditSet { .. }
             | Command::EditSortedSet { .. }
@@ -143,6 +144,7 @@ impl Command {
             | Command::Restore { key, .. } => Inner::One(key),
             Command::EditSet { keys, .. }
             | Command::EditBits { keys, .. }
+            | Command::EditHyperLogLog { keys, .. }
             | Command::EditSortedSet { keys, .. }
             | Command::EditList { keys, .. } => Inner::Many(keys.iter()),
             Command::SetMany { pairs, .. } | Command::SetManyIf(SetMany { pairs, .. }) => {
@@ -177,6 +179,7 @@ impl Command {
             Command::Transfer(transfer) => transfer.format(),
             Command::Receipts(_) => Format::Receipts,
             Command::EditBits { .. } => Format::Bits,
+            Command::EditHyperLogLog { .. } => Format::Corrections,
             Command::ExpireRecords { .. } => Format::RecordExpiry,
             Command::Exec(_)
             | Command::ExecWatched { .. }
@@ -289,6 +292,11 @@ impl Command {
                 BitEdit::Set { .. } | BitEdit::Fields(_) => Growth::Value(edit.padded_len()),
                 BitEdit::Combine(_) => Growth::Derived,
             }),
+            Command::EditHyperLogLog { edit, .. } => match edit {
+                HyperLogLogEdit::Add(elements) => Cost::storing(strings(elements)),
+                HyperLogLogEdit::Merge => Cost::plain(0).with(Growth::Value(HYPERLOGLOG_BYTES as u64)),
+                HyperLogLogEdit::CacheCount => Cost::plain(0),
+            },
             Command::EditString { edit, .. } => edit.cost(),
             Command::EditHash { edit, .. } => edit.cost(),
             Command::EditSet { edit, .. } => edit.cost(),
@@ -424,6 +432,7 @@ impl Command {
             | Command::SetManyIf(..)
             | Command::Retain { .. }
             | Command::EditBits { .. }
+            | Command::EditHyperLogLog { .. }
             | Command::RetainBytes { .. } => on_all(Impact::Takes),
         }
     }
