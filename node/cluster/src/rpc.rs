@@ -62,6 +62,8 @@ calls! {
     Streams = 19,
     /// Returns stream blocks to a replica whose own copy is damaged.
     Blocks = 20,
+    /// Waits for changes in the numbers of a node's subscribers.
+    Subscriptions = 21,
 }
 
 impl Rpc {

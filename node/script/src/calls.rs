@@ -249,9 +249,11 @@ impl Calls {
             Control::WaitAof { .. } => Reply::Array(vec![Reply::Int(0), Reply::Int(0)]),
             Control::Fieldset(call) => self.fieldsets.change(call, OUTPUT_BYTES_MAX),
             Control::PubSub(PubSubCall::Publish(message)) => {
+                let is_plain_port = self.job.database.is_some();
+                let subscribers =
+                    self.node.as_ref().map_or(0, |node| node.subscribers(&message, is_plain_port));
                 self.messages.push(message);
-                // Who will listen when it is sent nobody knows yet.
-                Reply::Int(0)
+                Reply::Int(subscribers as i64)
             }
             Control::Select(database) if database == self.database || self.job.reach == Reach::Shard => {
                 self.database = database;

@@ -11,6 +11,10 @@ pub trait Services: Send + Sync {
     fn clock(&self) -> Arc<dyn Clock>;
     /// Delivers a message that a script published.
     fn publish_message(self: Arc<Self>, message: &Message);
+    /// The known subscribers that a message would reach now, on this node or on all.
+    fn subscribers(&self, _message: &Message, _on_all_nodes: bool) -> usize {
+        0
+    }
     /// `plain-database`.
     fn database_zero(&self) -> Database {
         Database::ZERO

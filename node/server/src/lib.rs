@@ -11,7 +11,7 @@
 //! | [`control`], `listing` | cluster map changes, announcements, leader balancing; `WEIR STREAMS` |
 //! | [`routing`], [`messaging`] | slot routing and forwarding; Pub/Sub |
 //! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
-//! | [`client`] | the registry of connections |
+//! | [`client`], `feed` | the registry of connections; changes that peers follow |
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +19,7 @@ pub mod admin;
 pub mod client;
 mod compat;
 pub mod control;
+mod feed;
 pub mod frontend;
 pub mod handlers;
 mod listing;

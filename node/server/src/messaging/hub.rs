@@ -3,8 +3,10 @@
 use super::wire::Batch;
 use crate::client::Client;
 use crate::client::inbox::Delivery;
+use crate::feed::Feed;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -20,6 +22,30 @@ fn subscription_bytes(name: &[u8]) -> usize {
     name.len() + 256
 }
 
+/// The number of subscribers to a name. Part of a wire format.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Count {
+    /// The position of its [`SubscriptionKind`].
+    pub(super) kind: usize,
+    pub(super) name: Bytes,
+    pub(super) subscribers: usize,
+}
+
+/// Adds up the subscriptions that `message` reaches.
+pub(super) fn sum_matching<T>(
+    by_kind: &[BTreeMap<Bytes, T>; 3],
+    message: &Message,
+    count: fn(&T) -> usize,
+) -> usize {
+    let exact = |kind: SubscriptionKind| by_kind[kind as usize].get(&message.channel).map_or(0, count);
+    if message.scope == Scope::Shard {
+        return exact(SubscriptionKind::ShardChannel);
+    }
+    let patterns = by_kind[SubscriptionKind::Pattern as usize].iter();
+    let matching = patterns.filter(|(pattern, _)| glob::fits_key(pattern, &message.channel));
+    exact(SubscriptionKind::Channel) + matching.map(|(_, subscribers)| count(subscribers)).sum::<usize>()
+}
+
 /// The subscribers of this node. Messages are given out under one lock, so that all subscribers see one order.
 #[derive(Debug, Default)]
 pub struct Hub {
@@ -29,20 +55,44 @@ pub struct Hub {
     /// Of each other node: which start of it was heard last, and its last batch.
     heard: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     pub(super) outbox: super::outbox::Outbox,
+    pub(super) changes: Feed<Count>,
 }
 
 impl Hub {
     /// Nobody listens. `start`: a number that no other start of this node has.
     pub fn new(start: u64) -> Hub {
-        Hub { outbox: super::outbox::Outbox::new(start), ..Hub::default() }
+        Hub { outbox: super::outbox::Outbox::new(start), changes: Feed::new(start), ..Hub::default() }
     }
 
     /// From now on `client` gets what fits.
     pub fn subscribe(&self, kind: SubscriptionKind, name: Bytes, client: Arc<Client>) {
-        let bytes = subscription_bytes(&name);
-        if self.listeners.lock()[kind as usize].entry(name).or_default().insert(client.id, client).is_none() {
-            self.bytes.fetch_add(bytes, Relaxed);
+        let mut all = self.listeners.lock();
+        let listeners = all[kind as usize].entry(name.clone()).or_default();
+        if listeners.insert(client.id, client).is_none() {
+            self.bytes.fetch_add(subscription_bytes(&name), Relaxed);
+            self.record(kind, &name, listeners.len());
         }
+    }
+
+    fn record(&self, kind: SubscriptionKind, name: &[u8], subscribers: usize) {
+        let count = || Count { kind: kind as usize, name: Bytes::copy_from_slice(name), subscribers };
+        self.changes.push(name.len(), count);
+    }
+
+    pub(super) fn counts_while(&self, mut fits: impl FnMut(&[u8]) -> bool) -> Vec<Count> {
+        let all = self.listeners.lock();
+        let counts = all.iter().enumerate().flat_map(|(kind, names)| {
+            names.iter().map(move |(name, clients)| Count {
+                kind,
+                name: name.clone(),
+                subscribers: clients.len(),
+            })
+        });
+        counts.take_while(|count| fits(&count.name)).collect()
+    }
+
+    pub(super) fn subscribers_of(&self, message: &Message) -> usize {
+        sum_matching(&self.listeners.lock(), message, BTreeMap::len)
     }
 
     /// Estimated memory of all subscriptions, once there is also one for each of `names`.
@@ -57,6 +107,7 @@ impl Hub {
         if let Some(listeners) = of_kind.get_mut(name) {
             if listeners.remove(&client).is_some() {
                 self.bytes.fetch_sub(subscription_bytes(name), Relaxed);
+                self.record(kind, name, listeners.len());
             }
             if listeners.is_empty() {
                 of_kind.remove(name);

@@ -4,6 +4,7 @@
 //! connections (`outbox`); a subscriber's messages wait in its inbox until its connection sends them. What finds
 //! a buffer full is dropped and counted. What one connection publishes to one channel arrives in its order, gaps apart.
 
+mod counts;
 pub mod hub;
 pub mod keyspace;
 mod outbox;
@@ -14,6 +15,8 @@ use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use hub::Hub;
 use outbox::Receipt;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_cluster::topology::Topology;
 use weir_command::request::pubsub::{Message, Scope};
@@ -26,6 +29,7 @@ use weir_stream::{Database, key_slot};
 pub(crate) struct Publisher {
     pub(crate) env: Env,
     pub(crate) hub: Arc<Hub>,
+    pub(crate) peer_counts: Mutex<BTreeMap<NodeId, counts::PeerCounts>>,
     pub(crate) topology: Topology,
     pub(crate) peers: Peers,
     pub(crate) settings: Settings,
@@ -124,6 +128,10 @@ impl weir_script::Services for Publisher {
 
     fn database_zero(&self) -> Database {
         self.settings.database_zero()
+    }
+
+    fn subscribers(&self, message: &Message, on_all_nodes: bool) -> usize {
+        self.hub.subscribers_of(message) + if on_all_nodes { self.subscribers_on_peers(message) } else { 0 }
     }
 
     fn publish_message(self: Arc<Self>, message: &Message) {

@@ -73,9 +73,11 @@ pub(super) fn assemble(parts: Parts) -> Node {
         acl: acl.clone(),
         request_ids: RequestIds::new(&run_id),
     });
+    let run = env.rng.u64();
     let publisher = Arc::new(Publisher {
         env: env.clone(),
-        hub: Arc::new(Hub::new(env.rng.u64())),
+        hub: Arc::new(Hub::new(run)),
+        peer_counts: Default::default(),
         topology: topology.clone(),
         peers: peers.clone(),
         settings: settings.clone(),
