@@ -79,7 +79,7 @@ pub(super) fn get_keys(args: &[Bytes], with_flags: bool) -> Parsed<Reply> {
     if !row.subs.is_empty() && args.len() > 1 {
         row = table::find_sub(row, &args[1]).ok_or_else(invalid)?;
     }
-    if !row.has_keys() {
+    if !row.has_keys() || row.is(PUBSUB) {
         return Err(Refused::from("ERR The command has no key arguments"));
     }
     if !row.arity_fits(args.len()) {
@@ -90,10 +90,10 @@ pub(super) fn get_keys(args: &[Bytes], with_flags: bool) -> Parsed<Reply> {
         .enumerate()
         .map(|(ordinal, at)| {
             let key = Reply::Bulk(args[at].clone());
-            if with_flags { Reply::Array(vec![key, words(flags_of_key(row, ordinal))]) } else { key }
+            if with_flags { Reply::Array(vec![key, words(flags_of_key(row, args, ordinal))]) } else { key }
         })
         .collect();
-    if keys.is_empty() {
+    if keys.is_empty() && row.group != "scripting" {
         return Err(Refused::from("ERR Invalid arguments specified for command"));
     }
     Ok(Reply::Array(keys))
@@ -175,8 +175,17 @@ fn key_flags(row: &Row) -> Vec<&'static str> {
     recorded.cloned().unwrap_or_else(|| flags_by_use(row))
 }
 
-/// Flags of one key of a call. What options may change is told as it is without them.
-fn flags_of_key(row: &Row, ordinal: usize) -> Vec<&'static str> {
+/// Flags of one key of a call.
+fn flags_of_key(row: &Row, args: &[Bytes], ordinal: usize) -> Vec<&'static str> {
+    let has = |from, word: &str| args.iter().skip(from).any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
+    match row.name {
+        "set" if has(3, "GET") => return vec!["RW", "access", "update"],
+        "bitfield" if has(2, "SET") || has(2, "INCRBY") => return vec!["RW", "access", "update"],
+        "bitfield" => return vec!["RO", "access"],
+        "delex" if args.len() == 2 => return vec!["RM", "delete"],
+        "sort" if ordinal > 0 => return vec!["OW", "update"],
+        _ => {}
+    }
     let keys = facts::of(row.name).map_or(&[][..], |fact| &fact.keys);
     match keys.get(ordinal).or_else(|| keys.last()) {
         Some(flags) if !flags.contains(&"variable_flags") => {

@@ -4,6 +4,7 @@
 //! flight, and [`Connection::start`] passes it to a shard or to a handler on this node.
 
 use super::Connection;
+use super::libraries::adapter;
 use super::pipeline::class::Class;
 use super::pipeline::deferred::covers_all_nodes;
 use super::pipeline::in_flight::{Done, Finish, ShardRequest, Stage};
@@ -100,7 +101,8 @@ impl Connection {
             Request::Read(query, block) => {
                 let access = self.read_access(row, late.is_some());
                 let read = ShardRequest::Read(query.in_database(self.database()), access, self.park(block));
-                self.submit(row, slot, read, bytes, late.map(Finish::Late));
+                let adapted = adapter(&self.session.client, row).map(Finish::Adapted);
+                self.submit(row, slot, read, bytes, late.map(Finish::Late).or(adapted));
                 self.remember(origin);
             }
             Request::Script(call) => self.script(row, *call, slot, bytes),

@@ -17,6 +17,7 @@
 
 mod dispatch;
 mod input;
+mod libraries;
 mod observed;
 mod output;
 mod pipeline;

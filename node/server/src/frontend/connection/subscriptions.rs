@@ -70,10 +70,10 @@ impl Connection {
     /// Sends a client to the leader of a shard channel. Who listens stays when the leader changes: messages reach all
     /// replicas of the shard.
     fn shard_is_here(&self, call: &PubSubCall, slot: Option<Slot>) -> Result<(), Reply> {
-        let (Some(slot), true) = (slot, call.is_routed()) else { return Ok(()) };
         if self.lane.is_some() {
-            return self.shard_is_heard(call, slot);
+            return self.shard_is_heard(call);
         }
+        let (Some(slot), true) = (slot, call.is_routed()) else { return Ok(()) };
         match self.node.router.route_now(slot, Access::Write) {
             Some(Ok(_)) => Ok(()),
             Some(Err(redirect)) => {
@@ -86,8 +86,10 @@ impl Connection {
 
     /// A client of the plain port is sent nowhere: any node publishes to all replicas of the shard, and each of these
     /// hears what is published.
-    fn shard_is_heard(&self, call: &PubSubCall, slot: Slot) -> Result<(), Reply> {
-        match holds(&self.node.topology.view(), slot) || matches!(call, PubSubCall::Publish(_)) {
+    fn shard_is_heard(&self, call: &PubSubCall) -> Result<(), Reply> {
+        let PubSubCall::Subscribe(SubscriptionKind::ShardChannel, names) = call else { return Ok(()) };
+        let view = self.node.topology.view();
+        match names.iter().all(|name| holds(&view, key_slot(name))) {
             true => Ok(()),
             false => Err(error("ERR this node has no replica of the channel's shard, use SUBSCRIBE")),
         }

@@ -29,6 +29,8 @@ pub(crate) struct Caller {
     pub(crate) readonly: bool,
     /// Its library cannot read from a replica whose address is also that of a master.
     pub(crate) one_role: bool,
+    /// Its library takes the role and slots of a node ID from its first appearance in CLUSTER SHARDS.
+    pub(crate) one_role_per_id: bool,
     /// The database that it knows as number 0.
     pub(crate) zero: Database,
 }
@@ -41,6 +43,7 @@ impl Caller {
             tls: client.kind == Kind::Tls,
             replica_port: port != 0 && [config.replica_port, config.tls_replica_port].contains(&port),
             readonly: state.readonly,
+            one_role_per_id: state.library_name.starts_with(b"Lettuce"),
             zero: state.zero,
             one_role: ONE_ROLE_LIBRARIES.iter().any(|name| state.library_name.starts_with(name))
                 || state.name.starts_with(IOREDIS_REFRESHER),

@@ -3,7 +3,7 @@
 use super::bulk;
 use super::roles::{Endpoint, Roles};
 use weir_cluster::map::ShardEntry;
-use weir_cluster::topology::{Health, View};
+use weir_cluster::topology::Health;
 use weir_raft::NodeId;
 use weir_stream::Reply;
 
@@ -47,12 +47,13 @@ impl Element<'_> {
         });
         Reply::Map(vec![
             field("slots", Reply::Array(bounds.map(|slot| Reply::Int(slot.0.into())).collect())),
-            field("nodes", Reply::Array(endpoints.map(|endpoint| self.node(view, endpoint)).collect())),
+            field("nodes", Reply::Array(endpoints.map(|endpoint| self.node(roles, endpoint)).collect())),
         ])
     }
 
-    fn node(&self, view: &View, endpoint: Endpoint<'_>) -> Reply {
-        let node = endpoint.node;
+    fn node(&self, roles: &Roles<'_>, endpoint: Endpoint<'_>) -> Reply {
+        let (view, node) = (roles.view, endpoint.node);
+        let leads = Some(node.number) == self.leader;
         let mut healths = self.shards.iter().map(|shard| view.health(shard, node.number));
         let health = match healths.find(|health| *health != Health::Online) {
             None => "online",
@@ -65,7 +66,9 @@ impl Element<'_> {
             Some(ports) => (ports.plaintext, ports.tls),
             None => (node.port, view.map.tls_ports.get(&node.number).copied().unwrap_or(0)),
         };
-        let mut fields = vec![field("id", bulk(endpoint.id()))];
+        let needs_replica_id = roles.caller.one_role_per_id && !leads && roles.is_master(&endpoint);
+        let id = Endpoint { is_replica_port: endpoint.is_replica_port || needs_replica_id, ..endpoint }.id();
+        let mut fields = vec![field("id", bulk(id))];
         if port != 0 && port != tls_port {
             fields.push(field("port", Reply::Int(port.into())));
         }
@@ -75,7 +78,7 @@ impl Element<'_> {
         fields.extend([
             field("ip", bulk(node.host.clone())),
             field("endpoint", bulk(node.host.clone())),
-            field("role", bulk(if Some(node.number) == self.leader { "master" } else { "replica" })),
+            field("role", bulk(if leads { "master" } else { "replica" })),
             field("replication-offset", Reply::Int(offset as i64)),
             field("health", bulk(health)),
         ]);

@@ -77,6 +77,8 @@ pub(crate) enum Finish {
     Merged(Vec<Place>),
     /// A refusal that had to look at the state first.
     Late(Box<Late>),
+    /// A change for the client's library.
+    Adapted(fn(Reply) -> Reply),
     /// EXEC of what crosses slots, after a look at what is watched.
     Crossed(Box<Crossed>),
 }
@@ -88,6 +90,8 @@ pub(crate) type Then = Box<dyn FnOnce(&Arc<Node>, &mut Session) -> Started + Sen
 pub(crate) enum Place {
     /// It is the next one of the log entry.
     Logged,
+    /// Likewise, with a change for the client's library.
+    Adapted(fn(Reply) -> Reply),
     /// It is made once the log entry is applied, if it is.
     Then(Then),
     /// It was known before.
@@ -425,6 +429,7 @@ impl InFlight {
             }
             Some(Finish::Late(late)) => late.answer(done.reply),
             Some(Finish::Crossed(crossed)) => crossed.answer(done.reply),
+            Some(Finish::Adapted(adapt)) => adapt(done.reply),
             None => done.reply,
         })
     }
@@ -440,6 +445,7 @@ fn merged(places: Vec<Place>, reply: Reply, mut now: impl FnMut(usize, Then) -> 
                 Place::Known(reply) => reply,
                 Place::Then(then) => now(at, then),
                 Place::Logged => next(),
+                Place::Adapted(adapt) => adapt(next()),
                 Place::Late(late) => late.answer(next()),
             });
             Reply::Array(all.collect())

@@ -15,7 +15,7 @@ use databases::slot_without_keys;
 use weir_cluster::level::Feature;
 use weir_command::late::Late;
 use weir_command::request::pubsub::PubSubCall;
-use weir_command::table::{DENYOOM, Keys, Row};
+use weir_command::table::{DENYOOM, Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, error, table};
 use weir_shard::chunked;
 use weir_stream::delivery::DEAD_LETTER_CROSS_SLOT;
@@ -69,6 +69,8 @@ impl Connection {
         self.may(row, args).map_err(|refused| self.abort_if_exec(args, refused))?;
         let slot = match self.home_slot(row) {
             Some(home) => Some(home),
+            // The plain port does not route channels.
+            None if self.lane.is_some() && row.is(PUBSUB) => None,
             None => slot_of(row, args, self.one_shard()).map_err(|redirect| match row.keys {
                 Keys::Policy => error(DEAD_LETTER_CROSS_SLOT),
                 _ => redirected(&redirect, &self.session.client),

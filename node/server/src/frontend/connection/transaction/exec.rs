@@ -3,6 +3,7 @@
 use super::imports::Imports;
 use super::{ABORTED, metadata_changes};
 use crate::frontend::connection::Connection;
+use crate::frontend::connection::libraries::adapter;
 use crate::frontend::connection::pipeline::class::Class;
 use crate::frontend::connection::pipeline::deferred::{Started, covers_all_nodes};
 use crate::frontend::connection::pipeline::in_flight::{Finish, Place, Stage, aborted_for_memory};
@@ -73,7 +74,7 @@ impl Connection {
             places.push(match imports.resolve(queued, &origin) {
                 Queued::Op(op) => {
                     steps.push(Step::Op(op.in_database(database)));
-                    Place::Logged
+                    adapter(&self.session.client, origin.row).map_or(Place::Logged, Place::Adapted)
                 }
                 Queued::Script(mut call) => {
                     match plan.resolve(&mut call.text).and_then(|()| self.invocation(*call, slot, database)) {

@@ -61,6 +61,19 @@ pub(super) fn slots_for(roles: &Roles<'_>) -> Reply {
         rows.extend(shard.slots.iter().map(|&range| Row { range, leader, followers: followers.clone() }));
     }
     rows.sort_by_key(|row| row.range);
+    // Vert.x sends KEYS and DBSIZE once per row.
+    rows.dedup_by(|next, row| {
+        let nodes = |row: &Row<'_>| {
+            Vec::from_iter([row.leader].iter().chain(&row.followers).map(|at| at.node.number))
+        };
+        let continues = view.replica_ports(row.leader.node.number).is_some()
+            && row.range.last.0 + 1 == next.range.first.0
+            && nodes(row) == nodes(next);
+        if continues {
+            row.range.last = next.range.last;
+        }
+        continues
+    });
 
     let first = match needs_first_rows || !in_both_roles.is_empty() {
         true => split_first_slots(&mut rows),
