@@ -64,6 +64,8 @@ calls! {
     Blocks = 20,
     /// Waits for changes in the numbers of a node's subscribers.
     Subscriptions = 21,
+    /// Waits for keys of a shard to change, for client-side caching.
+    Changes = 22,
 }
 
 impl Rpc {

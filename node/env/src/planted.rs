@@ -98,6 +98,7 @@ bugs! {
     IgnoreReplace, "ignore-replace", "XSCHEDULE ADD REPLACE leaves a known token unchanged";
     PauseAllDatabases, "pause-all-databases", "An import that follows one database pauses expiry in all of them";
     WaitIgnoresNewLeader, "wait-ignores-new-leader", "WAIT counts no replica of a shard that another node leads";
+    LoseInvalidation, "lose-invalidation", "Clients that cache a key are not told when it expires";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

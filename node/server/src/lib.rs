@@ -9,7 +9,7 @@
 //! | [`handlers`] | commands that the node executes itself: INFO, CLUSTER, CONFIG, ACL, SCAN |
 //! | [`node`], [`session`] | the set of services; the state of one connection |
 //! | [`control`], `listing` | cluster map changes, announcements, leader balancing; `WEIR STREAMS` |
-//! | [`routing`], [`messaging`] | slot routing and forwarding; Pub/Sub |
+//! | [`routing`], [`messaging`], `tracking` | slot routing and forwarding; Pub/Sub; client-side caching |
 //! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
 //! | [`client`], `feed` | the registry of connections; changes that peers follow |
 
@@ -30,6 +30,7 @@ pub mod routing;
 pub mod runtime;
 pub mod session;
 pub mod telemetry;
+mod tracking;
 
 #[doc(hidden)]
 pub use compat::*;

@@ -15,6 +15,7 @@ use crate::routing::forward::Forwarder;
 use crate::routing::router::{Held, Router};
 use crate::telemetry::Observe;
 use crate::telemetry::metrics::Metrics;
+use crate::tracking::sources::Sources;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,6 +97,7 @@ pub struct Node {
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) lister: Arc<Lister>,
     pub(crate) publisher: Arc<Publisher>,
+    pub(crate) tracking: Arc<Sources>,
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) started: Duration,
     pub(crate) ready: AtomicBool,

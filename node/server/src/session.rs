@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::messaging::hub::{Hub, Subscriptions};
 use crate::telemetry::metrics::{CommandMetrics, Metrics};
+use crate::tracking::cache::Cache;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::ShardId;
@@ -45,6 +46,8 @@ pub struct Session {
     pub fieldsets: Fieldsets,
     /// What it listens to.
     pub subscriptions: Subscriptions,
+    /// CLIENT TRACKING.
+    pub(crate) cache: Option<Box<Cache>>,
     /// What WAIT has to wait for.
     pub written: Written,
     /// What the connection may do.
@@ -82,6 +85,7 @@ impl Session {
             fieldsets: Fieldsets::default(),
             subscriptions: Subscriptions::default(),
             written: Written::default(),
+            cache: None,
             closing: false,
             reply_mode: ReplyMode::On,
             skip_next: false,
@@ -133,6 +137,7 @@ impl Session {
         self.transaction = None;
         self.fieldsets = Fieldsets::default();
         self.unwatch();
+        self.cache = None;
         self.select(self.zero);
         self.reply_mode = ReplyMode::On;
         self.skip_next = false;

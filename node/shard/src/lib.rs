@@ -54,7 +54,7 @@ pub use metrics::ShardMetrics;
 pub use request::limits::{Limits, Unanswered};
 pub use request::tag::{ReplyCodec, Tag};
 pub use request::{Answer, Park, Pipelined, ReadMode, Unblock};
-pub use services::{EventSink, Services};
+pub use services::{ChangeSink, EventSink, Services};
 pub use start::{ShardOptions, start, start_above};
 pub use storage::tiering::BlockStats;
 pub use write::chunked;

@@ -17,10 +17,23 @@ pub struct Services {
     pub memory: Arc<ClientMemory>,
     /// Weak, because a subscriber may hold a handle to the shard.
     pub events: Weak<dyn EventSink>,
+    /// Invalidates the caches of clients.
+    pub changes: Arc<dyn ChangeSink>,
 }
 
 /// Receives keyspace events on the node that proposed the write.
 pub trait EventSink: Send + Sync {
     /// Called under the shard's lock, so it must not block.
     fn notify(self: Arc<Self>, event: &Event);
+}
+
+/// Learns of changed keys on every replica, for client-side caching. Called under the shard's lock.
+pub trait ChangeSink: Send + Sync {
+    /// Whether anybody needs the changes of the next log entry.
+    fn is_active(&self) -> bool;
+    /// The entry at `index` has changed `key`. If `is_attributable`, one client's command did, and no other in the entry
+    /// used the key.
+    fn key_changed(&self, index: u64, key: &[u8], is_attributable: bool);
+    /// Any key may have changed, or left the shard.
+    fn everything_changed(&self);
 }

@@ -73,8 +73,8 @@ pub use command::{
 };
 pub use dump::load as load_dump;
 pub use inspect::{
-    AGES_MS, ConsumerStats, ConsumerView, Ghosts, GroupStats, GroupSummary, GroupView, StreamStats,
-    StreamSummary,
+    AGES_MS, Baseline, ConsumerStats, ConsumerView, Ghosts, GroupStats, GroupSummary, GroupView, StreamStats,
+    StreamSummary, Touched,
 };
 pub use keyspace::Garbage;
 pub use leader::{DeliveryLimits, Forecast, MemoryLimit, Ready, Trial, Tried};

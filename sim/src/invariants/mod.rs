@@ -6,6 +6,7 @@ pub(crate) mod attempts_are_bounded;
 pub(crate) mod block_files_are_intact;
 pub(crate) mod blocked_readers_wake;
 pub(crate) mod bounds_are_kept;
+pub(crate) mod caches_converge;
 pub(crate) mod collections;
 pub(crate) mod damaged_nodes_stop;
 pub(crate) mod databases_act_as_servers;
@@ -71,6 +72,7 @@ pub(crate) const WORDS: [(&str, &str); 53] = [
         restores_are_exact::NAME,
         "a restored key appears at once and equals the backup, and each step runs once",
     ),
+    (caches_converge::NAME, "a stale key in a client-side cache is invalidated"),
     (wait_converges::NAME, "after the faults, WAIT counts all other replicas, whichever nodes lead"),
     (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),

@@ -38,6 +38,7 @@ const TOPICS: [(&str, &str); 69] = [
     ("errors_are_expected", "atomicity"),
     ("transactions_are_whole", "atomicity"),
     ("reads_are_fresh", "consistency"),
+    ("caches_converge", "consistency"),
     ("linearizable", "consistency"),
     ("surface", "consistency"),
     ("collections", "consistency"),

@@ -44,6 +44,7 @@ impl Bug {
             | ServerBug::DrawForItself
             | ServerBug::PopTwice
             | ServerBug::IgnoreProposals => Scenario::Collections,
+            ServerBug::LoseInvalidation => Scenario::PlainPort,
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
@@ -170,6 +171,7 @@ impl Bug {
             ServerBug::DropSkipped => &["skipped_entries_stay"],
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
+            ServerBug::LoseInvalidation => &["caches_converge"],
             ServerBug::IgnoreReplace => &["timers_are_replaced"],
             ServerBug::PauseAllDatabases => &["expiry_pauses_per_database"],
             ServerBug::PurgeTooMuch => &[

@@ -12,10 +12,11 @@ use crate::{
 
 /// Runs that may be spent.
 const TRIES_MAX: usize = 160;
-const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 21] = [
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 22] = [
     |crowd| &mut crowd.drills,
     |crowd| &mut crowd.restorers,
     |crowd| &mut crowd.tenants,
+    |crowd| &mut crowd.cachers,
     |crowd| &mut crowd.configurers,
     |crowd| &mut crowd.deduplicators,
     |crowd| &mut crowd.leaseholders,

@@ -58,6 +58,7 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
         queues: 1,
         queue_database: *pick(rng, &[0, QUEUE_DATABASE]),
         drills: 1,
+        cachers: 1,
         plain: rng.random(),
         ..light
     };

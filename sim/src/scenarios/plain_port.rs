@@ -15,6 +15,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.nodes = if rng.random_bool(0.3) { 5 } else { 3 };
     plan.crowd.plain = true;
     plan.crowd.configurers = 1;
+    plan.crowd.cachers = 2;
     plan.crowd.pipeliners = 3;
     plan.crowd.producers = rng.random_range(2..=4);
     plan.crowd.quitters = rng.random_range(0..=2);

@@ -81,6 +81,7 @@ impl Plan {
                 tenants: 0,
                 restorers: 0,
                 configurers: 0,
+                cachers: 0,
                 pipeliners: 0,
                 false_wakers: 0,
                 trimmers: 0,

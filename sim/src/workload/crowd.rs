@@ -67,6 +67,9 @@ pub(crate) struct Crowd {
     /// Short command sequences with known results, on keys of their own. At most one set.
     #[serde(default)]
     pub(crate) drills: usize,
+    /// Client-side caches on plain ports, each with keys of its own.
+    #[serde(default)]
+    pub(crate) cachers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,
@@ -76,7 +79,9 @@ pub(crate) struct Crowd {
 
 impl Crowd {
     pub(crate) fn needs_plain_port(&self) -> bool {
-        self.plain || self.queue_database > 0 || self.pipeliners + self.tenants + self.drills > 0
+        self.plain
+            || self.queue_database > 0
+            || self.pipeliners + self.tenants + self.drills + self.cachers > 0
     }
 }
 

@@ -3,6 +3,7 @@
 //! All clients share one host and have their own connections. The [`recorder`] stores each request in the history
 //! format of `weir-checker`, so the same checks apply to simulations and to tests of real processes.
 
+mod cacher;
 pub(crate) mod client;
 pub(crate) mod collections;
 mod configurer;
@@ -236,6 +237,9 @@ impl Stage {
         }
         for kind in drills::KINDS.into_iter().filter(|_| crowd.drills > 0) {
             workers.push(spawn_local(driller::run(worker(), kind)));
+        }
+        for _ in 0..crowd.cachers {
+            workers.push(spawn_local(cacher::run(worker())));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

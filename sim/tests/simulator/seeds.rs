@@ -44,6 +44,7 @@ fn all_features_work_together() {
             "restores",
             "slot migrations",
             "block files",
+            "verified cache entries",
             "drills of skipped_entries_stay",
             "drills of deleted_retries_leave",
             "drills of returns_skip_backoff",

@@ -62,6 +62,7 @@ mod slow;
 mod space;
 mod stories;
 mod tls;
+mod tracking;
 mod transfer;
 mod upgrade;
 mod users;

@@ -71,6 +71,14 @@ impl Checked {
         self.selectors.iter().any(|selector| selector.all_channels || selector.may_hear(name, is_pattern))
     }
 
+    /// Whether any of its key patterns allows reading `key`.
+    pub fn may_read_key(&self, key: &[u8]) -> bool {
+        self.selectors.iter().any(|selector| {
+            selector.all_keys
+                || selector.keys.iter().any(|keys| keys.read && glob::fits_key(&keys.pattern, key))
+        })
+    }
+
     /// The patterns of the keys that it may read with a command that does not name them. `None` allows all keys.
     pub fn readable_keys(&self, row: &'static Row) -> Option<Vec<&[u8]>> {
         let mut patterns = Vec::new();

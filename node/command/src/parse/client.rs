@@ -3,7 +3,9 @@
 use super::connection::{client_name, printable};
 use super::*;
 use crate::request::Control;
-use crate::request::client::{ClientCall, ClientFilter, ClientType, ReplyMode};
+use crate::request::client::{
+    ClientCall, ClientFilter, ClientType, ReplyMode, TrackingCall, TrackingOptions,
+};
 
 fn call(call: ClientCall) -> Parsed {
     Ok(Request::Control(Control::Client(call)))
@@ -169,35 +171,46 @@ pub(crate) fn unpause(_: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn tracking(args: &[Bytes]) -> Parsed {
-    match on_off(&args[2])? {
-        false => Ok(Request::Ready(Reply::Ok)),
-        true => Err(Refused::from(
-            "ERR CLIENT TRACKING is not supported: the cluster does not tell which keys change; read a stream with XREAD \
-             BLOCK instead",
-        )),
+    let (mut options, mut words) = (TrackingOptions::default(), args[3..].iter());
+    while let Some(word) = words.next() {
+        match &word.to_ascii_uppercase()[..] {
+            b"BCAST" => options.broadcast = true,
+            b"OPTIN" => options.opt_in = true,
+            b"OPTOUT" => options.opt_out = true,
+            b"NOLOOP" => options.no_loop = true,
+            b"PREFIX" if let Some(prefix) = words.next() => {
+                options.prefixes.push(Bytes::copy_from_slice(prefix))
+            }
+            b"REDIRECT" if let Some(id) = words.next() => {
+                if options.redirect.replace(int(id)?).is_some() {
+                    return Err(Refused::from("ERR A client can only redirect to a single other client"));
+                }
+            }
+            _ => return Err(Refused::from(SYNTAX)),
+        }
     }
+    call(ClientCall::Tracking(if on_off(&args[2])? {
+        TrackingCall::On(options.into())
+    } else {
+        TrackingCall::Off
+    }))
 }
 
 pub(crate) fn trackinginfo(_: &[Bytes]) -> Parsed {
-    let word = |text: &'static [u8]| Reply::Bulk(Bytes::from_static(text));
-    Ok(Request::Ready(Reply::Map(vec![
-        (word(b"flags"), Reply::Set(vec![word(b"off")])),
-        (word(b"redirect"), Reply::Int(-1)),
-        (word(b"prefixes"), Reply::Array(Vec::new())),
-    ])))
+    call(ClientCall::Tracking(TrackingCall::Info))
 }
 
 pub(crate) fn caching(args: &[Bytes]) -> Parsed {
     match &args[2] {
-        word if is(word, "YES") || is(word, "NO") => Err(Refused::from(
-            "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
-        )),
+        word if is(word, "YES") || is(word, "NO") => {
+            call(ClientCall::Tracking(TrackingCall::Caching(is(word, "YES"))))
+        }
         _ => Err(Refused::from(SYNTAX)),
     }
 }
 
 pub(crate) fn getredir(_: &[Bytes]) -> Parsed {
-    Ok(Request::Ready(Reply::Int(-1)))
+    call(ClientCall::Tracking(TrackingCall::Redirection))
 }
 
 pub(crate) fn help(_: &[Bytes]) -> Parsed {
@@ -205,9 +218,9 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
         "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         &[
             "CACHING (YES|NO)",
-            "    Refused: nothing is tracked.",
+            "    Choose whether the keys of the next command are tracked.",
             "GETREDIR",
-            "    Answer -1: nothing is tracked.",
+            "    Return the ID of the connection that gets the invalidations.",
             "GETNAME",
             "    Answer the name of this connection.",
             "ID",
@@ -233,9 +246,9 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "SETNAME <name>",
             "    Name this connection.",
             "TRACKING (ON|OFF) ...",
-            "    OFF is accepted, ON refused: nothing is tracked.",
+            "    Turn invalidation messages for client-side caching on or off.",
             "TRACKINGINFO",
-            "    Say that nothing is tracked.",
+            "    Describe the tracking options of this connection.",
             "UNPAUSE",
             "    End the wait of PAUSE.",
             "UNBLOCK <clientid> [TIMEOUT|ERROR]",

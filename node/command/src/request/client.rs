@@ -42,6 +42,8 @@ pub enum ClientCall {
     Unpause,
     /// REPLY.
     Reply(ReplyMode),
+    /// Client-side caching.
+    Tracking(TrackingCall),
 }
 
 /// CLIENT REPLY.
@@ -83,4 +85,36 @@ pub struct ClientFilter {
     pub skip_me: bool,
     /// At least this old, in seconds.
     pub age_s_min: u64,
+}
+
+/// The options of CLIENT TRACKING ON.
+#[derive(Debug, Clone, Default)]
+pub struct TrackingOptions {
+    /// The ID of the connection that gets the invalidations.
+    pub redirect: Option<i64>,
+    /// BCAST.
+    pub broadcast: bool,
+    /// PREFIX.
+    pub prefixes: Vec<Bytes>,
+    /// OPTIN.
+    pub opt_in: bool,
+    /// OPTOUT.
+    pub opt_out: bool,
+    /// NOLOOP.
+    pub no_loop: bool,
+}
+
+/// The subcommands for client-side caching.
+#[derive(Debug)]
+pub enum TrackingCall {
+    /// TRACKING ON.
+    On(Box<TrackingOptions>),
+    /// TRACKING OFF.
+    Off,
+    /// CACHING YES or NO.
+    Caching(bool),
+    /// TRACKINGINFO.
+    Info,
+    /// GETREDIR.
+    Redirection,
 }

@@ -223,7 +223,10 @@ impl Control {
                 | Control::Wait { .. }
                 | Control::WaitAof { .. }
                 | Control::Client(
-                    ClientCall::Unblock { .. } | ClientCall::Kill(_) | ClientCall::KillAddress(_)
+                    ClientCall::Unblock { .. }
+                        | ClientCall::Kill(_)
+                        | ClientCall::KillAddress(_)
+                        | ClientCall::Tracking(client::TrackingCall::On(_) | client::TrackingCall::Off)
                 )
         )
     }

@@ -1,6 +1,6 @@
 //! `COMMAND` and its subcommands, answered from the table.
 
-use super::{FLAG_NAMES, KeyUse, Keys, Row};
+use super::{FLAG_NAMES, KeyUse, Keys, PUBSUB, Row};
 use crate::errors::Refused;
 use crate::parse::{Parsed, SYNTAX, is};
 use crate::request::Request;

@@ -144,6 +144,8 @@ settings! {
     pubsub_peer_buffer_limit = "pubsub-peer-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Subscriptions of a connection.
     subscriptions_max = "subscriptions-max", Number, 1..=i64::MAX, Node;
+    /// Keys and prefixes that are tracked for client-side caching; 0 = no limit.
+    tracking_table_max_keys = "tracking-table-max-keys", Number, 0..=i64::MAX, Node;
     /// What is told of keys.
     notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX, Cluster;
     /// The database that number 0 stands for on the plain port.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use weir_command::request::pubsub::{Message, Scope};
+use weir_resp::Proto;
 use weir_stream::Reply;
 
 /// What a message counts for beyond its bytes.
@@ -21,6 +22,32 @@ pub enum Delivery {
     },
     /// A line of MONITOR.
     Line(Bytes),
+    /// An invalidation that another connection redirects here, with this one's protocol.
+    Invalidation(Invalidation, Proto),
+}
+
+/// What a client must drop from its cache.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Invalidation {
+    /// One key.
+    Key(Bytes),
+    /// All keys.
+    Everything,
+}
+
+impl Invalidation {
+    pub(crate) fn reply(self, proto: Proto) -> Reply {
+        let keys = match self {
+            Invalidation::Key(key) => Reply::Array(vec![Reply::Bulk(key)]),
+            Invalidation::Everything => Reply::NilBulk,
+        };
+        Reply::Push(match proto {
+            Proto::Resp2 => {
+                vec![Reply::Bulk("message".into()), Reply::Bulk("__redis__:invalidate".into()), keys]
+            }
+            Proto::Resp3 => vec![Reply::Bulk("invalidate".into()), keys],
+        })
+    }
 }
 
 impl Delivery {
@@ -28,6 +55,7 @@ impl Delivery {
     pub fn reply(self) -> Reply {
         let (message, pattern) = match self {
             Delivery::Line(line) => return Reply::Line(line),
+            Delivery::Invalidation(invalidation, proto) => return invalidation.reply(proto),
             Delivery::Message { message, pattern } => (message, pattern),
         };
         let Message { scope, channel, payload } = message;
@@ -44,7 +72,8 @@ impl Delivery {
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Delivery::Line(line) => line.len(),
+                Delivery::Line(text) | Delivery::Invalidation(Invalidation::Key(text), _) => text.len(),
+                Delivery::Invalidation(Invalidation::Everything, _) => 0,
                 Delivery::Message { message, pattern } => {
                     message.channel.len() + message.payload.len() + pattern.as_ref().map_or(0, Bytes::len)
                 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use weir_cluster::acl::directory::Directory;
-use weir_command::request::client::{ClientFilter, ClientType};
+use weir_command::request::client::{ClientFilter, ClientType, TrackingOptions};
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::ClientMemory;
 use weir_shard::{ShardHandle, Unblock};
@@ -85,6 +85,8 @@ pub struct State {
     pub database: weir_stream::Database,
     /// The database that the number 0 stands for.
     pub zero: weir_stream::Database,
+    /// CLIENT TRACKING, without the prefixes.
+    pub tracking: Option<TrackingOptions>,
     /// MONITOR.
     pub monitors: bool,
     /// Channels, patterns and shard channels that it listens to.
@@ -139,6 +141,11 @@ impl Clients {
         });
         registry.open.insert(client.id, client.clone());
         Some(client)
+    }
+
+    /// The connection with this local or global ID.
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.registry.lock().open.get(&self.local_id(id)).cloned()
     }
 
     /// Forgets a closed connection.
@@ -306,6 +313,8 @@ impl Client {
             (state.subscriptions != [0; 3], 'P'),
             (state.blocked_at.is_some() || state.forwarded.is_some(), 'b'),
             (state.queued.is_some(), 'x'),
+            (state.tracking.is_some(), 't'),
+            (state.tracking.as_ref().is_some_and(|tracking| tracking.broadcast), 'B'),
             (state.readonly, 'r'),
         ] {
             if set {
@@ -320,7 +329,7 @@ impl Client {
             line,
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} \
              watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem={} tot-mem=0 events=r \
-             cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+             cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             id,
             self.addr,
             self.local_addr,
@@ -335,6 +344,7 @@ impl Client {
             self.waiting_bytes(),
             state.command,
             text(&state.user),
+            state.tracking.as_ref().map_or(-1, |tracking| tracking.redirect.unwrap_or(0)),
             state.proto,
             text(&state.library_name),
             text(&state.library_version),

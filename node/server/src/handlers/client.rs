@@ -67,6 +67,7 @@ pub(crate) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
         }
         ClientCall::Pause { limit, writes_only } => pause(node, limit, writes_only),
         ClientCall::Unpause => unpause(node),
+        ClientCall::Tracking(call) => super::tracking::execute(node, session, call),
         ClientCall::Reply(_) => Reply::Ok,
     }
 }

@@ -140,7 +140,10 @@ fn clients(node: &Node, out: &mut Fields) {
     out.put("maxclients", node.settings.maxclients.get());
     out.put("client_recent_max_output_buffer", statistics.largest_output_buffer);
     out.put("blocked_clients", statistics.blocked_clients);
-    out.put("tracking_clients", 0);
+    let [clients, items, prefixes] = node.tracking.table.counts();
+    out.put("tracking_clients", clients);
+    out.put("tracking_total_items", items);
+    out.put("tracking_total_prefixes", prefixes);
     out.put("clients_in_timeout_table", statistics.blocked_clients);
     out.put("pubsub_clients", statistics.pubsub_clients);
     out.put("held_commands", statistics.held_commands);

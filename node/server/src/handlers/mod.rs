@@ -18,6 +18,7 @@ mod scan;
 mod scope;
 pub(crate) mod scripts;
 mod statistics;
+mod tracking;
 mod transfer;
 mod wait;
 pub(crate) mod weir;

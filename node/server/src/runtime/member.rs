@@ -306,6 +306,7 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "announce", wiring::announcer(node).run());
     stop.run(env, "subscriptions", node.publisher.clone().follow_map());
     stop.run(env, "subscriber counts", node.publisher.clone().follow_counts());
+    stop.run(env, "tracking", node.tracking.clone().run());
     stop.run(env, "balance", balance::run(node.shards.clone(), node.topology.clone()));
     stop.run(env, "rates", rates::run(env.clone(), node.metrics.clone(), node.observe.rates.clone()));
     stop.run(env, "ready", watch::ready(node.clone()));

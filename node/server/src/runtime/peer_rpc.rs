@@ -122,6 +122,11 @@ impl RpcHandler {
                 let publisher = self.publisher.get().ok_or("this node is still starting")?;
                 publisher.serve_counts(&payload).await.map_err(|error| error.to_string())
             }
+            (Rpc::Changes, _) if from.verified => {
+                let tracking =
+                    self.node.get().and_then(Weak::upgrade).ok_or("still starting")?.tracking.clone();
+                tracking.serve(&payload).await.map_err(|error| error.to_string())
+            }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,
             (Rpc::Broadcast, _) if from.verified => {

@@ -118,7 +118,7 @@ impl Replicas {
 
     fn serve(&mut self, map: &ClusterMap, shard: ShardHandle) {
         let (group, id) = (shard.group().clone(), shard.id().group());
-        shard.attach(wiring::shard_services(&self.node));
+        shard.attach(wiring::shard_services(&self.node, shard.id()));
         // Any later replica waits for the group's leader. Initializing it would create a rival group.
         let has_first_members = map.moving(id).is_none() && !map.membership.floors.contains_key(&id.0);
         if has_first_members {

@@ -14,9 +14,12 @@ use crate::routing::forward::{Forwarder, RequestIds};
 use crate::routing::router::{Held, Router};
 use crate::telemetry::Observe;
 use crate::telemetry::metrics::Metrics;
+use crate::tracking::sources::Sources;
+use crate::tracking::table::{ReplicaSink, Table};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch::channel;
+use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::acl::log::AclLog;
 use weir_cluster::clock::StampClock;
@@ -120,6 +123,12 @@ pub(super) fn assemble(parts: Parts) -> Node {
             peers.clone(),
             parts.stamp_clock.clone(),
         ),
+        tracking: Arc::new(Sources {
+            table: Arc::new(Table::new(run)),
+            topology: topology.clone(),
+            shards: shards.clone(),
+            peers: peers.clone(),
+        }),
         wal: parts.wal,
         dir: parts.dir,
         membership: parts.membership,
@@ -156,12 +165,13 @@ pub(super) fn assemble(parts: Parts) -> Node {
 }
 
 /// What each replica needs from the node.
-pub(super) fn shard_services(node: &Node) -> weir_shard::Services {
+pub(super) fn shard_services(node: &Node, shard: ShardId) -> weir_shard::Services {
     weir_shard::Services {
         settings: node.settings.clone(),
         topology: node.topology.clone(),
         memory: node.clients.memory.clone(),
         events: Arc::<Publisher>::downgrade(&node.publisher),
+        changes: Arc::new(ReplicaSink { table: node.tracking.table.clone(), shard }),
     }
 }
 

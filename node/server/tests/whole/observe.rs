@@ -289,7 +289,7 @@ async fn what_the_cluster_or_a_client_cannot_be_told_is_answered_clearly() {
     script(
         &server,
         "
-        CLIENT TRACKING ON => -ERR CLIENT TRACKING is not supported: *
+        CLIENT TRACKING ON => OK
         CLIENT TRACKING OFF => OK
         CLIENT TRACKING FOO => -ERR syntax error
         CLIENT TRACKINGINFO => [flags [off] redirect -1 prefixes []]

@@ -3,6 +3,7 @@
 //! Raft calls [`Applier`] through [`StateMachine`]. For each command, [`Applier::apply_batch`] changes the state, handles
 //! the effects, serves blocked readers and, on the replica that proposed it, replies to the client.
 
+use super::changes::Changes;
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, awaited};
 use crate::planted::{self, ApplyBugs};
 use crate::request::{Answer, Waiting};
@@ -113,7 +114,10 @@ impl StateMachine for Applier {
         self.core.clock.saw(machine.last_stamp_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.capture.advance(at.index);
-        // Any key may have changed, so wake all blocked clients.
+        // Any key may have changed, so flush the clients' caches and wake all blocked clients.
+        if let Some(services) = self.core.services.get() {
+            services.changes.everything_changed();
+        }
         let State { machine, waiters } = &mut *state;
         waiters.end_unowned(machine);
         let keys = waiters.keys();
@@ -160,6 +164,7 @@ impl Applier {
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         let mut wakeups = Wakeups::default();
+        let mut changes = Changes::if_wanted(&self.core);
         let reply_limit = self.core.reply_limit();
         let mut overdue = false;
         for place in 0..batch.commands.len() {
@@ -170,10 +175,15 @@ impl Applier {
             let listens = has_client || receipts.peek().is_some_and(is_here);
             overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
             let long = overdue || state.machine.is_long_write(command);
+            let tracked =
+                changes.as_mut().map(|changes| (changes, state.machine.baseline(stamp.now_ms, command)));
             let mut apply = || {
                 state.machine.apply_within(stamp, command, listens.then_some(reply_limit), events.is_some())
             };
             let outcome = if long { in_place(apply) } else { apply() };
+            if let Some((changes, baseline)) = tracked {
+                changes.add(place, command, state.machine.touched_since(baseline, &outcome));
+            }
             // A reply that is built only for a receipt has been counted by the leader.
             if has_client {
                 self.core.metrics.count(outcome.lookups);
@@ -193,6 +203,9 @@ impl Applier {
             if let Some(client) = client {
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
+        }
+        if let Some(changes) = changes {
+            changes.report(index);
         }
         waiting.for_each(|observer| observer.answer(Answer::Reply { reply: Reply::Ok, index }));
         if !wakeups.after_batch.is_empty() {

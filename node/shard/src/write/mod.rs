@@ -6,5 +6,6 @@
 pub(crate) mod admission;
 pub(crate) mod applier;
 pub(crate) mod batcher;
+mod changes;
 pub mod chunked;
 pub(crate) mod level_check;

@@ -33,6 +33,7 @@ impl Connection {
         }
         let found = table::find(&args[0]);
         let name = found.map_or("unknown", |row| row.name);
+        self.advance_caching(name);
         let (row, slot) = match self.admit(found, &args) {
             Ok(admitted) => admitted,
             Err(reply) => {

@@ -15,6 +15,7 @@
 //! unsent output, `weir_shard::backlog` for replies not yet encoded, and [`READ_AHEAD_BYTES`] of input. `input.rs` widens
 //! them for a client that sends without reading. An idle connection holds no buffer.
 
+mod caching;
 mod dispatch;
 mod input;
 mod libraries;
@@ -135,7 +136,7 @@ impl Connection {
             return Poll::Ready(());
         }
         for _ in 0..ROUNDS_MAX {
-            let collected = self.collect_answers(cx) | self.send_messages();
+            let collected = self.collect_answers(cx) | self.send_messages() | self.send_invalidations();
             if self.session.client.backlog.overflowed() {
                 self.warn_of_output(self.session.client.backlog.bytes());
                 return Poll::Ready(());
@@ -204,6 +205,9 @@ impl Connection {
                     });
                 } else {
                     self.finish(&done, &answer);
+                }
+                if let Some(ticket) = done.about.tracked {
+                    self.end_tracked(*ticket);
                 }
             }
             any = true;

@@ -25,8 +25,8 @@ use weir_stream::{Reply, glob};
 const SUBSCRIPTIONS_MAX: usize = 64;
 const CHANNEL_BYTES_MAX: usize = 1024;
 /// The commands besides SENTINEL.
-const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setname hello info ping psubscribe \
-                        punsubscribe quit role subscribe unsubscribe";
+const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setname client|tracking hello info \
+                        ping psubscribe punsubscribe quit role subscribe unsubscribe";
 
 pub(super) struct Connection {
     node: Arc<Node>,
@@ -122,6 +122,8 @@ impl Connection {
                     (bulk("modules"), Reply::Array(Vec::new())),
                 ])
             }
+            // rueidis sends this to every server. There are no keys here.
+            Control::Client(ClientCall::Tracking(_)) => Reply::Ok,
             Control::Client(call) => client::execute(node, session, call),
             Control::Info(_) => sentinel.info(),
             Control::Role => Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(sentinel.name)])]),

@@ -98,7 +98,10 @@ impl Sentinel<'_> {
     fn sentinel(&self, node: &NodeEntry, port: u16) -> Reply {
         let flags =
             if self.view.reachable(node.number) { "sentinel" } else { "s_down,sentinel,disconnected" };
-        Reply::Map(instance(&node.id, node, port, flags))
+        let mut fields = instance(&node.id, node, port, flags);
+        // Vert.x needs an even number of fields.
+        fields.push((bulk("voted-leader"), bulk("?")));
+        Reply::Map(fields)
     }
 }
 

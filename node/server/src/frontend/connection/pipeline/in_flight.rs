@@ -11,6 +11,7 @@ use crate::routing::redirect::{NO_LEADER, Redirect};
 use crate::routing::router::Access;
 use crate::session::{Origin, Session, Written};
 use crate::telemetry::metrics::CommandMetrics;
+use crate::tracking::cache::Ticket;
 use bytes::Bytes;
 use std::future::Future;
 use std::pin::Pin;
@@ -50,6 +51,8 @@ pub(crate) struct About {
     pub(crate) finish: Option<Finish>,
     /// WATCH: the keys whose versions are asked for.
     pub(crate) watched: Vec<Bytes>,
+    /// Its keys, if the client caches.
+    pub(crate) tracked: Option<Box<Ticket>>,
     /// The call, if it waits.
     pub(crate) origin: Option<Box<Origin>>,
     /// Its row and arguments, for SLOWLOG, if they are worth it.
@@ -393,6 +396,9 @@ impl InFlight {
                 }
             }
         };
+        if let (Some(ticket), Some((shard, Some(index)))) = (&mut self.about.tracked, done.written) {
+            ticket.logged_at = Some((shard, index));
+        }
         match done.written {
             Some((shard, Some(index))) => written.acknowledge(shard, index),
             Some((shard, None)) => written.note_unknown(shard),

@@ -39,6 +39,8 @@ impl Connection {
         matches!(self.class, Class::Writes | Class::Scripts | Class::Mixed)
             && reach == self.reach_of(slot)
             && !self.session.readonly
+            // NOLOOP needs each write as a command of its own in the log.
+            && !self.session.cache.as_ref().is_some_and(|cache| cache.options.no_loop)
             && match (request, class) {
                 (Request::Script(_), _) => true,
                 (Request::Read(..), Class::Reads) => is_plain(),

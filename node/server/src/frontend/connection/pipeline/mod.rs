@@ -45,6 +45,7 @@ impl Connection {
             waits,
             finish,
             watched: Vec::new(),
+            tracked: None,
             origin: None,
             revoked: None,
             args: Vec::new(),

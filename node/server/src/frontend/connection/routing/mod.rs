@@ -46,6 +46,7 @@ impl Connection {
             ShardRequest::Read(..) => Class::Reads,
             ShardRequest::Script(..) => Class::Scripts,
         };
+        let tracked = self.track(&request);
         let class = self.extend_sequence(&request, class, slot);
         let (stage, class) = match &self.lane {
             Some(lane) => {
@@ -85,7 +86,7 @@ impl Connection {
         };
         self.push(row.name, stage, class, waits, finish);
         if let Some(command) = self.in_flight.back_mut() {
-            command.about.watched = watched;
+            (command.about.watched, command.about.tracked) = (watched, tracked);
         }
     }
 

@@ -1,0 +1,49 @@
+//! Collects the keys that a log entry changes, while clients cache keys.
+
+use crate::services::ChangeSink;
+use crate::state::Core;
+use std::collections::BTreeMap;
+use weir_env::planted::{Bug, planted};
+use weir_stream::{Command, Key, Touched};
+
+pub(super) struct Changes<'a> {
+    sink: &'a dyn ChangeSink,
+    /// `None` once any key may have changed.
+    keys: Option<BTreeMap<Key, Use>>,
+}
+
+struct Use {
+    /// The position of the first command that used the key.
+    command: usize,
+    changed: bool,
+    is_attributable: bool,
+}
+
+impl<'a> Changes<'a> {
+    /// Call this under the state lock: a client that starts to track a key later then reads the entry's result.
+    pub(super) fn if_wanted(core: &'a Core) -> Option<Changes<'a>> {
+        let sink = &*core.services.get()?.changes;
+        sink.is_active().then(|| Changes { sink, keys: Some(BTreeMap::new()) })
+    }
+
+    pub(super) fn add(&mut self, position: usize, command: &Command, touched: Option<Vec<Touched>>) {
+        let (Some(keys), Some(touched)) = (&mut self.keys, touched) else {
+            self.keys = None;
+            return;
+        };
+        for Touched { key, was_due, changed, .. } in touched {
+            let known =
+                keys.entry(key).or_insert(Use { command: position, changed: false, is_attributable: true });
+            known.changed |= changed && !(was_due && planted(Bug::LoseInvalidation));
+            // One command holds the scripts of several clients.
+            known.is_attributable &= known.command == position && !was_due && !command.is_script();
+        }
+    }
+
+    pub(super) fn report(self, index: u64) {
+        let Some(keys) = self.keys else { return self.sink.everything_changed() };
+        for (key, known) in keys.iter().filter(|(_, known)| known.changed) {
+            self.sink.key_changed(index, key, known.is_attributable);
+        }
+    }
+}
