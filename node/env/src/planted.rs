@@ -99,6 +99,8 @@ bugs! {
     PauseAllDatabases, "pause-all-databases", "An import that follows one database pauses expiry in all of them";
     WaitIgnoresNewLeader, "wait-ignores-new-leader", "WAIT counts no replica of a shard that another node leads";
     LoseInvalidation, "lose-invalidation", "Clients that cache a key are not told when it expires";
+    MergeNothing, "merge-nothing", "PFMERGE ignores its sources";
+    TrimWholeBlocks, "trim-whole-blocks", "A small MAXLEN ~ removes only whole blocks";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

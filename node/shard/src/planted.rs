@@ -163,6 +163,12 @@ fn spoiled<'a>(
         Command::Xnack(nack) if planted(Bug::SilentBackoff) && nack.mode == NackMode::Silent => {
             Cow::Owned(Command::Xnack(Xnack { mode: NackMode::Fail, ..nack.clone() }))
         }
+        Command::EditHyperLogLog { keys, edit } if planted(Bug::MergeNothing) => {
+            Cow::Owned(Command::EditHyperLogLog { keys: keys[..1].to_vec(), edit: edit.clone() })
+        }
+        Command::Xtrim { key, trim } if planted(Bug::TrimWholeBlocks) && trim.approximate => {
+            Cow::Owned(Command::Xtrim { key: key.clone(), trim: Trim { limit: Some(0), ..*trim } })
+        }
         Command::Delivery(delivery) => {
             spoiled_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)
         }

@@ -14,6 +14,8 @@ pub(crate) const DELETED_RETRIES_LEAVE: &str = "deleted_retries_leave";
 pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
+pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
+pub(crate) const SMALL_CAPS_HOLD: &str = "small_caps_hold";
 
 /// No other client uses this database.
 pub(crate) const FOLLOWED_DATABASE: u8 = 4;
@@ -47,7 +49,9 @@ pub(crate) struct Kind {
 }
 
 /// The drills that run during the faults.
-pub(crate) const KINDS: [Kind; 5] = [
+pub(crate) const KINDS: [Kind; 7] = [
+    Kind { invariant: ESTIMATES_ARE_KEPT, steps: merge_hyperloglogs, rounds_max: 1 },
+    Kind { invariant: SMALL_CAPS_HOLD, steps: cap_stream, rounds_max: 1 },
     Kind { invariant: SKIPPED_ENTRIES_STAY, steps: skip_entries, rounds_max: 3 },
     Kind { invariant: DELETED_RETRIES_LEAVE, steps: delete_retry, rounds_max: 3 },
     Kind { invariant: RETURNS_SKIP_BACKOFF, steps: return_job, rounds_max: 2 },
@@ -66,6 +70,19 @@ pub(crate) fn matches(expected: &str, reply: &str) -> bool {
         Some(part) => format!(" {reply} ").contains(&format!(" {part} ")),
         None => expected == reply,
     }
+}
+
+fn merge_hyperloglogs(_: &mut StdRng) -> Vec<Step> {
+    vec![
+        Write("PFADD KEY a b c; PFADD KEY:other c d", "1"),
+        Write("PFMERGE KEY KEY:other", "OK"),
+        Read("PFCOUNT KEY", "4"),
+        Write("PFADD KEY a d", "0"),
+    ]
+}
+
+fn cap_stream(_: &mut StdRng) -> Vec<Step> {
+    vec![Write("XADD KEY 1 f a; XADD KEY 2 f b; XADD KEY 3 f c", "3-0"), Write("XTRIM KEY MAXLEN ~ 1", "2")]
 }
 
 fn skip_entries(rng: &mut StdRng) -> Vec<Step> {

@@ -165,6 +165,8 @@ pub(crate) const WORDS: [(&str, &str); 53] = [
         "a retry whose entry is deleted counts as dropped and frees its place under MAXPENDING",
     ),
     (drills::RETURNS_SKIP_BACKOFF, "a job returned with XNACK SILENT is available at once"),
+    (drills::ESTIMATES_ARE_KEPT, "a HyperLogLog counts all that was added or merged"),
+    (drills::SMALL_CAPS_HOLD, "MAXLEN ~ leaves at most twice its length"),
     (drills::TIMERS_ARE_REPLACED, "XSCHEDULE ADD REPLACE moves a waiting timer and re-arms a fired one"),
     (
         drills::EXPIRY_PAUSES_PER_DATABASE,

@@ -39,6 +39,8 @@ const TOPICS: [(&str, &str); 69] = [
     ("transactions_are_whole", "atomicity"),
     ("reads_are_fresh", "consistency"),
     ("caches_converge", "consistency"),
+    ("estimates_are_kept", "consistency"),
+    ("small_caps_hold", "consistency"),
     ("linearizable", "consistency"),
     ("surface", "consistency"),
     ("collections", "consistency"),

@@ -67,6 +67,8 @@ impl Bug {
             | ServerBug::KeepDeletedRetries
             | ServerBug::SilentBackoff
             | ServerBug::IgnoreReplace
+            | ServerBug::MergeNothing
+            | ServerBug::TrimWholeBlocks
             | ServerBug::PauseAllDatabases
             | ServerBug::DeadLetterWithoutWake => Scenario::Retries,
         }
@@ -172,6 +174,8 @@ impl Bug {
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],
+            ServerBug::MergeNothing => &["estimates_are_kept"],
+            ServerBug::TrimWholeBlocks => &["small_caps_hold"],
             ServerBug::IgnoreReplace => &["timers_are_replaced"],
             ServerBug::PauseAllDatabases => &["expiry_pauses_per_database"],
             ServerBug::PurgeTooMuch => &[

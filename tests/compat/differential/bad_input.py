@@ -52,5 +52,6 @@ def spoiled(args):
             yield args[:at] + [STREAM if args[at] in STRINGS else STRINGS[0]] + args[at + 1:]
             yield args[:at] + ["{d}none"] + args[at + 1:]
     yield args[:1]
+    yield ["COMMAND", "GETKEYSANDFLAGS", *args]
     for other in NONSENSE[:4]:
         yield args + [other]

@@ -2,12 +2,14 @@
 
 import bits
 import hashes
+import hyperloglog
 import lists
 import sets
 import sorted_sets
 import sorts
 
-FAMILIES = {"hashes": hashes, "sets": sets, "sorted-sets": sorted_sets, "lists": lists, "sorts": sorts, "bits": bits}
+FAMILIES = {"hashes": hashes, "sets": sets, "sorted-sets": sorted_sets, "lists": lists, "sorts": sorts, "bits": bits,
+            "hyperloglog": hyperloglog}
 KEYS = [f"{{d}}s{n}" for n in range(5)] + [f"{{d}}t{n}" for n in range(3)]
 AUTO = KEYS[4]
 STRINGS = [f"{{d}}t{n}" for n in range(4)]

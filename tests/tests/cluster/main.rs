@@ -58,6 +58,7 @@ mod retries;
 mod scan;
 mod script_limits;
 mod settings;
+mod single_redis;
 mod slow;
 mod space;
 mod stories;

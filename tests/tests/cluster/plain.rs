@@ -103,8 +103,9 @@ async fn pipelines_keep_their_order_and_transactions_are_one_unit() {
         (format!("XLEN {there}"), "QUEUED"),
         (
             "EXEC".into(),
-            "-CROSSSLOT Keys in request don't hash to the same slot. Select a database from 1 to 15 (end the URL in /1), \
-             give the keys a common {hash tag}, or run a single shard (--shards 1)",
+            "-CROSSSLOT Keys in request don't hash to the same slot. This connection uses database 0, which is sharded. \
+             Set the client's database to one from 1 to 15, start the nodes with --plain-database 1, or give the keys a common \
+             {hash tag}",
         ),
     ]) {
         assert_eq!(ask(&mut c, &command).await, reply, "{command}");
