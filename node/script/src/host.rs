@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use weir_cluster::functions::Functions;
 use weir_cluster::scripts::Library;
 use weir_command::error;
 use weir_command::request::pubsub::Message;
-use weir_env::{Clock, in_place};
+use weir_env::in_place;
 use weir_stream::{Cause, Op, Query, Reply, Trial};
 
 /// Luas that are kept for the next script.

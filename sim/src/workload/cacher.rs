@@ -116,7 +116,7 @@ impl Cache {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match tokio::time::timeout_at(deadline, self.connection.receive()).await.ok()?.ok()? {
-                Value::Push(push) if let [_, Value::Array(keys)] = &push[..] => {
+                Value::Push(ref push) if let [_, Value::Array(keys)] = &push[..] => {
                     self.values.retain(|key, _| !keys.contains(&Value::Bulk(key.clone().into())));
                 }
                 Value::Push(_) => self.values.clear(),

@@ -82,7 +82,9 @@ impl Publisher {
             }
             tokio::select! {
                 biased;
-                Some(removed) = loops.next() => _ = followed.remove(&removed),
+                Some(removed) = loops.next() => {
+                    followed.remove(&removed);
+                }
                 _ = changed.changed() => {}
             }
         }

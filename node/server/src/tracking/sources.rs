@@ -65,7 +65,9 @@ impl Sources {
             loops.extend(new.map(|id| self.follow(id)));
             tokio::select! {
                 biased;
-                Some(ended) = loops.next() => _ = followed.remove(&ended),
+                Some(ended) = loops.next() => {
+                    followed.remove(&ended);
+                }
                 _ = timeout(INTERVAL, self.table.opened.notified()) => {}
             }
         }
