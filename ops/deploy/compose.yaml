@@ -6,6 +6,9 @@ x-node: &node
   environment:
     WEIR_CLUSTER: n1=n1:7001,n2=n2:7001,n3=n3:7001
     WEIR_REPLACE: "true"
+    WEIR_REPLICA_PORT: ${WEIR_REPLICA_PORT:-0}
+    WEIR_SENTINEL_PORT: ${WEIR_SENTINEL_PORT:-0}
+    WEIR_PLAIN_DATABASE: ${WEIR_PLAIN_DATABASE:-0}
     WEIR_MAXMEMORY: 800mb
     WEIR_REQUIREPASS: &password ${WEIR_PASSWORD:?set WEIR_PASSWORD to a long random password}
     # For `docker compose exec n1 weir ...`.
