@@ -60,6 +60,8 @@ async fn each_mode_reports_the_keys_that_it_covers() {
     script(&mut writer, "SET a 2 => OK\n SET b 1 PX 20 => OK").await;
     invalidates(&mut narrow, "b").await;
     invalidates(&mut narrow, "b").await;
+    script(&mut writer, "MULTI => OK\n SET b 1 => QUEUED\n DEL b => QUEUED\n EXEC => [OK, 1]").await;
+    invalidates(&mut narrow, "b").await;
     script(&mut narrow, "CLIENT TRACKING OFF => OK\n CONFIG SET tracking-table-max-keys 1 => OK").await;
 
     let mut full = tracking(plain(&cluster, 0).await, "").await;

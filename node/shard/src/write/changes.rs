@@ -4,7 +4,7 @@ use crate::services::ChangeSink;
 use crate::state::Core;
 use std::collections::BTreeMap;
 use weir_env::planted::{Bug, planted};
-use weir_stream::{Command, Key, Touched};
+use weir_stream::{Command, Element, Key, Touched};
 
 pub(super) struct Changes<'a> {
     sink: &'a dyn ChangeSink,
@@ -31,7 +31,10 @@ impl<'a> Changes<'a> {
             self.keys = None;
             return;
         };
+        let writes = writes_per_key(command);
         for Touched { key, was_due, changed, .. } in touched {
+            // A key that is created, read and deleted again has no version before or after.
+            let changed = changed || writes.get(&key).is_some_and(|count| *count > 1);
             let known =
                 keys.entry(key).or_insert(Use { command: position, changed: false, is_attributable: true });
             known.changed |= changed && !(was_due && planted(Bug::LoseInvalidation));
@@ -46,4 +49,16 @@ impl<'a> Changes<'a> {
             self.sink.key_changed(index, key, known.is_attributable);
         }
     }
+}
+
+fn writes_per_key(command: &Command) -> BTreeMap<&Key, usize> {
+    use Command::{Checked, Exec, ExecWatched, InDatabase, Script, WithRefs, WithSettings};
+    let mut writes = BTreeMap::new();
+    command.walk(&mut |element, _| match element {
+        Element::Command(Exec(_) | ExecWatched { .. } | Script { .. } | Checked { .. }) => {}
+        Element::Command(InDatabase { .. } | WithRefs { .. } | WithSettings { .. }) => {}
+        Element::Command(write) => write.keys().for_each(|key| *writes.entry(key).or_default() += 1),
+        Element::Query(_) | Element::Answer(_) => {}
+    });
+    writes
 }
