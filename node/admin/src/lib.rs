@@ -28,5 +28,10 @@ pub use streams::{GroupRow, Split, StreamList, StreamRow, StreamTotals};
 pub use table::format_table;
 pub use verification::{Alarm, Verdict};
 
-/// The client name that Weir's tools give in HELLO. Such a connection sees the real database numbers despite `plain-database`.
+/// Whether this is a client name that Weir's tools give in HELLO. They see the real database numbers despite `plain-database`.
+pub fn is_tool(name: &[u8]) -> bool {
+    [TOOL_NAME, "weir-consumers", "weir-dlq", "weir-tail"].iter().any(|tool| tool.as_bytes() == name)
+}
+
+/// The client name of a tool that has no more specific one.
 pub const TOOL_NAME: &str = "weir-cli";

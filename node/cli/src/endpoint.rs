@@ -92,7 +92,6 @@ impl Endpoint {
             (None, Some(password)) => Options::default().password(password),
             (None, None) => Options::default(),
         };
-        let options = options.name(weir_admin::TOOL_NAME);
         let Some(TlsOptions { files, trust, server_name }) = &self.tls else { return options };
         let mut tls = match trust {
             Trust::Checked => Tls::trusting(&files.ca),

@@ -56,6 +56,8 @@ pub struct PlainPorts {
     pub sentinel: u16,
     /// `plain-port-tls`.
     pub tls: bool,
+    /// `plain-database`.
+    pub database: u8,
 }
 
 /// The state of a replica as clients see it.
@@ -132,8 +134,8 @@ impl View {
 
     /// The plain port of `node`, if a client of this node's plain port could switch to it now.
     pub fn usable_plain_port(&self, node: NodeId) -> Option<u16> {
-        let ports = self.plain_ports(node);
-        (ports.plain != 0 && ports.tls == self.plain_ports(self.me).tls && self.reachable(node))
+        let (ports, own) = (self.plain_ports(node), self.plain_ports(self.me));
+        (ports.plain != 0 && (ports.tls, ports.database) == (own.tls, own.database) && self.reachable(node))
             .then_some(ports.plain)
     }
 

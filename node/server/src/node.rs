@@ -26,7 +26,7 @@ use weir_cluster::acl::log::{AclLog, Event, Reason};
 use weir_cluster::clock::StampClock;
 use weir_cluster::identity::Identity;
 use weir_cluster::level::Feature;
-use weir_cluster::topology::Topology;
+use weir_cluster::topology::{PlainPorts, Topology};
 use weir_command::table::Row;
 use weir_config::Config;
 use weir_config::settings::Settings;
@@ -128,6 +128,9 @@ impl Node {
     /// Updates the services that keep a copy of a setting, and the connections that are idle.
     pub(crate) fn settings_changed(&self) {
         self.stamp_clock.set_step_ms_max(self.settings.clock_step_ms_max.get().unsigned_abs());
+        let (ports, database) =
+            (self.topology.view().plain_ports(self.number()), self.settings.database_zero().number());
+        self.topology.set_plain_ports(self.number(), PlainPorts { database, ..ports });
         self.clients.wake_all();
     }
 

@@ -58,10 +58,15 @@ async fn the_plain_database_is_number_zero_for_applications_but_not_for_tools() 
     let cluster = start(3, PLAIN).await;
     let (mut admin, mut idle) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
     script(&mut idle, "XADD hidden 1-1 f v => 1-1").await;
+    script(&mut idle, "XGROUP CREATE hidden unseen 0 => OK\n XGROUP CREATECONSUMER hidden unseen ann => 1")
+        .await;
+    idle.send(&["BLPOP", "never", "0"]).await.unwrap();
     script(&mut admin, "CONFIG SET plain-database 2 notify-keyspace-events E$ => OK").await;
     assert!(tokio::time::timeout(PATIENCE, idle.receive()).await.unwrap().is_err());
-    let warns =
-        async || std::fs::read_to_string(cluster.log(2)).unwrap().contains("hides the keys of database 0");
+    let leader = leader_of(&cluster, "hidden").await;
+    let warns = async || {
+        std::fs::read_to_string(cluster.log(leader)).unwrap().contains("hides the keys of database 0")
+    };
     wait_until("a node warns of the hidden key", warns).await;
 
     let (mut app, mut subscriber, mut tool) =
@@ -82,6 +87,12 @@ async fn the_plain_database_is_number_zero_for_applications_but_not_for_tools() 
     let keyspace = ask(&mut app, "INFO keyspace").await;
     assert!(keyspace.contains("db0:keys=3,") && keyspace.matches("keys=").count() == 1, "{keyspace}");
     assert_has(&ask(&mut app, "CLIENT INFO").await, " db=0 ");
+    let url = format!("redis://127.0.0.1:{}", cluster.plain_port(0));
+    let listed = std::process::Command::new(cluster.binary())
+        .args(["consumers", "hidden", "unseen", "--url", &url])
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&listed.stdout).contains("ann "), "{listed:?}");
     script(&mut tool, "DBSIZE => 2\n SELECT 2 => OK\n DBSIZE => 3").await;
 }
 

@@ -105,6 +105,12 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         {
             return failed(&name, &why);
         }
+        // Nodes of older versions would go on serving the real database 0.
+        if name == "plain-database"
+            && let Err(why) = node.topology.map().level().require(Feature::Corrections)
+        {
+            return failed(&name, &why);
+        }
         let for_all = plain_port && Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster));
         if for_all && value.eq_ignore_ascii_case("default") {
             if let Err(why) = node.topology.map().level().require(Feature::OneServer) {

@@ -82,7 +82,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
                 ));
             }
             if let Some(name) = name {
-                if name == weir_admin::TOOL_NAME {
+                if weir_admin::is_tool(&name) {
                     session.set_zero(None);
                 }
                 session.client.update(|state| state.name = name);

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
+use weir_cluster::topology::PlainPorts;
 use weir_command::error;
 use weir_env::time::{Duration, Instant, sleep, timeout_at};
 use weir_shard::{Answer, ReadMode, Unblock};
@@ -103,17 +104,25 @@ pub(super) async fn db_size(node: &Arc<Node>, scope: &Scope) -> Reply {
     Reply::Int(counts.iter().map(count).sum())
 }
 
-/// Logs a warning if `plain-database` has no effect, or hides keys.
-pub(crate) async fn check_plain_database(node: &Arc<Node>) {
-    let database = node.settings.plain_database.get();
-    if let Err(why) = node.topology.map().level().require(Feature::Databases) {
-        tracing::warn!("plain-database has no effect yet: {why}");
-    } else if let Reply::Int(keys @ 1..) = db_size(node, &Scope::All).await {
-        tracing::warn!(
-            keys,
-            "plain-database = {database} hides the keys of database 0 from the plain port; the client port still serves them"
-        );
+/// Says if `plain-database` has no effect, differs between nodes, or hides keys.
+pub(crate) async fn plain_database_problem(node: &Arc<Node>) -> Option<String> {
+    let database = Some(node.settings.database_zero().number()).filter(|number| *number != 0)?;
+    let view = node.topology.view();
+    if let Err(why) = view.map.level().require(Feature::Databases) {
+        return Some(format!("plain-database has no effect yet: {why}"));
     }
+    let differs = |ports: PlainPorts| ports.plain != 0 && ports.database != database;
+    if let Some(other) = view.map.nodes.iter().find(|other| differs(view.plain_ports(other.number))) {
+        return Some(format!(
+            "plain-database is {database} here but not on {}, so their plain ports show different data; set it for all nodes \
+             with CONFIG SET on a plain port",
+            other.name
+        ));
+    }
+    // Each node reports on the shards that it leads.
+    matches!(db_size(node, &Scope::Led).await, Reply::Int(1..)).then(|| {
+        format!("plain-database = {database} hides the keys of database 0 from the plain port; the client port still serves them")
+    })
 }
 
 /// Empties database 0, or `all` databases: one log entry for each shard, and more if slots move meanwhile.

@@ -156,7 +156,10 @@ impl Member {
             ReplicaPorts { plaintext: config.replica_port, tls: config.tls_replica_port },
         );
         let (plain, sentinel) = (config.advertised_plain_port(), config.advertised_sentinel_port());
-        topology.set_plain_ports(me, PlainPorts { plain, sentinel, tls: config.plain_port_tls });
+        topology.set_plain_ports(
+            me,
+            PlainPorts { plain, sentinel, tls: config.plain_port_tls, database: config.plain_database as u8 },
+        );
         let _ = rpc.topology.set(topology.clone());
         topology
     }

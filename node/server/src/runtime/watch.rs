@@ -14,6 +14,7 @@ use weir_store::Wal;
 
 /// A leader that does not serve yet is looked at this often.
 const NOT_YET_SERVING: Duration = Duration::from_millis(10);
+const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
 /// A log that failed ends the node: nothing it says afterwards could be kept.
 pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
@@ -143,16 +144,15 @@ pub(super) async fn settings(node: Arc<Node>) {
     }
 }
 
-/// Checks `plain-database` once the node is ready, and after each change for all nodes.
+/// Logs each new problem with `plain-database`. An import or another node's restart can cause one at any time.
 pub(super) async fn plain_database(node: Arc<Node>) {
-    let (mut changed, mut checked) = (node.topology.changed(), 0);
+    let mut logged = None;
     loop {
-        let database = node.settings.plain_database.get();
-        if node.has_been_ready() && std::mem::replace(&mut checked, database) != database && database != 0 {
-            crate::handlers::plain_port::check_plain_database(&node).await;
+        sleep(PLAIN_DATABASE_CHECK).await;
+        let problem = crate::handlers::plain_port::plain_database_problem(&node).await;
+        if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+            tracing::warn!("{problem}");
         }
-        if changed.changed().await.is_err() {
-            return;
-        }
+        logged = problem;
     }
 }

@@ -19,6 +19,7 @@ use weir_command::request::client::ClientCall;
 use weir_command::request::pubsub::{Message, PubSubCall, Scope, SubscriptionKind};
 use weir_command::{Control, Request, error, reply, table};
 use weir_env::BoxStream;
+use weir_env::time::{Duration, sleep};
 use weir_resp::{Decoder, Limits};
 use weir_stream::{Reply, glob};
 
@@ -56,6 +57,8 @@ impl Connection {
         let limits = Limits { args_max: SUBSCRIPTIONS_MAX, ..Limits::before_login() };
         let (mut decoder, mut input) = (Decoder::new(limits), BytesMut::new());
         while !self.session.closing {
+            let idle_max = Duration::from_secs(self.node.settings.timeout.size() as u64);
+            let may_idle = idle_max.is_zero() || self.session.subscriptions.count(None) > 0;
             let reply = match decoder.next(&mut input) {
                 Ok(Some(args)) => self.execute(&args),
                 Ok(None) => tokio::select! {
@@ -65,6 +68,7 @@ impl Connection {
                         self.session.closing = read? == 0;
                         continue;
                     }
+                    () = sleep(idle_max), if !may_idle => break,
                 },
                 Err(broken) => {
                     self.session.closing = true;

@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn the_choice_follows_the_leader_among_usable_ports() {
         let topology = topology(1);
-        let ports = PlainPorts { plain: 6379, sentinel: 26379, tls: false };
+        let ports = PlainPorts { plain: 6379, sentinel: 26379, ..PlainPorts::default() };
         (1..=3).for_each(|node| topology.set_plain_ports(node, ports));
         let elect = |term, leader| {
             (0..3)
@@ -53,6 +53,8 @@ mod tests {
         elect(2, Some(3));
         assert_eq!(chosen(), Some(3));
         topology.set_plain_ports(3, PlainPorts { tls: true, ..ports });
+        assert_eq!(chosen(), Some(1));
+        topology.set_plain_ports(3, PlainPorts { database: 1, ..ports });
         assert_eq!(chosen(), Some(1));
         [2, 2, 3, 3].into_iter().for_each(|node| topology.missed(node));
         assert_eq!(chosen(), None);

@@ -45,8 +45,15 @@ impl Connection {
     /// Closes the connection once `plain-database` has changed, or one pool would show two sets of data.
     pub(crate) fn follow_plain_database(&mut self) {
         let session = &mut self.session;
-        if session.follows_plain_database && session.zero != self.node.settings.database_zero() {
-            session.closing |= session.zero != self.node.plain_database();
+        if session.follows_plain_database
+            && session.zero != self.node.settings.database_zero()
+            && session.zero != self.node.plain_database()
+        {
+            session.closing = true;
+            // A blocked command might never end.
+            if self.in_flight.iter().any(|command| command.about.waits) {
+                session.client.kill();
+            }
         }
     }
 
