@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::sync::watch;
 use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
 use weir_config::Durability;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until};
@@ -97,11 +98,8 @@ impl<'a> Wait<'a> {
     /// Asks for one more replica at a time, so that there is a proven number whenever the wait ends.
     async fn ask_leader(&self, id: ShardId, index: u64, wanted: usize) -> usize {
         let ask = async |wanted: usize| {
-            let election = if wanted == 0 { Duration::ZERO } else { self.node.router.hold_max() };
-            let hold = Instant::now() + election;
-            let hold = self.deadline.map_or(hold, |deadline| deadline.min(hold));
             let work = Forwarded::Replicas { index, wanted, until: self.deadline };
-            match self.node.forwarder.insist(id, work, hold).await {
+            match self.node.forwarder.insist(id, work, self.hold(wanted > 0)).await {
                 Ok(Answer::Reply { reply: Reply::Int(count), .. }) => count as usize,
                 _ => 0,
             }
@@ -135,9 +133,35 @@ impl<'a> Wait<'a> {
             }
         };
         match synced {
-            Some(index) => (true, self.ask_leader(id, index, wanted).await),
+            Some(index) => futures_util::join!(
+                self.synced_on_leader(id, index, local),
+                self.ask_leader(id, index, wanted)
+            ),
             None => (false, 0),
         }
+    }
+
+    /// Followers can commit an entry before their leader has synced it. Below format level 7 the leader cannot be asked.
+    async fn synced_on_leader(&self, id: ShardId, index: u64, waits: bool) -> bool {
+        let mut is_synced = index == 0 || !self.node.topology.map().level().has(Feature::Corrections);
+        self.until_ended(async {
+            while !is_synced {
+                let answer = self.node.forwarder.insist(id, Forwarded::Synced(index), self.hold(waits)).await;
+                is_synced = matches!(answer, Ok(Answer::Reply { reply: Reply::Int(1), .. }));
+                if is_synced || !waits || answer.is_err() {
+                    break;
+                }
+                sleep(LOCAL_SYNC_POLL).await;
+            }
+        })
+        .await;
+        is_synced
+    }
+
+    /// Until when a request waits for its shard to have a leader.
+    fn hold(&self, waits: bool) -> Instant {
+        let hold = Instant::now() + if waits { self.node.router.hold_max() } else { Duration::ZERO };
+        self.deadline.map_or(hold, |deadline| deadline.min(hold))
     }
 
     async fn synced_here(&self, shard: &ShardHandle, index: u64, waits: bool) -> bool {

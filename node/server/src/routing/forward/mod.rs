@@ -70,6 +70,8 @@ pub(crate) enum Forwarded {
         /// How long to wait for them; `None` is for ever.
         until: Option<Instant>,
     },
+    /// WAITAOF: whether the leader has synced its log up to this index. Needs format level 7.
+    Synced(u64),
     /// CLIENT UNBLOCK: whether it ended somebody's wait.
     Unblock {
         /// Whose.
@@ -94,7 +96,7 @@ impl Forwarded {
         match self {
             Forwarded::Write(_, wait) | Forwarded::Read(_, wait) => wait.map(|wait| wait.until),
             Forwarded::Replicas { until, .. } => Some(*until),
-            Forwarded::Script(_) | Forwarded::Unblock { .. } => None,
+            Forwarded::Script(_) | Forwarded::Synced(_) | Forwarded::Unblock { .. } => None,
         }
     }
 
@@ -113,7 +115,7 @@ impl Forwarded {
             Forwarded::Write(command, _) => command.find_slot(|slot| slots.contains(slot)).is_some(),
             Forwarded::Read(query, _) => query.find_slot(|slot| slots.contains(slot)).is_some(),
             Forwarded::Script(call) => call.reach().meets_any(slots),
-            Forwarded::Replicas { .. } | Forwarded::Unblock { .. } => false,
+            Forwarded::Replicas { .. } | Forwarded::Synced(_) | Forwarded::Unblock { .. } => false,
         }
     }
 
@@ -250,6 +252,7 @@ impl Forwarder {
                 Forwarded::Replicas { index, wanted, until } => {
                     Started::Replicas(Box::pin(wait_replicas(shard, index, wanted, until)))
                 }
+                Forwarded::Synced(index) => Started::Ended((shard.group().durable_index() >= index).into()),
                 Forwarded::Unblock { waiter, how } => Started::Ended(i64::from(shard.unblock(waiter, how))),
             })
             .collect();

@@ -47,6 +47,8 @@ enum Encoded {
     InDatabase(Database, Option<Bytes>, Script),
     /// From format level 4 on: a script with its SHA-1 in place of its text.
     Digest(Option<Database>, Script),
+    /// From format level 7 on.
+    Synced(u64),
 }
 
 /// A transaction with scripts in it.
@@ -106,6 +108,7 @@ impl Request {
             Forwarded::Replicas { index, wanted, until } => {
                 Encoded::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
             }
+            Forwarded::Synced(index) => Encoded::Synced(*index),
             Forwarded::Unblock { waiter, how } => {
                 Encoded::Unblock { waiter: *waiter, error: *how == Unblock::Error }
             }
@@ -197,6 +200,7 @@ impl Request {
                     Encoded::Replicas { index, wanted, ms } => {
                         Forwarded::Replicas { index, wanted: wanted as usize, until: until(ms) }
                     }
+                    Encoded::Synced(index) => Forwarded::Synced(index),
                     Encoded::Unblock { waiter, error } => {
                         let how = if error { Unblock::Error } else { Unblock::Timeout };
                         Forwarded::Unblock { waiter, how }
