@@ -24,6 +24,8 @@ use weir_stream::cold::Access;
 const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
 /// After a script has called a long command, rounds run on another thread for this long.
 const OFF_THREAD_FOR: Duration = Duration::from_secs(1);
+/// A follower's round waits this long to catch up. After that, the failed scripts wait alone.
+const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 /// So does a round that has to replay more than this.
 const REPLAY_INLINE_BYTES_MAX: usize = 256 << 10;
 /// A request whose result was discarded this often runs alone.
@@ -134,21 +136,37 @@ impl ScriptRounds {
             .for_each(|requests| redirect(requests, |request| request.mode == ReadMode::Leader));
         let mut alone: Vec<_> =
             round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
+        let mut failed = self.run_on_follower(round, &mut alone, false).await;
+        if !failed.is_empty() && matches!(timeout(CATCH_UP_MAX, self.freshness.catch_up()).await, Ok(true)) {
+            failed = self.run_on_follower(failed, &mut alone, true).await;
+        }
+        alone.extend(failed);
+        alone.into_iter().for_each(|(reach, requests)| self.queue.run_alone(reach, requests, None));
+    }
+
+    /// Returns the groups whose errors may come from lag, unless the replica has just `caught_up`.
+    async fn run_on_follower(
+        &mut self,
+        round: ByReach,
+        alone: &mut Vec<(Reach, VecDeque<ScriptRequest>)>,
+        caught_up: bool,
+    ) -> ByReach {
+        let mut failed = ByReach::new();
         if !round.is_empty()
             && let Some((machine, now_ms)) = self.freshness.copy().await
         {
             for mut group in self.run(round, Replay::new(machine, Vec::new()), now_ms, false).await {
-                if group.may_have_lagged() {
-                    alone.push((group.reach, group.discard()));
+                if !caught_up && group.may_have_lagged() {
+                    failed.insert(group.reach, group.discard());
                     continue;
                 }
-                self.requeue(&mut group, &mut alone);
+                self.requeue(&mut group, alone);
                 self.settlement.on_follower(group);
             }
         } else {
             round.into_values().flatten().for_each(|request| request.fail(Answer::Moved));
         }
-        alone.into_iter().for_each(|(reach, requests)| self.queue.run_alone(reach, requests, None));
+        failed
     }
 
     /// Runs a round on the state after the batches `ahead`. A thread hop costs more than most rounds, so it runs on this
