@@ -180,6 +180,9 @@ fn flags_of_key(row: &Row, args: &[Bytes], ordinal: usize) -> Vec<&'static str> 
     let has = |from, word: &str| args.iter().skip(from).any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
     match row.name {
         "set" if has(3, "GET") => return vec!["RW", "access", "update"],
+        "set" if ["IFEQ", "IFNE", "IFDEQ", "IFDNE"].into_iter().any(|word| has(3, word)) => {
+            return vec!["RW", "update"];
+        }
         "bitfield" if has(2, "SET") || has(2, "INCRBY") => return vec!["RW", "access", "update"],
         "bitfield" => return vec!["RO", "access"],
         "delex" if args.len() == 2 => return vec!["RM", "delete"],
