@@ -90,9 +90,14 @@ pub fn config_epoch(view: &View, node: NodeId) -> u64 {
     shard_of(view, node).map_or(0, |s| view.leadership(s.id).term)
 }
 
-/// The lowest shard that the node's client port follows. A replica port takes over that role.
+/// The lowest shard that the node's client port follows. A replica port takes over that role, unless the node is down:
+/// Lettuce sends SCAN and KEYS to every master, even a failed one without slots.
 fn lowest_replica(view: &View, node: NodeId) -> Option<&ShardEntry> {
-    view.map.shards.iter().find(|s| s.replicas.contains(&node)).filter(|_| view.replica_ports(node).is_none())
+    view.map
+        .shards
+        .iter()
+        .find(|s| s.replicas.contains(&node))
+        .filter(|_| view.replica_ports(node).is_none() || !view.reachable(node))
 }
 
 /// All slots that a node leads, as few ranges as possible, in order.

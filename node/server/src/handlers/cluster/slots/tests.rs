@@ -218,3 +218,12 @@ fn shards_list_a_primary_once_with_the_replicas_of_all_its_slots() {
     let port = |node: &Reply| if let Reply::Map(fields) = node { fields[1].1.clone() } else { panic!() };
     assert_eq!(Vec::from_iter(nodes.iter().map(port)), [7001, 7003].map(Reply::Int));
 }
+
+#[test]
+fn a_failed_node_without_slots_is_no_master_and_its_range_joins_the_new_leaders() {
+    let topology = cluster(&[1, 1, 3], &[1, 2, 3], |_| {});
+    assert!(crate::handlers::cluster::lines::is_master(&topology.view(), 2));
+    (0..2).for_each(|_| topology.missed(2));
+    assert!(!crate::handlers::cluster::lines::is_master(&topology.view(), 2));
+    assert_eq!(rows_for(&topology, Caller::default())[0], (0, 10921, vec![7001, 8003]));
+}
