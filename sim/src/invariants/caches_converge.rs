@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_may_be_stale_only_for_a_while() {
+    fn a_key_that_stays_stale_is_seen() {
         assert!(check("k", &Value::Int(1), &Value::Null, Duration::ZERO).is_ok());
         assert!(check("k", &Value::Int(1), &Value::Null, STALE_MAX).is_err());
         assert!(check("k", &Value::Null, &Value::Null, STALE_MAX).is_ok());

@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_may_fall_short_only_for_a_while() {
+    fn a_count_that_stays_too_low_is_seen() {
         assert!(check("n1", 0, 2, Duration::from_secs(1)).is_ok());
         assert!(check("n1", 1, 2, CONVERGING_MAX).is_err());
         assert!(check("n1", 2, 2, CONVERGING_MAX).is_ok());

@@ -73,10 +73,10 @@ async fn a_numbered_database_is_one_server_through_any_node() -> Result<()> {
     script(&mut zero, "MULTI => OK").await;
     assert!(ask(&mut zero, "DBSIZE").await.contains("Select a database from 1 to 15"));
     script(&mut zero, "DISCARD => OK").await;
-    assert!(ask(&mut zero, "SORT list BY w_*").await.contains("Select a database from 1 to 15"));
+    assert!(ask(&mut zero, "SORT list BY w_*").await.contains("--plain-database 1"));
     for refused in [ask(&mut zero, "MGET a b").await, eval(&mut zero, "redis.call('MGET', 'a', 'b')").await?]
     {
-        assert!(refused.contains("the same slot. Select a database from 1 to 15"), "{refused}");
+        assert!(refused.contains("the same slot. This connection uses database 0"), "{refused}");
     }
     script(
         &mut connect(&cluster, 0).await,

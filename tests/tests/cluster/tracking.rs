@@ -19,6 +19,8 @@ async fn invalidates(connection: &mut Connection, key: &str) {
 async fn each_mode_reports_the_keys_that_it_covers() {
     let cluster = start(1, PLAIN).await;
     let mut writer = plain(&cluster, 0).await;
+    // A node that tracks nothing does not report a flush.
+    let bystander = tracking(plain(&cluster, 0).await, "BCAST PREFIX z").await;
     for port in [cluster.port(0), cluster.plain_port(0)] {
         for (options, reads) in [
             ("", "GET b => nil\n SET a 0 => OK"),
@@ -41,6 +43,7 @@ async fn each_mode_reports_the_keys_that_it_covers() {
             assert_eq!(receive(&mut cache).await, "[invalidate, nil]", "{options}");
         }
     }
+    drop(bystander);
     let is_empty = |info: &str| info.contains("tracking_total_items:0\r\ntracking_total_prefixes:0");
     ask_until(&mut writer, "INFO clients", is_empty).await;
 

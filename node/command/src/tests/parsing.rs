@@ -500,7 +500,7 @@ fn every_row_is_documented_and_consistent() {
         assert!(row.parse.is_some() != (row.subs.len() > 1 && name != "command"), "{name}");
         assert_eq!(
             row.has_keys(),
-            row.syntax.split([' ', '[']).any(|w| matches!(w, "key" | "key1" | "source")),
+            row.syntax.split([' ', '[']).any(|w| matches!(w, "key" | "key1" | "source" | "destkey")),
             "{name}"
         );
         assert!(!(row.is(table::WRITE) && row.is(table::READONLY)), "{name}");

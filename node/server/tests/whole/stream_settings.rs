@@ -39,6 +39,6 @@ async fn block_limits_decide_what_an_approximate_trim_removes() {
         assert_eq!(c.ask(&format!("CONFIG SET stream-node-max-entries {entries}")).await, "OK");
         c.send(&format!("DEL s\n{}", "XADD s * f v\n".repeat(10))).await;
         c.answers(11).await;
-        assert_eq!(c.ask("XTRIM s MAXLEN ~ 3").await, removed, "blocks of {entries}");
+        assert_eq!(c.ask("XTRIM s MAXLEN ~ 5").await, removed, "blocks of {entries}");
     }
 }
