@@ -215,6 +215,12 @@ replica-reads *args: build
     ops/setup lives
     ops/drills/replica-reads --weir {{target}}/weir {{args}}
 
+# Test Java and Go libraries through a leader's failure and return: just libraries --server six-shards redisson (--json)
+[private, group("compatibility")]
+libraries *args: build
+    ops/setup libraries >&2
+    ops/drills/libraries --weir {{target}}/weir {{args}}
+
 # Run BullMQ, Celery, Sidekiq and others on database 1 through a kill -9: just frameworks --jobs 1000 celery (--json)
 [private, group("compatibility")]
 frameworks *args: build
