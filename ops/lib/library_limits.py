@@ -1,6 +1,8 @@
-"""Failures in ops/drills/libraries that the library causes, and that it also has on Redis in the same situation."""
+"""Expected failures in ops/drills/libraries: bugs that a library also has on Redis, and Weir's documented limits."""
 
 from lib.library_programs import Result
+
+ONE_PORT = ("one-port", "six-shards")
 
 
 def known_limit(result: Result) -> str:
@@ -10,10 +12,17 @@ def known_limit(result: Result) -> str:
     match result.library, result.scenario, result.phase:
         case ("lettuce", "scan", "down") | ("spring", "cache-clear", "down") if result.server == "redis":
             return "a command for all primaries also goes to the failed one"
+        # Lettuce reloads the topology at most every 5 s. See "Replica ports" in docs/clients.md.
+        case ("lettuce", "scan", "returned") | ("spring", "cache-clear", "returned") if (
+            result.server != "redis" and ("number of keys" in result.failure or "after clear" in result.failure)
+        ):
+            return "with an outdated topology, a scan of Weir misses a shard whose leader has moved"
         # PublishSubscribeService.reattachPubSub(int) subscribes with a null codec. It runs when a slot moves between
         # two primaries: after resharding on Redis, and also after a failover on Weir.
         case "redisson", "sharded-topic", "down" | "returned" if result.server != "redis" and "delivery" in result.failure:
             return "Redisson can lose a sharded subscription when its slot moves to another primary"
-        case "vertx", "keys", _ if result.server == "six-shards" and "number of keys" in result.failure:
-            return "Vert.x repeats a primary's keys for each of its slot ranges"
+        case "vertx", "keys", _ if result.server in ONE_PORT and "number of keys" in result.failure:
+            return "Vert.x repeats a primary's keys for each of its rows in CLUSTER SLOTS"
+        case "go-redis" | "go-redis-newest", "each-shard", _ if result.server in ONE_PORT and "visited" in result.failure:
+            return "without replica ports, ForEachShard visits a node as a primary and again as a replica"
     return ""
