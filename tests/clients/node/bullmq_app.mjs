@@ -5,7 +5,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 
 const RETRY_MS = 100;
-const options = { connection: { url: process.env.REDIS_URL } };
+const sentinels = (process.env.SENTINELS ?? "").split(",").filter(Boolean).map((address) => {
+  const [host, port] = address.split(":");
+  return { host, port: Number(port) };
+});
+const options = { connection: sentinels.length ? { sentinels, name: "mymaster" } : { url: process.env.REDIS_URL } };
 
 /**
  * @param {string} event

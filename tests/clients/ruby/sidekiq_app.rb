@@ -31,6 +31,16 @@ def produce
   end
 end
 
+sentinels = ENV.fetch("SENTINELS", "").split(",").map do |address|
+  host, port = address.split(":")
+  { host: host, port: Integer(port) }
+end
+unless sentinels.empty?
+  redis = { url: "redis://mymaster", sentinels: sentinels, role: :master }
+  Sidekiq.configure_client { |config| config.redis = redis }
+  Sidekiq.configure_server { |config| config.redis = redis }
+end
+
 Sidekiq.configure_server do |config|
   config.error_handlers << ->(error, _context, _config = nil) { record("error", error.inspect) }
 end

@@ -3,13 +3,20 @@
 import base64
 import json
 import logging
+import os
 import sys
 
 import ledger
 from celery import Celery, signals
 from redis import Redis
 
-app = Celery("celery_app", broker=ledger.URL, backend=ledger.URL)
+SENTINELS = os.environ.get("SENTINELS")
+URL = ";".join(f"sentinel://{address}" for address in SENTINELS.split(",")) if SENTINELS else ledger.URL
+
+app = Celery("celery_app", broker=URL, backend=URL)
+if SENTINELS:
+    app.conf.broker_transport_options = {"master_name": "mymaster"}
+    app.conf.result_backend_transport_options = {"master_name": "mymaster"}
 
 
 @app.task(name="work")
