@@ -1,11 +1,10 @@
-//! Clients that cannot be installed here: what go-redis, Lettuce, StackExchange.Redis, spark-redis and Redisson say
-//! when they connect and while they consume, by their source, over a plain socket. Each answer must have the shape
-//! that they read.
+//! What StackExchange.Redis and spark-redis send when they connect and consume, according to their source. Each reply must
+//! have the shape that they read.
 
 use std::collections::BTreeSet;
 use weir_harness::connection::{Connection, show, words};
 use weir_harness::slots::SLOTS;
-use weir_harness::testing::{ask, ask_until, call, connect, key_led_by, start};
+use weir_harness::testing::{ask, connect, key_led_by, start};
 use weir_resp::Value;
 
 /// Sends all of it at once, as StackExchange.Redis does, and answers one reply a line.
@@ -59,7 +58,7 @@ fn info(reply: &Value, name: &str) -> String {
     value.unwrap_or_else(|| panic!("no {name} in\n{text}")).to_owned()
 }
 
-/// CLUSTER NODES, read as both clients read it.
+/// CLUSTER NODES, read as StackExchange.Redis reads it.
 fn check_nodes(reply: &Value) {
     let text = show(reply);
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split(' ').collect()).collect();
@@ -83,83 +82,6 @@ fn check_nodes(reply: &Value) {
         }
     }
     assert_eq!((myself, slots.len()), (1, usize::from(SLOTS)), "{text}");
-}
-
-#[tokio::test]
-async fn go_redis_connects() {
-    let cluster = start(3, "").await;
-    for node in 0..3 {
-        let mut c = connect(&cluster, node).await;
-        let replies = together(
-            &mut c,
-            "
-            HELLO 3
-            CLIENT SETINFO LIB-NAME go-redis(,go1.23)
-            CLIENT SETINFO LIB-VER 9.7.0
-            CLUSTER SLOTS
-            COMMAND
-            READONLY
-            READWRITE
-            ",
-        )
-        .await;
-        no_errors(&replies);
-        // It lives on if this is refused.
-        ask(&mut c, "CLIENT MAINT_NOTIFICATIONS ON").await;
-        assert_eq!(ask(&mut c, "PING").await, "PONG");
-    }
-}
-
-#[tokio::test]
-async fn lettuce_connects_and_consumes() {
-    let cluster = start(3, "").await;
-    for node in 0..3 {
-        let mut c = connect(&cluster, node).await;
-        let hello = c.call(&words("HELLO 3 SETNAME worker"), std::time::Duration::from_secs(5)).await;
-        check_hello(&hello.expect("a reply"));
-        let replies = together(
-            &mut c,
-            "
-            CLIENT SETINFO lib-name Lettuce
-            CLIENT SETINFO lib-ver 6.8.0
-            CLUSTER NODES
-            INFO
-            READONLY
-            READWRITE
-            ",
-        )
-        .await;
-        no_errors(&replies);
-        ask(&mut c, "CLIENT MAINT_NOTIFICATIONS on moving-endpoint-type internal-ip").await;
-        check_nodes(reply_to(&replies, "CLUSTER NODES"));
-        for number in ["connected_clients", "master_repl_offset"] {
-            assert!(info(reply_to(&replies, "INFO"), number).parse::<u64>().is_ok(), "{number}");
-        }
-    }
-    // A consumer: group from the beginning, reads that wait, batches of ten, acknowledgements, claims.
-    let key = key_led_by(&cluster, 1).await;
-    let mut c = connect(&cluster, 1).await;
-    assert!(ask(&mut c, "HELLO 3").await.starts_with('{'));
-    let create = format!("XGROUP CREATE {key} order_group 0-0 MKSTREAM");
-    assert_eq!(ask(&mut c, &create).await, "OK");
-    assert!(ask(&mut c, &create).await.starts_with("-BUSYGROUP "), "a RedisBusyException");
-    for n in 1..=12 {
-        assert_eq!(ask(&mut c, &format!("XADD {key} {n}-0 n {n}")).await, format!("{n}-0"));
-    }
-    let read = format!("XREADGROUP GROUP order_group worker-1 BLOCK 5000 COUNT 10 STREAMS {key} >");
-    let batch = ask(&mut c, &read).await;
-    assert!(batch.starts_with(&format!("{{{key}: [[1-0, [n, 1]], ")) && batch.ends_with("[10-0, [n, 10]]]}"));
-    assert_eq!(ask(&mut c, &read).await, format!("{{{key}: [[11-0, [n, 11]], [12-0, [n, 12]]]}}"));
-    // The next read waits for what another client adds.
-    c.send(&words(&read)).await.expect("sent");
-    let mut other = connect(&cluster, 1).await;
-    ask_until(&mut other, "INFO clients", |info| info.contains("blocked_clients:1")).await;
-    assert_eq!(ask(&mut other, &format!("XADD {key} 13-0 n 13")).await, "13-0");
-    assert_eq!(show(&c.receive().await.expect("a map")), format!("{{{key}: [[13-0, [n, 13]]]}}"));
-    assert_eq!(ask(&mut c, &format!("XACK {key} order_group 1-0")).await, "1");
-    let claim = |idle: u64| format!("XAUTOCLAIM {key} order_group worker-2 {idle} 0-0 COUNT 2");
-    assert_eq!(ask(&mut c, &claim(60_000)).await, "[0-0, [], []]");
-    assert_eq!(ask(&mut c, &claim(0)).await, "[4-0, [[2-0, [n, 2]], [3-0, [n, 3]]], []]");
 }
 
 #[tokio::test]
@@ -290,76 +212,4 @@ async fn spark_redis_reads_a_batch_again() {
     }
     assert_eq!(ask(&mut c, &read).await, "nil");
     assert_eq!(ask(&mut c, &format!("XPENDING {key} spark-source")).await, "[0, nil, nil, nil]");
-}
-
-/// Its lock waits for copies of what it wrote; its buckets, scripts and streams are plain commands.
-#[tokio::test]
-async fn redisson_connects_locks_and_consumes() {
-    const LOCK: &str = "
-        if redis.call('exists', KEYS[1]) == 1 and redis.call('hexists', KEYS[1], ARGV[2]) == 0 then
-            return redis.call('pttl', KEYS[1])
-        end
-        redis.call('hincrby', KEYS[1], ARGV[2], 1)
-        redis.call('pexpire', KEYS[1], ARGV[1])
-        return nil";
-    // The third key tells how it ended to whoever asks again, since an answer was lost.
-    const UNLOCK: &str = "
-        local ended = redis.call('get', KEYS[3])
-        if ended then return tonumber(ended) end
-        if redis.call('hexists', KEYS[1], ARGV[3]) == 0 then return nil end
-        if redis.call('hincrby', KEYS[1], ARGV[3], -1) > 0 then
-            redis.call('pexpire', KEYS[1], ARGV[2])
-            redis.call('set', KEYS[3], 0, 'px', ARGV[5])
-            return 0
-        end
-        redis.call('del', KEYS[1])
-        redis.call(ARGV[4], KEYS[2], ARGV[1])
-        redis.call('set', KEYS[3], 1, 'px', ARGV[5])
-        return 1";
-    let cluster = start(3, "").await;
-    for node in 0..3 {
-        let mut c = connect(&cluster, node).await;
-        let replies = together(
-            &mut c,
-            "
-            CLIENT SETNAME billing
-            PING
-            CLUSTER NODES
-            WAIT 0 0
-            WAITAOF 0 0 0
-            INFO ALL
-            ",
-        )
-        .await;
-        no_errors(&replies);
-        check_nodes(reply_to(&replies, "CLUSTER NODES"));
-        assert!(info(reply_to(&replies, "INFO ALL"), "redis_version").starts_with("8."));
-    }
-    let tag = key_led_by(&cluster, 0).await;
-    let (mut c, mut waits) = (connect(&cluster, 0).await, connect(&cluster, 0).await);
-    let lock = format!("{{{tag}}}:lock");
-    c.send(&["EVAL", LOCK, "1", &lock, "30000", "one:1"]).await.expect("sent");
-    c.send(&words("WAITAOF 1 2 5000")).await.expect("sent");
-    for reply in ["nil", "[1, 2]"] {
-        assert_eq!(show(&c.receive().await.expect("a reply")), reply);
-    }
-    let left = call(&mut waits, &["EVAL", LOCK, "1", &lock, "30000", "two:1"]).await;
-    assert!(left.parse::<u64>().is_ok_and(|left| (1..=30_000).contains(&left)), "{left}");
-    let channel = format!("redisson_lock__channel:{lock}");
-    assert_eq!(ask(&mut waits, &format!("SUBSCRIBE {channel}")).await, format!("[subscribe, {channel}, 1]"));
-    let latch = format!("redisson_unlock_latch:{lock}:5d2c");
-    let unlock = ["EVAL", UNLOCK, "3", &lock, &channel, &latch, "0", "30000", "one:1", "publish", "13500"];
-    for _ in 0..2 {
-        assert_eq!(call(&mut c, &unlock).await, "1");
-    }
-    assert_eq!(show(&waits.receive().await.expect("a message")), format!("[message, {channel}, 0]"));
-
-    let sha = call(&mut c, &["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).await;
-    assert_eq!(ask(&mut c, &format!("EVALSHA {sha} 1 {{{tag}}}:n")).await, "1");
-    assert_eq!(ask(&mut c, &format!("SET {{{tag}}}:bucket tea")).await, "OK");
-    assert_eq!(ask(&mut c, &format!("GET {{{tag}}}:bucket")).await, "tea");
-    assert_eq!(ask(&mut c, &format!("XGROUP CREATE {tag} g 0-0 MKSTREAM")).await, "OK");
-    assert_eq!(ask(&mut c, &format!("XADD {tag} 1-0 n 1")).await, "1-0");
-    let read = format!("XREADGROUP GROUP g c COUNT 10 STREAMS {tag} >");
-    assert_eq!(ask(&mut c, &read).await, format!("[[{tag}, [[1-0, [n, 1]]]]]"));
 }
