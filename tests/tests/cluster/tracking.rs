@@ -87,6 +87,15 @@ async fn every_node_invalidates_with_or_without_a_replica_and_flushes_when_cut_o
             receive(&mut cache).await == format!("[invalidate, [{key}]]")
         })
         .await;
+        // The connection's own write is invalidated before its next command.
+        let mut pushes = 0;
+        for command in [format!("GET {key}"), format!("INCR {key}"), "PING".to_owned()] {
+            cache.send(&words(&command)).await.unwrap();
+            while matches!(cache.receive().await.unwrap(), Value::Push(_)) {
+                pushes += 1;
+            }
+        }
+        assert!(pushes > 0, "node {node}");
         caches.push(cache);
     }
     cluster.kill(0).await.unwrap();

@@ -96,7 +96,7 @@ impl Cache {
         {
             ticket.reads.clear();
         }
-        if !ticket.writes.is_empty() {
+        if self.options.no_loop && !ticket.writes.is_empty() {
             self.writing.insert(ticket.number);
         }
         let mut evicted = Vec::new();
@@ -131,8 +131,13 @@ impl Cache {
     /// Returns the keys that must be invalidated right after the command's reply.
     pub(crate) fn end(&mut self, mut ticket: Ticket) -> Vec<Bytes> {
         self.writing.remove(&ticket.number);
-        if let Some(at) = ticket.logged_at {
-            self.last_write = Some(at);
+        self.last_write = ticket.logged_at.or(self.last_write);
+        if !self.options.no_loop {
+            // A follower applies the write later, and the client must be able to read it now.
+            ticket.writes.retain(|key| self.keys.contains_key(key));
+            ticket.writes.iter().for_each(|key| self.forget(key));
+            ticket.reads.append(&mut ticket.writes);
+        } else if let Some(at) = ticket.logged_at {
             let short = ticket.writes.iter().filter(|key| weight(key) <= 4).take(OWN_WRITES_MAX);
             self.written.extend(short.map(|key| (at, Bytes::copy_from_slice(key))));
             self.written.drain(..self.written.len().saturating_sub(OWN_WRITES_MAX));

@@ -7,7 +7,7 @@ use crate::routing::router::Access;
 use crate::tracking::cache::Ticket;
 use weir_resp::Proto;
 use weir_script::{Runnable, Step};
-use weir_stream::{Element, Op, Query, Reply};
+use weir_stream::{Command, Element, Op, Query, Reply};
 
 impl Connection {
     /// CLIENT CACHING applies to the next command other than CLIENT, or to the transaction that it starts.
@@ -23,8 +23,8 @@ impl Connection {
     /// Call this before `request` is submitted.
     pub(super) fn track(&mut self, request: &ShardRequest) -> Option<Box<Ticket>> {
         let cache = self.session.cache.as_mut()?;
-        // Invalidations wait for the writes of a ticket, so it must not have one that blocks.
-        let mut ticket = ticket_for(request, cache.options.no_loop && request.park().is_none());
+        // With NOLOOP, invalidations wait for the writes of a ticket, so it must not have one that blocks.
+        let mut ticket = ticket_for(request, request.park().is_none());
         let max = self.node.settings.tracking_table_max_keys.size();
         for evicted in cache.begin(&mut ticket, request.access() != Access::FollowerRead, max) {
             self.invalidate(Invalidation::Key(evicted));
@@ -93,6 +93,9 @@ fn ticket_for(request: &ShardRequest, with_writes: bool) -> Ticket {
         ShardRequest::Read(query, ..) => reads.extend(query.keys().cloned()),
         ShardRequest::Write(command, _) => command.walk(&mut |element, _| match element {
             Element::Query(query) => reads.extend(query.keys().cloned()),
+            // The keys of a wrapper include those that its transaction only reads.
+            Element::Command(Command::Exec(_) | Command::ExecWatched { .. }) => {}
+            Element::Command(Command::Checked { .. } | Command::InDatabase { .. }) => {}
             Element::Command(command) if with_writes => writes.extend(command.keys().cloned()),
             _ => {}
         }),
