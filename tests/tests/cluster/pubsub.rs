@@ -52,10 +52,13 @@ async fn a_shard_channel_is_served_by_its_leader_and_heard_on_after_a_change_of_
     let mut cluster = start(3, "").await;
     let channel = key_led_by(&cluster, 0).await;
     let mut wrong = connect(&cluster, 1).await;
-    for line in [format!("SSUBSCRIBE {channel}"), format!("SPUBLISH {channel} x")] {
-        let moved = ask(&mut wrong, &line).await;
-        assert!(moved.starts_with("-MOVED ") && moved.ends_with(&cluster.address(0)), "{line}: {moved}");
-    }
+    let moved = ask(&mut wrong, &format!("SPUBLISH {channel} x")).await;
+    assert!(moved.starts_with("-MOVED ") && moved.ends_with(&cluster.address(0)), "{moved}");
+    assert_eq!(
+        ask(&mut wrong, &format!("SSUBSCRIBE {channel}")).await,
+        format!("[ssubscribe, {channel}, 1]")
+    );
+    assert_eq!(ask(&mut wrong, "SUNSUBSCRIBE").await, format!("[sunsubscribe, {channel}, 0]"));
     let mut ear = connect(&cluster, 0).await;
     assert_eq!(ask(&mut ear, &format!("SSUBSCRIBE {channel}")).await, format!("[ssubscribe, {channel}, 1]"));
     let mut c = connect(&cluster, 0).await;

@@ -74,6 +74,10 @@ impl Connection {
             return self.shard_is_heard(call);
         }
         let (Some(slot), true) = (slot, call.is_routed()) else { return Ok(()) };
+        // As in Redis, a replica accepts subscribers. Redisson does not follow a redirect here.
+        if matches!(call, PubSubCall::Subscribe(..)) && holds(&self.node.topology.view(), slot) {
+            return Ok(());
+        }
         match self.node.router.route_now(slot, Access::Write) {
             Some(Ok(_)) => Ok(()),
             Some(Err(redirect)) => {
