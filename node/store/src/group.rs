@@ -312,9 +312,9 @@ impl Written {
     /// Adds the next entry. `Err` is the index that belongs there.
     pub(crate) fn append(&mut self, index: u64, location: Location) -> Result<(), u64> {
         match self.last {
-            None => self.first = index,
             Some(last) if last.index + 1 != index => return Err(last.index + 1),
-            Some(_) => {}
+            _ if self.locations.is_empty() => self.first = index,
+            _ => {}
         }
         self.locations.push_back(location);
         self.last = Some(LogPosition::new(location.term, index));

@@ -428,6 +428,10 @@ fn make_safe(disk: &dyn Disk, links: &[Link], contents: &Contents) -> Result<(),
         let mut file =
             disk.open(&link.path, OpenMode::ReadWrite).map_err(|e| Error::io("open", &link.path, e))?;
         let (start, end) = (start_of(link), end_of(link));
+        if end > link.len {
+            // The file ends within the padding of its last batch.
+            return Err(Error::corrupt(&link.path, link.len, "the file is truncated"));
+        }
         if total <= REWRITE_BYTES_MAX && start < end {
             let mut bytes = vec![0; (end - start) as usize];
             file.read_exact_at(&mut bytes, start).map_err(|e| Error::io("read", &link.path, e))?;

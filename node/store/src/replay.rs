@@ -103,6 +103,8 @@ impl Replay {
                 // Its term may have been unknown when the log was cut to it.
                 written.last =
                     Some(LogPosition::new(back.term, written.first + written.locations.len() as u64 - 1));
+            } else {
+                written.first = written.next();
             }
         }
         Ok(self.groups)
@@ -153,5 +155,18 @@ mod tests {
     fn what_is_purged_stays_purged() {
         let groups = replayed(&[(Kind::Purge, 18, &[]), (Kind::Purge, 0, &[])]).unwrap();
         assert_eq!(groups[&GroupId(1)].purged, Some(LogPosition::new(1, 18)));
+    }
+
+    #[test]
+    fn a_log_that_was_emptied_continues_after_its_purged_index() {
+        let records: [(Kind, u64, &[u8]); 4] = [
+            (Kind::Entry, 79, &[]),
+            (Kind::Purge, 1, &[]),
+            (Kind::TruncateAll, 0, &[]),
+            (Kind::Entry, 2, &[]),
+        ];
+        for count in [3, 4] {
+            assert_eq!(replayed(&records[..count]).unwrap()[&GroupId(1)].first, 2);
+        }
     }
 }
