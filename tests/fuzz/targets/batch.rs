@@ -5,20 +5,25 @@
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 use weir_fuzz::{SHARD, load, save};
-use weir_stream::{Batch, Command, Machine, Op};
+use weir_stream::{Batch, Command, Element, Increment, Machine, StringEdit};
 
 static RESTORED: LazyLock<Machine> = LazyLock::new(|| load(&save(&SHARD)).expect("what was saved loads"));
 
-/// Whether a leader could have written it: it restores only what it could read itself.
+/// Whether a leader could have written it: it restores only what it could read itself, and the parser checks bounds.
 fn is_possible(command: &Command) -> bool {
-    match command {
-        Command::Restore { value, .. } => load(value).is_some_and(|machine| machine.stats().keys == 1),
-        Command::WithRefs { command, .. } => is_possible(command),
-        Command::Exec(ops) | Command::ExecWatched { ops, .. } => {
-            ops.iter().all(|op| !matches!(op, Op::Command(command) if !is_possible(command)))
-        }
-        _ => true,
-    }
+    let mut possible = true;
+    command.walk(&mut |element, _| {
+        let Element::Command(command) = element else { return };
+        possible &= match command {
+            Command::Restore { value, .. } => load(value).is_some_and(|machine| machine.stats().keys == 1),
+            Command::EditString { edit: StringEdit::IncrementWithin(increment), .. } => match increment.by {
+                Increment::Int(by) => by.lower <= by.upper,
+                Increment::Float(by) => by.lower <= by.upper,
+            },
+            _ => true,
+        };
+    });
+    possible
 }
 
 fuzz_target!(|bytes: &[u8]| {

@@ -11,7 +11,10 @@ fn through(payload: &[u8]) -> Option<Vec<u8>> {
     let mut shard = SHARD.clone();
     let restore = Command::Restore { key: key.clone(), value, ends: None, replace: true };
     assert_eq!(shard.apply(NOW, &restore, true).reply, Reply::Ok);
-    Some(dump(&shard, &key).expect("it was restored"))
+    let dumped = dump(&shard, &key);
+    // These types are hashes whose fields may all have expired.
+    assert!(dumped.is_some() || (22..=25).contains(&payload[0]), "it was restored");
+    dumped
 }
 
 fuzz_target!(|bytes: &[u8]| {
