@@ -5,7 +5,9 @@
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 use weir_fuzz::{SHARD, load, save};
-use weir_stream::{Batch, Command, Element, Increment, Machine, StringEdit};
+use weir_stream::{
+    Batch, BitEdit, BitField, BitQuery, Command, Element, Increment, Machine, Query, StringEdit,
+};
 
 static RESTORED: LazyLock<Machine> = LazyLock::new(|| load(&save(&SHARD)).expect("what was saved loads"));
 
@@ -13,17 +15,38 @@ static RESTORED: LazyLock<Machine> = LazyLock::new(|| load(&save(&SHARD)).expect
 fn is_possible(command: &Command) -> bool {
     let mut possible = true;
     command.walk(&mut |element, _| {
-        let Element::Command(command) = element else { return };
+        let command = match element {
+            Element::Command(command) => command,
+            Element::Query(query) => return possible &= is_possible_query(query),
+            Element::Answer(_) => return,
+        };
         possible &= match command {
             Command::Restore { value, .. } => load(value).is_some_and(|machine| machine.stats().keys == 1),
             Command::EditString { edit: StringEdit::IncrementWithin(increment), .. } => match increment.by {
                 Increment::Int(by) => by.lower <= by.upper,
                 Increment::Float(by) => by.lower <= by.upper,
             },
+            Command::EditBits { edit: BitEdit::Fields(fields), .. } => {
+                fields.iter().all(|(field, _)| has_valid_width(field))
+            }
             _ => true,
         };
     });
     possible
+}
+
+fn is_possible_query(query: &Query) -> bool {
+    match query {
+        Query::Bits { query: BitQuery::Fields(fields), .. } => fields.iter().all(has_valid_width),
+        Query::Draw { query, .. } | Query::InDatabase { query, .. } | Query::WithSlots(query) => {
+            is_possible_query(query)
+        }
+        _ => true,
+    }
+}
+
+fn has_valid_width(field: &BitField) -> bool {
+    (1..=63 + u8::from(field.signed)).contains(&field.width)
 }
 
 fuzz_target!(|bytes: &[u8]| {
