@@ -93,17 +93,18 @@ async fn a_cut_or_missing_file_is_refused_or_harmless() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_within_the_padding_of_a_batch_is_damage_and_no_io_error() {
     let disk = FaultDisk::default();
-    for _ in 0..2 {
-        let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
-        wal.group(GroupId(0)).save_vote("odd".into()).await.unwrap();
-        wal.close().await.unwrap();
+    let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
+    for index in 0..100 {
+        append(&wal.group(GroupId(0)), entries(GroupId(0), 1, index, index, 51)).await.unwrap().unwrap();
     }
+    let disk = disk.copy();
     disk.restart_process();
     let files = segment_files(&disk.env(), Path::new(DIR));
-    // The second file must not show how far the first was synced.
-    let mut second = disk.open(&files[1], OpenMode::ReadWrite).unwrap();
-    second.set_len(64).unwrap();
-    for cut in 64..200 {
+    // The later files must not show how far the first was synced.
+    for later in &files[1..] {
+        disk.open(later, OpenMode::ReadWrite).unwrap().set_len(64).unwrap();
+    }
+    for cut in 64..400 {
         let damaged = disk.copy();
         damaged.open(&files[0], OpenMode::ReadWrite).unwrap().set_len(cut).unwrap();
         let error = Wal::open(&damaged.env(), Path::new(DIR), options(Durability::Always)).await.err();
