@@ -42,8 +42,8 @@ async fn assert_rolled_back(c: &mut Connection, body: &str, error: &str) {
     assert_eq!(ask(c, "EXISTS {q}a {q}b").await, "0", "{body}");
 }
 
-async fn check_collections(size: usize) {
-    let (_cluster, mut c) = setup("").await;
+async fn check_collections(size: usize, arguments: &str) {
+    let (_cluster, mut c) = setup(arguments).await;
     let items: Vec<String> = (1..=size).map(|n| format!("v{n}")).collect();
     let with_items = |head: &[&'static str]| -> Vec<&str> {
         let mut args: Vec<&str> = head.to_vec();
@@ -79,13 +79,14 @@ async fn check_collections(size: usize) {
 
 #[tokio::test]
 async fn scripts_handle_8_000_elements() {
-    check_collections(8_000).await;
+    check_collections(8_000, "").await;
 }
 
 #[tokio::test]
 #[ignore = "long: run by `just test-long`"]
 async fn scripts_handle_a_million_elements() {
-    check_collections(1_000_000).await;
+    // A million calls take over half of the default limit of ten seconds, so a busy machine would reach it.
+    check_collections(1_000_000, "--busy-reply-threshold 15000").await;
 }
 
 #[tokio::test]
@@ -273,7 +274,7 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     async fn scripts_handle_100_000_elements() {
         admit_heavy();
-        check_collections(100_000).await;
+        check_collections(100_000, "").await;
     }
 
     /// Needs a free core: the server limits FUNCTION LOAD by wall time.
