@@ -252,7 +252,11 @@ async fn a_slow_link_is_not_a_missing_shard() -> Result<()> {
     let mut cluster = prepare_with_defaults(3, PLAIN);
     let conditions = Conditions::attach(&mut cluster).await?;
     conditions.set_links(Quality { delay: Duration::from_millis(550), ..Quality::default() });
-    cluster.start_all().await?;
+    // Bootstrap takes about 25 round trips, and more after a split vote.
+    (0..3).try_for_each(|node| cluster.spawn(node))?;
+    for node in 0..3 {
+        cluster.process(node)?.wait_ready(Duration::from_secs(120)).await?;
+    }
     let mut c = plain(&cluster, 0).await;
     create(&mut c, "s", 20).await;
     for _ in 0..3 {
