@@ -212,37 +212,3 @@ async fn a_stream_keeps_its_bounds_by_itself() {
     c.ask_until("XLEN s", |length| length == "0").await;
     assert_eq!(c.ask("EXISTS s").await, "1");
 }
-
-/// Its scripts take what they publish with, and where, as arguments.
-#[tokio::test]
-async fn the_lock_of_redisson_wakes_who_waits_for_it() {
-    const LOCK: &str = "
-        if redis.call('exists', KEYS[1]) == 0 or redis.call('hexists', KEYS[1], ARGV[2]) == 1 then
-            redis.call('hincrby', KEYS[1], ARGV[2], 1)
-            redis.call('pexpire', KEYS[1], ARGV[1])
-            return nil
-        end
-        return redis.call('pttl', KEYS[1])";
-    const UNLOCK: &str = "
-        if redis.call('hexists', KEYS[1], ARGV[3]) == 0 then return nil end
-        if redis.call('hincrby', KEYS[1], ARGV[3], -1) > 0 then
-            redis.call('pexpire', KEYS[1], ARGV[2])
-            return 0
-        end
-        redis.call('del', KEYS[1])
-        redis.call(ARGV[4], KEYS[2], ARGV[1])
-        return 1";
-    let server = Server::start().await;
-    let (mut c, mut waits) = (server.connect().await, server.connect().await);
-    let keys = ["l", "redisson_lock__channel:{l}"];
-    let unlock = ["0", "30000", "one:1", "publish"];
-    assert_eq!(eval(&mut c, LOCK, &["l"], &["30000", "one:1"]).await, "nil");
-    assert_eq!(eval(&mut c, LOCK, &["l"], &["30000", "one:1"]).await, "nil", "its holder takes it again");
-    let left: u64 = eval(&mut c, LOCK, &["l"], &["30000", "two:1"]).await.parse().expect("milliseconds");
-    assert!((1..=30_000).contains(&left), "{left}");
-    waits.ask(&format!("SUBSCRIBE {}", keys[1])).await;
-    assert_eq!(eval(&mut c, UNLOCK, &keys, &unlock).await, "0", "taken twice");
-    assert_eq!(eval(&mut c, UNLOCK, &keys, &unlock).await, "1");
-    assert_eq!(waits.answers(1).await, [format!("[message {} 0]", keys[1])]);
-    assert_eq!(eval(&mut c, LOCK, &["l"], &["30000", "two:1"]).await, "nil");
-}

@@ -12,6 +12,10 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import javax.cache.Caching;
+import javax.cache.configuration.MutableCacheEntryListenerConfiguration;
+import javax.cache.event.CacheEntryCreatedListener;
 import org.redisson.Redisson;
 import org.redisson.api.RScript;
 import org.redisson.api.RStream;
@@ -26,6 +30,7 @@ import org.redisson.api.stream.StreamRangeArgs;
 import org.redisson.api.stream.StreamReadGroupArgs;
 import org.redisson.client.codec.StringCodec;
 import org.redisson.config.Config;
+import org.redisson.jcache.configuration.RedissonConfiguration;
 
 /** Redisson reads from replicas by default, so these scenarios wait for a write to become visible. */
 final class WithRedisson extends Client {
@@ -46,6 +51,7 @@ final class WithRedisson extends Client {
         scenarioPerShard("lock-latency", this::lockLatency);
         scenarioPerShard("semaphore", this::semaphore);
         scenarioPerShard("local-cache", this::localCache);
+        scenarioPerShard("jcache", this::jcache);
         scenario("map-cache-expiry", this::mapCacheExpiry);
         if (mode.equals("plain") && target.database() != 0) {
             // Redisson detects a sharded database, and then confirms each lock with WAIT or WAITAOF.
@@ -157,6 +163,21 @@ final class WithRedisson extends Client {
         await("cached after an update", first::getCachedMap, Map.of());
         first.destroy();
         second.destroy();
+    }
+
+    /** A put waits for as many synchronous listeners as the PUBLISH in its script has counted. */
+    private void jcache(String key) {
+        Set<String> created = ConcurrentHashMap.newKeySet();
+        CacheEntryCreatedListener<String, String> slow = events -> {
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(100));
+            events.forEach(event -> created.add(event.getKey()));
+        };
+        var manager = Caching.getCachingProvider().getCacheManager();
+        try (var cache = manager.createCache(key, RedissonConfiguration.<String, String>fromInstance(redis))) {
+            cache.registerCacheEntryListener(new MutableCacheEntryListenerConfiguration<>(() -> slow, null, false, true));
+            cache.put("drink", "tea");
+            equal("events when put returns", Set.copyOf(created), Set.of("drink"));
+        }
     }
 
     /** The eviction script stops announcing entries once PUBLISH returns 0. */
