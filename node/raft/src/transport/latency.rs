@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout_at};
 
@@ -169,6 +170,8 @@ pub(crate) struct Path {
     /// When a socket last accepted some of those bytes.
     wrote_at: Mutex<Instant>,
     lost_at: Mutex<Option<Instant>>,
+    /// Notified when the connection for small calls is closed or reset.
+    pub(crate) closed: Notify,
 }
 
 impl Path {
@@ -182,6 +185,7 @@ impl Path {
             unacknowledged: AtomicUsize::new(0),
             wrote_at: Mutex::new(Instant::now()),
             lost_at: Mutex::default(),
+            closed: Notify::new(),
         })
     }
 

@@ -112,6 +112,12 @@ impl Peers {
         self.peer(to).dialer.path.clone()
     }
 
+    /// Returns once a connection to the peer has ended since the last call, as happens when its process exits. For one
+    /// caller per peer.
+    pub async fn disconnected(&self, from: NodeId) {
+        self.path(from).closed.notified().await;
+    }
+
     /// The measured round trip to a peer; zero before its first reply.
     pub fn round_trip(&self, to: NodeId) -> Duration {
         self.path(to).round_trip()

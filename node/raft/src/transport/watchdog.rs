@@ -45,6 +45,14 @@ pub(crate) enum Role {
     Inbound,
 }
 
+impl Drop for Role {
+    fn drop(&mut self) {
+        if let Role::Control(path) = self {
+            path.closed.notify_one();
+        }
+    }
+}
+
 /// A connection that fails with `TimedOut` once `is_dead` says so, and passes no more bytes once `is_allowed`
 /// returns false. Pings make an idle connection notice that too.
 pub(crate) struct Watched<F> {

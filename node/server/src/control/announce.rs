@@ -15,13 +15,16 @@ use weir_cluster::clock::{Reading, StampClock};
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::{Leadership, PlainPorts, ReplicaPorts, ReplicaReport, ReplicaReports, Topology};
 use weir_env::Env;
-use weir_env::time::{sleep, timeout};
+use weir_env::time::sleep;
 use weir_raft::{NodeId, Peers};
 use weir_shard::{ShardHandle, Shards};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// After a failed call the peer is tried again sooner, so that one lost packet does not count for long.
 const RETRY: Duration = Duration::from_millis(200);
+/// The same after its connection has closed. Clients reload the topology when a killed node's shards have new leaders,
+/// and by then it must no longer list that node.
+const RETRY_DISCONNECTED: Duration = Duration::from_millis(20);
 /// Changes closer together than this go out as one announcement.
 const GATHER: Duration = Duration::from_millis(5);
 /// Longest round trip that is taken for a measurement of the peer's clock.
@@ -194,7 +197,7 @@ impl Announcer {
     /// Returns `peer` once it has left the map. `unasked` holds the peers whose first call has not ended.
     async fn announce_to(&self, peer: NodeId, unasked: &Mutex<BTreeSet<NodeId>>) -> NodeId {
         let mut changed = self.topology.changed();
-        let mut logged = false;
+        let (mut logged, mut disconnected) = (false, false);
         while let Some(name) = self.topology.map().node(peer).map(|node| node.name.clone()) {
             changed.borrow_and_update();
             let result = self.exchange(peer).await;
@@ -213,9 +216,17 @@ impl Announcer {
             if unasked.lock().is_empty() {
                 self.clock.everybody_asked();
             }
-            let pause = if result.is_ok() { EVERY } else { RETRY };
-            if let Ok(Ok(())) = timeout(pause, changed.changed()).await {
-                sleep(GATHER).await;
+            let pause = match result {
+                Ok(()) => EVERY,
+                Err(_) if disconnected => RETRY_DISCONNECTED,
+                Err(_) => RETRY,
+            };
+            disconnected = false;
+            tokio::select! {
+                biased;
+                () = self.peers.disconnected(peer), if result.is_ok() => disconnected = true,
+                Ok(()) = changed.changed() => sleep(GATHER).await,
+                () = sleep(pause) => {}
             }
         }
         peer
