@@ -51,7 +51,8 @@ final class WithRedisson extends Client {
         scenarioPerShard("lock-latency", this::lockLatency);
         scenarioPerShard("semaphore", this::semaphore);
         scenarioPerShard("local-cache", this::localCache);
-        scenarioPerShard("jcache", this::jcache);
+        // The listeners of a cache whose name has a hash tag get no events, on Redis too.
+        scenario("jcache", this::jcache);
         scenario("map-cache-expiry", this::mapCacheExpiry);
         if (mode.equals("plain") && target.database() != 0) {
             // Redisson detects a sharded database, and then confirms each lock with WAIT or WAITAOF.
