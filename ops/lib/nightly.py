@@ -29,6 +29,7 @@ def steps(first_seed: int) -> list[Step]:
     return [
         step("deny", 5, "licences, bans and sources of dependencies", "just deny"),
         step("docs", 10, "rustdoc gives no warnings", f"{UNLINKED} just lint-docs"),
+        step("targets", 10, "type checks for macOS and Windows", "just check-targets"),
         step("api", 20, "code written against each release compiles", f"{UNLINKED} just released-api"),
         step("build", 70, "the shared builds", "just build build-hooks", "just profile=dev build",
              "cargo test --workspace --tests --no-run"),
