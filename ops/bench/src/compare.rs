@@ -19,7 +19,8 @@ pub(crate) async fn measure(
 ) -> Result<()> {
     let headline_only = plan.headline_only(chapter);
     for (work, load) in plan.works(chapter) {
-        let kinds = fleet.lineup(&targets::peers(work, load, headline_only), report);
+        let kinds =
+            fleet.lineup(&[targets::peers(work, load, headline_only), vec![Kind::Before]].concat(), report);
         let rounds = work_in_turns(&kinds, plan, fleet, work, load).await?;
         report.add_rows(&work.name(), &load.name(), &rounds);
         report

@@ -9,7 +9,7 @@ pub(crate) enum Kind {
     Weir,
     /// Three Weir nodes with `--shards 1`.
     WeirOneShard,
-    /// Three processes of an older build (`--before`).
+    /// Three processes of an older build (`--before` or `--baseline`).
     #[value(skip)]
     Before,
     /// One Redis server with `appendfsync always`.
@@ -24,6 +24,8 @@ pub(crate) enum Kind {
     ValkeyReplicas,
     /// NATS JetStream: three streams with three replicas each and `sync_interval: always`.
     NatsAlways,
+    /// The same, with each pipeline published as one atomic batch.
+    NatsBatches,
     /// NATS JetStream with its default sync interval of two minutes.
     NatsDefault,
 }
@@ -41,6 +43,7 @@ impl Kind {
             Kind::ValkeyCluster => "valkey always",
             Kind::ValkeyReplicas => "valkey 3+3 always",
             Kind::NatsAlways => "nats R3 always",
+            Kind::NatsBatches => "nats R3 batches",
             Kind::NatsDefault => "nats R3 default",
         }
     }

@@ -35,6 +35,7 @@ const EXAMPLES: &str = "Examples:
   weir-bench --only headline --seconds 1 --chart latency.svg --json headline.json
   weir-bench --only cost --rounds 3
   weir-bench --only appends --against redis-always --loads 50x16 -- --shards 1
+  weir-bench --only delivery,capacity --baseline old/weir
   weir-bench --before old/weir
   weir-bench backlog --entry json-100
   weir-bench retries --only timers,retries";
@@ -80,9 +81,12 @@ struct Arguments {
     /// Run only the append and read workloads whose name contains this text, such as "XACK".
     #[arg(long, value_name = "TEXT", default_value = "")]
     named: String,
-    /// Compare appends and reads with this older weir binary, and fail on a regression of more than 10%.
+    /// Compare appends, reads and jobs with this older weir binary, and fail on a regression of more than 10%.
     #[arg(long, value_name = "PROGRAM")]
     before: Option<PathBuf>,
+    /// Also measure this older weir binary in the appends, reads, delivery, capacity and bullmq benchmarks.
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "before")]
+    baseline: Option<PathBuf>,
     /// Path to the redis-server binary (default: the version that ops/conda-install pins, else the system's).
     #[arg(long)]
     redis: Option<PathBuf>,
@@ -149,7 +153,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
         named: arguments.named.clone(),
         dir: data.path().to_owned(),
         weir: arguments.setup.weir()?,
-        before: arguments.before.clone(),
+        before: arguments.before.clone().or_else(|| arguments.baseline.clone()),
         against: arguments.against.clone(),
         node_arguments: arguments.setup.node_arguments.clone(),
     };
@@ -161,7 +165,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
     );
     let programs = Programs::find(arguments.redis.as_deref());
     let mut fleet = Fleet::new(&plan, &programs);
-    if plan.before.is_some() {
+    if arguments.before.is_some() {
         return guard::measure(&plan, &mut fleet).await;
     }
     let charted = arguments.chart.is_none() || plan.wants(Chapter::Sweep);
@@ -203,6 +207,7 @@ async fn measure(
         Chapter::Appends | Chapter::Reads => compare::measure(chapter, plan, fleet, report).await,
         Chapter::Sweep => sweep::measure(plan, fleet, report).await,
         Chapter::Delivery => delivery::measure(plan, fleet, report).await,
+        Chapter::Capacity => delivery::capacity(plan, fleet, report).await,
         Chapter::Scripts => one_slot::scripts(plan, fleet, report).await,
         Chapter::PlainPort => one_slot::plain_port(plan, fleet, report).await,
         Chapter::Pipelines => one_slot::pipelines(plan, fleet, report).await,

@@ -18,8 +18,10 @@ pub(crate) enum Chapter {
     Appends,
     /// Append latency against offered load, in an open loop (see `--chart`).
     Sweep,
-    /// Latency from a producer to a blocked consumer, in an open loop.
+    /// Delivery latency and CPU time of a job (XADD, blocked XREADGROUP, XACK), in an open loop.
     Delivery,
+    /// The highest rate of such jobs with a p99 under 50 ms.
+    Capacity,
     /// A script with three writes to one slot.
     Scripts,
     /// That script, and appends to one key, through the plain port of a follower.
@@ -66,8 +68,13 @@ impl Chapter {
 
     /// Whether it can reuse the servers of the previous benchmark.
     pub(crate) fn shares_servers(self) -> bool {
-        use Chapter::{Appends, Bullmq, Cost, Delivery, Pipelines, PlainPort, Reads, Scripts, Sweep};
-        matches!(self, Appends | Sweep | Delivery | Scripts | PlainPort | Pipelines | Bullmq | Cost | Reads)
+        use Chapter::{
+            Appends, Bullmq, Capacity, Cost, Delivery, Pipelines, PlainPort, Reads, Scripts, Sweep,
+        };
+        matches!(
+            self,
+            Appends | Sweep | Delivery | Scripts | PlainPort | Pipelines | Bullmq | Cost | Reads | Capacity
+        )
     }
 }
 

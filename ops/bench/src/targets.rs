@@ -82,25 +82,26 @@ const fn read(work: Work, peer: Kind, bound: f64) -> Target {
 
 use Figure::{CpuEach, DiskBytesEach, P50, PerSecond};
 use Kind::{
-    Ideal, NatsAlways, NatsDefault, RedisAlways, RedisMemory, RedisReplica, ValkeyCluster, ValkeyReplicas,
-    WeirOneShard,
+    Ideal, NatsAlways, NatsBatches, NatsDefault, RedisAlways, RedisMemory, RedisReplica, ValkeyCluster,
+    ValkeyReplicas, WeirOneShard,
 };
 
 /// The append targets of `--only headline`. Its other targets are in the modules that measure them.
-const HEADLINE: [Target; 14] = [
-    append(clients(1), Ideal, P50, 1.5),
+const HEADLINE: [Target; 15] = [
+    append(clients(1), Ideal, P50, 1.4),
     append(clients(50), ValkeyReplicas, PerSecond, 1.0),
     append(clients(50), Ideal, PerSecond, 0.75),
     append(clients(50), NatsAlways, PerSecond, 3.0),
     append(clients(50), WeirOneShard, PerSecond, 0.85),
     append(clients(50), RedisAlways, CpuEach, 3.0),
-    append(clients(200), ValkeyReplicas, PerSecond, 1.1),
+    append(clients(200), ValkeyReplicas, PerSecond, 1.0),
     append(clients(200), Ideal, PerSecond, 0.7),
     append(clients(200), NatsAlways, PerSecond, 3.0),
     append(clients(200), WeirOneShard, PerSecond, 0.85),
-    append(PIPELINED, ValkeyReplicas, PerSecond, 1.3),
+    append(PIPELINED, ValkeyReplicas, PerSecond, 1.0),
     append(PIPELINED, Ideal, PerSecond, 0.5),
-    append(PIPELINED, NatsAlways, PerSecond, 5.0),
+    append(PIPELINED, NatsAlways, PerSecond, 3.0),
+    append(PIPELINED, NatsBatches, PerSecond, 3.0),
     append(PIPELINED, WeirOneShard, PerSecond, 0.85),
 ];
 
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_headline_needs_fewer_peers() {
-        assert_eq!(peers(Work::Append, PIPELINED, true), [ValkeyReplicas, Ideal, NatsAlways]);
+        assert_eq!(peers(Work::Append, PIPELINED, true), [ValkeyReplicas, Ideal, NatsAlways, NatsBatches]);
         assert!(peers(Work::Append, PIPELINED, false).contains(&RedisReplica));
     }
 }

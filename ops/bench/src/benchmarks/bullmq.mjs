@@ -1,19 +1,16 @@
-// A BullMQ producer or worker for the benchmark. Arguments: produce|work cluster|single HOST:PORT...
+// A BullMQ producer or worker for the benchmark. Arguments: produce|work URL
 // For each number on stdin, adds or completes that many more jobs and then prints a line. Any error ends the process.
 import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";
-import { Cluster, Redis } from "ioredis";
+import { Redis } from "ioredis";
 
 // Concurrent calls of Queue.add, and the concurrency of the worker.
 const CONCURRENCY = 16;
 const BATCH_TIMEOUT_MS = 120_000;
 const PAYLOAD = "x".repeat(100);
 
-const [role, mode, ...addresses] = process.argv.slice(1);
-const urls = addresses.map((address) => `redis://${address}`);
-const redisOptions = { maxRetriesPerRequest: null };
-const connection = mode === "cluster" ? new Cluster(urls, { redisOptions }) : new Redis(urls[0], redisOptions);
-const options = { connection, prefix: "{bench}" };
+const [role, url] = process.argv.slice(1);
+const options = { connection: new Redis(url, { maxRetriesPerRequest: null }) };
 
 /** @param {unknown} error */
 function fail(error) {

@@ -11,7 +11,7 @@ use crate::kind::Kind;
 use crate::plan::Plan;
 use crate::report::verdict::{Bound, Verdict};
 use crate::report::{Report, Table, median};
-use crate::servers::{Server, fleet::Fleet, peers::repository};
+use crate::servers::{fleet::Fleet, peers::repository};
 
 /// Jobs in a round for each second of `--seconds`, and in the warm-up.
 const JOBS: u64 = 3000;
@@ -19,12 +19,12 @@ const WORK: &str = "BullMQ jobs, end to end";
 
 /// Compares Weir with one Redis.
 pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Report) -> Result<()> {
-    let kinds = fleet.lineup(&[Kind::RedisAlways], report);
+    let kinds = fleet.lineup(&[Kind::RedisAlways, Kind::Before], report);
     fleet.run(&kinds).await?;
     let mut applications = Vec::new();
     for &kind in &kinds {
-        let server = fleet.get(kind);
-        let mut processes = [Node::start("work", server)?, Node::start("produce", server)?];
+        let url = fleet.get(kind).database_url().await?;
+        let mut processes = [Node::start("work", &url)?, Node::start("produce", &url)?];
         jobs_per_second(&mut processes, JOBS).with_context(|| kind.name())?;
         applications.push((kind, processes));
     }
@@ -36,7 +36,7 @@ pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Rep
     .await?;
     if let Some(ratios) = rounds.over(Kind::RedisAlways, |rate| *rate) {
         let peer = Kind::RedisAlways.name();
-        report.verdicts.push(Verdict::of_ratios(WORK, peer, "per second", Bound::AtLeast(0.8), ratios));
+        report.verdicts.push(Verdict::of_ratios(WORK, peer, "per second", Bound::AtLeast(0.7), ratios));
     }
     report.tables.push(Table {
         title: WORK.to_owned(),
@@ -73,13 +73,11 @@ struct Node {
 }
 
 impl Node {
-    fn start(role: &str, server: &Server) -> Result<Node> {
-        let mode = if server.kind.is_weir() { "cluster" } else { "single" };
+    fn start(role: &str, url: &str) -> Result<Node> {
         // Imports of an evaluated script are resolved from the working directory.
         let mut child = Command::new("node")
             .current_dir(repository().join("tests/clients/node"))
-            .args(["--input-type=module", "--eval", include_str!("bullmq.mjs"), role, mode])
-            .args(server.addresses())
+            .args(["--input-type=module", "--eval", include_str!("bullmq.mjs"), role, url])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use super::delivery;
 use crate::compare::work_in_turns;
 use crate::kind::Kind;
 use crate::load::Measured;
@@ -16,7 +17,7 @@ const FALL_MAX: f64 = 0.9;
 /// A fall counts when chance alone would show it less often than this.
 const CHANCE_MAX: f64 = 0.01;
 
-/// Measures appends and reads; an error when one of them fell.
+/// Measures appends, reads and jobs; an error when one of them fell.
 pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>) -> Result<()> {
     let mut fallen = Vec::new();
     println!(
@@ -44,6 +45,23 @@ pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>) -> Result<()> {
         );
         if fell {
             fallen.push(name);
+        }
+    }
+    for rate in delivery::RATES.into_iter().filter(|_| plan.wants(Chapter::Delivery) && plan.named.is_empty())
+    {
+        let rounds = delivery::at_rate(&[Kind::Weir, Kind::Before], plan, fleet, rate).await?;
+        // The rate is fixed, so the speeds to compare are the inverses of the costs.
+        let speeds = [
+            ("jobs per CPU second", rounds.over(Kind::Before, |round| 1.0 / round.cpu_us())),
+            ("1 / delivery p50", rounds.over(Kind::Before, |round| 1.0 / round.quantile_ms(0.5))),
+        ];
+        for (figure, ratios) in speeds {
+            let (name, ratios) =
+                (format!("{}, {rate}/s, {figure}", delivery::WORK), ratios.unwrap_or_default().concat());
+            let fell = has_fallen(&ratios);
+            let mark = if fell { "  FELL" } else { "" };
+            println!("{name:<68}{:>7.2}x{:>16}{mark}", median(ratios.clone()), spread(&ratios));
+            fallen.extend(fell.then_some(name));
         }
     }
     anyhow::ensure!(fallen.is_empty(), "slower than before by more than a tenth: {}", fallen.join("; "));

@@ -18,6 +18,8 @@ pub(crate) enum Speech {
     Frames,
     /// NATS' protocol; an append is a publication that a JetStream stream stores and answers.
     Nats,
+    /// The same, but a pipeline is one atomic batch with one reply.
+    NatsBatches,
 }
 
 /// One answer.
@@ -32,10 +34,13 @@ pub(crate) enum Answer {
 impl Speech {
     /// What the connection of a stream begins with, and the bytes that end the server's answer to it.
     pub(crate) fn greeting(self, key: &str) -> Option<(String, &'static [u8])> {
-        const CONNECT: &str = "CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":false}";
+        let connect = format!(
+            "CONNECT {{\"verbose\":false,\"pedantic\":false,\"headers\":{}}}",
+            self == Speech::NatsBatches
+        );
         // Only this connection hears the answers to its own publications.
-        (self == Speech::Nats)
-            .then(|| (format!("{CONNECT}\r\nSUB _R.{key} 1\r\nPING\r\n"), b"PONG\r\n".as_slice()))
+        matches!(self, Speech::Nats | Speech::NatsBatches)
+            .then(|| (format!("{connect}\r\nSUB _R.{key} 1\r\nPING\r\n"), b"PONG\r\n".as_slice()))
     }
 
     /// An append of [`ENTRY_BYTES`] to a stream, and the number of answers to it.
@@ -57,7 +62,7 @@ impl Speech {
                 out.extend_from_slice(&u32::try_from(bytes.len()).expect("short").to_le_bytes());
                 out.extend_from_slice(&bytes);
             }
-            Speech::Nats => {
+            Speech::Nats | Speech::NatsBatches => {
                 out.extend_from_slice(format!("PUB {key} _R.{key} {ENTRY_BYTES}\r\nf").as_bytes());
                 out.extend_from_slice(&value);
                 out.extend_from_slice(b"\r\n");
@@ -74,9 +79,25 @@ impl Speech {
                 input.advance(8);
                 Answer::Done
             })),
-            Speech::Nats => nats_answer(input),
+            Speech::Nats | Speech::NatsBatches => nats_answer(input),
         }
     }
+}
+
+/// An atomic batch of `count` publications, of which the last commits it and gets the reply.
+pub(crate) fn nats_batch(key: &str, id: u64, count: usize) -> Vec<u8> {
+    let body = "x".repeat(ENTRY_BYTES);
+    let message = |number| {
+        let (inbox, commit) = if number == count {
+            (format!(" _R.{key}"), "Nats-Batch-Commit: 1\r\n")
+        } else {
+            (String::new(), "")
+        };
+        let headers =
+            format!("NATS/1.0\r\nNats-Batch-Id: {id}\r\nNats-Batch-Sequence: {number}\r\n{commit}\r\n");
+        format!("HPUB {key}{inbox} {} {}\r\n{headers}{body}\r\n", headers.len(), headers.len() + ENTRY_BYTES)
+    };
+    (1..=count).map(message).collect::<String>().into_bytes()
 }
 
 /// Looks into errors only: the load shares the processors with the servers, and what it spends they lack.

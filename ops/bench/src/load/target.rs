@@ -17,7 +17,7 @@ pub(crate) enum Target {
     Single(String, Speech),
     Cluster(Vec<(u16, u16, String)>),
     /// Stream `sN` is led by the N-th address.
-    Nats(Vec<String>),
+    Nats(Vec<String>, Speech),
 }
 
 impl Target {
@@ -41,9 +41,8 @@ impl Target {
 
     pub(crate) fn speech(&self) -> Speech {
         match self {
-            Target::Single(_, speech) => *speech,
+            Target::Single(_, speech) | Target::Nats(_, speech) => *speech,
             Target::Cluster(_) => Speech::Resp,
-            Target::Nats(_) => Speech::Nats,
         }
     }
 
@@ -53,7 +52,7 @@ impl Target {
         match self {
             Target::Single(address, _) => (address.clone(), key),
             Target::Cluster(_) => (self.address_of(&key), key),
-            Target::Nats(leaders) => {
+            Target::Nats(leaders, _) => {
                 // The subject also names the inbox for replies, so it must differ between clients.
                 let stream = client % leaders.len();
                 (leaders[stream].clone(), format!("s{stream}.{key}.{client}"))
@@ -65,7 +64,7 @@ impl Target {
     pub(crate) fn address_of(&self, key: &str) -> String {
         match self {
             Target::Single(address, _) => address.clone(),
-            Target::Nats(leaders) => leaders[0].clone(),
+            Target::Nats(leaders, _) => leaders[0].clone(),
             Target::Cluster(rows) => {
                 let slot = slot_of(key.as_bytes());
                 let row = rows.iter().find(|(first, last, _)| (*first..=*last).contains(&slot));
@@ -79,7 +78,7 @@ impl Target {
         let seeds: Vec<String> = match self {
             Target::Single(address, Speech::Resp | Speech::RespWait) => vec![address.clone()],
             Target::Single(..) => return Ok(()),
-            Target::Nats(leaders) => return super::nats::purge(leaders).await,
+            Target::Nats(leaders, _) => return super::nats::purge(leaders).await,
             Target::Cluster(rows) => rows.iter().map(|(_, _, leader)| leader.clone()).collect(),
         };
         let mut client = ClusterClient::new(&seeds, Duration::from_secs(10));

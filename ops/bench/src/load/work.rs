@@ -117,6 +117,9 @@ impl Job {
         if let Some(appends) = &self.appends {
             return appends.clone();
         }
+        if self.speech == Speech::NatsBatches {
+            return vec![(super::speech::nats_batch(&self.key, rand::random(), pipeline).into(), 1)];
+        }
         let mut steps: Vec<(Vec<u8>, usize)> = Vec::new();
         for _ in 0..pipeline {
             for (step, (bytes, answers)) in self.operation().into_iter().enumerate() {

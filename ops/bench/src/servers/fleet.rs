@@ -22,7 +22,10 @@ impl<'a> Fleet<'a> {
     /// Weir, followed by Weir with one shard and by `peers`, as far as these are selected and installed.
     pub(crate) fn lineup(&self, peers: &[Kind], report: &mut Report) -> Vec<Kind> {
         let one_shard = (weir::shards(&self.plan.node_arguments) != Some(1)).then_some(Kind::WeirOneShard);
-        let selected = |kind: &Kind| self.plan.against.is_empty() || self.plan.against.contains(kind);
+        let selected = |kind: &Kind| match kind {
+            Kind::Before => self.plan.before.is_some(),
+            _ => self.plan.against.is_empty() || self.plan.against.contains(kind),
+        };
         let mut kinds = vec![Kind::Weir];
         for kind in one_shard.into_iter().chain(peers.iter().copied()).filter(selected) {
             if self.programs.has(kind) {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use weir_harness::connection::Connection;
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Cluster, Process};
+use weir_harness::slots::slot_of;
 
 use crate::kind::Kind;
 use crate::load::{speech::Speech, target::Target};
@@ -95,14 +96,15 @@ impl Server {
                 let target = Target::cluster(&seeds).await?;
                 Server { kind, processes, cluster: None, target, seeds, leaders: 3, dir }
             }
-            Kind::NatsAlways | Kind::NatsDefault => {
-                let always = kind == Kind::NatsAlways;
+            Kind::NatsAlways | Kind::NatsBatches | Kind::NatsDefault => {
+                let always = kind != Kind::NatsDefault;
+                let speech = if kind == Kind::NatsBatches { Speech::NatsBatches } else { Speech::Nats };
                 let (processes, leaders) = nats::start(programs.nats()?, &dir, always).await?;
                 Server {
                     kind,
                     processes,
                     cluster: None,
-                    target: Target::Nats(leaders),
+                    target: Target::Nats(leaders, speech),
                     seeds: Vec::new(),
                     leaders: 1,
                     dir,
@@ -132,6 +134,23 @@ impl Server {
         let follower =
             (0..cluster.len()).find(|node| cluster.address(*node) != leader).context("no follower")?;
         Ok(Target::Single(format!("127.0.0.1:{}", cluster.plain_port(follower)), Speech::Resp))
+    }
+
+    /// The URL of database 1 for a client that knows no cluster. For Weir it names the plain port of that database's
+    /// leader, as the sentinels do.
+    pub(crate) async fn database_url(&self) -> Result<String> {
+        /// The home slot of database 1.
+        const HOME: u16 = 10_125;
+        let Some(cluster) = &self.cluster else {
+            return Ok(format!("redis://{}/1", self.target.address_of("")));
+        };
+        let key = (0..u32::MAX)
+            .map(|n| n.to_string())
+            .find(|key| slot_of(key.as_bytes()) == HOME)
+            .context("no key")?;
+        let leader = self.target().await?.address_of(&key);
+        let node = (0..cluster.len()).find(|node| cluster.address(*node) == leader).context("no leader")?;
+        Ok(format!("redis://127.0.0.1:{}/1", cluster.plain_port(node)))
     }
 
     /// The client address of each node of Weir or Valkey, or the only address of another server.

@@ -48,7 +48,7 @@ pub(crate) async fn start_with_port(
         let settings = json!({
             "name": name, "subjects": [format!("{name}.>")], "retention": "limits", "storage": "file",
             "num_replicas": 3, "max_msgs_per_subject": -1, "discard": "old", "max_age": 0, "max_bytes": 4i64 << 30,
-            "duplicate_window": 0,
+            "duplicate_window": 0, "allow_atomic": true,
         });
         leaders.push(loop {
             // While the cluster forms there is nobody who could make a stream.

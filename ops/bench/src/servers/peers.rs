@@ -39,7 +39,7 @@ impl Programs {
     pub(crate) fn has(&self, kind: Kind) -> bool {
         match kind {
             Kind::ValkeyCluster | Kind::ValkeyReplicas => self.valkey.is_some(),
-            Kind::NatsAlways | Kind::NatsDefault => self.nats.is_some(),
+            Kind::NatsAlways | Kind::NatsBatches | Kind::NatsDefault => self.nats.is_some(),
             _ => true,
         }
     }

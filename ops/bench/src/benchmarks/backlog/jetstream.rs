@@ -40,8 +40,16 @@ pub(super) async fn measure(
         .zip(&addresses)
         .map(|(stream, address)| consume(stream, address, options, length, &monitor));
     let all = async { try_join_all(consumers).await.map(drop) };
-    let per_second =
-        replay::measure(options, "JetStream", &Target::Nats(leaders), dir, length, all, figures).await?;
+    let per_second = replay::measure(
+        options,
+        "JetStream",
+        &Target::Nats(leaders, crate::load::speech::Speech::Nats),
+        dir,
+        length,
+        all,
+        figures,
+    )
+    .await?;
     figures.add("JetStream: peak RSS of a node, consuming", monitor.peak_megabytes(), "MB");
     Ok(per_second)
 }

@@ -50,7 +50,7 @@ pub(super) async fn measure(
     let busy = busy.map_or(f64::NAN, |busy| busy.quantile_ms(0.99));
     figures.add(format!("{name}, during the replay"), busy, "ms");
     let name = format!("{name}, replay / idle");
-    if matches!(target, Target::Nats(_)) {
+    if matches!(target, Target::Nats(..)) {
         figures.add(name, busy / idle, "x");
     } else {
         figures.at_most(name, busy / idle, "x", 2.0);
