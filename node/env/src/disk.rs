@@ -46,6 +46,12 @@ pub trait Disk: Send + Sync {
     /// Opens a file. Do not keep it open over a rename of its path.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>>;
 
+    /// As [`OpenMode::ReadWrite`], for a preallocated log that is synced after most writes. Writes may bypass the page
+    /// cache, and may zero the bytes from their end to the next multiple of 4 KiB.
+    fn open_log(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.open(path, OpenMode::ReadWrite)
+    }
+
     /// The whole contents of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Read)?;

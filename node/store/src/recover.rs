@@ -457,7 +457,7 @@ fn new_tail(
     if options.prefill {
         spares::fill_start(disk, &spare, capacity).map_err(|e| Error::io("fill", &spare, e))?;
     }
-    let mut tail = Tail::create(disk, dir, &spare, number, previous, capacity)?;
+    let mut tail = Tail::create(disk, dir, &spare, number, previous, capacity, options.durability)?;
     tail.file.sync_data().map_err(|e| Error::io("sync", &tail.path, e))?;
     Ok(tail)
 }

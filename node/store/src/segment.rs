@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use weir_env::{Disk, File, OpenMode};
 
 use crate::error::Error;
+use crate::options::Durability;
 use crate::record::{
     BATCH_HEADER_BYTES, FilePosition, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
@@ -35,6 +36,8 @@ pub(crate) struct Tail {
     pub(crate) path: PathBuf,
     /// Whether it holds no batch yet, so that the next one begins with the groups' states.
     pub(crate) fresh: bool,
+    /// The bytes of its small batches. The next segment is zero-filled for as many.
+    pub(crate) small_batch_bytes: u64,
 }
 
 impl Tail {
@@ -46,14 +49,27 @@ impl Tail {
         number: u64,
         previous: FilePosition,
         capacity: u64,
+        durability: Durability,
     ) -> Result<Self, Error> {
         let path = dir.join(name(number));
         disk.rename(spare, &path).map_err(|e| Error::io("rename", spare, e))?;
-        let mut file = disk.open(&path, OpenMode::ReadWrite).map_err(|e| Error::io("open", &path, e))?;
+        let file = match durability {
+            Durability::Always => disk.open_log(&path),
+            Durability::EverySec | Durability::Os => disk.open(&path, OpenMode::ReadWrite),
+        };
+        let mut file = file.map_err(|e| Error::io("open", &path, e))?;
         let header = SegmentHeader { number, previous, capacity };
         file.write_at(&header.encode(), 0).map_err(|e| Error::io("write", &path, e))?;
         disk.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
-        Ok(Self { number, capacity, offset: SEGMENT_HEADER_BYTES, file, path, fresh: true })
+        Ok(Self {
+            number,
+            capacity,
+            offset: SEGMENT_HEADER_BYTES,
+            file,
+            path,
+            fresh: true,
+            small_batch_bytes: 0,
+        })
     }
 
     pub(crate) fn end(&self) -> FilePosition {

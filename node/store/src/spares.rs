@@ -383,7 +383,7 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
 }
 
 fn fill(disk: &dyn Disk, path: &Path, range: Range<u64>) -> io::Result<()> {
-    let mut file = disk.open(path, OpenMode::ReadWrite)?;
+    let mut file = disk.open_log(path)?;
     let zeros = vec![0; FILL_BYTES as usize];
     for offset in range.clone().step_by(zeros.len()) {
         let len = FILL_BYTES.min(range.end - offset);

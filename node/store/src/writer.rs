@@ -29,9 +29,11 @@ use crate::segment::{SEAL_BYTES, Tail, capacity_for};
 
 /// An idle writer says this long after its last sync how far the log is synced, so that later damage to the last
 /// batch is told from a write that was cut off.
-const MARKER_DELAY: Duration = Duration::from_millis(10);
+const MARKER_DELAY: Duration = Duration::from_millis(50);
 /// The period of mode `everysec`.
 const EVERY_SEC: Duration = Duration::from_secs(1);
+/// Zero-filling the space of a larger batch costs more than it saves.
+const SMALL_BATCH_BYTES: usize = 16 << 10;
 const NOWHERE: LogPosition = LogPosition { term: 0, index: 0 };
 /// Groups have no part in records about the log itself.
 const NO_GROUP: GroupId = GroupId(0);
@@ -58,8 +60,8 @@ pub(crate) struct Writer {
     /// Groups with written entries that are not synced.
     touched: BTreeMap<GroupId, Arc<Group>>,
     last_sync: Duration,
-    /// A moving average of the size of batches.
-    batch_bytes: u64,
+    /// How long the last write took. With direct IO, that is part of the time of its sync.
+    last_write: Duration,
     /// When the next marker is due, if there is something to say.
     marker_due: Option<Duration>,
     buffer: BatchBuffer,
@@ -88,9 +90,9 @@ impl Writer {
             tail,
             segments,
             unsynced: Vec::new(),
-            batch_bytes: 0,
             touched: BTreeMap::new(),
             last_sync: now,
+            last_write: Duration::ZERO,
             marker_due: None,
             buffer: BatchBuffer::default(),
             ops: Vec::new(),
@@ -357,13 +359,16 @@ impl Writer {
 
     /// Writes the batch in the buffer at the tail.
     fn write_batch(&mut self) -> Result<(), Error> {
-        let bytes = self.buffer.finish(self.synced);
+        let (bytes, start) = (self.buffer.finish(self.synced), self.shared.env.clock.mono());
         self.tail
             .file
             .write_at(bytes, self.tail.offset)
             .map_err(|e| Error::io("write", &self.tail.path, e))?;
+        self.last_write = self.shared.env.clock.mono() - start;
         self.tail.offset += bytes.len() as u64;
-        self.batch_bytes = (self.batch_bytes * 63 + bytes.len() as u64) / 64;
+        if bytes.len() < SMALL_BATCH_BYTES {
+            self.tail.small_batch_bytes += bytes.len() as u64;
+        }
         self.tail.fresh = false;
         self.dirty = true;
         assert!(self.tail.offset + SEAL_BYTES <= self.tail.capacity, "a batch fits in its segment");
@@ -382,9 +387,10 @@ impl Writer {
 
     /// Seals the tail and continues in `spare`.
     fn roll(&mut self, spare: &Path, capacity: u64) -> Result<(), Error> {
-        let Shared { env, dir, .. } = &*self.shared;
+        let Shared { env, dir, options, .. } = &*self.shared;
         let number = self.tail.number + 1;
-        let next = Tail::create(&*env.disk, dir, spare, number, self.tail.end(), capacity)?;
+        let next =
+            Tail::create(&*env.disk, dir, spare, number, self.tail.end(), capacity, options.durability)?;
         self.segments.insert(number, SegmentInfo { capacity, live: 0 });
         let mut old = std::mem::replace(&mut self.tail, next);
         // The next segment's name is on disk by now, so its absence would be a loss.
@@ -409,7 +415,8 @@ impl Writer {
             self.tail.file.sync_data().map_err(|e| Error::io("sync", &self.tail.path, e))?;
         }
         let now = clock.mono();
-        let took = u64::try_from((now - start).as_micros()).unwrap_or(u64::MAX);
+        let took = u64::try_from((now - start + std::mem::take(&mut self.last_write)).as_micros())
+            .unwrap_or(u64::MAX);
         self.shared.stats.lock().sync.add(took);
         for group in std::mem::take(&mut self.touched).into_values() {
             let mut state = group.state.lock();

@@ -53,6 +53,11 @@ impl Disk for SystemDisk {
         Ok(Box::new(SystemFile(options.open(path)?)))
     }
 
+    #[cfg(target_os = "linux")]
+    fn open_log(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        super::direct::open(path, self.open(path, OpenMode::ReadWrite)?)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         std::fs::read(path)
     }

@@ -150,7 +150,7 @@ async fn a_log_with_filled_segments_has_files_of_the_right_size() {
     let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
     let log = wal.group(GroupId(1));
     for at in 0..400 {
-        append(&log, entries(GroupId(1), 1, at, at, 16 << 10)).await.unwrap().unwrap();
+        append(&log, entries(GroupId(1), 1, at, at, 15 << 10)).await.unwrap().unwrap();
     }
     wal.close().await.unwrap();
     let files = disk.env().disk;

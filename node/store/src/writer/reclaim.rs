@@ -29,9 +29,6 @@ const SLICE_BYTES: u64 = 1 << 20;
 pub(super) struct Reclaim {
     /// The segment being emptied, and its entries that are still to be copied.
     moving: Option<(u64, VecDeque<Candidate>)>,
-    /// The size of all block files, and the tail segment when it last grew.
-    block_bytes: u64,
-    blocks_grew_in: Option<u64>,
 }
 
 struct Candidate {
@@ -224,28 +221,13 @@ impl Writer {
         true
     }
 
-    /// Whether large batches arrive while block files grow. Filling would then write every byte a third time. Otherwise
-    /// it goes on, because small writes are slower for as long as an unfilled segment lasts.
-    fn is_writing_backlog(&mut self) -> bool {
-        if self.batch_bytes < crate::spares::FILL_BYTES / 4 {
-            return false;
-        }
-        let bytes = self.shared.budget.lock().block_bytes();
-        if bytes > std::mem::replace(&mut self.reclaim.block_bytes, bytes) {
-            self.reclaim.blocks_grew_in = Some(self.tail.number);
-        }
-        self.reclaim.blocks_grew_in.is_some_and(|segment| self.tail.number <= segment + 1)
-    }
-
     /// Starts a job if spares are missing, or the next one has to be filled further.
     pub(super) fn prepare_spares(&mut self) {
-        let is_writing_backlog = self.is_writing_backlog();
         let options = &self.shared.options;
         // It keeps ahead of the tail by a quarter: ready in time, and spread out, since the log's syncs wait for what the
         // disk does beside them. In other modes syncs are rare.
         let fill = options.prefill && options.durability == Durability::Always;
-        let fill = fill && !is_writing_backlog;
-        let ahead = self.tail.offset + self.tail.offset / 4;
+        let ahead = self.tail.small_batch_bytes / 4 * 5;
         let fill_upto = if fill { ahead } else { 0 };
         let Some(turn) = self.shared.spares.claim_job(options.spare_segments, fill_upto) else { return };
         let shared = self.shared.clone();
