@@ -217,6 +217,12 @@ impl Group {
         self.0.contact.last()
     }
 
+    /// Asks the leader to keep this replica's state close to its own for the next minute. Returns `false` if it had not
+    /// been asked, in which case the state may be a heartbeat or two behind.
+    pub fn expect_readers(&self) -> bool {
+        self.0.contact.expect_readers()
+    }
+
     /// Whether a power loss may have taken entries that this replica had confirmed. Until it is false again the
     /// replica helps to elect only leaders that certainly have what is left of them.
     pub fn tail_lost(&self) -> watch::Receiver<bool> {
@@ -236,6 +242,8 @@ impl Group {
     /// Handles a peer's request for this replica's progress.
     pub(crate) async fn standing(&self, question: Question) -> Result<Standing, Status> {
         self.0.reversions.announced(question.from, question.lost);
+        // The caller may be about to wait for the end of this log.
+        self.0.pacing.set_may_lag(question.from, false);
         Standing::of(&self.0.raft, &self.0.log).await.map_err(|error| Status::unavailable(error.to_string()))
     }
 

@@ -38,11 +38,15 @@ impl Group {
                 return !voters.is_empty();
             }
             let (status, me) = (self.0.status.borrow().clone(), self.0.elector.me);
-            let commit = status.committed.max(self.leader_contact().map_or(0, |contact| contact.commit));
+            let commit = status
+                .committed
+                .max(self.0.applied.get())
+                .max(self.leader_contact().map_or(0, |contact| contact.commit));
             let question = Question { from: me, lost: *self.tail_lost().borrow() };
             let check = |voter| async move {
                 if voter == me {
-                    return (status.last_index >= commit).then_some(me);
+                    return (status.last_index.max(self.0.applied.get()).max(self.durable_index()) >= commit)
+                        .then_some(me);
                 }
                 timeout(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
             };

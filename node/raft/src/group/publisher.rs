@@ -12,13 +12,14 @@ use weir_store::GroupLog;
 
 use crate::election::lease::Lease;
 use crate::protocol::types::{TypeConfig, why};
+use crate::replication::heartbeat::next_tick;
 use crate::replication::pacing::Pacing;
 use crate::status::GroupStatus;
 use crate::transport::latency::RECHECK;
 use crate::{NodeId, Watermark};
 
 /// Progress is published at most this often; a change of leadership is never held back.
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 /// The same while somebody waits for the followers' progress.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -74,9 +75,12 @@ impl Publisher {
     ) -> bool {
         let hurried = seen.lacks_quorum || self.pacing.is_hurried(published);
         let interval = if hurried { HURRIED_INTERVAL } else { PUBLISH_INTERVAL };
-        let pause = weir_env::time::sleep_until(published + interval);
+        // All groups of the node wake at the same instants.
+        let origin = self.lease.peers.made();
+        let until = origin + next_tick(published - origin, interval);
+        let pause = weir_env::time::sleep_until(until);
         tokio::pin!(pause);
-        while published.elapsed() < interval {
+        while Instant::now() < until {
             if leadership_of(&metrics.borrow_and_update()) != seen.leadership {
                 break;
             }

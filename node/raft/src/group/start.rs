@@ -187,6 +187,7 @@ impl Group {
             raft: raft.clone(),
             log: log.clone(),
             shared: compaction.clone(),
+            pacing: pacing.clone(),
             pins,
             status: status.clone(),
         };

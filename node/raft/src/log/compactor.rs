@@ -17,6 +17,7 @@ use weir_store::{BlockFiles, GroupLog, Pressure};
 
 use crate::GroupStatus;
 use crate::apply::Raft;
+use crate::replication::pacing::Pacing;
 use crate::replication::pins::LogPins;
 use crate::snapshot::file::sweep;
 use crate::snapshot::policy::{Compaction, SnapshotStats};
@@ -52,6 +53,7 @@ pub(crate) struct Compactor {
     pub(crate) raft: Raft,
     pub(crate) log: GroupLog,
     pub(crate) shared: Arc<Compaction>,
+    pub(crate) pacing: Arc<Pacing>,
     pub(crate) pins: Arc<LogPins>,
     pub(crate) status: watch::Receiver<GroupStatus>,
 }
@@ -264,7 +266,15 @@ impl Compactor {
             return Some(false);
         }
         let mut status = self.status.clone();
-        let status = status.wait_for(|s| s.snapshot >= wanted || s.stopped.is_some());
+        let status = async {
+            // Writes may be waiting for the purge, so the status must not wait for its next interval.
+            while timeout(POLL, status.wait_for(|s| s.snapshot >= wanted || s.stopped.is_some()))
+                .await
+                .is_err()
+            {
+                self.pacing.hurried.notify_one();
+            }
+        };
         // A repeated trigger may have started this build before `wanted` was applied.
         let _ = timeout(FOLLOWER_GRACE, status).await;
         Some(self.snapshot_index() >= wanted)

@@ -176,6 +176,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let began = Instant::now();
+        self.pacing.hurry();
         self.lease.saving_vote(*vote);
         if !planted(Bug::VoteInMemory) {
             self.log.save_vote(wire::encode_vote(vote)).await.map_err(failed)?;
@@ -211,12 +212,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut sync = self.log.id() == META_LOG;
         for entry in entries {
             // A replica that forgot a membership could count an outdated quorum.
-            sync |= matches!(entry.payload, EntryPayload::Membership(_));
+            if matches!(entry.payload, EntryPayload::Membership(_)) {
+                sync = true;
+                self.pacing.hurry();
+            }
             if let EntryPayload::Normal(proposal) = &entry.payload {
                 sync |= (self.always_synced)(&proposal.payload);
                 if let Some(nonce) = proposal.nonce {
                     self.waiting.appended(nonce, position(&entry.log_id));
-                    self.pacing.appended(entry.log_id.index, began);
+                    self.pacing.appended(entry.log_id.index, proposal.payload.len(), began);
                 }
             }
             let entry = wire::encode_entry(&entry);

@@ -35,6 +35,7 @@ const APPEND_VERSION: u8 = 1;
 const ANSWER_MATCHED: u8 = 0;
 const ANSWER_CONFLICT: u8 = 1;
 const ANSWER_HIGHER_VOTE: u8 = 2;
+const MAY_LAG: u8 = 1;
 
 /// Bytes that this version cannot read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -250,6 +251,22 @@ pub(crate) fn encode_append_answer(answer: &StreamAppendResult<TypeConfig>) -> B
         }
     }
     out.freeze()
+}
+
+/// The reply to a heartbeat. A follower without readers adds a byte, which older leaders ignore.
+pub(crate) fn encode_beat_answer(answer: &StreamAppendResult<TypeConfig>, may_lag: bool) -> Bytes {
+    let mut out = BytesMut::from(encode_append_answer(answer));
+    if may_lag && answer.is_ok() {
+        out.put_u8(MAY_LAG);
+    }
+    out.freeze()
+}
+
+/// Whether a reply of [`encode_beat_answer`] has that byte.
+pub(crate) fn may_lag(mut answer: Bytes) -> bool {
+    answer.try_get_u8() == Ok(ANSWER_MATCHED)
+        && take_position(&mut answer).is_ok()
+        && answer.first() == Some(&MAY_LAG)
 }
 
 pub(crate) fn decode_append_answer(mut bytes: Bytes) -> Result<StreamAppendResult<TypeConfig>, DecodeError> {

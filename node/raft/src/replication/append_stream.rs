@@ -18,7 +18,7 @@ use crate::NodeId;
 use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError};
 use crate::protocol::wire;
 use crate::replication::confirmed::Confirmed;
-use crate::replication::pacing::Pacing;
+use crate::replication::pacing::{Pacing, weight};
 use crate::transport::latency::{Path, Sending, within};
 use crate::transport::peers::{self, rpc_error};
 
@@ -27,6 +27,10 @@ use crate::transport::peers::{self, rpc_error};
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new commit index waits this long for entries to travel with. A heartbeat may announce it earlier.
 const COMMIT_HOLD: Duration = Duration::from_millis(5);
+/// The same for a follower that may lag.
+const LONG_COMMIT_HOLD: Duration = Duration::from_millis(200);
+/// Such a follower gets the commit index once per this many bytes of entries, and so applies small ones in batches.
+const APPLY_BATCH_BYTES: usize = 4 << 10;
 
 /// Returns the messages to send, and a function that turns their replies into what openraft expects.
 pub(crate) fn split<S: Stream<Item = AppendRequest> + Send + Unpin + 'static>(
@@ -62,8 +66,12 @@ pub(crate) struct Unanswered {
     to: NodeId,
     path: Arc<Path>,
     pacing: Arc<Pacing>,
-    /// With the time at which it left, if it carries entries to a spare follower.
-    requests: Mutex<VecDeque<(Sending, Option<Instant>)>>,
+    requests: Mutex<VecDeque<(Sending, Option<SentEntries>)>>,
+}
+
+struct SentEntries {
+    at: Instant,
+    is_spare: bool,
 }
 
 impl Unanswered {
@@ -86,12 +94,14 @@ struct Requests<S> {
     rest: Option<S>,
     output_dropped: oneshot::Receiver<()>,
     sent: Arc<Unanswered>,
-    held: Option<AppendRequest>,
+    /// With the start of the hold.
+    held: Option<(AppendRequest, Instant)>,
+    /// Bytes of entries sent since the last commit index.
+    unannounced_bytes: usize,
     /// Entries have been sent. No pause follows the first, because a probe's stream would stay open during it.
     is_streaming: bool,
-    /// The end of a spare follower's pause. Nothing is held during one.
-    paused_until: Option<Instant>,
-    /// Ends the hold, or the wait within a pause.
+    is_paused: bool,
+    /// Ends the hold or the pause.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -104,7 +114,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
             sent,
             held: None,
             is_streaming: false,
-            paused_until: None,
+            is_paused: false,
+            unannounced_bytes: 0,
             timer: Box::pin(sleep(Duration::ZERO)),
         }
     }
@@ -113,32 +124,53 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
         let (now, has_entries) = (Instant::now(), !request.entries.is_empty());
         let (message, sent) = (wire::encode_append(request), &self.sent);
         let is_spare = has_entries && sent.pacing.is_spare(sent.to);
-        sent.requests.lock().push_back((sent.path.sending(message.len()), is_spare.then_some(now)));
+        sent.requests.lock().push_back((
+            sent.path.sending(message.len()),
+            has_entries.then_some(SentEntries { at: now, is_spare }),
+        ));
         if is_spare && std::mem::replace(&mut self.is_streaming, true) {
-            self.paused_until = sent.pacing.pause(message.len(), now);
+            self.is_paused = sent.pacing.pause(sent.to, weight(request.entries.len(), message.len()), now);
         }
         Poll::Ready(Some(message))
     }
 
     /// Ready once the pause is over. openraft is not polled meanwhile, so its next request has all new entries.
     fn poll_pause(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while let Some(until) = self.paused_until {
-            match self.sent.pacing.next_check(until, Instant::now()) {
-                Some(check) => {
-                    self.timer.as_mut().reset(check);
-                    ready!(self.timer.as_mut().poll(cx));
-                }
-                None => self.paused_until = None,
+        while self.is_paused {
+            match self.sent.pacing.paused_until(self.sent.to, Instant::now()) {
+                Some(until) => ready!(self.poll_timer(until, cx)),
+                None => self.is_paused = false,
             }
         }
         Poll::Ready(())
     }
 
-    fn hold(&mut self, request: AppendRequest) {
-        if self.held.is_none() {
-            self.timer.as_mut().reset(Instant::now() + COMMIT_HOLD);
+    fn poll_timer(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<()> {
+        if self.timer.deadline() != until {
+            self.timer.as_mut().reset(until);
         }
-        self.held = Some(request);
+        self.timer.as_mut().poll(cx)
+    }
+
+    fn hold(&mut self, request: AppendRequest) {
+        let since = self.held.take().map_or_else(Instant::now, |(_, since)| since);
+        self.held = Some((request, since));
+    }
+
+    /// Removes the commit index from `request` until the follower has a batch to apply.
+    fn defer_apply(&mut self, request: &mut AppendRequest) {
+        self.unannounced_bytes += request.entries.iter().map(wire::entry_bytes).sum::<u64>() as usize;
+        if self.unannounced_bytes >= APPLY_BATCH_BYTES {
+            self.unannounced_bytes = 0;
+            return;
+        }
+        // openraft will not offer this index again.
+        self.hold(AppendRequest {
+            vote: request.vote,
+            prev_log_id: request.entries.last().map(|entry| entry.log_id),
+            leader_commit: request.leader_commit.take(),
+            entries: Vec::new(),
+        });
     }
 }
 
@@ -150,10 +182,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
         if Pin::new(&mut this.output_dropped).poll(cx).is_ready() {
             this.rest = None;
         }
+        if this.rest.is_none() {
+            return Poll::Ready(None);
+        }
+        let may_lag = this.sent.pacing.may_lag(this.sent.to, cx.waker(), Instant::now());
+        ready!(this.poll_pause(cx));
         loop {
-            if this.rest.is_some() {
-                ready!(this.poll_pause(cx));
-            }
             let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
             // The first may be a probe. openraft sends the next one only after this stream has ended.
             if let Some(first) = this.first.take() {
@@ -161,23 +195,26 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
             }
             match rest.poll_next_unpin(cx) {
                 Poll::Ready(Some(request)) if request.entries.is_empty() => this.hold(request),
-                Poll::Ready(Some(request)) => {
+                Poll::Ready(Some(mut request)) => {
                     this.held = None;
+                    if may_lag {
+                        this.defer_apply(&mut request);
+                    }
                     return this.send(&request);
                 }
                 Poll::Ready(None) => {
                     this.rest = None;
                     return match this.held.take() {
-                        Some(held) => this.send(&held),
+                        Some((held, _)) => this.send(&held),
                         None => Poll::Ready(None),
                     };
                 }
-                Poll::Pending if this.held.is_some() => {
-                    ready!(this.timer.as_mut().poll(cx));
-                    let held = this.held.take().expect("looked at above");
+                Poll::Pending => {
+                    let Some((_, since)) = this.held else { return Poll::Pending };
+                    ready!(this.poll_timer(since + if may_lag { LONG_COMMIT_HOLD } else { COMMIT_HOLD }, cx));
+                    let (held, _) = this.held.take().expect("checked above");
                     return this.send(&held);
                 }
-                Poll::Pending => return Poll::Pending,
             }
         }
     }
@@ -208,8 +245,8 @@ impl Answers {
             }
         };
         let answered = this.sent.requests.lock().pop_front();
-        if let Some((_, Some(sent_at))) = answered {
-            this.sent.pacing.acknowledged(sent_at.elapsed());
+        if let Some((_, Some(SentEntries { at, is_spare }))) = answered {
+            this.sent.pacing.acknowledged(is_spare, at.elapsed());
         }
         match message {
             Ok(None) => None,
@@ -263,7 +300,7 @@ mod tests {
         let lease = Arc::new(crate::election::lease::Lease::new(crate::RaftTimings::default(), peers));
         lease.set_voters(&[1, 2, 3]);
         let pacing = Pacing::new(weir_store::GroupId(1), paced, lease);
-        pacing.acknowledged(Duration::from_micros(300));
+        pacing.acknowledged(true, Duration::from_micros(300));
         Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing))
     }
 

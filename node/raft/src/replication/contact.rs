@@ -1,9 +1,12 @@
 //! When this replica last heard a leader that it follows: the age bound of follower reads.
 
 use parking_lot::Mutex;
-use weir_env::time::Instant;
+use weir_env::time::{Duration, Instant};
 
 use crate::protocol::types::{LogId, Vote};
+
+/// How long a replica counts as having readers after the last one.
+const READERS_FOR: Duration = Duration::from_secs(60);
 
 /// A leader's word, accepted by this replica.
 #[derive(Debug, Clone, Copy)]
@@ -33,13 +36,16 @@ impl Claim {
 
 /// Notes which claims this replica accepts.
 #[derive(Debug, Default)]
-pub(crate) struct Contact(Mutex<Option<LeaderContact>>);
+pub(crate) struct Contact {
+    last: Mutex<Option<LeaderContact>>,
+    readers_until: Mutex<Option<Instant>>,
+}
 
 impl Contact {
     /// The request was accepted: its sender led when it arrived.
     pub(crate) fn accepted(&self, claim: Claim) {
         let Some(commit) = claim.commit else { return };
-        let mut heard = self.0.lock();
+        let mut heard = self.last.lock();
         let now = LeaderContact { at: claim.at, commit };
         // Heartbeats overtake entries that wait for a sync.
         *heard = Some(heard.map_or(now, |before| LeaderContact {
@@ -48,15 +54,23 @@ impl Contact {
         }));
     }
 
+    /// Returns whether there were readers already.
+    pub(crate) fn expect_readers(&self) -> bool {
+        let now = Instant::now();
+        self.readers_until.lock().replace(now + READERS_FOR) > Some(now)
+    }
+
+    pub(crate) fn has_readers(&self) -> bool {
+        *self.readers_until.lock() > Some(Instant::now())
+    }
+
     pub(crate) fn last(&self) -> Option<LeaderContact> {
-        *self.0.lock()
+        *self.last.lock()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use weir_store::LogPosition;
 
     use super::*;

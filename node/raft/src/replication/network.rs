@@ -149,6 +149,7 @@ impl Link {
             None => return Err(NetworkError::from_string("no reply to a heartbeat").into()),
         };
         self.path.replied(began);
+        self.pacing.set_may_lag(self.to, wire::may_lag(answer.clone()));
         let answer = wire::decode_append_answer(answer).map_err(|error| NetworkError::new(&error))?;
         if answer.is_ok() {
             self.beat_stream = Some(stream);

@@ -1,16 +1,20 @@
 //! Sends entries to the followers that a commit does not need in fewer, larger messages. See ADR 0037.
 //!
-//! A majority commits an entry. The remaining followers are *spare*: after a message, their stream pauses briefly and
-//! then sends what has accumulated, which saves a message, a sync and an acknowledgement per entry. The pause ends early
-//! if a commit is overdue, and pacing is suspended if it makes commits slower.
+//! A majority commits an entry. The remaining followers are *spare*: after a message, their stream pauses and then sends
+//! what has accumulated, which saves a message, a sync and an acknowledgement per entry. The pause ends early if a commit
+//! is overdue, and pacing is suspended if it makes commits slower. A follower without readers *may lag*: its pauses are
+//! longer, and it learns the commit index later.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use weir_env::time::Instant;
+use tokio::task::unconstrained;
+use weir_env::time::{Instant, Sleep, sleep_until};
 use weir_store::GroupId;
 
 use crate::NodeId;
@@ -19,16 +23,28 @@ use crate::election::lease::Lease;
 
 /// The longest pause of a spare follower's stream.
 const PAUSE: Duration = Duration::from_millis(8);
-/// A commit is overdue after this long, or after two of the spare follower's round trips if that is longer.
-const OVERDUE: Duration = Duration::from_millis(2);
+/// The same if the follower may lag.
+const LONG_PAUSE: Duration = Duration::from_millis(50);
+/// A commit is overdue once the needed followers take unusually long, within these bounds.
+const OVERDUE_MIN: Duration = Duration::from_millis(2);
+const OVERDUE_MAX: Duration = Duration::from_millis(20);
+/// A pause ends once this much has accumulated.
+const PAUSE_BYTES_MAX: usize = 128 << 10;
 /// No pause follows a message of this size: it has paid for itself, or the follower is catching up.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// A follower whose fastest acknowledgements take this long is not paced.
+const SLOW_ACK: Duration = Duration::from_millis(4);
 /// The cost of pacing is assessed after this many commits of entries that were appended during a pause.
-const SAMPLES: u32 = 32;
+const SAMPLES: u32 = 128;
 /// How long pacing is suspended when it slowed commits down.
 const SUSPENSION: Duration = Duration::from_secs(5);
 /// How long [`Pacing::hurry`] lasts.
 const HURRY: Duration = Duration::from_secs(1);
+
+/// The size that counts towards these limits: at least 1 KiB per entry.
+pub(crate) fn weight(entries: usize, bytes: usize) -> usize {
+    bytes.max(entries << 10)
+}
 
 /// Shared by a group's log store and its replication streams.
 pub(crate) struct Pacing {
@@ -36,7 +52,7 @@ pub(crate) struct Pacing {
     enabled: bool,
     lease: Arc<Lease>,
     state: Mutex<State>,
-    /// Notified when a hurry begins.
+    /// Asks for the group's status to be published now.
     pub(crate) hurried: Notify,
 }
 
@@ -44,15 +60,32 @@ pub(crate) struct Pacing {
 struct State {
     /// This node's uncommitted proposals: index, time of the append, and whether a stream was paused then.
     uncommitted: VecDeque<(u64, Instant, bool)>,
-    paused_until: Option<Instant>,
+    followers: BTreeMap<NodeId, Follower>,
     suspended_until: Option<Instant>,
     hurried_until: Option<Instant>,
-    /// The time from the last message to a spare follower until its acknowledgement.
-    last_ack: Option<Duration>,
+    /// The smoothed time until a needed follower acknowledges, and its deviation, as in RFC 6298.
+    needed_ack: Option<(Duration, Duration)>,
+    /// The recent minimum of that time for spare followers.
+    spare_ack: Option<Duration>,
     /// The minima since the last assessment. Load raises the averages, but hardly these.
     fastest_ack: Option<Duration>,
     fastest_commit: Option<Duration>,
     samples: u32,
+}
+
+#[derive(Default)]
+struct Follower {
+    may_lag: bool,
+    /// Of its stream.
+    waker: Option<Waker>,
+    pause: Option<Pause>,
+}
+
+struct Pause {
+    since: Instant,
+    bytes: usize,
+    /// Wakes the stream when a commit is overdue. The commit drops it, so an entry that is on time wakes nothing.
+    alarm: Option<Pin<Box<Sleep>>>,
 }
 
 impl Pacing {
@@ -73,10 +106,11 @@ impl Pacing {
             })
     }
 
-    /// Somebody is waiting for the progress of particular followers.
+    /// Somebody is waiting for the progress of particular followers, or the leader or the members are changing.
     pub(crate) fn hurry(&self) {
-        let now = Instant::now();
-        if self.state.lock().hurried_until.replace(now + HURRY) <= Some(now) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if state.hurried_until.replace(now + HURRY) <= Some(now) {
+            state.followers.values_mut().for_each(Follower::resume);
             self.hurried.notify_one();
         }
     }
@@ -85,11 +119,36 @@ impl Pacing {
         Some(now) < self.state.lock().hurried_until
     }
 
-    /// This node's proposal was appended at `index`.
-    pub(crate) fn appended(&self, index: u64, now: Instant) {
+    /// Records whether the follower has said that it has no readers.
+    pub(crate) fn set_may_lag(&self, follower: NodeId, may_lag: bool) {
         let mut state = self.state.lock();
-        let paused = Some(now) < state.paused_until;
+        let follower = state.followers.entry(follower).or_default();
+        if std::mem::replace(&mut follower.may_lag, may_lag && self.enabled) && !may_lag {
+            follower.resume();
+        }
+    }
+
+    /// Whether the follower may lag. `waker` is woken when that ends, or when a pause ends early.
+    pub(crate) fn may_lag(&self, follower: NodeId, waker: &Waker, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        let follower = state.followers.entry(follower).or_default();
+        follower.waker.get_or_insert_with(|| waker.clone()).clone_from(waker);
+        follower.may_lag && Some(now) >= state.hurried_until
+    }
+
+    /// This node's proposal of `bytes` was appended at `index`.
+    pub(crate) fn appended(&self, index: u64, bytes: usize, now: Instant) {
+        let (mut state, mut paused) = (self.state.lock(), false);
+        for follower in state.followers.values_mut() {
+            let Some(pause) = &mut follower.pause else { continue };
+            pause.bytes += weight(1, bytes);
+            match pause.bytes < PAUSE_BYTES_MAX {
+                true => paused = true,
+                false => follower.resume(),
+            }
+        }
         state.uncommitted.push_back((index, now, paused));
+        state.set_alarms();
     }
 
     pub(crate) fn committed(&self, index: u64) {
@@ -99,34 +158,71 @@ impl Pacing {
                 state.assess(since, Instant::now());
             }
         }
+        state.set_alarms();
     }
 
-    /// A spare follower acknowledged entries `took` after they were sent.
-    pub(crate) fn acknowledged(&self, took: Duration) {
+    /// A follower acknowledged entries `took` after they were sent.
+    pub(crate) fn acknowledged(&self, is_spare: bool, took: Duration) {
         let mut state = self.state.lock();
-        state.last_ack = Some(took);
-        state.fastest_ack = Some(state.fastest_ack.map_or(took, |fastest| fastest.min(took)));
+        if is_spare {
+            state.spare_ack = Some(state.spare_ack.map_or(took, |least| took.min(least + took / 16)));
+            state.fastest_ack = Some(state.fastest_ack.map_or(took, |fastest| fastest.min(took)));
+        } else {
+            let took = took.min(OVERDUE_MAX);
+            let (mean, deviation) = state.needed_ack.unwrap_or((took, Duration::ZERO));
+            state.needed_ack = Some(((mean * 7 + took) / 8, (deviation * 3 + mean.abs_diff(took)) / 4));
+        }
     }
 
-    /// Starts a pause after a message of `bytes` to a spare follower, and returns its end.
-    pub(crate) fn pause(&self, bytes: usize, now: Instant) -> Option<Instant> {
+    /// Starts a pause after a message of `bytes` to a spare follower, if that pays.
+    pub(crate) fn pause(&self, follower: NodeId, bytes: usize, now: Instant) -> bool {
         let mut state = self.state.lock();
         let pauses = bytes < MESSAGE_BYTES_MAX
-            && state.last_ack.is_some_and(|took| took < PAUSE / 2)
+            && state.spare_ack.is_some_and(|took| took < SLOW_ACK)
             && Some(now) >= state.suspended_until.max(state.hurried_until);
-        pauses.then(|| *state.paused_until.insert(now + PAUSE))
+        state.followers.entry(follower).or_default().pause =
+            pauses.then_some(Pause { since: now, bytes: 0, alarm: None });
+        state.set_alarms();
+        pauses
     }
 
-    /// When to look again at a pause that lasts `until` then. `None` if it is over.
-    pub(crate) fn next_check(&self, until: Instant, now: Instant) -> Option<Instant> {
-        let state = self.state.lock();
-        let oldest = state.uncommitted.front().map_or(now, |(_, since, _)| *since);
-        let check = until.min(oldest + OVERDUE.max(state.last_ack.unwrap_or_default() * 2));
-        (now < check && Some(now) >= state.hurried_until).then_some(check)
+    /// The latest end of the follower's pause. `None` if it is over.
+    pub(crate) fn paused_until(&self, follower: NodeId, now: Instant) -> Option<Instant> {
+        let mut state = self.state.lock();
+        let follower = state.followers.get_mut(&follower)?;
+        let pause = follower.pause.as_ref()?;
+        let until = pause.since + if follower.may_lag { LONG_PAUSE } else { PAUSE };
+        if now >= until || pause.alarm.as_ref().is_some_and(|alarm| now >= alarm.deadline()) {
+            follower.pause = None;
+        }
+        follower.pause.as_ref().map(|_| until)
+    }
+}
+
+impl Follower {
+    fn resume(&mut self) {
+        self.pause = None;
+        self.waker.iter().for_each(Waker::wake_by_ref);
     }
 }
 
 impl State {
+    /// Sets each pause's alarm for the oldest uncommitted entry.
+    fn set_alarms(&mut self) {
+        let (mean, deviation) = self.needed_ack.unwrap_or_default();
+        let patience = (mean * 2).max(mean + deviation * 4).clamp(OVERDUE_MIN, OVERDUE_MAX);
+        let overdue = self.uncommitted.front().map(|(_, since, _)| *since + patience);
+        for follower in self.followers.values_mut() {
+            let Follower { pause: Some(pause), waker: Some(waker), .. } = follower else { continue };
+            pause.alarm = overdue.map(|at| Box::pin(sleep_until(at)));
+            if let Some(alarm) = &mut pause.alarm
+                && pin!(unconstrained(alarm)).poll(&mut Context::from_waker(waker)).is_ready()
+            {
+                follower.resume();
+            }
+        }
+    }
+
     /// Suspends pacing if a spare follower would have committed entries markedly faster than the needed ones did.
     fn assess(&mut self, appended: Instant, now: Instant) {
         let took = now.saturating_duration_since(appended);
@@ -177,21 +273,42 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_ends_when_a_commit_is_overdue_or_somebody_waits() {
-        let (pacing, now) = (led_by_1(1, &[1, 2, 3]), Instant::now());
-        assert_eq!(pacing.pause(100, now), None, "nothing is measured yet");
-        pacing.acknowledged(FAST);
-        assert_eq!(pacing.pause(MESSAGE_BYTES_MAX, now), None);
-        let until = pacing.pause(100, now).unwrap();
-        pacing.appended(7, now);
-        assert_eq!(pacing.next_check(until, now), Some(now + OVERDUE));
-        assert_eq!(pacing.next_check(until, now + OVERDUE), None);
-        pacing.committed(7);
-        assert_eq!(pacing.next_check(until, now + OVERDUE), Some(now + OVERDUE * 2));
-        assert_eq!(pacing.next_check(until, until), None);
-        pacing.hurry();
-        assert_eq!(pacing.next_check(until, now), None);
-        assert_eq!(pacing.pause(100, now), None);
+    async fn a_pause_ends_early_for_an_overdue_commit_a_reader_a_wait_or_its_size() {
+        let paused = || {
+            let (pacing, now) = (led_by_1(1, &[1, 2, 3]), Instant::now());
+            assert!(!pacing.pause(2, 100, now), "nothing is measured yet");
+            pacing.acknowledged(true, FAST);
+            assert!(!pacing.pause(2, MESSAGE_BYTES_MAX, now));
+            assert!(pacing.pause(2, 100, now));
+            assert_eq!(pacing.paused_until(2, now), Some(now + PAUSE));
+            pacing.set_may_lag(2, true);
+            assert!(pacing.may_lag(2, Waker::noop(), now));
+            pacing.appended(7, 100, now);
+            pacing.committed(7);
+            assert_eq!(pacing.paused_until(2, now + PAUSE), Some(now + LONG_PAUSE));
+            pacing
+        };
+        let ends: [(fn(&Pacing), _); 5] = [
+            (|_| (), LONG_PAUSE),
+            (|pacing| pacing.appended(8, 100, Instant::now()), OVERDUE_MIN),
+            (|pacing| pacing.appended(8, PAUSE_BYTES_MAX, Instant::now()), Duration::ZERO),
+            (|pacing| pacing.set_may_lag(2, false), Duration::ZERO),
+            (Pacing::hurry, Duration::ZERO),
+        ];
+        for (event, after) in ends {
+            let pacing = paused();
+            event(&pacing);
+            assert_eq!(pacing.paused_until(2, Instant::now() + after), None);
+        }
+
+        let (busy, now) = (paused(), Instant::now());
+        busy.acknowledged(false, OVERDUE_MIN);
+        busy.appended(8, 100, now);
+        assert!(
+            busy.paused_until(2, now + OVERDUE_MIN).is_some(),
+            "the needed follower usually takes that long"
+        );
+        assert_eq!(busy.paused_until(2, now + OVERDUE_MIN * 2), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -199,14 +316,14 @@ mod tests {
         for (commit, keeps_pacing) in [(FAST, true), (FAST * 4, false)] {
             let pacing = led_by_1(1, &[1, 2, 3]);
             for index in 0..SAMPLES {
-                pacing.acknowledged(FAST);
-                assert!(pacing.pause(100, Instant::now()).is_some());
-                pacing.appended(index.into(), Instant::now());
+                pacing.acknowledged(true, FAST);
+                assert!(pacing.pause(2, 100, Instant::now()));
+                pacing.appended(index.into(), 100, Instant::now());
                 tokio::time::advance(commit).await;
                 pacing.committed(index.into());
             }
-            assert_eq!(pacing.pause(100, Instant::now()).is_some(), keeps_pacing);
-            assert!(pacing.pause(100, Instant::now() + SUSPENSION).is_some());
+            assert_eq!(pacing.pause(2, 100, Instant::now()), keeps_pacing);
+            assert!(pacing.pause(2, 100, Instant::now() + SUSPENSION));
         }
     }
 }

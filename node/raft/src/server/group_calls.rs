@@ -124,7 +124,8 @@ pub(super) async fn beats(group: Group, request: Request<Body>) -> Response<Body
                     if let Ok(Ok(_)) = &answer {
                         group.contact().accepted(claim);
                     }
-                    let answer = answer.map(|answer| wire::encode_append_answer(&answer));
+                    let answer = answer
+                        .map(|answer| wire::encode_beat_answer(&answer, !group.contact().has_readers()));
                     Some((answer.map_err(|fatal| Status::unavailable(fatal.to_string())), messages))
                 }
             });

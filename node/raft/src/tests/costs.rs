@@ -12,7 +12,7 @@ use crate::election::elector::campaign_order;
 use crate::protocol::wire;
 
 /// Long enough for every pause and hold to end.
-const IDLE: Duration = Duration::from_millis(250);
+const IDLE: Duration = Duration::from_millis(300);
 
 struct Trio {
     cluster: Cluster,
@@ -24,6 +24,13 @@ struct Trio {
 }
 
 impl Trio {
+    async fn with_readers() -> Trio {
+        let trio = Trio::start().await;
+        trio.cluster.nodes.values().for_each(|node| _ = node.group.expect_readers());
+        sleep(IDLE).await;
+        trio
+    }
+
     async fn start() -> Trio {
         let net = MemoryNet::default();
         let cluster = Cluster::start_with(Settings { env: paused::env(&net), ..Settings::default() }).await;
@@ -96,7 +103,7 @@ async fn a_lone_write_costs_one_sync_per_node_and_two_messages_per_follower() {
 #[tokio::test(start_paused = true)]
 async fn steady_writes_carry_the_commit_index_and_reach_the_spare_follower_in_batches() {
     const WRITES: usize = 120;
-    let trio = Trio::start().await;
+    let trio = Trio::with_readers().await;
     let Cost { to_needed, to_spare, syncs } = trio.cost_of(WRITES).await;
     assert_eq!(to_needed, [vec![1; WRITES], vec![0]].concat());
     assert_eq!(to_spare.iter().sum::<usize>(), WRITES);
@@ -119,7 +126,60 @@ async fn commits_do_not_wait_out_the_pause_when_the_needed_follower_is_cut_off()
         for _ in 0..60 {
             times.push(trio.write().await);
         }
-        // A commit is overdue after 2 ms.
-        assert!(times.iter().all(|time| *time <= Duration::from_millis(2) + SYNC), "{how:?}: {times:?}");
+        // A commit is overdue after a little over two syncs, which the timer rounds up.
+        assert!(times.iter().all(|time| *time <= SYNC * 3 + SYNC), "{how:?}: {times:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_applies_within_milliseconds_only_if_it_has_readers() {
+    for (trio, has_readers) in [(Trio::start().await, false), (Trio::with_readers().await, true)] {
+        let applied = |node| trio.cluster.nodes[&node].group.applied().get();
+        let mut lagged = [false; 2];
+        for _ in 0..20 {
+            trio.write().await;
+            sleep(Duration::from_millis(15)).await;
+            lagged[0] |= applied(trio.needed) < applied(trio.leader);
+            lagged[1] |= applied(trio.spare) < applied(trio.leader);
+        }
+        assert_eq!(lagged, [!has_readers; 2]);
+        sleep(IDLE).await;
+        assert_eq!([trio.needed, trio.spare].map(applied), [applied(trio.leader); 2]);
+    }
+}
+
+/// Each sync, and each message in either direction, stands for two system calls.
+#[cfg(tokio_unstable)]
+#[test]
+fn an_entry_stays_within_its_budget_on_all_three_nodes() {
+    const WRITES: usize = 1000;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let trio = runtime.block_on(Trio::start());
+    let (polls_before, mut cost) = (runtime.metrics().worker_poll_count(0), None);
+    let allocations = allocation_counter::measure(|| cost = Some(runtime.block_on(trio.cost_of(WRITES))));
+    let Cost { to_needed, to_spare, syncs } = cost.unwrap();
+    let counts = [
+        ("task wake-ups", runtime.metrics().worker_poll_count(0) - polls_before, 26.0),
+        ("allocations", allocations.count_total, 85.0),
+        ("messages", (to_needed.len() + to_spare.len()) as u64, 1.03),
+        ("syncs", syncs.iter().sum::<usize>() as u64, 2.03),
+    ];
+    let per_entry = counts.map(|(name, count, budget)| (name, count as f64 / WRITES as f64, budget));
+    assert!(per_entry.iter().all(|(_, count, budget)| count <= budget), "{per_entry:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_follower_that_asks_for_the_end_of_the_log_gets_it_without_a_heartbeat() {
+    for after_ms in (0..120).step_by(20) {
+        let trio = Trio::start().await;
+        trio.write().await;
+        trio.write().await;
+        sleep(Duration::from_millis(after_ms)).await;
+        let follower = &trio.cluster.nodes[&trio.spare].group;
+        follower.expect_readers();
+        let end = follower.leader_log_end().await.unwrap();
+        sleep(Duration::from_millis(15)).await;
+        assert_eq!(follower.applied().get(), end, "{after_ms} ms after the write");
     }
 }

@@ -35,6 +35,11 @@ impl Freshness {
     /// Waits until everything that was committed at the last contact with a leader is applied. Under write load, apply
     /// usually trails that contact by a moment. Returns `None` if the replica is too far behind.
     pub(crate) async fn wait(&self) -> Option<Fresh> {
+        let is_connected = self.group.leader_contact()?.at.elapsed() <= self.staleness_max;
+        if !self.group.expect_readers() && is_connected {
+            // The leader lets a replica without readers lag further.
+            let _ = timeout(APPLY_WAIT, self.catch_up()).await;
+        }
         let heard = self.group.leader_contact()?;
         let fresh = Fresh { heard_at: heard.at, staleness_max: self.staleness_max };
         if self.core.applied() < heard.commit {

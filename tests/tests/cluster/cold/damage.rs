@@ -45,7 +45,8 @@ async fn a_read_and_the_scrub_find_damage_and_another_replica_repairs_it() -> Re
         // The snapshot that released this file may precede the repair of the other.
         script(&mut local(&cluster, node).await, "SAVE => OK").await;
     }
-    assert!(total(&cluster, scrubbing, "weir_block_scrubbed_bytes_total").await > 0);
+    // Compaction also reads these files, and can find the damage before the first pass.
+    wait_metric(&cluster, scrubbing, "weir_block_scrubbed_bytes_total", |bytes| bytes > 0).await;
     assert_eq!(cluster.wait_healthy(0).await?["warnings"], serde_json::json!([]));
 
     // The repairs are durable, and the intact replica is no longer needed.
