@@ -4,9 +4,11 @@
 //! know; a new one is written only after every node can read it.
 
 use super::format::newest;
-use super::{Batch, Command};
+use super::{Batch, Command, Xadd};
 use alloc::{vec, vec::Vec};
+use bytes::Bytes;
 use core::fmt;
+use serde::Deserialize;
 
 /// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A
 /// batch gets the oldest version that can hold it. `docs/internals/formats.md` lists what each version adds.
@@ -45,6 +47,19 @@ impl Batch {
         encoded.first().is_some_and(|version| (VERSION_MIN..=newest).contains(version))
     }
 
+    /// As [`Batch::decode`], but the keys and fields of XADD refer to `bytes` instead of being copied.
+    ///
+    /// # Errors
+    /// As [`Batch::decode`].
+    pub fn decode_shared(bytes: &Bytes) -> Result<Batch, DecodeError> {
+        match bytes.split_first() {
+            Some((VERSION_MIN..=VERSION_MAX, rest)) => {
+                Reader { whole: bytes, rest }.batch().ok_or(DecodeError::Malformed)
+            }
+            _ => Batch::decode(bytes),
+        }
+    }
+
     /// Reads what [`Batch::encode`] wrote.
     ///
     /// # Errors
@@ -59,6 +74,50 @@ impl Batch {
             Some((&version, _)) => Err(DecodeError::Version(version)),
             None => Err(DecodeError::Malformed),
         }
+    }
+}
+
+/// Follows the layout that serde derives for [`Batch`] and [`Xadd`].
+struct Reader<'a> {
+    whole: &'a Bytes,
+    rest: &'a [u8],
+}
+
+impl<'a> Reader<'a> {
+    /// The position of [`Command::Xadd`].
+    const XADD: u8 = 0;
+    /// Limits what a damaged length can allocate.
+    const RESERVED_MAX: usize = 4096;
+
+    fn batch(mut self) -> Option<Batch> {
+        let batch = Batch { stamp: self.value()?, commands: self.list(Self::command)? };
+        self.rest.is_empty().then_some(batch)
+    }
+
+    fn command(&mut self) -> Option<Command> {
+        let Some((&Self::XADD, rest)) = self.rest.split_first() else { return self.value() };
+        self.rest = rest;
+        let (key, (no_mkstream, trim, id)) = (self.bytes()?, self.value()?);
+        Some(Command::Xadd(Xadd { key, no_mkstream, trim, id, fields: self.list(Self::bytes)? }))
+    }
+
+    fn list<T>(&mut self, element: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let count: usize = self.value()?;
+        let mut list = Vec::with_capacity(count.min(Self::RESERVED_MAX));
+        for _ in 0..count {
+            list.push(element(self)?);
+        }
+        Some(list)
+    }
+
+    fn bytes(&mut self) -> Option<Bytes> {
+        Some(self.whole.slice_ref(self.value()?))
+    }
+
+    fn value<T: Deserialize<'a>>(&mut self) -> Option<T> {
+        let value;
+        (value, self.rest) = postcard::take_from_bytes(self.rest).ok()?;
+        Some(value)
     }
 }
 

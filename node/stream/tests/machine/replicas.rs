@@ -55,7 +55,11 @@ proptest! {
         for (at, (command, passed)) in steps.iter().enumerate() {
             now_ms = now_ms.saturating_add_signed(*passed);
             let batch = Batch { stamp: Stamp { now_ms }, commands: vec![command.clone()] };
-            let batch = Batch::decode(&batch.encode()).expect("what was encoded");
+            let encoded = bytes::Bytes::from(batch.encode());
+            for bytes in [encoded.clone(), encoded.slice(..piece % encoded.len()), encoded.repeat(2).into()] {
+                prop_assert_eq!(Batch::decode_shared(&bytes), Batch::decode(&bytes));
+            }
+            let batch = Batch::decode(&encoded).expect("what was encoded");
             let loud = answering.apply(batch.stamp, &batch.commands[0], true);
             let quiet = silent.apply(batch.stamp, &batch.commands[0], false);
             prop_assert_eq!(quiet.reply, Reply::None);
