@@ -101,6 +101,8 @@ bugs! {
     LoseInvalidation, "lose-invalidation", "Clients that cache a key are not told when it expires";
     MergeNothing, "merge-nothing", "PFMERGE ignores its sources";
     TrimWholeBlocks, "trim-whole-blocks", "A small MAXLEN ~ removes only whole blocks";
+    ForgetSeenTime, "forget-seen-time", "The time of an empty poll never reaches the log";
+    UnconfirmedPoll, "unconfirmed-poll", "A leader replies to an empty poll without confirming its leadership";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -172,7 +172,10 @@ pub async fn start_above(
     };
     spawn.spawn("shard-reader", Box::pin(reader.run()));
     let progress = Progress::new(group.clone(), options.write_timeout);
-    spawn.spawn("shard-time", Box::pin(background::keep_time(core.clone(), progress, writes.downgrade())));
+    spawn.spawn(
+        "shard-time",
+        Box::pin(background::keep_time(core.clone(), group.clone(), progress, writes.downgrade())),
+    );
     spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
     let records = crate::background::record_expiry::expire_records(core.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));

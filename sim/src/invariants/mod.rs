@@ -32,6 +32,8 @@ pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
 pub(crate) mod pending_is_bounded;
 pub(crate) mod pending_is_settled;
+pub(crate) mod polls_are_fresh;
+pub(crate) mod polls_are_seen;
 pub(crate) mod queue;
 pub(crate) mod records_expire_on_time;
 pub(crate) mod replicas_converge;
@@ -59,7 +61,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 57] = [
+pub(crate) const WORDS: [(&str, &str); 59] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -73,6 +75,8 @@ pub(crate) const WORDS: [(&str, &str); 57] = [
         "a restored key appears at once and equals the backup, and each step runs once",
     ),
     (caches_converge::NAME, "a stale key in a client-side cache is invalidated"),
+    (polls_are_fresh::NAME, "a group read that is not logged misses no acknowledged entry"),
+    (polls_are_seen::NAME, "a group read that is not logged resets the idle time of its consumer"),
     (wait_converges::NAME, "after the faults, WAIT counts all other replicas, whichever nodes lead"),
     (wait_is_on_disk::NAME, "when WAIT returns k, the write is on the disks of k other nodes"),
     (linearizable::NAME, "commands on streams that are deleted and recreated are linearizable"),

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 73] = [
+const TOPICS: [(&str, &str); 75] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -41,6 +41,8 @@ const TOPICS: [(&str, &str); 73] = [
     ("caches_converge", "consistency"),
     ("estimates_are_kept", "consistency"),
     ("small_caps_hold", "consistency"),
+    ("polls_are_fresh", "consistency"),
+    ("polls_are_seen", "consistency"),
     ("linearizable", "consistency"),
     ("surface", "consistency"),
     ("collections", "consistency"),

@@ -23,7 +23,10 @@ impl Bug {
             ServerBug::WaitCountsSelf | ServerBug::WaitCountsUnsynced | ServerBug::WaitIgnoresNewLeader => {
                 Scenario::Wait
             }
-            ServerBug::NoReadIndex | ServerBug::DoneThoughOverwritten => Scenario::Partition,
+            ServerBug::NoReadIndex
+            | ServerBug::UnconfirmedPoll
+            | ServerBug::ForgetSeenTime
+            | ServerBug::DoneThoughOverwritten => Scenario::Partition,
             ServerBug::SnapshotWithoutPending | ServerBug::PurgeTooMuch => Scenario::SnapshotCatchUp,
             ServerBug::SnapshotWithoutDedup | ServerBug::KeepExpiredRecords => Scenario::ExactlyOnce,
             ServerBug::VoteInMemory => Scenario::PowerLoss,
@@ -174,6 +177,8 @@ impl Bug {
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],
+            ServerBug::UnconfirmedPoll => &["polls_are_fresh"],
+            ServerBug::ForgetSeenTime => &["polls_are_seen"],
             ServerBug::MergeNothing => &["estimates_are_kept"],
             ServerBug::TrimWholeBlocks => &["small_caps_hold"],
             ServerBug::IgnoreReplace => &["timers_are_replaced"],

@@ -82,6 +82,7 @@ impl Plan {
                 restorers: 0,
                 configurers: 0,
                 cachers: 0,
+                pollers: 0,
                 pipeliners: 0,
                 false_wakers: 0,
                 trimmers: 0,

@@ -70,6 +70,9 @@ pub(crate) struct Crowd {
     /// Client-side caches on plain ports, each with keys of its own.
     #[serde(default)]
     pub(crate) cachers: usize,
+    /// Poll empty streams of their own.
+    #[serde(default)]
+    pub(crate) pollers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

@@ -15,6 +15,7 @@ mod false_waker;
 mod leaseholder;
 mod overwriter;
 mod pipeliner;
+mod poller;
 mod prober;
 mod producer;
 mod queue;
@@ -237,6 +238,9 @@ impl Stage {
         }
         for kind in drills::KINDS.into_iter().filter(|_| crowd.drills > 0) {
             workers.push(spawn_local(driller::run(worker(), kind)));
+        }
+        for _ in 0..crowd.pollers {
+            workers.push(spawn_local(poller::run(worker())));
         }
         for _ in 0..crowd.cachers {
             workers.push(spawn_local(cacher::run(worker())));

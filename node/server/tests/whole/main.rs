@@ -3,6 +3,7 @@
 mod acl;
 mod connection;
 mod deliveries;
+mod empty_polls;
 mod formats;
 mod founding;
 mod lua_libraries;

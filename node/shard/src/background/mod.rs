@@ -11,19 +11,19 @@ pub(crate) mod sweeper;
 use crate::background::progress::Progress;
 use crate::metrics::ShardMetrics;
 use crate::request::{Answer, Submission, submit};
-use crate::state::Core;
+use crate::state::{Core, TICK};
 use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_env::time::{self, Instant};
 use weir_env::{Spawn, in_place};
-use weir_raft::GroupStatus;
+use weir_raft::{Group, GroupStatus};
 use weir_stream::transfer::Transfer;
 use weir_stream::{Command, Garbage, Machine, Settings, SlotRange};
 
-/// How often deadlines are looked at when nothing earlier is due.
-const TICK: Duration = Duration::from_millis(100);
+/// A quorum round starts this long, plus two round trips, before the timeout that needs it.
+const CONFIRM_AHEAD: Duration = Duration::from_millis(5);
 /// Shortest sleep between two looks.
 const TICK_MIN: Duration = Duration::from_millis(1);
 /// Keys deleted by one expiry command.
@@ -36,6 +36,7 @@ const EXPIRE_ROUND_MAX: usize = 512 * EXPIRE_BATCH;
 /// end the wait.
 pub(crate) async fn keep_time(
     core: Arc<Core>,
+    group: Group,
     mut progress: Progress,
     writes: mpsc::WeakUnboundedSender<Submission>,
 ) {
@@ -51,7 +52,23 @@ pub(crate) async fn keep_time(
                 core.wake_locked(&mut state, &due);
             }
             let next_retry_ms = state.waiters.next_retry_ms().map(|at_ms| at_ms.saturating_sub(now_ms));
-            (state.waiters.next_deadline(), next_claim_ms.into_iter().chain(next_retry_ms).min())
+            if state.seen.is_due(now) && core.may_propose() {
+                core.woken.notify_one();
+            }
+            let is_tracked = core.services.get().is_some_and(|services| services.changes.is_active());
+            if is_tracked || state.waiters.len() > 0 && !core.may_propose() {
+                group.expect_readers();
+            }
+            let ahead =
+                |at: Instant| at.checked_sub(CONFIRM_AHEAD + group.quorum_round_trip() * 2).unwrap_or(now);
+            let mut confirm_at = state.waiters.confirmation_deadline().map(ahead);
+            if confirm_at.take_if(|at| *at <= now).is_some() {
+                core.confirmation_due.notify_one();
+            }
+            (
+                state.waiters.next_deadline().into_iter().chain(confirm_at).min(),
+                next_claim_ms.into_iter().chain(next_retry_ms).min(),
+            )
         };
         progress.extend_deadlines(&core, Instant::now());
         let clients = core.in_flight.lock().expire(now);
@@ -135,7 +152,9 @@ pub(crate) async fn follow_leadership(
         status.borrow_and_update();
         let leads = core.may_propose();
         if led && !leads {
-            core.lock().waiters.end_led();
+            let mut state = core.lock();
+            state.waiters.end_led();
+            state.seen = Default::default();
             // Commands that wait for room in flight are refused now.
             core.proposal_ended();
         }

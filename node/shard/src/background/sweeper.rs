@@ -47,7 +47,7 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
 /// `None`, with the alarm set, if nothing is due.
 fn due_commands(core: &Core) -> Option<Vec<Command>> {
     let state = core.lock();
-    let State { machine, waiters } = &*state;
+    let State { machine, waiters, .. } = &*state;
     let (now_ms, next_ms) = (core.clock.now_ms(), machine.next_sweep_ms());
     if next_ms.is_none_or(|next_ms| next_ms > now_ms) {
         core.sweep_alarm.set(next_ms);

@@ -82,7 +82,7 @@ impl Arranger {
             self.futile_ends = 0;
             return gathered.drain(..).filter(|one| !is_abandoned(one)).collect();
         }
-        let State { machine, waiters } = &mut *locked;
+        let State { machine, waiters, .. } = &mut *locked;
         let mut next: VecDeque<_> = gathered.drain(..).collect();
         let (mut arranged, mut bytes) = (Vec::with_capacity(next.len()), 0);
         // Riders that did not fit into the previous entry come first.

@@ -53,10 +53,15 @@ impl Draft {
             bytes_max,
         };
         if core.must_correct_rules() && !core.holds.keeps_rules() {
-            draft.commands.push(Command::correct_rules());
-            draft.waiting.push(Waiting::observer().0);
+            draft.push_internal(Command::correct_rules());
         }
         draft
+    }
+
+    /// Appends a command whose reply nobody needs.
+    pub(crate) fn push_internal(&mut self, command: Command) {
+        self.commands.push(command);
+        self.waiting.push(Waiting::default());
     }
 
     pub(crate) fn bytes(&self) -> usize {

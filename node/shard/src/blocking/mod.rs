@@ -2,7 +2,9 @@
 //!
 //! A waiter's ticket is its position in the queue. A client that is woken and finds nothing keeps its position and its
 //! deadline. `serve` picks the clients that a write serves, and `retries` wakes group readers when a retry is due.
+//! `confirmation` delays the timeout of a client that blocked without a log entry.
 
+mod confirmation;
 mod retries;
 mod serve;
 
@@ -53,7 +55,7 @@ impl WaiterKind {
     }
 
     /// Key, group and age of the pending entries that it waits for too.
-    fn claims(&self) -> Vec<(AwaitedKey, Bytes, u64)> {
+    pub(crate) fn claims(&self) -> Vec<(AwaitedKey, Bytes, u64)> {
         match self {
             WaiterKind::Taker(command) => match command.awaits() {
                 Some(Awaited::Entries { group, claim_min_idle_ms: Some(age) }) => {
@@ -85,6 +87,7 @@ pub(crate) struct Waiters {
     /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
     claims: BTreeMap<(AwaitedKey, Bytes, u64), usize>,
     retries: retries::RetryTimes,
+    confirmation: confirmation::Confirmation,
     /// Woken takers, ready to be proposed again.
     ready: Vec<Submission>,
     most: usize,
@@ -99,6 +102,7 @@ impl Waiters {
             by_client: BTreeMap::new(),
             claims: BTreeMap::new(),
             retries: Default::default(),
+            confirmation: Default::default(),
             ready: Vec::new(),
             most,
         }
@@ -127,7 +131,9 @@ impl Waiters {
             waiter.sender.send(Answer::Busy);
             return;
         }
-        if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
+        if !self.confirmation.covers(&waiter) {
+            self.confirmation.expect(&waiter);
+        } else if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
             return end(waiter, Reply::NilArray);
         }
         for key in waiter.kind.keys() {
@@ -210,13 +216,17 @@ impl Waiters {
             if at > now {
                 return;
             }
-            match self.remove(ticket) {
-                Some(waiter) => end(waiter, Reply::NilArray),
-                None => {
-                    self.deadlines.pop_first();
-                }
+            self.deadlines.pop_first();
+            if !self.is_confirmed(ticket) {
+                self.confirmation.defer_timeout(ticket, now);
+            } else if let Some(waiter) = self.remove(ticket) {
+                end(waiter, Reply::NilArray);
             }
         }
+    }
+
+    fn is_confirmed(&self, ticket: u64) -> bool {
+        self.by_ticket.get(&ticket).is_none_or(|waiter| self.confirmation.covers(waiter))
     }
 
     /// Leadership is lost: whoever waited on this node as the leader is sent elsewhere.

@@ -146,10 +146,15 @@ impl Waiters {
 
     fn end_each(&mut self, key: &AwaitedKey, awaited: Awaited, reply: &Reply) {
         let tickets: Vec<u64> = self.tickets(key, &Some(awaited)).collect();
-        tickets
-            .into_iter()
-            .filter_map(|ticket| self.remove(ticket))
-            .for_each(|waiter| end(waiter, reply.clone()));
+        for ticket in tickets {
+            if !self.is_confirmed(ticket) {
+                // The error may be older than the client's command, so the log decides.
+                let again = self.resubmit(ticket);
+                self.ready.extend(again);
+            } else if let Some(waiter) = self.remove(ticket) {
+                end(waiter, reply.clone());
+            }
+        }
     }
 
     fn awaited_at(&self, key: &AwaitedKey) -> Vec<Awaited> {

@@ -21,7 +21,7 @@ use crate::request::{
 use crate::services::Services;
 use crate::state::Core;
 use crate::storage::tiering::BlockStats;
-use crate::write::chunked;
+use crate::write::{chunked, empty_polls};
 use parking_lot::RwLock;
 use std::future::Future;
 use std::pin::Pin;
@@ -188,7 +188,11 @@ impl ShardHandle {
                 charge: Some(charge),
                 since: Instant::now(),
             };
-            let _ = queues.writes.send(submission);
+            self.0.core.workers.submitting(submission, |submission| {
+                if let Some(submission) = empty_polls::block(&self.0.core, submission) {
+                    let _ = queues.writes.send(submission);
+                }
+            });
         } else {
             self.0.core.metrics.busy.inc();
             sender.send(Answer::Busy);

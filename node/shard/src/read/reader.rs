@@ -47,7 +47,14 @@ impl Reader {
     pub(crate) async fn run(mut self) {
         let mut round = Vec::new();
         let mut answered = 0;
-        while self.requests.recv_many(&mut round, ROUND_MAX).await > 0 {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.core.confirmation_due.notified() => {}
+                count = self.requests.recv_many(&mut round, ROUND_MAX) => if count == 0 {
+                    return;
+                },
+            }
             gather_answered(answered, || {
                 while round.len() < ROUND_MAX
                     && let Ok(next) = self.requests.try_recv()
@@ -66,14 +73,23 @@ impl Reader {
                 let Some(request) = hand_back(request) else { continue };
                 self.answer_as_follower(request, fresh);
             }
-            if !led.is_empty() {
-                self.answer_as_leader(led).await;
-            }
+            self.answer_as_leader(led).await;
         }
     }
 
+    /// The same quorum round confirms the clients that blocked without a log entry.
     async fn answer_as_leader(&self, requests: Vec<ReadRequest>) {
-        if !self.read_point().await {
+        let unconfirmed = self.core.lock().waiters.begin_confirmation();
+        if requests.is_empty() && unconfirmed.is_none() {
+            return;
+        }
+        let leads = self.read_point().await;
+        match unconfirmed {
+            Some(ticket) if leads => self.core.lock().waiters.confirm(ticket),
+            Some(ticket) => self.core.lock().waiters.redirect_overdue(ticket),
+            None => {}
+        }
+        if !leads {
             for request in requests {
                 request.sender.send(Answer::Moved);
             }
@@ -99,16 +115,18 @@ impl Reader {
         if self.core.is_stopped() {
             return request.sender.send(Answer::Moved);
         }
-        if state.machine.is_long(&request.query) {
+        let overlay = state.seen.overlay(&state.machine, &request.query);
+        let machine = overlay.as_ref().unwrap_or(&state.machine);
+        if machine.is_long(&request.query) {
             request.sender.put_off_others();
-        } else if let Looked::Reply(reply) = request.look(&state.machine, now_ms, INLINE_REPLY) {
+        } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY) {
             if !reply.is_too_large() && !request.must_catch_up(&reply) {
                 return finish(&self.core, &mut state, request, reply);
             }
             request.sender.put_off_others();
         }
         // As it is now: reads behind this one may not show an older state.
-        let machine = state.machine.clone();
+        let machine = machine.clone();
         drop(state);
         let apart =
             Apart { core: self.core.clone(), writes: self.writes.clone(), freshness: self.freshness.clone() };

@@ -2,7 +2,11 @@
 //!
 //! Without this they fall into cohorts that take turns, and each cohort pays for a log entry or a quorum round of its own.
 
+use super::Submission;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use tokio::sync::Notify;
 use weir_env::time::{Duration, Instant};
+use weir_stream::{Command, Reply};
 
 /// So many turns in a row without anything new end the wait. A turn takes microseconds when nothing else is to be done.
 const IDLE_TURNS_MAX: usize = 4;
@@ -52,8 +56,9 @@ impl Stragglers {
     }
 
     /// Until when a batch may wait to have `expected` commands. Report the result with [`Stragglers::waited`].
-    pub(crate) fn deadline(&mut self, expected: usize, now: Instant) -> Option<Instant> {
-        let (_, took) = self.ended.filter(|(at, took)| expected >= WAIT_COMMANDS_MIN && now < *at + *took)?;
+    pub(crate) fn deadline(&mut self, expected: usize, for_workers: bool, now: Instant) -> Option<Instant> {
+        let pays = for_workers || expected >= WAIT_COMMANDS_MIN;
+        let (_, took) = self.ended.filter(|(at, took)| pays && now < *at + *took)?;
         let skips = std::mem::take(&mut self.skips_left);
         self.skips_left = skips.saturating_sub(1);
         (skips == 0).then_some(now + took)
@@ -69,6 +74,50 @@ impl Stragglers {
             (self.successes, self.back_off) = (0, (self.back_off * 2).clamp(1, SKIPS_MAX));
             self.skips_left = self.back_off;
         }
+    }
+}
+
+/// Counts the workers that have just got a job or the reply to its acknowledgement, and have not sent their next command.
+#[derive(Default)]
+pub(crate) struct Workers {
+    any: AtomicBool,
+    away: AtomicUsize,
+    pub(crate) all_back: Notify,
+}
+
+impl Workers {
+    fn is_step(command: &Command) -> bool {
+        command.group_read().is_some()
+            || matches!(command.bare(), Command::Xack { .. } | Command::Xackdel { .. })
+    }
+
+    pub(crate) fn answered(&self, command: &Command, reply: &Reply) {
+        if Workers::is_step(command) && !matches!(reply, Reply::NilArray) {
+            self.away.fetch_add(1, Relaxed);
+            self.any.store(true, Relaxed);
+        }
+    }
+
+    /// Runs `submit`, and counts its worker as back.
+    pub(crate) fn submitting(&self, submission: Submission, submit: impl FnOnce(Submission)) {
+        let is_step = Workers::is_step(&submission.command);
+        submit(submission);
+        if is_step && self.away.try_update(Relaxed, Relaxed, |away| away.checked_sub(1)) == Ok(1) {
+            self.all_back.notify_one();
+        }
+    }
+
+    pub(crate) fn were_answered(&self) -> bool {
+        self.any.load(Relaxed)
+    }
+
+    pub(crate) fn are_back(&self) -> bool {
+        self.were_answered() && self.away.load(Relaxed) == 0
+    }
+
+    pub(crate) fn forget(&self) {
+        self.any.store(false, Relaxed);
+        self.away.store(0, Relaxed);
     }
 }
 
@@ -89,9 +138,10 @@ mod tests {
     fn a_wait_needs_a_recent_batch_of_many_and_is_as_long_as_that_took() {
         let now = Instant::now();
         let mut stragglers = after_a_batch(now);
-        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK), Some(now + TOOK * 2));
-        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN - 1, now + TOOK), None);
-        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK * 2), None);
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, false, now + TOOK), Some(now + TOOK * 2));
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN - 1, false, now + TOOK), None);
+        assert_eq!(stragglers.deadline(2, true, now + TOOK), Some(now + TOOK * 2));
+        assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, false, now + TOOK * 2), None);
     }
 
     #[test]
@@ -100,7 +150,7 @@ mod tests {
             let now = Instant::now();
             let (mut stragglers, mut waits) = (after_a_batch(now), 0);
             for _ in 0..100_000 {
-                if stragglers.deadline(WAIT_COMMANDS_MIN, now + TOOK).is_some() {
+                if stragglers.deadline(WAIT_COMMANDS_MIN, false, now + TOOK).is_some() {
                     waits += 1;
                     stragglers.waited(waits % fails_every != 0);
                 }
@@ -128,5 +178,21 @@ mod tests {
         assert_eq!(turns(3, &[1, 1, 1, 1]).await, 3);
         assert_eq!(turns(9, &[1, 0, 0, 0, 1]).await, 5 + IDLE_TURNS_MAX, "pauses do not end it");
         assert_eq!(turns(9, &[1]).await, 1 + IDLE_TURNS_MAX);
+    }
+
+    #[test]
+    fn only_the_commands_of_workers_bring_workers_back() {
+        let ack = Command::Xack { key: "s".into(), group: "g".into(), ids: Vec::new() };
+        let workers = Workers::default();
+        let back_after = |command: &Command| {
+            workers
+                .submitting(Submission::internal(command.clone(), tokio::sync::oneshot::channel().0), drop);
+            workers.are_back()
+        };
+        assert!(!back_after(&ack), "none was answered");
+        [&ack, &Command::Flush, &ack]
+            .into_iter()
+            .for_each(|command| workers.answered(command, &Reply::Int(1)));
+        assert_eq!([&ack, &Command::Flush, &ack].map(back_after), [false, false, true]);
     }
 }

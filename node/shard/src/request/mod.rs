@@ -81,6 +81,7 @@ impl Submission {
 }
 
 /// A client waiting for one command of a proposal.
+#[derive(Default)]
 pub(crate) struct Waiting {
     pub(crate) park: Option<Park>,
     pub(crate) ticket: u64,

@@ -43,6 +43,11 @@ impl InFlight {
         self.proposals.len()
     }
 
+    /// Whether every proposal has been applied or rejected.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.proposals.is_empty() && self.expired.is_empty()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.expired.values().chain(self.proposals.values()).map(|proposal| proposal.bytes).sum()
     }

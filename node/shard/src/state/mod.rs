@@ -7,12 +7,14 @@ pub(crate) mod capture;
 pub(crate) mod holds;
 pub(crate) mod in_flight;
 pub(crate) mod receipts;
+pub(crate) mod seen;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
 use crate::request::Answer;
+use crate::request::coalesce::Workers;
 use crate::request::gate::Gate;
 use crate::services::{EventSink, Services};
 use crate::state::alarm::Alarm;
@@ -20,6 +22,7 @@ use crate::state::capture::Capture;
 use crate::state::holds::Holds;
 use crate::state::in_flight::InFlight;
 use crate::state::receipts::Receipts;
+use crate::state::seen::SeenTimes;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -36,6 +39,9 @@ use weir_stream::{Garbage, Machine, ReplyLimit};
 
 /// How long a task waits for a shard's lock before it hands its thread's other tasks over.
 const LOCK_WAIT: Duration = Duration::from_millis(2);
+/// How often deadlines are checked when nothing earlier is due.
+pub(crate) const TICK: Duration = Duration::from_millis(100);
+
 /// What the tasks of one shard share.
 pub(crate) struct Core {
     /// The machine and its parked readers change together: one lock.
@@ -54,6 +60,7 @@ pub(crate) struct Core {
     proposal_ended: Notify,
     /// Commands of proposals that ended since the batcher last asked.
     pub(crate) answered: AtomicUsize,
+    pub(crate) workers: Workers,
     pub(crate) applied: watch::Sender<u64>,
     /// Consensus status, known once the group runs.
     status: OnceLock<watch::Receiver<GroupStatus>>,
@@ -63,6 +70,8 @@ pub(crate) struct Core {
     pub(crate) garbage: GarbageQueue,
     /// Rung when a client parks that may have to be ended before anybody else.
     pub(crate) earlier_deadline: Notify,
+    /// Asks for a quorum round that lets blocked clients time out.
+    pub(crate) confirmation_due: Notify,
     /// Rung when parked takers may now be served, for the batcher, which proposes them again.
     pub(crate) woken: Notify,
     /// Wake the leader's tasks in `sweeper.rs` and `dead_letters.rs`.
@@ -90,6 +99,7 @@ impl GarbageQueue {
 pub(crate) struct State {
     pub(crate) machine: Machine,
     pub(crate) waiters: Waiters,
+    pub(crate) seen: SeenTimes,
 }
 
 /// The state, held. Others wait meanwhile, so the time is counted.
@@ -128,7 +138,11 @@ impl Core {
         payloads: Arc<Payloads>,
     ) -> Self {
         Core {
-            state: Mutex::new(State { machine: Machine::new(), waiters: Waiters::new(waiters_max) }),
+            state: Mutex::new(State {
+                machine: Machine::new(),
+                waiters: Waiters::new(waiters_max),
+                seen: SeenTimes::default(),
+            }),
             in_flight: Mutex::default(),
             receipts: Receipts::default(),
             holds: Holds::default(),
@@ -139,6 +153,7 @@ impl Core {
             evicting: tokio::sync::Mutex::default(),
             proposal_ended: Notify::new(),
             answered: AtomicUsize::new(0),
+            workers: Workers::default(),
             applied: watch::channel(0).0,
             status: OnceLock::new(),
             clock,
@@ -146,6 +161,7 @@ impl Core {
             garbage: GarbageQueue(Mutex::new(Some(garbage))),
             stopped: AtomicBool::new(false),
             earlier_deadline: Notify::new(),
+            confirmation_due: Notify::new(),
             woken: Notify::new(),
             sweep_alarm: Alarm::default(),
             letter_alarm: Alarm::default(),
@@ -201,7 +217,9 @@ impl Core {
             && !self.is_stopped()
             && self.status.get().is_some_and(|s| {
                 let s = s.borrow();
-                s.is_leader && (s.ready && s.quorum_alive || planted(Bug::NoReadIndex))
+                s.is_leader
+                    && (s.ready && (s.quorum_alive || planted(Bug::UnconfirmedPoll))
+                        || planted(Bug::NoReadIndex))
             })
     }
 
@@ -250,7 +268,9 @@ impl Core {
         if self.is_stopped() {
             return waiter.sender.send(Answer::Moved);
         }
-        let (timed, retry_ms) = (waiter.park.deadline.is_some(), state.waiters.next_retry_ms());
+        let needs_timer = waiter.park.deadline.is_some_and(|at| at <= Instant::now() + TICK * 2)
+            || !waiter.kind.claims().is_empty();
+        let retry_ms = state.waiters.next_retry_ms();
         let group_read = match &waiter.kind {
             WaiterKind::Taker(command) if state.machine.stats().retries > 0 => {
                 command.awaits().map(|awaits| (awaits, awaited(command).collect::<Vec<_>>()))
@@ -261,7 +281,7 @@ impl Core {
         if let Some((awaits, keys)) = group_read {
             keys.iter().for_each(|key| state.waiters.watch_retries(&state.machine, key, &awaits));
         }
-        if timed || state.waiters.next_retry_ms() != retry_ms {
+        if needs_timer || state.waiters.next_retry_ms() != retry_ms {
             self.earlier_deadline.notify_one();
         }
     }
@@ -274,7 +294,7 @@ impl Core {
     /// As [`Core::wake`], for a caller that holds the lock.
     pub(crate) fn wake_locked(&self, state: &mut State, keys: &BTreeSet<AwaitedKey>) {
         let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
-        let State { machine, waiters } = state;
+        let State { machine, waiters, .. } = state;
         let retry_ms = waiters.next_retry_ms();
         if waiters.wake(machine, now_ms, keys) {
             self.woken.notify_one();

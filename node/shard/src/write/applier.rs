@@ -118,7 +118,7 @@ impl StateMachine for Applier {
         if let Some(services) = self.core.services.get() {
             services.changes.everything_changed();
         }
-        let State { machine, waiters } = &mut *state;
+        let State { machine, waiters, .. } = &mut *state;
         waiters.end_unowned(machine);
         let keys = waiters.keys();
         drop(state);
@@ -152,7 +152,7 @@ impl Applier {
                 (proposal.batch, proposal.waiting)
             }
             None => {
-                let batch = Batch::decode(&payload)?;
+                let batch = Batch::decode_shared(&payload)?;
                 drop(payload);
                 (Arc::new(batch), Vec::new())
             }
@@ -163,6 +163,10 @@ impl Applier {
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
+        if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
+            state.seen.applied(nonce);
+            state.waiters.confirm(waiting.as_slice().iter().map(|client| client.ticket).max().unwrap_or(0));
+        }
         let mut wakeups = Wakeups::default();
         let mut changes = Changes::if_wanted(&self.core);
         let reply_limit = self.core.reply_limit();
@@ -201,6 +205,7 @@ impl Applier {
                 self.core.receipts.settle(receipt, &outcome.reply, index);
             }
             if let Some(client) = client {
+                self.core.workers.answered(command, &outcome.reply);
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
         }
@@ -223,7 +228,7 @@ impl Applier {
         events: Option<&Arc<dyn EventSink>>,
         wakeups: &mut Wakeups,
     ) {
-        let (State { machine, waiters }, changed) = (state, &mut wakeups.changed);
+        let (State { machine, waiters, .. }, changed) = (state, &mut wakeups.changed);
         for effect in effects {
             match effect {
                 Effect::Wake(key) => changed.extend(waiters.if_awaited((Database::ZERO, key))),
@@ -293,7 +298,7 @@ impl Wakeups {
     /// Serves blocked XREADs right after `command`, before a later command can remove what it added.
     fn serve_readers(&mut self, state: &mut State, command: &Command, now_ms: u64) {
         for key in self.changed.drain(..) {
-            let State { machine, waiters } = &mut *state;
+            let State { machine, waiters, .. } = &mut *state;
             if self.futile_reads < FUTILE_READS_MAX {
                 self.futile_reads += waiters.serve_readers(machine, now_ms, &key);
             }

@@ -11,11 +11,12 @@ use crate::request::{Answer, Submission};
 use crate::scripts::round::{Placing, ScriptRounds};
 use crate::state::Core;
 use crate::state::holds::Held;
-use crate::write::level_check;
+use crate::write::{empty_polls, level_check};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep_until};
 use weir_raft::{Group, Nonce, ProposeError};
 
@@ -53,6 +54,8 @@ pub(crate) struct Carried {
     held: Held,
     arranger: Arranger,
     stragglers: Stragglers,
+    /// The state has something to propose: woken clients, or seen times.
+    woken: bool,
     /// What is left of the previous batch waits for everything in flight.
     must_drain: bool,
     /// The writes that were submitted before a script with a lower ticket have all been taken.
@@ -76,6 +79,9 @@ impl Batcher {
     pub(crate) async fn run(mut self) {
         let proposing = self.core.proposing.clone();
         while self.gather().await {
+            if self.answer_empty_polls().await {
+                continue;
+            }
             crate::write::admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
             let _not_paused = proposing.lock().await;
             self.propose().await;
@@ -91,10 +97,10 @@ impl Batcher {
         self.carried.bytes = self.carried.gathered.iter().map(Submission::weight).sum();
         // Commands in hand and clients just answered, when a proposal ended.
         let mut expected = self.core.take_answered();
-        let mut woken = false;
+        self.carried.woken = false;
         loop {
             let count = self.take_waiting();
-            let leave = if woken || count > 0 { self.leave() } else { Leave::AfterACommit };
+            let leave = if self.carried.woken || count > 0 { self.leave() } else { Leave::AfterACommit };
             let due = match leave {
                 Leave::Now => break,
                 Leave::At(due) => Some(due),
@@ -107,7 +113,7 @@ impl Batcher {
                     expected = count + self.core.take_answered();
                     self.carried.stragglers.ended(Instant::now());
                 }
-                () = self.core.woken.notified() => woken = true,
+                () = self.core.woken.notified() => self.carried.woken = true,
                 next = self.submissions.recv(), if room => match next {
                     Some(next) => self.take(next),
                     None => return false,
@@ -116,11 +122,47 @@ impl Batcher {
                 () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {}
             }
         }
-        gather_answered(expected, || self.fill()).await;
-        if !woken {
-            self.wait_for_stragglers(expected).await;
-        }
+        gather_answered(expected, || if self.core.workers.are_back() { usize::MAX } else { self.fill() })
+            .await;
+        self.wait_for_stragglers(expected).await;
+        self.core.workers.forget();
         true
+    }
+
+    /// Replies to a batch of empty polls after a quorum round. Returns `false` as soon as a log entry is needed: the
+    /// polls then join it, so they neither delay a write nor are overtaken by one.
+    async fn answer_empty_polls(&mut self) -> bool {
+        if self.carried.woken
+            || self.scripts.queue.ready() > 0
+            || !empty_polls::all_empty(&self.core, &self.carried.gathered)
+            || !self.core.serving()
+        {
+            return false;
+        }
+        let (count, group) = (self.carried.gathered.len(), self.group.clone());
+        let mut round = pin!(group.read_index());
+        while !planted(Bug::UnconfirmedPoll) {
+            let room = self.has_room();
+            tokio::select! {
+                biased;
+                index = &mut round => match index {
+                    Ok(index) if index <= self.core.applied() => break,
+                    _ => return false,
+                },
+                () = self.core.woken.notified() => return false,
+                () = self.scripts.queue.changed() => {}
+                Some(next) = self.submissions.recv(), if room => {
+                    let is_empty = empty_polls::all_empty(&self.core, std::slice::from_ref(&next));
+                    self.take(next);
+                    if is_empty {
+                        continue;
+                    }
+                }
+            }
+            self.take_waiting();
+            return false;
+        }
+        empty_polls::reply(&self.core, &mut self.carried.gathered, count)
     }
 
     /// As [`Batcher::take_waiting`], but a full batch counts as any number of commands.
@@ -130,23 +172,28 @@ impl Batcher {
     }
 
     fn is_complete(&mut self, expected: usize) -> bool {
-        self.fill() >= expected || self.carried.bytes >= WORTH_AN_ENTRY_BYTES
+        self.fill() >= expected || self.carried.bytes >= WORTH_AN_ENTRY_BYTES || self.core.workers.are_back()
     }
 
-    /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry.
+    /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry. If
+    /// some were workers, the wait ends with the last of them: their producers often send on their own schedule.
     async fn wait_for_stragglers(&mut self, expected: usize) {
         let (expected, is_slow_link) =
             (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
-        if is_slow_link || self.is_complete(expected) {
+        let for_workers = self.core.workers.were_answered();
+        if self.is_complete(expected) || is_slow_link || self.carried.woken && !for_workers {
             return;
         }
-        let Some(deadline) = self.carried.stragglers.deadline(expected, Instant::now()) else { return };
+        let Some(deadline) = self.carried.stragglers.deadline(expected, for_workers, Instant::now()) else {
+            return;
+        };
         let mut timer = pin!(sleep_until(deadline));
         while !self.is_complete(expected) {
             tokio::select! {
                 biased;
+                () = self.core.workers.all_back.notified() => {}
                 () = &mut timer => break,
-                () = self.core.woken.notified() => return,
+                () = self.core.woken.notified(), if !for_workers => return self.carried.woken = true,
                 next = self.submissions.recv() => match next {
                     Some(next) => self.take(next),
                     None => return,
@@ -154,7 +201,7 @@ impl Batcher {
                 () = self.scripts.queue.changed() => {}
             }
         }
-        self.carried.stragglers.waited(Instant::now() < deadline);
+        self.carried.stragglers.waited(self.core.workers.are_back() || Instant::now() < deadline);
     }
 
     /// Takes what is there, and returns the number of commands in hand. Scripts come first, so that the writes that
@@ -228,6 +275,11 @@ impl Batcher {
         }
         let (nonce, bytes_max) = (Nonce(self.next_nonce), self.limits.batch_bytes_max.saturating_mul(2));
         let mut draft = Draft::new(core, nonce, term, bytes_max);
+        // No command may overtake the seen times, even when disk space is short.
+        let has_commands = !gathered.is_empty() || self.scripts.queue.ready() > 0;
+        let seen =
+            core.lock().seen.propose(nonce, |bytes| has_commands || self.group.try_reserve(bytes as u64));
+        seen.into_iter().for_each(|command| draft.push_internal(command));
         let entry = Entry { nonce, room: bytes_max, is_start: true, held };
         draft.extend(core, arranger.arrange(core, gathered, entry));
         if self.scripts.queue.ready() > 0 && !core.serving() {

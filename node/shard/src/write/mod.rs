@@ -8,4 +8,5 @@ pub(crate) mod applier;
 pub(crate) mod batcher;
 mod changes;
 pub mod chunked;
+pub(crate) mod empty_polls;
 pub(crate) mod level_check;

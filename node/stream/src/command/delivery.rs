@@ -42,6 +42,9 @@ pub enum DeliveryCommand {
     CorrectRules,
     /// XSCHEDULE ADD with REPLACE. Replies 1. Needs format level 7.
     Reschedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
+    /// Proposed by the leader: raises an existing consumer's seen time to that of a read that was not logged.
+    /// Needs format level 7.
+    Seen { key: Key, group: Bytes, consumer: Bytes, at_ms: u64 },
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -97,7 +100,7 @@ impl DeliveryCommand {
             | Self::RetainUnacked { .. }
             | Self::Sweep { .. }
             | Self::DeadLetter { .. } => Format::Delivery,
-            Self::CorrectRules | Self::Reschedule { .. } => Format::Corrections,
+            Self::CorrectRules | Self::Reschedule { .. } | Self::Seen { .. } => Format::Corrections,
         }
     }
 
@@ -110,6 +113,7 @@ impl DeliveryCommand {
             | Self::Reschedule { key, .. }
             | Self::Cancel { key, .. }
             | Self::RetainUnacked { key, .. }
+            | Self::Seen { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
             Self::CorrectRules => Keys::many(&[]),
         }
@@ -130,6 +134,7 @@ impl DeliveryCommand {
             Self::Schedule { token, fields, .. } | Self::Reschedule { token, fields, .. } => {
                 token.len() + all(fields)
             }
+            Self::Seen { group, consumer, .. } => group.len() + consumer.len(),
             Self::Cancel { token, .. } => token.len(),
             Self::RetainUnacked { .. } | Self::CorrectRules => 0,
             Self::Sweep { blocked, .. } => {

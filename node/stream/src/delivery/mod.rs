@@ -39,6 +39,12 @@ impl Machine {
                 self.correct_rules(unit);
                 Ok(Reply::Ok)
             }
+            DeliveryCommand::Seen { key, group, consumer, at_ms } => {
+                self.change_group(key, group, |_, group| {
+                    group.consumers.get_mut(consumer).map(|one| one.seen_ms = one.seen_ms.max(*at_ms))
+                });
+                Ok(Reply::Ok)
+            }
             DeliveryCommand::Cancel { key, token } => self.cancel_timer(unit, key, token),
             DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes } => {
                 self.xcfgset(unit, key, idmp.0, idmp.1)?;

@@ -68,6 +68,7 @@ impl Machine {
                 | DeliveryCommand::Reschedule { .. }
                 | DeliveryCommand::Cancel { .. }
                 | DeliveryCommand::Sweep { .. }
+                | DeliveryCommand::Seen { .. }
                 | DeliveryCommand::DeadLetter { .. } => 1,
             },
             Command::Xtrim { .. } => whole() / BLOCK,

@@ -4,6 +4,7 @@
 
 mod blocked;
 mod consumption;
+mod empty_polls;
 mod long_writes;
 mod memory_limit;
 mod trial;

@@ -33,7 +33,7 @@ impl Machine {
     }
 
     /// The lookups of a command that is about to be executed. Those of a transaction's elements are not included.
-    pub(crate) fn source_lookups(&self, database: Database, command: &Command) -> Lookups {
+    pub fn source_lookups(&self, database: Database, command: &Command) -> Lookups {
         let sources = match command {
             Command::Set(set)
                 if set.get

@@ -26,7 +26,7 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
     HyperLogLogEdit: Add Merge CacheCount;
-    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule;
+    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen;
     DeliveryQuery: Policy Timers TimerCount Skipped;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;

@@ -7,6 +7,7 @@ mod collections;
 mod databases;
 mod delivery;
 mod dump;
+mod empty_polls;
 mod entries;
 mod events;
 mod figures;

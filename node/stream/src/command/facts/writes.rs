@@ -393,6 +393,7 @@ impl Command {
                 DeliveryCommand::Schedule { .. }
                 | DeliveryCommand::Reschedule { .. }
                 | DeliveryCommand::CorrectRules
+                | DeliveryCommand::Seen { .. }
                 | DeliveryCommand::Cancel { .. } => {}
                 DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => {
                     on_all(Impact::Takes)

@@ -1,0 +1,62 @@
+//! Recognizes the group reads and pops that would find nothing, and so need no log entry. See ADR 0004.
+
+use crate::command::{Command, Key, ListEdit, SortedSetEdit, Xreadgroup};
+use crate::machine::Machine;
+use weir_types::Database;
+
+/// A poll is logged once the consumer's replicated seen time is older than CONSUMERTTL divided by this. A failover can
+/// therefore lose no more than that.
+const LOGGED_POLLS_PER_TTL: u64 = 16;
+
+impl Machine {
+    /// Whether applying `command` at `now_ms` would reply nil, and change nothing but its consumer's seen time.
+    pub fn is_empty_poll(&self, now_ms: u64, command: &Command) -> bool {
+        let database = command.database();
+        let is_absent =
+            |key: &Key| self.keyspace.database(database).is_none_or(|keys| keys.get(key).is_none());
+        let finds_nothing = match command.group_read() {
+            Some((read, claim)) => {
+                self.rules.is_corrected()
+                    && !read.woken
+                    && read.keys.iter().all(|(key, from)| {
+                        from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim)
+                    })
+            }
+            None => is_pop(command.inner()) && command.awaited_keys().all(is_absent),
+        };
+        finds_nothing
+            && !command.keys().any(|key| self.is_due_in(database, key, now_ms))
+            && self.foreign_slot(|visit| command.visit(Database::ZERO, visit)).is_none()
+    }
+
+    fn is_idle_group(
+        &self,
+        now_ms: u64,
+        (database, key): (Database, &Key),
+        read: &Xreadgroup,
+        claim: Option<u64>,
+    ) -> bool {
+        let Some(stream) = self.keyspace.database(database).and_then(|keys| keys.get(key)?.stream()) else {
+            return false;
+        };
+        let Some(group) = stream.groups.get(&read.group) else { return false };
+        let Some(consumer) = group.consumers.get(&read.consumer) else { return false };
+        let ttl_ms = group.policy().map_or(0, |policy| policy.consumer_ttl_ms);
+        group.deliverable(&stream.entries, now_ms, claim, 1) == 0
+            && group.next_timeout_ms().is_none_or(|at_ms| at_ms > now_ms)
+            && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < ttl_ms / LOGGED_POLLS_PER_TTL)
+            && !stream.needs_conversion()
+            && !self.awaits_restore(stream)
+    }
+}
+
+/// Whether it has a blocking form.
+fn is_pop(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::EditList {
+            edit: ListEdit::PopAny { .. } | ListEdit::Move { .. } | ListEdit::MoveMany { .. },
+            ..
+        } | Command::EditSortedSet { edit: SortedSetEdit::PopFirst { .. }, .. }
+    )
+}

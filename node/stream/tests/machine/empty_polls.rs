@@ -1,0 +1,64 @@
+//! A poll that the leader does not log has the same effect as one that it logs.
+
+use crate::delivery::any_delivery_command;
+use crate::random::{any_command, any_stream_command};
+use crate::support::*;
+use proptest::prelude::*;
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, PolicyChange};
+use weir_stream::*;
+
+fn with_consumer() -> Shard {
+    let mut shard = Shard::new();
+    for command in [Command::correct_rules(), xgroup_create("s", "g", "$"), xreadgroup("g", "c", "s", ">")] {
+        shard.run(command);
+    }
+    shard
+}
+
+fn seen(key: Key, read: &Xreadgroup, at_ms: u64) -> Command {
+    let (group, consumer) = (read.group.clone(), read.consumer.clone());
+    Command::Delivery(Box::new(DeliveryCommand::Seen { key, group, consumer, at_ms }))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_empty_poll_only_sets_the_seen_time(
+        commands in prop::collection::vec(prop_oneof![any_command(), any_stream_command(), any_delivery_command()], 1..120),
+    ) {
+        let mut shard = with_consumer();
+        let own = [xreadgroup("g", "c", "s", ">"), xreadgroup_claim("g", "c", "s", 20)];
+        for command in commands.into_iter().zip(own.into_iter().cycle()).flat_map(<[_; 2]>::from) {
+            shard.wait_ms(3);
+            let (mut unlogged, now_ms) = (shard.machine.clone(), shard.now_ms.max(shard.machine.last_stamp_ms()));
+            let reply = shard.machine.apply(Stamp { now_ms }, &command, true).reply;
+            if !unlogged.is_empty_poll(now_ms, &command) {
+                continue;
+            }
+            prop_assert!(matches!(reply, Reply::NilArray | Reply::NilBulk), "{command:?}: {reply:?}");
+            let Some((read, _)) = command.group_read() else { continue };
+            for (key, _) in &read.keys {
+                unlogged.apply(Stamp { now_ms }, &seen(key.clone(), read, now_ms), false);
+                let policy = DeliveryQuery::Policy { key: key.clone(), group: read.group.clone(), with_stats: true };
+                for query in [Query::XinfoStream { key: key.clone(), full: Some(0) }, Query::Delivery(policy)] {
+                    prop_assert_eq!(unlogged.query_as_logged(now_ms, &query), shard.machine.query_as_logged(now_ms, &query));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_poll_is_logged_for_a_new_consumer_and_sixteen_times_per_consumer_ttl() {
+    let mut shard = with_consumer();
+    let change = PolicyChange { consumer_ttl_ms: Some(1600), ..PolicyChange::default() };
+    shard.run(Command::Delivery(Box::new(DeliveryCommand::SetPolicy {
+        key: key("s"),
+        group: key("g"),
+        change,
+    })));
+    let is_empty =
+        |consumer, ms| shard.machine.is_empty_poll(shard.now_ms + ms, &xreadgroup("g", consumer, "s", ">"));
+    assert_eq!([is_empty("c", 99), is_empty("c", 100), is_empty("new", 0)], [true, false, false]);
+}
