@@ -9,6 +9,9 @@ use weir_stream::{
     Batch, BitEdit, BitField, BitQuery, Command, Element, Increment, Machine, Query, StringEdit,
 };
 
+/// One SETBIT or SETRANGE can make a value of 512 MiB, which takes longer to hash and copy than an input may.
+const STATE_BYTES_MAX: u64 = 16 << 20;
+
 static RESTORED: LazyLock<Machine> = LazyLock::new(|| load(&save(&SHARD)).expect("what was saved loads"));
 
 /// Whether a leader could have written it: it restores only what it could read itself, and the parser checks bounds.
@@ -50,13 +53,18 @@ fn has_valid_width(field: &BitField) -> bool {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(batch) = Batch::decode(bytes) else { return };
+    let (decoded, shared) = (Batch::decode(bytes), Batch::decode_shared(&bytes.to_vec().into()));
+    assert_eq!(decoded.as_ref().map(Batch::encode), shared.as_ref().map(Batch::encode));
+    let Ok(batch) = decoded else { return };
     if !batch.commands.iter().all(is_possible) {
         return;
     }
     let (mut leader, mut follower) = (SHARD.clone(), RESTORED.clone());
     for command in &batch.commands {
         leader.apply(batch.stamp, command, true);
+        if leader.stats().memory_bytes > STATE_BYTES_MAX {
+            return;
+        }
         follower.apply(batch.stamp, command, false);
     }
     let hash = leader.state_hash();
