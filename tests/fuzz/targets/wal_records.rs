@@ -37,6 +37,11 @@ fn segment(mut input: &[u8]) -> Vec<u8> {
         let len = input.first().map_or(0, |len| *len as usize).min(input.len());
         let (data, rest) = input.split_at(len);
         input = rest;
+        // A segment's head may name any number of earlier entries, and recovery allocates their index if it can.
+        let last_index = data.get(8..).and_then(<[u8]>::first_chunk).map(|bytes| u64::from_le_bytes(*bytes));
+        if kind % 11 == 7 && last_index.is_some_and(|last| (1 << 20..1 << 48).contains(&last)) {
+            continue;
+        }
         let mut record =
             [&(len as u32).to_le_bytes()[..], &[kind % 11, flags, 0, 0, group % 3, 0, 0, 0]].concat();
         record.extend([&[term, 0, 0, 0, 0, 0, 0, 0][..], &wide, data].concat());
