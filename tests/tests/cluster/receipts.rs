@@ -58,3 +58,17 @@ async fn pops_pushes_and_scripts_happen_once_through_a_kill_of_the_leader() {
     clients.join_all().await;
     script(&mut other, "DBSIZE => 0").await;
 }
+
+#[tokio::test]
+async fn a_blocking_read_that_is_shorter_than_a_failover_gets_no_error() {
+    let mut cluster = start(3, SETTINGS).await;
+    let leader = leader_of(&cluster, "s").await;
+    let front = (leader + 1) % 3;
+    let (mut worker, mut reader) = (plain(&cluster, front).await, plain(&cluster, front).await);
+    script(&mut worker, "XGROUP CREATE s g $ MKSTREAM => OK").await;
+    cluster.kill(leader).await.unwrap();
+    tokio::join!(
+        script(&mut worker, "XREADGROUP GROUP g c BLOCK 10 STREAMS s > => nil"),
+        script(&mut reader, "XREAD BLOCK 10 STREAMS s 0 => nil"),
+    );
+}

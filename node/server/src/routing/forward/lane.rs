@@ -211,10 +211,8 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             })
         });
         if !led {
-            // Nil would say that there was nothing to read, and nobody has looked.
-            for item in left.extract_if(.., |item| over(&item.work) && !is_pop(&item.work)) {
-                item.refuse(&NO_LEADER.to_string());
-            }
+            // A blocking command waits past its own timeout too. Nil would say that there is nothing, and some workers
+            // exit on any error.
             let _ = timeout_at(until, changed.changed()).await;
         }
     }
@@ -372,17 +370,6 @@ fn in_order(writes: bool, known: &[bool]) -> Vec<Next> {
         }
     });
     each.collect()
-}
-
-/// A blocking pop waits for the next leader even past its timeout. Job frameworks poll with timeouts as short as an
-/// election, and some of their workers exit on any error reply.
-fn is_pop(work: &Forwarded) -> bool {
-    matches!(work, Forwarded::Write(command, Some(_)) if command.group_read().is_none())
-}
-
-/// Whether the end of its wait has passed.
-fn over(work: &Forwarded) -> bool {
-    matches!(work.ends(), Some(Some(until)) if Instant::now() >= until)
 }
 
 #[cfg(test)]
