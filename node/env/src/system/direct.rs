@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn appends_of_any_size_keep_the_earlier_bytes_and_the_length() {
-        let sizes = [64, 1, 4031, 4096, 300, 300, 5000, 5000, 0, CHUNK * 2 + 7, 48, BLOCK * 3, 9];
+        let sizes = [64, 1, 4031, 4096, 300, 300, 5000, 5000, 0, CHUNK * 2 + 7, 48, 5000, 300, BLOCK * 3, 9];
         let expected: Vec<u8> = (0..sizes.iter().sum()).map(|at: usize| (at % 251 + 1) as u8).collect();
         let (dir, disk) = (tempfile::tempdir().unwrap(), Env::system().disk);
         let path = dir.path().join("log");

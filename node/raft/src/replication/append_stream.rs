@@ -359,4 +359,16 @@ mod tests {
         let news = wire::decode_append(stream.next().await.expect("the news")).expect("encoded here");
         assert_eq!(news.leader_commit.map(|id| id.index), Some(6));
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_commit_index_follows_the_last_entries() {
+        let ((_alive, ended), sent) = (oneshot::channel(), to_spare_follower(true));
+        sent.pacing.set_may_lag(2, true);
+        let messages: Vec<_> = Requests::new(request(5, 5, 1), stream::iter([request(6, 6, 2)]), ended, sent)
+            .map(|message| wire::decode_append(message).unwrap())
+            .map(|r| (r.prev_log_id.unwrap().index, r.leader_commit.map(|id| id.index), r.entries.len()))
+            .collect()
+            .await;
+        assert_eq!(messages, [(5, Some(5), 1), (6, None, 2), (8, Some(6), 0)]);
+    }
 }
