@@ -68,7 +68,10 @@ async fn an_outage_and_a_failover_leave_no_gap() {
 
     fs::rename(&dir, &away).unwrap();
     assert_eq!(ask(&mut c, "SET early 1").await, "OK");
-    wait_failing(&old, survivor).await;
+    // Nodes learn of a failure at different times, and `run` asks node 0.
+    for node in 0..3 {
+        wait_failing(&old, node).await;
+    }
     assert_has(&run(&old, "status", 1).await.stdout, "mount it again, or");
     populate(&mut c).await;
     let (expected, before_flush) = (contents(&mut c).await, moment(&mut c).await);
