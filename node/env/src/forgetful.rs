@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rand::{Rng, TryRngCore, rngs::OsRng};
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::{Disk, File, OpenMode};
+use crate::{DirectLog, Disk, File, OpenMode};
 
 const PAGE: u64 = 4096;
 /// What a disk writes whole or not at all.
@@ -176,6 +176,10 @@ impl Disk for ForgetfulDisk {
             names.seen.insert(path.to_owned(), Seen::There(inode));
         }
         Ok(Box::new(ForgetfulFile { inode: names.find(path)?, torn: self.torn }))
+    }
+
+    fn open_log(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        DirectLog::emulate(self, path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

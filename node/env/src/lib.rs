@@ -9,6 +9,7 @@
 mod addressed;
 mod clock;
 pub mod console;
+mod direct;
 mod disk;
 mod env;
 #[cfg(target_os = "linux")]
@@ -24,6 +25,7 @@ pub mod time;
 
 pub use addressed::Addressed;
 pub use clock::Clock;
+pub use direct::DirectLog;
 pub use disk::{Disk, File, OpenMode};
 pub use env::Env;
 pub use net::{BoxStream, Certificate, Listener, Net, Stream};

@@ -1,7 +1,5 @@
 //! The real world.
 
-#[cfg(target_os = "linux")]
-mod direct;
 #[cfg_attr(not(unix), path = "system/no_disk.rs")]
 mod disk;
 

@@ -18,7 +18,7 @@ use std::{
 };
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use weir_env::{Disk, File, OpenMode};
+use weir_env::{DirectLog, Disk, File, OpenMode};
 
 use self::medium::{Inode, Medium, lock};
 pub(crate) use self::steps::{DiskStep, is_block_file};
@@ -56,6 +56,8 @@ struct State {
     boots_are_hidden: bool,
     /// A power loss leaves no unsynced data, instead of a random part of it.
     loses_all_unsynced: bool,
+    /// Whether the WAL is written in whole blocks.
+    has_direct_io: bool,
     stats: Stats,
     /// What files were before somebody damaged or replaced them: what was on the platter once counts as kept.
     before: Vec<Medium>,
@@ -139,6 +141,7 @@ impl SimDisk {
             sync_is_off: false,
             boots_are_hidden: false,
             loses_all_unsynced: false,
+            has_direct_io: !seed.is_multiple_of(4),
             stats: Stats::default(),
             before: Vec::new(),
         })))
@@ -399,6 +402,11 @@ impl Disk for SimDisk {
         let life = lock(&self.0).life;
         let writable = mode != OpenMode::Read;
         Ok(Box::new(SimFile { disk: self.clone(), inode, life, writable, kind: kind_of(path) }))
+    }
+
+    fn open_log(&self, path: &Path) -> Result<Box<dyn File>> {
+        let has_direct_io = lock(&self.0).has_direct_io;
+        if has_direct_io { DirectLog::emulate(self, path) } else { self.open(path, OpenMode::ReadWrite) }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {

@@ -55,7 +55,13 @@ impl Disk for SystemDisk {
 
     #[cfg(target_os = "linux")]
     fn open_log(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        super::direct::open(path, self.open(path, OpenMode::ReadWrite)?)
+        let buffered = self.open(path, OpenMode::ReadWrite)?;
+        let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+        match OpenOptions::new().write(true).custom_flags(flags).open(path) {
+            Ok(direct) => crate::DirectLog::wrap(buffered, Box::new(SystemFile(direct))),
+            // The file system has no direct IO.
+            Err(_) => Ok(buffered),
+        }
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

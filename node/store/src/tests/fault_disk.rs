@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use weir_env::{BoxFuture, Clock, Disk, Env, File, Job, Next, OpenMode, Spawn, TaskHandle, Wake, WriterLoop};
+use weir_env::{
+    BoxFuture, Clock, DirectLog, Disk, Env, File, Job, Next, OpenMode, Spawn, TaskHandle, Wake, WriterLoop,
+};
 
 const SECTOR: usize = 512;
 
@@ -274,6 +276,10 @@ impl Disk for FaultDisk {
             (None, _) => return Err(io::ErrorKind::NotFound.into()),
         };
         Ok(Box::new(FaultFile { world: self.world.clone(), inode }))
+    }
+
+    fn open_log(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        DirectLog::emulate(self, path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -3,33 +3,22 @@
 //! Direct IO takes whole blocks, so each write repeats the start of the last one, byte for byte. Write-back from the page
 //! cache does the same, and so relies on the same property of the disk: a torn write leaves each sector old or new.
 
-use std::fs::OpenOptions;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use rustix::fs::OFlags;
-
-use crate::File;
+use crate::{Disk, File, OpenMode};
 
 /// The alignment of offsets, lengths and memory.
 const BLOCK: usize = 4096;
 /// The most bytes in one system call.
 const CHUNK: usize = 1 << 20;
 
-/// Returns `buffered`, the same file, if the file system has no direct IO.
-pub(super) fn open(path: &Path, buffered: Box<dyn File>) -> io::Result<Box<dyn File>> {
-    let direct = OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path);
-    let Ok(direct) = direct else { return Ok(buffered) };
-    let len = buffered.len()?;
-    Ok(Box::new(DirectLog { buffered, direct: Some(direct), len, memory: Vec::new(), end: None }))
-}
-
-struct DirectLog {
+/// A file for [`Disk::open_log`] that writes whole blocks from aligned memory.
+pub struct DirectLog {
     /// For everything but direct writes.
     buffered: Box<dyn File>,
     /// `None` once the file system has refused a write.
-    direct: Option<std::fs::File>,
+    direct: Option<Box<dyn File>>,
     /// A direct write must not extend the file.
     len: u64,
     /// Its aligned part starts with the last partial block.
@@ -39,8 +28,19 @@ struct DirectLog {
 }
 
 impl DirectLog {
+    /// Takes two handles of one file.
+    pub(crate) fn wrap(buffered: Box<dyn File>, direct: Box<dyn File>) -> io::Result<Box<dyn File>> {
+        let len = buffered.len()?;
+        Ok(Box::new(DirectLog { buffered, direct: Some(direct), len, memory: Vec::new(), end: None }))
+    }
+
+    /// Makes the same writes through an ordinary handle, so that a simulated disk can tear them.
+    pub fn emulate(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn File>> {
+        DirectLog::wrap(disk.open(path, OpenMode::ReadWrite)?, disk.open(path, OpenMode::ReadWrite)?)
+    }
+
     fn write_direct(&mut self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
-        let direct = self.direct.as_ref().ok_or(io::ErrorKind::InvalidInput)?;
+        let direct = self.direct.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
         let wanted = (bytes.len() + BLOCK).next_power_of_two().min(CHUNK) + BLOCK;
         if self.memory.len() < wanted {
             (self.memory, self.end) = (vec![0; wanted], None);
@@ -57,7 +57,7 @@ impl DirectLog {
             let (filled, padded) = (kept + chunk.len(), (kept + chunk.len()).next_multiple_of(BLOCK));
             blocks[kept..filled].copy_from_slice(chunk);
             blocks[filled..padded].fill(0);
-            direct.write_all_at(&blocks[..padded], offset - kept as u64)?;
+            direct.write_at(&blocks[..padded], offset - kept as u64)?;
             (offset, kept) = (offset + chunk.len() as u64, filled % BLOCK);
             blocks.copy_within(filled - kept..filled, 0);
         }
@@ -127,6 +127,49 @@ mod tests {
                     "after {end} bytes"
                 );
             }
+        }
+    }
+
+    /// A file system that opens a file for direct IO, and then fails each write.
+    struct Refusing(io::ErrorKind);
+
+    impl File for Refusing {
+        fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+            Err(self.0.into())
+        }
+
+        fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
+            Err(self.0.into())
+        }
+
+        fn sync_data(&mut self) -> io::Result<()> {
+            Err(self.0.into())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Err(self.0.into())
+        }
+
+        fn set_len(&mut self, _: u64) -> io::Result<()> {
+            Err(self.0.into())
+        }
+
+        fn allocate(&mut self, _: u64) -> io::Result<()> {
+            Err(self.0.into())
+        }
+    }
+
+    #[test]
+    fn only_a_refused_alignment_falls_back_to_buffered_writes() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), Env::system().disk);
+        let path = dir.path().join("log");
+        for (error, falls_back) in [(io::ErrorKind::InvalidInput, true), (io::ErrorKind::Other, false)] {
+            std::fs::write(&path, [0; BLOCK]).unwrap();
+            let buffered = disk.open(&path, OpenMode::ReadWrite).unwrap();
+            let mut log = DirectLog::wrap(buffered, Box::new(Refusing(error))).unwrap();
+            let written = log.write_at(b"one", 0).and_then(|()| log.write_at(b"two", 3));
+            assert_eq!(written.is_ok(), falls_back);
+            assert_eq!(disk.read(&path).unwrap().starts_with(b"onetwo"), falls_back);
         }
     }
 }
