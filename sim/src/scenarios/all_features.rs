@@ -64,7 +64,8 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
     };
     match rng.random_range(0..6u32) {
         0 => crowd.collections = 2,
-        1 => crowd.timed = 2,
+        // Both need clocks that do not jump.
+        1 => (crowd.timed, crowd.pollers) = (2, 1),
         2 => crowd.deduplicators = 1,
         3 => crowd.trimmers = 2,
         4 => (crowd.configurers, crowd.plain) = (1, true),

@@ -52,6 +52,8 @@ pub(super) enum GroupStep {
     SetPolicy(Option<Policy>),
     SetId(Id),
     RemoveConsumer(Name),
+    /// The leader logs the time of an earlier empty poll.
+    Seen(Name, u64),
     Read {
         consumer: Name,
         count: u64,
@@ -336,6 +338,9 @@ impl Model {
         match *step {
             GroupStep::SetPolicy(ref policy) => group.set_policy(policy.clone(), now),
             GroupStep::SetId(id) => group.cursor = id,
+            GroupStep::Seen(consumer, at) => {
+                _ = group.seen.entry(consumer).and_modify(|seen| *seen = at.max(*seen))
+            }
             GroupStep::RemoveConsumer(consumer) => return group.remove_consumer(consumer, now).to_string(),
             GroupStep::Read { consumer, count, noack } => {
                 let ids = group.read(&stream, consumer, count as usize, noack, now);

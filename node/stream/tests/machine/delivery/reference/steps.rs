@@ -59,7 +59,7 @@ impl Random {
 
     fn group_step(&mut self, model: &Model, group: Name) -> GroupStep {
         let consumer = self.pick(&["a", "a", "b", "c"]);
-        match self.below(50) {
+        match self.below(53) {
             0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy())),
             3 | 4 => GroupStep::SetId(self.id(model)),
             5 | 6 => GroupStep::RemoveConsumer(consumer),
@@ -70,6 +70,7 @@ impl Random {
                 GroupStep::Nack(self.pending(model, group), self.pick(&["fail", "fail", "silent", "fatal"]))
             }
             47 => GroupStep::Replay(self.id(model)),
+            48..51 => GroupStep::Seen(consumer, model.now - self.pick(&[0, 10, 100])),
             _ => GroupStep::Claim { consumer, id: self.pending(model, group), last: self.id(model) },
         }
     }
@@ -150,6 +151,9 @@ fn group_command(group: Name, step: &GroupStep) -> Command {
         }
         GroupStep::SetId(id) => {
             xgroup("s", group, GroupChange::SetId { at: GroupStart::Id(entry_id(id)), entries_read: None })
+        }
+        GroupStep::Seen(name, at_ms) => {
+            command(DeliveryCommand::Seen { key: key("s"), group: key(group), consumer: key(name), at_ms })
         }
         GroupStep::RemoveConsumer(name) => {
             xgroup("s", group, GroupChange::DelConsumer { consumer: key(name) })
