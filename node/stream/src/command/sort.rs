@@ -24,6 +24,11 @@ pub struct Sort {
 }
 
 impl Sort {
+    /// Whether it holds a copy of another key's value for each element.
+    pub(crate) fn copies_values(&self) -> bool {
+        !self.get.is_empty() || self.by.is_some() && self.alpha
+    }
+
     /// Bytes of its arguments, roughly.
     pub fn weight(&self) -> usize {
         self.by.iter().chain(&self.get).map(|pattern| pattern.len() + 8).sum::<usize>() + 32

@@ -73,7 +73,7 @@ impl MemoryLimit {
             && extended.room(machine).is_none_or(|room| {
                 let Command::Sort { from, sort, .. } = leaf else { return false };
                 let room = usize::try_from(room).unwrap_or(usize::MAX);
-                !sort.get.is_empty() && machine.in_database(database).sort_exceeds(from, sort, room)
+                sort.copies_values() && machine.in_database(database).sort_exceeds(from, sort, room)
             })
     }
 }
@@ -96,8 +96,7 @@ impl Machine {
                 Growth::Value(bytes) => bytes.saturating_sub(stored()),
                 Growth::Derived => stored().max(forecast.value_bytes_max),
             };
-            // A GET pattern can copy any value once per element.
-            if matches!(leaf, Command::Sort { sort, .. } if !sort.get.is_empty()) {
+            if matches!(leaf, Command::Sort { sort, .. } if sort.copies_values()) {
                 forecast.bytes = u64::MAX;
             }
             forecast.refusable_bytes = forecast.bytes;

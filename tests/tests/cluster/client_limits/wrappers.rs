@@ -155,6 +155,7 @@ async fn a_transaction_or_script_that_would_far_exceed_maxmemory_writes_nothing(
     }
     client.expect(&format!("SET big #{MB}\nRPUSH list{}", " big".repeat(100)), "100").await;
     client.expect(&format!("{EVAL} SORT list BY nosort GET * STORE out"), "-OOM").await;
+    client.expect(&format!("{EVAL} SORT list BY * ALPHA STORE out"), "-OOM").await;
     // Only real growth counts, and as in Redis a transaction may end somewhat above the limit.
     client.expect(&format!("MULTI\n{}EXEC", writes(1).repeat(24)), "[4194305").await;
     client.expect(&format!("MULTI\n{}EXEC", writes(6)), "[4194305").await;
