@@ -43,11 +43,11 @@ async fn a_lone_write_takes_one_sync_per_node() {
     let mut c = connect(&cluster, LEADER).await;
     let before = [syncs(0).await, syncs(1).await, syncs(2).await];
     for n in 1..=WRITES {
+        let index = applied(LEADER).await;
         assert_eq!(ask(&mut c, &format!("XADD {{q}}s {n}-1 f v")).await, format!("{n}-1"));
         // The followers learn of the commit before the next write, so no sync can serve both.
-        let index = applied(LEADER).await;
-        for node in (0..3).filter(|node| *node != LEADER) {
-            wait_until("the follower applies it", async || applied(node).await >= index).await;
+        for node in 0..3 {
+            wait_until("the node applies it", async || applied(node).await > index).await;
         }
     }
     let mut total = 0;

@@ -1,12 +1,13 @@
 //! One shard on three nodes: what a follower may answer, what waits for a majority, and what the next leader knows.
 
-use std::time::{Duration, Instant};
+use crate::pipelines::{LEADER, SHARD, settled_cluster};
+use std::time::Duration;
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{Connection, show, words};
+use weir_harness::connection::{show, words};
 use weir_harness::slots::slot_of;
 use weir_harness::testing::{
     TestCluster, ask, ask_until, client_without, connect, key_led_by, metric, script, start,
-    start_with_defaults,
+    start_with_defaults, wait_until,
 };
 use weir_resp::Value;
 
@@ -237,33 +238,20 @@ async fn a_follower_that_is_behind_is_seen_in_the_metrics_of_the_leader() {
     let mut c = connect(&cluster, 0).await;
     assert_eq!(ask(&mut c, &format!("XADD {key} 1-0 n 1")).await, "1-0");
     cluster.pause(2).expect("stopped");
-    let mut n = 1;
-    lag_until(&cluster, &mut c, &key, &mut n, |entries, ms| entries >= 5.0 && ms >= 100.0).await;
+    let shard = shard_led_by_first(&cluster).await;
+    let lag = async |cluster: &TestCluster, unit: &str| {
+        metric(cluster, 0, &format!("weir_raft_follower_lag_{unit}"), &[&shard, "n3"]).await.expect(unit)
+    };
+    wait_until("n3 lags", async || {
+        assert!(!ask(&mut c, &format!("XADD {key} * n 1")).await.starts_with('-'));
+        lag(&cluster, "entries").await >= 5.0 && lag(&cluster, "ms").await >= 100.0
+    })
+    .await;
     cluster.resume(2).expect("goes on");
-    lag_until(&cluster, &mut c, &key, &mut n, |entries, ms| entries <= 1.0 && ms < 100.0).await;
-}
-
-/// Adds entries until the lag of n3 (entries, milliseconds), as the leader of `key` tells it, is as wanted.
-async fn lag_until(
-    cluster: &TestCluster,
-    c: &mut Connection,
-    key: &str,
-    n: &mut u64,
-    wanted: impl Fn(f64, f64) -> bool,
-) {
-    let deadline = Instant::now() + WITHIN;
-    let shard = shard_led_by_first(cluster).await;
-    loop {
-        *n += 1;
-        assert_eq!(ask(c, &format!("XADD {key} {n}-0 n {n}")).await, format!("{n}-0"));
-        let labels = [shard.as_str(), "n3"];
-        let entries = metric(cluster, 0, "weir_raft_follower_lag_entries", &labels).await.expect("entries");
-        let ms = metric(cluster, 0, "weir_raft_follower_lag_ms", &labels).await.expect("milliseconds");
-        if wanted(entries, ms) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "n3 lacks {entries} entries and {ms} ms");
-    }
+    wait_until("n3 has caught up", async || {
+        lag(&cluster, "entries").await == 0.0 && lag(&cluster, "ms").await < 100.0
+    })
+    .await;
 }
 
 /// Number of the shard that the first node leads.
@@ -274,4 +262,20 @@ async fn shard_led_by_first(cluster: &TestCluster) -> String {
         }
     }
     panic!("n1 leads nothing")
+}
+
+#[tokio::test]
+async fn save_on_a_follower_covers_the_writes_that_were_acknowledged_before() {
+    let cluster = settled_cluster().await;
+    let (mut leader, mut follower) = (connect(&cluster, LEADER).await, connect(&cluster, 0).await);
+    let index = async |name| metric(&cluster, 0, name, &[SHARD]).await.expect(name);
+    for _ in 0..3 {
+        let before = index("weir_raft_applied_index").await;
+        script(&mut leader, "SET {q} 1 => OK\nDEL {q} => 1").await;
+        assert_eq!(ask(&mut follower, "SAVE").await, "OK");
+        wait_until("the snapshot covers both writes", async || {
+            index("weir_raft_snapshot_index").await >= before + 2.0
+        })
+        .await;
+    }
 }

@@ -173,10 +173,21 @@ pub(super) fn save_in_background(node: &Arc<Node>) -> Reply {
 
 /// SAVE waits no longer.
 pub(super) const SAVE_MAX: Duration = Duration::from_secs(60);
+/// After this long, a follower that is behind saves what it has.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
 /// Asks each replica of this node for a snapshot and waits for them; false when one did not fit or took too long.
 pub async fn save(node: &Arc<Node>) -> bool {
-    let each = node.shards.all().into_iter().map(|shard| async move { shard.group().save().await });
+    let each = node.shards.all().into_iter().map(|shard| async move {
+        let group = shard.group();
+        // A follower may not have applied the writes that were acknowledged before SAVE.
+        if !group.status().borrow().is_leader
+            && let Some(end) = group.leader_log_end().await
+        {
+            let _ = timeout(CATCH_UP_MAX, group.applied().reached(end)).await;
+        }
+        group.save().await
+    });
     node.observe.saves.running.store(true, Relaxed);
     let saved = timeout(SAVE_MAX, join_all(each)).await.is_ok_and(|saved| !saved.contains(&false));
     node.observe.saves.running.store(false, Relaxed);

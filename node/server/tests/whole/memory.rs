@@ -75,3 +75,19 @@ async fn a_ring_that_forgets_what_is_pending_is_named_and_grows_no_further_than_
     let claims = stats.lines().find(|line| line.starts_with("cmdstat_xautoclaim:calls=")).expect("counted");
     assert!(claims.contains(",usec_per_call=") && !claims.contains(",usec_per_call=0.00,"), "{claims}");
 }
+
+#[tokio::test]
+async fn a_replica_above_maxmemory_asks_not_to_lag() {
+    for (maxmemory, asks) in [("100mb", false), ("1", true)] {
+        let server = Server::start().await;
+        let mut client = server.connect().await;
+        assert_eq!(client.ask("SET k v").await, "OK");
+        assert_eq!(client.ask(&format!("CONFIG SET maxmemory {maxmemory}")).await, "OK");
+        assert_eq!(client.ask("DEL {k}other").await, "0");
+        // The task that checks the memory also ends these waits.
+        for _ in 0..2 {
+            assert_eq!(client.ask("BLPOP {k}list 0.2").await, "nil");
+        }
+        assert_eq!(server.shard_of(weir_stream::key_slot(b"k")).group().expect_readers(), asks);
+    }
+}

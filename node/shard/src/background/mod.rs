@@ -56,7 +56,9 @@ pub(crate) async fn keep_time(
                 core.woken.notify_one();
             }
             let is_tracked = core.services.get().is_some_and(|services| services.changes.is_active());
-            if is_tracked || state.waiters.len() > 0 && !core.may_propose() {
+            // A deletion ends the OOM errors of this node only once it is applied here.
+            let is_full = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+            if is_tracked || is_full || state.waiters.len() > 0 && !core.may_propose() {
                 group.expect_readers();
             }
             let ahead =
