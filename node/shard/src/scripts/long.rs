@@ -81,6 +81,10 @@ impl LongScripts {
             true => Some(self.hold(Scope { reach, keys: used.take() }, request.over_all_keys).await),
             false => None,
         };
+        // The script's copy must have the seen times of earlier polls, which any log entry carries.
+        if hold.is_none() && core.serving() && !core.lock().seen.is_empty() {
+            self.barrier().await;
+        }
         let term = Some(core.term()).filter(|_| core.serving());
         let caught_up =
             term.is_none() && request.mode == ReadMode::Follower && self.freshness.catch_up().await;
@@ -142,9 +146,13 @@ impl LongScripts {
         core.holds.hold(scope.clone());
         core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
         let hold = Hold { scope, over_all_keys, core: core.clone() };
-        // It does nothing but come after them. If it fails this node does not lead, and that is seen next.
-        submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
+        self.barrier().await;
         hold
+    }
+
+    /// Logs a command without effect, and waits until it is applied. Callers check the leadership afterwards.
+    async fn barrier(&self) {
+        submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
     }
 
     /// Logs what the script did, or proves that it read the newest state, and answers. Returns it if it was overtaken.

@@ -74,6 +74,10 @@ impl SeenTimes {
         })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.unproposed_since.is_some_and(|since| now >= since + UNLOGGED_MAX)
     }
