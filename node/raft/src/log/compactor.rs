@@ -2,7 +2,7 @@
 //!
 //! A snapshot is due when the log behind it outgrows both the configured threshold and the previous snapshot, which
 //! keeps the bytes written linear; when most of the state was deleted; when it would free enough block files; when
-//! block files already hold most of the log; when the disk budget asks; and on request.
+//! block files already hold most of the log; when the disk budget asks; on request; and some time after a failure.
 //! Purging spares a tail for followers that lag a little, and the entries that followers have pinned (`replication/pins.rs`)
 //! or that the archive has yet to upload.
 
@@ -132,13 +132,15 @@ impl Compactor {
         let repairs = damaged && self.shared.sizes.lock().may_retry();
         let forced = reasons.shrunk || repairs || !requests.is_empty();
         let shrunk = forced && self.shared.sizes.lock().begin_forced(self.gain_min());
-        let due = pressure.is_some() || reasons.obsolete || self.shared.sizes.lock().log_is_long();
+        // An idle group would otherwise report its failure for ever.
+        let retries = self.shared.stats().last_failed && self.shared.sizes.lock().may_retry();
+        let due = pressure.is_some() || reasons.obsolete || retries || self.shared.sizes.lock().log_is_long();
         // A new snapshot would free no log, and would replace the file that the follower may be receiving.
         let pinned =
             || self.pin().is_some_and(|pin| pin <= self.snapshot_index() && self.snapshot_index() > 0);
         let mut taken = false;
         if urgent || forced || (due && !pinned()) {
-            taken = self.take_snapshot(damaged || frees_files || reasons.obsolete).await?;
+            taken = self.take_snapshot(damaged || frees_files || reasons.obsolete || retries).await?;
             if shrunk {
                 self.shared.sizes.lock().shrink_failed = !taken;
             }

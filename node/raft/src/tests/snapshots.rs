@@ -4,6 +4,7 @@ use weir_store::{LogPosition, SnapshotStore};
 use super::cluster::{Cluster, GROUP, Settings};
 use super::list::Outcome;
 use super::net::Cut;
+use super::paused::{self, MemoryNet};
 use crate::protocol::types::{SnapshotMeta, Vote};
 use crate::replication::snapshot_sender;
 use crate::snapshot::file::{Label, Origin, SnapshotFile};
@@ -211,4 +212,20 @@ async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_the
     disk.release();
     assert!(early.is_err(), "acknowledged before the sync");
     assert_eq!(install.await.unwrap().vote, vote);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_group_retries_a_snapshot_that_did_not_fit() {
+    let cluster =
+        Cluster::start_with(Settings { env: paused::env(&MemoryNet::default()), ..Settings::default() })
+            .await;
+    let leader = cluster.leader().await;
+    fill(&cluster, leader.id, 3, 1000).await;
+    cluster.wait_items(3).await;
+    cluster.disks[&leader.id].refuse_snapshots(true);
+    assert!(!leader.group.save().await);
+    cluster.disks[&leader.id].refuse_snapshots(false);
+    tokio::time::sleep(std::time::Duration::from_secs(65)).await;
+    let stats = leader.group.snapshot_stats();
+    assert_eq!((stats.failed, stats.completed, stats.last_failed), (1, 1, false));
 }
