@@ -161,7 +161,7 @@ impl Run {
         self.run_for(2_000)?;
         lock(&self.ledger).stop = true;
         let end = self.world.now() + Duration::from_secs(20);
-        // A published status trails its replica, so it has to hold for longer than that.
+        // A published status trails its replica by up to 50 ms, so it has to hold for longer than that.
         let mut before = None;
         while let now = self.common_index()
             && (now.is_none() || now != before)
@@ -170,7 +170,7 @@ impl Run {
             if self.world.now() > end {
                 return Err(format!("did not recover: {}", self.places()));
             }
-            self.run_for(20)?;
+            self.run_for(200)?;
         }
         let ledger = lock(&self.ledger);
         for (id, position) in &ledger.done {
