@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cost;
+pub mod cron;
 pub mod errors;
 pub mod facts;
 pub mod late;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
-use weir_stream::delivery::PolicyState;
+use weir_stream::delivery::{FlowRecord, FlowTable, Limits, PolicyState, Repeat};
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
@@ -254,6 +254,19 @@ impl Hasher {
                 self.put(Aspect::Value, [], &[]);
             }
             Change::Ledger(true) => {}
+            Change::Flow { group, record } => self.add_flow(group, record)?,
+            Change::Series(series) => {
+                for (token, repeat) in series {
+                    match repeat.as_ref().ok_or(REMOVES)? {
+                        Repeat::Every(ms) => self.put(Aspect::Value, [&token[..]], &[*ms]),
+                        Repeat::Cron(cron) => self.put(
+                            Aspect::Value,
+                            [token, cron.expression.as_bytes(), cron.zone.as_bytes()],
+                            &[],
+                        ),
+                    }
+                }
+            }
             // Any stream with groups can have these, and must still equal its original in Redis.
             Change::Skipped(_) if !self.retains_unacked => {}
             Change::Finished(ranges) | Change::Skipped(ranges) => {
@@ -321,6 +334,37 @@ impl Hasher {
                 }
             }
             _ => return Err(REMOVES),
+        }
+        Ok(())
+    }
+
+    /// Leaves out the windows of the rates, and the keys that are kept only for them, since they change with time.
+    fn add_flow(&mut self, group: &[u8], record: &FlowRecord) -> Result<(), &'static str> {
+        match record {
+            FlowRecord::State { state, .. } => {
+                let Limits { ref key_field, per_key, pause_on_dead, rate, key_rate } = state.limits;
+                let names = [group, key_field.as_deref().unwrap_or_default()];
+                self.put(Aspect::Groups, names, &[per_key, pause_on_dead.into(), state.paused_until_ms]);
+                self.put(
+                    Aspect::Groups,
+                    names,
+                    &[rate.count, rate.window_ms, key_rate.count, key_rate.window_ms],
+                );
+            }
+            FlowRecord::Keys(keys) => {
+                for key in keys.iter().filter(|key| key.paused_until_ms > 0) {
+                    self.put(
+                        Aspect::Groups,
+                        [group, key.name.as_deref().unwrap_or_default()],
+                        &[key.paused_until_ms],
+                    );
+                }
+            }
+            FlowRecord::Rows { table: FlowTable::Queued | FlowTable::Started, added, .. } => {
+                self.put(Aspect::Pending, [group, added], &[])
+            }
+            FlowRecord::Rows { .. } => {}
+            FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(REMOVES),
         }
         Ok(())
     }

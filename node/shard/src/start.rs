@@ -2,7 +2,7 @@
 
 use crate::background;
 use crate::background::progress::Progress;
-use crate::background::{dead_letters, sweeper};
+use crate::background::{payload_work::PayloadWork, sweeper};
 use crate::handle::{Inner, Queues, ShardHandle};
 use crate::memory::stream_cache::StreamCache;
 use crate::metrics::ShardMetrics;
@@ -180,7 +180,11 @@ pub async fn start_above(
     let records = crate::background::record_expiry::expire_records(core.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
     spawn.spawn("shard-sweeper", Box::pin(sweeper::run(core.clone(), writes.downgrade())));
-    spawn.spawn("shard-dead-letters", Box::pin(dead_letters::run(core.clone(), writes.downgrade())));
+    spawn.spawn(
+        "shard-dead-letters",
+        Box::pin(PayloadWork::DeadLetters.run(core.clone(), writes.downgrade())),
+    );
+    spawn.spawn("shard-admission", Box::pin(PayloadWork::Admission.run(core.clone(), writes.downgrade())));
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));

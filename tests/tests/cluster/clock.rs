@@ -7,7 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
-use weir_harness::testing::{PATIENCE, TestCluster, ask, connect, metric, prepare};
+use weir_harness::testing::{
+    PATIENCE, TestCluster, ask, connect, metric, prepare, script, script_eventually,
+};
 
 const HOUR_MS: i64 = 3_600_000;
 /// Longer than it takes to confirm a step.
@@ -97,6 +99,28 @@ async fn after_all_clocks_step_forward_trimming_by_age_keeps_new_entries() {
     clocks.set(&[0, 1, 2], 1);
     clocks.reaches(1).await;
     assert_eq!(clocks.call(&format!("XTRIM a MINID {}", now_ms() + HOUR_MS - 600_000)).await, "0");
+}
+
+#[tokio::test]
+async fn a_forward_step_releases_no_burst_of_deliveries_or_occurrences() {
+    let mut clocks = Clocks::start(1).await;
+    let client = &mut connect(&clocks.cluster, 0).await;
+    script(
+        client,
+        "XGROUP CREATE s g 0 MKSTREAM => OK
+         XGROUP POLICY s g RATE 1 1h => OK
+         XADD s 1-1 n 1 => 1-1
+         XREADGROUP GROUP g ann STREAMS s > => [[s, [[1-1, [n, 1]]]]]
+         XSCHEDULE ADD s t EVERY 2h n 2 => 1
+         XSCHEDULE ADD cron t CRON @hourly n 2 => 1",
+    )
+    .await;
+    clocks.set(&[0], 21);
+    clocks.reaches(21).await;
+    script_eventually(client, "XLEN s => 2\nXRANGE cron - + COUNT 1 => [[?-?, [n, 2]]]").await;
+    script(client, "XREADGROUP GROUP g ann STREAMS s > => nil\nXSCHEDULE LEN cron => 1").await;
+    // A full hour may pass during the test.
+    assert!(["1", "2"].contains(&&*ask(client, "XLEN cron").await));
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod blocking;
 mod dead_letters;
 mod durability;
 pub(crate) mod fixture;
+mod keys;
 mod protocol;
 mod stranded;
 

@@ -32,7 +32,7 @@ fn read_value(key: &str, state: &[Value]) -> String {
         "list" => format!("LRANGE {key} 0 -1"),
         "set" => format!("SMEMBERS {key}"),
         "zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
-        "stream" => format!("XINFO STREAM {key} FULL COUNT 0; XSCHEDULE LIST {key} COUNT 10000"),
+        "stream" => format!("XINFO STREAM {key} FULL COUNT 0; XSCHEDULE LIST {key} COUNT 10000 WITHREPEAT"),
         other => panic!("cannot read {key} of type {other}"),
     };
     format!("{read}; PEXPIRETIME {key}")
@@ -49,7 +49,9 @@ fn read_details(key: &str, state: &[Value]) -> String {
             groups
                 .items()
                 .iter()
-                .map(|group| format!("XINFO POLICY {key} {};", show(&group.items()[1])))
+                .map(|group| {
+                    format!("XINFO POLICY {key} {0}; XINFO FLOW {key} {0};", show(&group.items()[1]))
+                })
                 .chain([format!("XINFO POLICY {key}")])
                 .collect()
         }

@@ -23,6 +23,8 @@ const SLEW_DIVISOR: i64 = 10;
 /// every second.
 const FRESH: Duration = Duration::from_secs(5);
 
+const STEPS_KEPT: usize = 8;
+
 /// What was learnt about a peer's wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
@@ -50,6 +52,8 @@ struct State {
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
     steps: StepDetector,
+    /// From and to which time it last stepped forward, in milliseconds.
+    stepped: Vec<(u64, u64)>,
     /// The number of clocks that count, including this node's.
     nodes: usize,
     /// The peers whose clocks count. Any peer does until they are set.
@@ -116,6 +120,7 @@ impl StampClock {
             value_us: micros_of(clock.wall_ms()),
             settled: false,
             steps: StepDetector::new(),
+            stepped: Vec::new(),
             nodes: peers + 1,
             peers: None,
             heard: BTreeMap::new(),
@@ -238,6 +243,13 @@ impl StampClock {
         self.read(false)
     }
 
+    /// The start and end of the recent forward steps between two stamps, oldest first.
+    pub fn steps_between(&self, earlier_ms: u64, later_ms: u64) -> Vec<(u64, u64)> {
+        let is_between =
+            |(from_ms, to_ms): &(u64, u64)| (earlier_ms..later_ms).contains(&from_ms.midpoint(*to_ms));
+        self.state.lock().stepped.iter().copied().filter(is_between).collect()
+    }
+
     /// The node's own wall clock, for bugs that are planted.
     pub fn wall_ms(&self) -> u64 {
         self.clock.wall_ms()
@@ -282,6 +294,7 @@ impl StampClock {
             _ if !state.settled => apart,
             _ => apart.clamp(-most, most),
         };
+        let was_settled = state.settled;
         state.settled |= stamp;
         state.at = mono.max(state.at);
         // Time does not stand still until a clock that is behind has caught up with what was stamped before.
@@ -289,7 +302,14 @@ impl StampClock {
         if apart.abs() > STEP_US_MIN / 2 || !state.settled || state.steps.is_pending() {
             self.compare_with_majority(&mut state, own_us, mono);
         }
-        (state.value_us / 1000) as u64
+        let (slewed_ms, now_ms) = (((free_us + step) / 1000) as u64, (state.value_us / 1000) as u64);
+        if was_settled && state.value_us - (free_us + step) > STEP_US_MIN / 2 {
+            if state.stepped.len() == STEPS_KEPT {
+                state.stepped.remove(0);
+            }
+            state.stepped.push((slewed_ms, now_ms));
+        }
+        now_ms
     }
 
     fn compare_with_majority(&self, state: &mut State, own_us: i64, now: Duration) {

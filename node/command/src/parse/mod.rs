@@ -10,6 +10,7 @@ pub(crate) mod combinations;
 pub(crate) mod connection;
 pub(crate) mod dump;
 mod fields;
+pub(crate) mod flow;
 pub(crate) mod functions;
 pub(crate) mod groups;
 pub(crate) mod hashes;

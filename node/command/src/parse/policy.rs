@@ -2,7 +2,9 @@
 
 use super::*;
 use core::time::Duration;
-use weir_stream::delivery::{BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, PolicyChange};
+use weir_stream::delivery::{
+    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, LIMIT_MAX, LimitsChange, PolicyChange, Rate,
+};
 use weir_stream::{Command, Query};
 use weir_types::units::{parse_duration_in, parse_size};
 
@@ -10,14 +12,27 @@ use weir_types::units::{parse_duration_in, parse_size};
 const QUANTITY_BYTES_MAX: usize = 64;
 /// 365 days.
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
-const OPTIONS: [&str; 7] =
-    ["RESET", "ACKWAIT", "BACKOFF", "MAXDELIVER", "DEADLETTER", "MAXPENDING", "CONSUMERTTL"];
+const FIELD_BYTES_MAX: usize = 1024;
+const OPTIONS: [&str; 12] = [
+    "RESET",
+    "ACKWAIT",
+    "BACKOFF",
+    "MAXDELIVER",
+    "DEADLETTER",
+    "MAXPENDING",
+    "CONSUMERTTL",
+    "KEYFIELD",
+    "PERKEY",
+    "ONDEAD",
+    "RATE",
+    "KEYRATE",
+];
 
 pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     if args.len() == 4 {
         return show(args, false);
     }
-    let (mut change, mut seen) = (PolicyChange::default(), Vec::new());
+    let (mut change, mut limits, mut seen) = (PolicyChange::default(), LimitsChange::default(), Vec::new());
     for at in options(args) {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
@@ -40,16 +55,40 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
             "MAXDELIVER" => change.max_deliver = Some(count(name, value()?)?),
             "DEADLETTER" => change.dead_letter = Some(value()?.clone()),
             "MAXPENDING" => change.max_pending = Some(count(name, value()?)?),
+            "KEYFIELD" if value()?.len() > FIELD_BYTES_MAX => {
+                return Err(
+                    format!("ERR KEYFIELD takes a field name of at most {FIELD_BYTES_MAX} bytes").into()
+                );
+            }
+            "KEYFIELD" => limits.key_field = Some(value()?.clone()),
+            "PERKEY" => {
+                let count = unsigned(value()?).filter(|count| (1..=LIMIT_MAX).contains(count));
+                limits.per_key =
+                    Some(count.ok_or_else(|| format!("ERR PERKEY must be between 1 and {LIMIT_MAX}"))?);
+            }
+            "ONDEAD" if is(value()?, "PAUSE") => limits.pause_on_dead = Some(true),
+            "ONDEAD" if is(value()?, "RELEASE") => limits.pause_on_dead = Some(false),
+            "ONDEAD" => return Err("ERR ONDEAD takes PAUSE or RELEASE".into()),
+            "RATE" => limits.rate = Some(rate(name, &args[at + 1..])?),
+            "KEYRATE" => limits.key_rate = Some(rate(name, &args[at + 1..])?),
             _ => change.consumer_ttl_ms = Some(duration(name, value()?)?),
         }
     }
-    let command = DeliveryCommand::SetPolicy { key: args[2].clone(), group: args[3].clone(), change };
+    let (key, group) = (args[2].clone(), args[3].clone());
+    let command = match limits == LimitsChange::default() {
+        true => DeliveryCommand::SetPolicy { key, group, change },
+        false => DeliveryCommand::SetLimits { key, group, change, limits },
+    };
     Ok(Request::write(Command::Delivery(Box::new(command))))
 }
 
-/// The positions of the options of an XGROUP POLICY. Each but RESET is followed by its value.
+/// The positions of the options of an XGROUP POLICY.
 pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
-    let next = |at: &usize| Some(at + if is(args.get(*at)?, "RESET") { 1 } else { 2 });
+    let next = |at: &usize| match args.get(*at)? {
+        name if is(name, "RESET") => Some(at + 1),
+        name if is(name, "RATE") || is(name, "KEYRATE") => Some(at + 3),
+        _ => Some(at + 2),
+    };
     std::iter::successors(Some(4), next).take_while(|at| *at < args.len())
 }
 
@@ -107,6 +146,24 @@ fn count(name: &str, arg: &[u8]) -> Parsed<u64> {
 
 fn duration(name: &str, arg: &[u8]) -> Result<u64, String> {
     quantity(name, arg, Bare::Milliseconds, DURATION_MS_MAX)
+}
+
+/// A duration that is not 0.
+pub(super) fn period(name: &str, arg: &[u8]) -> Result<u64, String> {
+    Some(duration(name, arg)?)
+        .filter(|ms| *ms > 0)
+        .ok_or_else(|| format!("ERR {name} must be at least 1 millisecond"))
+}
+
+fn rate(name: &str, args: &[Bytes]) -> Result<Rate, String> {
+    let window = format!("the window of {name}");
+    match (args.first().and_then(|count| unsigned(count)), args.get(1)) {
+        (Some(0), Some(arg)) => duration(&window, arg).map(|_| Rate::default()),
+        (Some(count @ ..=LIMIT_MAX), Some(arg)) => Ok(Rate { count, window_ms: period(&window, arg)? }),
+        _ => Err(format!(
+            "ERR {name} takes a count up to {LIMIT_MAX} and a window, such as 100 1s, or 0 0 for no limit"
+        )),
+    }
 }
 
 fn backoff(arg: &[u8]) -> Result<Vec<u64>, String> {

@@ -1,12 +1,18 @@
 //! XSCHEDULE.
 
-use super::policy::{Bare, quantity, unsigned};
+use super::policy::{Bare, period, quantity, unsigned};
 use super::*;
-use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, TOKEN_BYTES_MAX};
+use crate::cron;
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, Repeat, TOKEN_BYTES_MAX};
 use weir_stream::{Command, ExpireWhen, Query};
 
 /// The end of the year 9999. A time in microseconds is above it.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+enum When {
+    Once(ExpireWhen),
+    Series(Repeat),
+}
 
 fn write(command: DeliveryCommand) -> Parsed {
     Ok(Request::write(Command::Delivery(Box::new(command))))
@@ -20,18 +26,31 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
     let replace = rest.first().is_some_and(|word| is(word, "REPLACE"));
     let (when, fields) = match &rest[usize::from(replace)..] {
         [word, delay, fields @ ..] if is(word, "IN") => (
-            ExpireWhen::In(quantity("the time after IN", delay, Bare::Milliseconds, TIME_MS_MAX)? as i64),
+            When::Once(ExpireWhen::In(
+                quantity("the time after IN", delay, Bare::Milliseconds, TIME_MS_MAX)? as i64,
+            )),
             fields,
         ),
         [word, time, fields @ ..] if is(word, "AT") => {
             let at_ms = unsigned(time).filter(|ms| *ms <= TIME_MS_MAX).ok_or_else(|| {
                 format!("ERR the time must be an integer number of milliseconds, from 0 to {TIME_MS_MAX}")
             })?;
-            (ExpireWhen::At(at_ms as i64), fields)
+            (When::Once(ExpireWhen::At(at_ms as i64)), fields)
+        }
+        [word, ms, fields @ ..] if is(word, "EVERY") => {
+            (When::Series(Repeat::Every(period("EVERY", ms)?)), fields)
+        }
+        [word, expression, rest @ ..] if is(word, "CRON") => {
+            let (zone, fields) = match rest {
+                [word, zone, fields @ ..] if is(word, "TZ") => (&zone[..], fields),
+                fields => (&b"UTC"[..], fields),
+            };
+            (When::Series(Repeat::Cron(cron::parse(expression, zone)?)), fields)
         }
         _ => {
             return Err(
-                "ERR syntax error, the token must be followed by [REPLACE] IN ms or AT unix-time-ms".into()
+                "ERR syntax error, the token must be followed by [REPLACE] IN ms or AT unix-time-ms, or for a series \
+                 EVERY ms or CRON expression".into()
             );
         }
     };
@@ -43,9 +62,12 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
         return Err(wrong_arity("xschedule|add"));
     }
     let (key, token, fields) = (key.clone(), token.clone(), fields.to_vec());
-    write(match replace {
-        true => DeliveryCommand::Reschedule { key, token, when, fields },
-        false => DeliveryCommand::Schedule { key, token, when, fields },
+    write(match when {
+        When::Series(repeat) => {
+            DeliveryCommand::ScheduleSeries { key, token, repeat, first_ms: None, fields, replace }
+        }
+        When::Once(when) if replace => DeliveryCommand::Reschedule { key, token, when, fields },
+        When::Once(when) => DeliveryCommand::Schedule { key, token, when, fields },
     })
 }
 
@@ -55,7 +77,8 @@ pub(crate) fn cancel(args: &[Bytes]) -> Parsed {
 
 pub(crate) fn list(args: &[Bytes]) -> Parsed {
     let (mut from_ms, mut count) = (0, u64::MAX);
-    for option in args[3..].chunks(2) {
+    let (flags, options): (Vec<_>, Vec<_>) = args[3..].iter().partition(|arg| is(arg, "WITHREPEAT"));
+    for option in options.chunks(2) {
         let (value, arg) = match option {
             [word, arg] if is(word, "FROM") => (&mut from_ms, arg),
             [word, arg] if is(word, "COUNT") => (&mut count, arg),
@@ -63,7 +86,11 @@ pub(crate) fn list(args: &[Bytes]) -> Parsed {
         };
         *value = unsigned(arg).ok_or(NOT_AN_INTEGER)?;
     }
-    Ok(Request::read(Query::Delivery(DeliveryQuery::Timers { key: args[2].clone(), from_ms, count })))
+    let key = args[2].clone();
+    Ok(Request::read(Query::Delivery(match flags.is_empty() {
+        true => DeliveryQuery::Timers { key, from_ms, count },
+        false => DeliveryQuery::Series { key, from_ms, count },
+    })))
 }
 
 pub(crate) fn len(args: &[Bytes]) -> Parsed {
@@ -77,9 +104,11 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "ADD <key> <token> [REPLACE] <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
             "    Append an entry when the time comes. Returns 1, or 0 if the token is already known.",
             "    REPLACE moves or re-arms the timer of a known token. IN also takes a unit, as in 30s.",
+            "ADD <key> <token> [REPLACE] <EVERY ms|CRON expression [TZ zone]> <field> <value> ...",
+            "    Append the entry again and again, until CANCEL. CRON has five fields, and defaults to UTC.",
             "CANCEL <key> <token>",
             "    Remove a timer that has not fired, and free the token. Returns 1 or 0.",
-            "LIST <key> [FROM <unix-time-ms>] [COUNT <count>]",
+            "LIST <key> [FROM <unix-time-ms>] [COUNT <count>] [WITHREPEAT]",
             "    Show the token, due time and fields of each timer, the earliest first.",
             "LEN <key>",
             "    Count the timers that have not fired.",

@@ -3,7 +3,9 @@
 use super::KeyUse::{Delete, Insert, Read, Update};
 use super::*;
 use crate::facts::REDIS_VERSION;
-use crate::parse::{groups, idempotence, info, pending, policy, ranges, reads, refs, timers, trims, xadd};
+use crate::parse::{
+    flow, groups, idempotence, info, pending, policy, ranges, reads, refs, timers, trims, xadd,
+};
 
 const STREAM: &str = "stream";
 
@@ -154,8 +156,8 @@ const XSCHEDULE: &[Row] = &[
         STREAM,
         REDIS_VERSION,
         "O(log N), N being the timers of the stream",
-        "Schedules an entry to be appended exactly once; creates the stream if it is missing.",
-        "key token [REPLACE] IN|AT milliseconds field value [field value ...]",
+        "Schedules an entry to be appended once or repeatedly; creates the stream if it is missing.",
+        "key token [REPLACE] IN|AT|EVERY|CRON when [TZ zone] field value [field value ...]",
     ),
     row("xschedule|cancel", 4, WRITE | FAST, SECOND, Delete, timers::cancel).doc(
         STREAM,
@@ -169,7 +171,7 @@ const XSCHEDULE: &[Row] = &[
         REDIS_VERSION,
         "O(N), N being the timers returned",
         "Returns the timers of a stream, the earliest first.",
-        "key [FROM unix-time-milliseconds] [COUNT count]",
+        "key [FROM unix-time-milliseconds] [COUNT count] [WITHREPEAT]",
     ),
     row("xschedule|len", 3, READONLY | FAST, SECOND, Read, timers::len).doc(
         STREAM,
@@ -226,10 +228,25 @@ const XGROUP: &[Row] = &[
     row("xgroup|policy", -4, WRITE, Keys::Policy, Update, policy::xgroup).doc(
         STREAM,
         REDIS_VERSION,
-        "O(1); O(N) to create or remove a policy or to change MAXDELIVER, N being the released entries",
-        "Sets or returns how the server retries and dead-letters the entries of a group.",
+        "O(1); O(N) to create or remove a policy or to change MAXDELIVER or keys, N being the unfinished entries",
+        "Sets or returns how the server orders, limits, retries and dead-letters the entries of a group.",
         "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
-         [MAXPENDING count] [CONSUMERTTL milliseconds]",
+         [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
+         [RATE count milliseconds] [KEYRATE count milliseconds]",
+    ),
+    row("xgroup|pause", -4, WRITE, SECOND, Update, flow::pause).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Stops the deliveries of a group or of one of its keys.",
+        "key group [KEY value] [FOR milliseconds]",
+    ),
+    row("xgroup|resume", -4, WRITE, SECOND, Update, flow::resume).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Ends the pause of a group or of one of its keys.",
+        "key group [KEY value]",
     ),
     plain("xgroup|help", 2, LOADING | STALE, groups::help).doc(
         STREAM,
@@ -268,6 +285,20 @@ const XINFO: &[Row] = &[
         "O(1); O(N) with N skipped entries",
         "Returns the policy and counters of a group, or the number of skipped entries of a stream.",
         "key [group]",
+    ),
+    row("xinfo|flow", 4, READONLY, SECOND, Read, flow::show).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Returns whether a group is paused or throttled, and counts its keys.",
+        "key group",
+    ),
+    row("xinfo|keys", -4, READONLY, SECOND, Read, flow::keys).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(N), N being the keys of the group",
+        "Lists the keys of a group that have waited longest.",
+        "key group [COUNT count]",
     ),
     plain("xinfo|help", 2, LOADING | STALE, info::help).doc(
         STREAM,

@@ -11,8 +11,9 @@ const HEAD: &str = "# Command reference
 <!-- Generated from the command table by `just reference`. Do not edit. -->
 
 This page lists every Redis 8.10 command and whether Weir supports it. Supported commands behave as in Redis,
-except as described in [Compatibility](../compatibility.md). Weir adds [`WEIR`](../operations.md#the-weir-command), and
-[`XGROUP POLICY`, `XINFO POLICY` and `XSCHEDULE`](../retries.md).
+except as described in [Compatibility](../compatibility.md). Weir adds [`WEIR`](../operations.md#the-weir-command),
+[`XGROUP POLICY`, `XINFO POLICY` and `XSCHEDULE`](../retries.md), and
+[`XGROUP PAUSE`, `XGROUP RESUME`, `XINFO FLOW` and `XINFO KEYS`](../keys.md).
 ";
 
 /// Families of Redis in the order of the page.

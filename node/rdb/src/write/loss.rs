@@ -24,6 +24,8 @@ pub enum Loss {
     GroupPolicies,
     Timers,
     RetainUnacked,
+    KeyOrder,
+    Pauses,
 }
 
 impl Loss {
@@ -41,6 +43,8 @@ impl Loss {
             Loss::GroupPolicies => "group-policies",
             Loss::Timers => "timers",
             Loss::RetainUnacked => "retain-unacked",
+            Loss::KeyOrder => "key-order",
+            Loss::Pauses => "pauses",
         }
     }
 
@@ -59,13 +63,20 @@ impl Loss {
             Loss::GroupPolicies => "XGROUP POLICY is gone: entries stay pending until they are claimed",
             Loss::Timers => "the waiting entries of XSCHEDULE are gone",
             Loss::RetainUnacked => "RETAIN-UNACKED is gone: acknowledged entries stay in the stream",
+            Loss::KeyOrder => "entries that KEYFIELD let pass an undelivered one are delivered again",
+            Loss::Pauses => "paused groups and keys are resumed",
         }
     }
 
     /// The values of `--rdb-version` that avoid it.
     pub fn avoided_by(self) -> Option<&'static str> {
         match self {
-            Loss::Retention | Loss::GroupPolicies | Loss::Timers | Loss::RetainUnacked => None,
+            Loss::Retention
+            | Loss::GroupPolicies
+            | Loss::Timers
+            | Loss::RetainUnacked
+            | Loss::KeyOrder
+            | Loss::Pauses => None,
             Loss::FieldDeadlines => Some("12 or later, or 80"),
             Loss::Idempotence => Some("13 to 15"),
             Loss::ReleasedEntries => Some("14 or 15"),

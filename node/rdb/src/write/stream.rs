@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use weir_stream::EntryId;
+use weir_stream::delivery::{FlowRecord, FlowTable};
 use weir_stream::dump::types::StreamForm;
 use weir_stream::dump::{
     BackLengths, default_deduplication, put_id, put_node, put_number, put_raw_id, put_string, put_time_ms,
@@ -33,6 +34,8 @@ pub(super) struct Stream {
     retains_unacked: bool,
     has_policies: bool,
     has_timers: bool,
+    has_queued: bool,
+    has_pauses: bool,
 }
 
 struct Group {
@@ -69,6 +72,8 @@ impl Stream {
             retains_unacked: false,
             has_policies: false,
             has_timers: false,
+            has_queued: false,
+            has_pauses: false,
         }
     }
 
@@ -83,6 +88,13 @@ impl Stream {
             Change::Policy { state, .. } => self.has_policies |= state.is_some(),
             // A timer without fields has fired, and only its token is remembered.
             Change::Timers(timers) => self.has_timers |= timers.iter().any(|timer| !timer.fields.is_empty()),
+            Change::Series(_) => self.has_timers = true,
+            Change::Flow { record, .. } => match record {
+                FlowRecord::State { state, .. } => self.has_pauses |= state.paused_until_ms > 0,
+                FlowRecord::Keys(keys) => self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0),
+                FlowRecord::Rows { table, .. } => self.has_queued |= *table == FlowTable::Queued,
+                FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
+            },
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();
@@ -148,6 +160,8 @@ impl Stream {
             (Loss::GroupPolicies, self.has_policies),
             (Loss::Timers, self.has_timers),
             (Loss::RetainUnacked, self.retains_unacked),
+            (Loss::KeyOrder, self.has_queued),
+            (Loss::Pauses, self.has_pauses),
         ]
         .into_iter()
         .filter_map(|(loss, applies)| applies.then_some(loss))

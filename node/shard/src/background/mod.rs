@@ -1,9 +1,9 @@
 //! Tasks that run outside the request path: timeouts, shard initialization, key expiry and freeing large values.
 //!
-//! The submodules propose due timers and retries (`sweeper`), dead letters and the expiry of deduplication records.
-//! `progress` decides when a write has timed out.
+//! The submodules propose due timers and retries (`sweeper`), dead letters and the keys of entries (`payload_work`),
+//! and the expiry of deduplication records. `progress` decides when a write has timed out.
 
-pub(crate) mod dead_letters;
+pub(crate) mod payload_work;
 pub(crate) mod progress;
 pub(crate) mod record_expiry;
 pub(crate) mod sweeper;
@@ -175,6 +175,7 @@ pub(crate) async fn follow_leadership(
         if won {
             core.sweep_alarm.ring();
             core.letter_alarm.ring();
+            core.admission_alarm.ring();
         }
         let changed = async {
             tokio::select! {

@@ -1,4 +1,4 @@
-//! The leader's task that proposes a sweep for each stream with timers, timeouts or idle consumers that are due.
+//! The leader's task that proposes a sweep for each stream with timers, timeouts, rates or idle consumers that are due.
 
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, State};
@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::time::{Duration, sleep};
-use weir_stream::delivery::{DeliveryCommand, DueSweep};
+use weir_stream::delivery::{Cron, DeliveryCommand, DueSweep};
 use weir_stream::{Command, Reply};
 
 /// The most streams of a database in one round.
@@ -55,9 +55,24 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     }
     let due = machine.due_sweeps_in(now_ms, STREAMS_MAX, &|slot, key| !core.holds.stops_stream(slot, key));
     let limit = (STEPS_PER_ROUND / due.len().max(1)).clamp(1, STEPS_PER_STREAM_MAX) as u32;
-    let command = |DueSweep { database, key, checks_consumers }| {
-        let blocked = checks_consumers.then(|| waiters.group_readers(&(database, key.clone())));
-        Command::Delivery(Box::new(DeliveryCommand::Sweep { key, limit, blocked })).in_database(database)
+    let readers = |one: &DueSweep| {
+        one.checks_consumers.then(|| waiters.group_readers(&(one.database, one.key.clone())))
     };
-    Some(due.into_iter().map(command).collect())
+    let (blocked, machine) = (Vec::from_iter(due.iter().map(readers)), machine.clone());
+    drop(state);
+    // Timers that are due together mostly have the same rule.
+    let mut last: Option<(Cron, Option<u64>)> = None;
+    let mut next_ms = |cron: &Cron| {
+        last.take_if(|(known, _)| known != cron);
+        last.get_or_insert_with(|| (cron.clone(), weir_command::cron::next_ms(cron, now_ms))).1
+    };
+    let command = |(due, blocked): (DueSweep, _)| {
+        let occurrences = machine.due_occurrences(&due, now_ms, limit as usize, &mut next_ms);
+        let sweep = match occurrences.is_empty() {
+            true => DeliveryCommand::Sweep { key: due.key, limit, blocked },
+            false => DeliveryCommand::SweepSeries { key: due.key, limit, blocked, occurrences },
+        };
+        Command::Delivery(Box::new(sweep)).in_database(due.database)
+    };
+    Some(due.into_iter().zip(blocked).map(command).collect())
 }

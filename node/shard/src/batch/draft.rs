@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use weir_cluster::level::Feature;
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
+use weir_stream::delivery::DeliveryCommand;
 use weir_stream::receipt::Receipt;
 use weir_stream::{Batch, Command, Stamp};
 
@@ -37,7 +38,8 @@ impl Core {
 }
 
 impl Draft {
-    /// No submission is added once it holds `bytes_max`. It starts with the switch to the corrected rules, if that is due.
+    /// No submission is added once it holds `bytes_max`. It starts with the switch to the corrected rules, or with steps
+    /// of the clock, if the shard has not applied those.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
         let mut draft = Draft {
             nonce,
@@ -52,7 +54,18 @@ impl Draft {
             bytes: 0,
             bytes_max,
         };
-        if core.must_correct_rules() && !core.holds.keeps_rules() {
+        let (rules, applied_ms) = {
+            let state = core.lock();
+            (state.machine.rules(), state.machine.last_stamp_ms())
+        };
+        if rules.is_corrected() {
+            for (from_ms, to_ms) in core.clock.steps_between(applied_ms, draft.stamp.now_ms) {
+                draft.push_internal(Command::Delivery(Box::new(DeliveryCommand::ClockStepped {
+                    from_ms,
+                    to_ms,
+                })));
+            }
+        } else if core.must_correct_rules() && !core.holds.keeps_rules() {
             draft.push_internal(Command::correct_rules());
         }
         draft

@@ -151,6 +151,7 @@ impl ShardHandle {
             sender.send(Answer::OutOfSpace);
         } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let part_max = self.0.limits.command_part_max;
+            command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.0.core.clock.now_ms()));
             let mark = |source| tag.map(|tag| (tag, source));
             if chunked::names_many(&command, part_max) {
                 let sender = sender.with_marks(mark(ReplySource::Incomplete));

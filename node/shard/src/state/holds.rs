@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 use weir_script::Reach;
-use weir_stream::delivery::DeliveryCommand;
 use weir_stream::{Command, Key, Slot};
 
 /// What one script holds.
@@ -151,7 +150,7 @@ impl Holds {
             return true;
         }
         if let Command::Delivery(work) = command.inner()
-            && matches!(**work, DeliveryCommand::Sweep { .. } | DeliveryCommand::DeadLetter { .. })
+            && work.is_background_work()
         {
             return command.keys().any(|key| self.stops_stream(command.database().slot_of(key), key));
         }

@@ -74,9 +74,10 @@ pub(crate) struct Core {
     pub(crate) confirmation_due: Notify,
     /// Rung when parked takers may now be served, for the batcher, which proposes them again.
     pub(crate) woken: Notify,
-    /// Wake the leader's tasks in `sweeper.rs` and `dead_letters.rs`.
+    /// Wake the leader's tasks in `sweeper.rs` and `payload_work.rs`.
     pub(crate) sweep_alarm: Alarm,
     pub(crate) letter_alarm: Alarm,
+    pub(crate) admission_alarm: Alarm,
     /// Set once the node has started.
     pub(crate) services: OnceLock<Services>,
     /// The shard has applied its first entries.
@@ -165,6 +166,7 @@ impl Core {
             woken: Notify::new(),
             sweep_alarm: Alarm::default(),
             letter_alarm: Alarm::default(),
+            admission_alarm: Alarm::default(),
             services: OnceLock::new(),
             founded: AtomicBool::new(false),
             metrics,
@@ -308,6 +310,7 @@ impl Core {
     pub(crate) fn check_alarms(&self, machine: &Machine) {
         self.sweep_alarm.ring_if_earlier(|| machine.next_sweep_ms());
         self.letter_alarm.ring_if_earlier(|| machine.has_letters().then_some(0));
+        self.admission_alarm.ring_if_earlier(|| machine.needs_admission().then_some(0));
     }
 
     /// The cluster's format level, as far as this node knows it.

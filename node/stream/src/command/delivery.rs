@@ -1,6 +1,6 @@
 //! The commands, queries and stored records of format levels 6 and 7. The order of variants and fields is permanent.
 
-use super::{Command, ExpireWhen, Format, Key, Keys};
+use super::{Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Repeat};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,27 @@ pub enum DeliveryCommand {
     /// Proposed by the leader: raises an existing consumer's seen time to that of a read that was not logged.
     /// Needs format level 7.
     Seen { key: Key, group: Bytes, consumer: Bytes, at_ms: u64 },
+    /// XGROUP POLICY with options for keys or rates. This and all later variants need format level 7.
+    SetLimits { key: Key, group: Bytes, change: PolicyChange, limits: LimitsChange },
+    /// XGROUP PAUSE of the group, or of the key `value`.
+    Pause { key: Key, group: Bytes, value: Option<Bytes>, for_ms: Option<u64> },
+    /// XGROUP RESUME.
+    Resume { key: Key, group: Bytes, value: Option<Bytes> },
+    /// Proposed by the leader: the keys of ascending entries, as of the KEYFIELD that has this `epoch`.
+    Admit { key: Key, group: Bytes, epoch: u64, keys: Vec<(EntryId, Option<Bytes>)> },
+    /// XSCHEDULE ADD with EVERY or CRON. For CRON, the leader sets `first_ms` with [`Command::plan_series`].
+    ScheduleSeries {
+        key: Key,
+        token: Bytes,
+        repeat: Repeat,
+        first_ms: Option<u64>,
+        fields: Vec<Bytes>,
+        replace: bool,
+    },
+    /// Proposed by the leader: a sweep that also fires these CRON timers, which are in firing order.
+    SweepSeries { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>>, occurrences: Vec<Occurrence> },
+    /// Proposed by the leader, before any command with the new time: cluster time has stepped forward.
+    ClockStepped { from_ms: u64, to_ms: u64 },
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -89,6 +110,12 @@ pub enum DeliveryQuery {
     TimerCount { key: Key },
     /// XINFO POLICY without a group.
     Skipped { key: Key },
+    /// XINFO FLOW.
+    Flow { key: Key, group: Bytes },
+    /// XINFO KEYS.
+    Keys { key: Key, group: Bytes, count: u64 },
+    /// XSCHEDULE LIST with WITHREPEAT.
+    Series { key: Key, from_ms: u64, count: u64 },
 }
 
 impl DeliveryCommand {
@@ -100,13 +127,23 @@ impl DeliveryCommand {
             | Self::RetainUnacked { .. }
             | Self::Sweep { .. }
             | Self::DeadLetter { .. } => Format::Delivery,
-            Self::CorrectRules | Self::Reschedule { .. } | Self::Seen { .. } => Format::Corrections,
+            Self::CorrectRules
+            | Self::Reschedule { .. }
+            | Self::Seen { .. }
+            | Self::SetLimits { .. }
+            | Self::Pause { .. }
+            | Self::Resume { .. }
+            | Self::Admit { .. }
+            | Self::ScheduleSeries { .. }
+            | Self::SweepSeries { .. }
+            | Self::ClockStepped { .. } => Format::Corrections,
         }
     }
 
     pub(crate) fn keys(&self) -> Keys<'_> {
         match self {
             Self::SetPolicy { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
+            | Self::SetLimits { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
             | Self::DeadLetter { key, target, .. } => Keys::two(key, target),
             Self::SetPolicy { key, .. }
             | Self::Schedule { key, .. }
@@ -114,31 +151,65 @@ impl DeliveryCommand {
             | Self::Cancel { key, .. }
             | Self::RetainUnacked { key, .. }
             | Self::Seen { key, .. }
+            | Self::SetLimits { key, .. }
+            | Self::Pause { key, .. }
+            | Self::Resume { key, .. }
+            | Self::Admit { key, .. }
+            | Self::ScheduleSeries { key, .. }
+            | Self::SweepSeries { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
-            Self::CorrectRules => Keys::many(&[]),
+            Self::CorrectRules | Self::ClockStepped { .. } => Keys::many(&[]),
         }
     }
 
     /// Whether it adds data, and so is refused on a full disk. A timer that fires only moves its data.
     pub fn grows(&self) -> bool {
-        matches!(self, Self::Schedule { .. } | Self::Reschedule { .. } | Self::DeadLetter { .. })
+        matches!(
+            self,
+            Self::Schedule { .. }
+                | Self::Reschedule { .. }
+                | Self::ScheduleSeries { .. }
+                | Self::DeadLetter { .. }
+        )
+    }
+
+    /// Whether one of the leader's background tasks proposes it.
+    pub fn is_background_work(&self) -> bool {
+        matches!(
+            self,
+            Self::Sweep { .. } | Self::SweepSeries { .. } | Self::DeadLetter { .. } | Self::Admit { .. }
+        )
     }
 
     /// The approximate size of its arguments other than keys.
     pub fn weight(&self) -> usize {
         let all = |fields: &[Bytes]| fields.iter().map(|field| field.len() + 8).sum::<usize>();
+        let optional = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let steps = |change: &PolicyChange| change.backoff_ms.as_ref().map_or(0, |steps| steps.len() * 8);
+        let readers = |blocked: &Option<Vec<(Bytes, Bytes)>>| -> usize {
+            blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
+        };
         match self {
-            Self::SetPolicy { group, change, .. } => {
-                group.len() + change.backoff_ms.as_ref().map_or(0, |steps| steps.len() * 8)
+            Self::SetPolicy { group, change, .. } => group.len() + steps(change),
+            Self::SetLimits { group, change, limits, .. } => {
+                group.len() + steps(change) + optional(&limits.key_field)
+            }
+            Self::Pause { group, value, .. } | Self::Resume { group, value, .. } => {
+                group.len() + optional(value)
+            }
+            Self::Admit { group, keys, .. } => {
+                group.len() + keys.iter().map(|(_, name)| 16 + optional(name)).sum::<usize>()
             }
             Self::Schedule { token, fields, .. } | Self::Reschedule { token, fields, .. } => {
                 token.len() + all(fields)
             }
+            Self::ScheduleSeries { token, fields, repeat, .. } => token.len() + all(fields) + repeat.bytes(),
             Self::Seen { group, consumer, .. } => group.len() + consumer.len(),
             Self::Cancel { token, .. } => token.len(),
-            Self::RetainUnacked { .. } | Self::CorrectRules => 0,
-            Self::Sweep { blocked, .. } => {
-                blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
+            Self::RetainUnacked { .. } | Self::CorrectRules | Self::ClockStepped { .. } => 0,
+            Self::Sweep { blocked, .. } => readers(blocked),
+            Self::SweepSeries { blocked, occurrences, .. } => {
+                readers(blocked) + occurrences.iter().map(|one| 16 + one.token.len()).sum::<usize>()
             }
             Self::DeadLetter { group, letters, .. } => {
                 group.len() + letters.iter().map(|letter| 24 + all(&letter.fields)).sum::<usize>()
@@ -151,7 +222,9 @@ impl DeliveryQuery {
     pub(crate) fn format(&self) -> Format {
         match self {
             Self::Policy { .. } | Self::Timers { .. } | Self::TimerCount { .. } => Format::Delivery,
-            Self::Skipped { .. } => Format::Corrections,
+            Self::Skipped { .. } | Self::Flow { .. } | Self::Keys { .. } | Self::Series { .. } => {
+                Format::Corrections
+            }
         }
     }
 
@@ -159,6 +232,9 @@ impl DeliveryQuery {
         let (Self::Policy { key, .. }
         | Self::Timers { key, .. }
         | Self::TimerCount { key }
+        | Self::Flow { key, .. }
+        | Self::Keys { key, .. }
+        | Self::Series { key, .. }
         | Self::Skipped { key }) = self;
         key
     }
@@ -168,6 +244,18 @@ impl Command {
     /// The command that switches a shard to [`Rules::Corrected`](crate::delivery::Rules::Corrected) for good.
     pub fn correct_rules() -> Command {
         Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
+    }
+
+    /// Gives each CRON series within the command its first time.
+    pub fn plan_series(&mut self, first: &dyn Fn(&Cron) -> Option<u64>) {
+        self.edit_leaves(&mut |leaf| {
+            if let Command::Delivery(command) = leaf
+                && let DeliveryCommand::ScheduleSeries { repeat: Repeat::Cron(cron), first_ms, .. } =
+                    &mut **command
+            {
+                *first_ms = first(cron);
+            }
+        });
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
-use super::{Format, Key, PolicyState, TimerRecord, UnackedScan};
+use super::{FlowRecord, Format, Key, PolicyState, Repeat, TimerRecord, UnackedScan};
 use crate::containers::{Block, Run};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -24,8 +24,8 @@ pub struct Fragment {
 /// One step in building or updating a key. The key is valid after every step.
 ///
 /// A whole stream is `Create`, its blocks in ascending order, `Stream`, `Deduplication` and `Remember` if it has any,
-/// then for each group `Group`, `Consumers`, `Pending`, `Policy` and `TimedOut`, and last `RetainUnacked`, `Timers`,
-/// `Ledger`, `Finished` and `Skipped`.
+/// then for each group `Group`, `Consumers`, `Pending`, `Policy`, `TimedOut` and `Flow`, and last `RetainUnacked`,
+/// `Timers`, `Series`, `Ledger`, `Finished` and `Skipped`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum Change {
@@ -94,6 +94,10 @@ pub enum Change {
     Skipped(Vec<(EntryId, Option<EntryId>)>),
     /// Sets or clears the number of the consumer at which each waiting entry timed out.
     TimedOut { group: Bytes, rows: Vec<(EntryId, Option<u32>)> },
+    /// Changes the keys, rates and pauses of a group. Without it, [`Change::Group`] leaves a cursor that skips nothing.
+    Flow { group: Bytes, record: FlowRecord },
+    /// Sets or clears how the timers with these tokens repeat.
+    Series(Vec<(Bytes, Option<Repeat>)>),
 }
 
 /// What every key has besides its value.
@@ -334,10 +338,10 @@ impl Fragment {
 
     /// Whether it needs format level 7.
     pub fn has_corrected_state(&self) -> bool {
-        use Change::{Finished, Ledger, Skipped, TimedOut};
-        self.changes
-            .iter()
-            .any(|change| matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. }))
+        use Change::{Finished, Flow, Ledger, Series, Skipped, TimedOut};
+        self.changes.iter().any(|change| {
+            matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. } | Flow { .. } | Series(_))
+        })
     }
 
     /// Its approximate size in bytes, plus an allowance for the work of applying each element.
@@ -386,6 +390,10 @@ impl Change {
             Change::Policy { group, state } => {
                 let target = state.as_ref().and_then(|state| state.policy.dead_letter.as_ref());
                 (1, group.len() + target.map_or(0, Bytes::len))
+            }
+            Change::Flow { record, .. } => record.size(),
+            Change::Series(series) => {
+                sum(series, |(token, repeat)| token.len() + repeat.as_ref().map_or(0, Repeat::bytes))
             }
             Change::Timers(timers) => sum(timers, TimerRecord::bytes),
             Change::RemoveTimers(tokens) => sum(tokens, Bytes::len),

@@ -22,6 +22,7 @@ mod databases;
 mod delivery;
 mod expiry;
 mod facts;
+mod flow;
 mod format;
 pub(crate) mod fragment;
 mod hashes;
@@ -49,6 +50,10 @@ pub use delivery::{
 };
 pub use expiry::{ExpireCondition, ExpireWhen, KeepUntil};
 pub use facts::{Added, Context, Cost, Element, Growth, Impact, ImpactVisitor};
+pub use flow::{
+    Cron, FlowRecord, FlowState, FlowTable, KeyRecord, LIMIT_MAX, Limits, LimitsChange, Occurrence, Rate,
+    Repeat,
+};
 pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;

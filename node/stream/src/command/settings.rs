@@ -42,7 +42,12 @@ impl StreamSettings {
             Command::Xadd(_) | Command::Xtrim { .. } | Command::WithRefs { .. } => true,
             Command::Xgroup { change, .. } => matches!(change, GroupChange::Create { .. }),
             Command::Delivery(command) => {
-                matches!(**command, DeliveryCommand::Schedule { .. } | DeliveryCommand::Reschedule { .. })
+                matches!(
+                    **command,
+                    DeliveryCommand::Schedule { .. }
+                        | DeliveryCommand::Reschedule { .. }
+                        | DeliveryCommand::ScheduleSeries { .. }
+                )
             }
             _ => false,
         };

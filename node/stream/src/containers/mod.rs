@@ -1,12 +1,14 @@
 //! The data structures that hold the state.
 //!
 //! [`CowMap`] is an ordered map whose clones share their nodes, which makes a clone of the whole state O(1). `packed`
-//! stores the members of collections, and `block` stream entries, many per allocation.
+//! stores the members of collections, `block` stream entries and `tuple_set` index rows, many per allocation.
 
 mod block;
 mod cow_map;
 mod packed;
+mod tuple_set;
 
 pub(crate) use block::{Block, EntryView, OVERHEAD_BYTES};
 pub(crate) use cow_map::{CowMap, Debris, Iter, Order, Pair, Start, differences};
 pub(crate) use packed::{PackedList, PackedMap, Run, Runs};
+pub(crate) use tuple_set::{Tuple, TupleSet, pack, unpack};

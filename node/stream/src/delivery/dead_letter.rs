@@ -53,13 +53,9 @@ impl Machine {
 
     /// The database, stream and name of each group that has entries for its dead-letter stream.
     pub fn groups_with_letters(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
-        self.keyspace.in_use().flat_map(move |(database, keys)| {
-            let served = keys.due_on(Agenda::Letters, 0).filter(move |key| self.owns(database.slot_of(key)));
-            served.flat_map(move |key| {
-                let delivery = keys.get(key).and_then(|item| item.stream()?.delivery.as_deref());
-                let groups = delivery.into_iter().flat_map(|delivery| delivery.groups.letters.iter());
-                groups.map(move |(group, ())| (database, key, group))
-            })
+        self.streams_on(Agenda::Letters).flat_map(|(database, key, stream)| {
+            let groups = stream.delivery.iter().flat_map(|delivery| delivery.groups.letters.iter());
+            groups.map(move |(group, ())| (database, key, group))
         })
     }
 
@@ -134,6 +130,7 @@ impl Machine {
                 break;
             }
             self.change_group(key, name, |_, group| {
+                group.flow.iter_mut().for_each(|flow| flow.dead_letter(letter.id));
                 group.remove_pending(letter.id);
                 group.count(|state| &mut state.dead_lettered, 1);
             });

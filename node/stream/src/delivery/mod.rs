@@ -3,17 +3,21 @@
 //! Apply never acts on time alone. Each stream reports when it next has work, the keyspace indexes those times, and the
 //! leader proposes a [`DeliveryCommand::Sweep`] or [`DeliveryCommand::DeadLetter`]. See ADR 0040.
 
+mod admission;
 mod dead_letter;
+mod flow;
 mod policy;
 mod rules;
 mod sweep;
 mod timers;
 
 pub use crate::command::{
-    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, Letter, Policy, PolicyChange, PolicyState,
+    BACKOFF_STEPS_MAX, Cron, DeliveryCommand, DeliveryQuery, FlowRecord, FlowState, FlowTable, KeyRecord,
+    LIMIT_MAX, Letter, Limits, LimitsChange, Occurrence, Policy, PolicyChange, PolicyState, Rate, Repeat,
     TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
 };
-pub use crate::stream::{PolicyStats, Rules};
+pub use crate::stream::{FlowStats, PolicyStats, Rules};
+pub use admission::DueAdmission;
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
 pub use sweep::DueSweep;
@@ -28,7 +32,29 @@ impl Machine {
         command: &DeliveryCommand,
     ) -> Result<Reply, Refusal> {
         match command {
-            DeliveryCommand::SetPolicy { key, group, change } => self.set_policy(unit, key, group, change),
+            DeliveryCommand::SetPolicy { key, group, change } => {
+                self.set_policy(unit, (key, group), change, &LimitsChange::default())
+            }
+            DeliveryCommand::SetLimits { key, group, change, limits } => {
+                self.require_corrected_rules()?;
+                // RESET alone would remove the policy.
+                let max_pending = change.max_pending.or_else(|| change.reset.then_some(0));
+                self.set_policy(unit, (key, group), &PolicyChange { max_pending, ..change.clone() }, limits)
+            }
+            DeliveryCommand::Pause { key, group, value, for_ms } => {
+                let until_ms = for_ms.map_or(u64::MAX, |ms| unit.now_ms.saturating_add(ms).saturating_add(1));
+                self.set_pause(unit, (key, group), value.as_deref(), until_ms)
+            }
+            DeliveryCommand::Resume { key, group, value } => {
+                self.set_pause(unit, (key, group), value.as_deref(), 0)
+            }
+            DeliveryCommand::Admit { key, group, epoch, keys } => {
+                Ok(self.admit(unit, (key, group), *epoch, keys))
+            }
+            DeliveryCommand::ClockStepped { from_ms, to_ms } => Ok(self.skip_time(unit, *from_ms, *to_ms)),
+            DeliveryCommand::ScheduleSeries { key, token, repeat, first_ms, fields, replace } => {
+                self.schedule_series(unit, (key, token), (repeat, *first_ms), fields, *replace)
+            }
             DeliveryCommand::Schedule { key, token, when, fields } => {
                 self.schedule(unit, key, token, *when, fields, false)
             }
@@ -52,7 +78,10 @@ impl Machine {
                 Ok(self.retain_unacked(unit, key, *enabled))
             }
             DeliveryCommand::Sweep { key, limit, blocked } => {
-                Ok(self.sweep(unit, key, *limit, blocked.as_deref()))
+                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), &[]))
+            }
+            DeliveryCommand::SweepSeries { key, limit, blocked, occurrences } => {
+                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), occurrences))
             }
             DeliveryCommand::DeadLetter { key, group, target, letters } => {
                 self.dead_letter(unit, (key, group), target, letters)

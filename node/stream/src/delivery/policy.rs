@@ -1,6 +1,7 @@
 //! Sets or removes the policy of a group.
 
-use crate::command::{Key, Policy, PolicyChange};
+use super::flow::changed_limits;
+use crate::command::{Key, LimitsChange, Policy, PolicyChange};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::released_without_entries;
@@ -22,11 +23,12 @@ impl Machine {
     pub(super) fn set_policy(
         &mut self,
         unit: &mut Unit,
-        key: &Key,
-        group: &Bytes,
+        (key, group): (&Key, &Bytes),
         change: &PolicyChange,
+        limits: &LimitsChange,
     ) -> Result<Reply, Refusal> {
-        let is_new = self.group(key, group)?.1.policy.is_none();
+        let (_, before) = self.group(key, group)?;
+        let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
         if let Some(target) = &change.dead_letter {
             if target == key {
                 return Err(Refusal::Text(OWN_TARGET.into()));
@@ -36,17 +38,20 @@ impl Machine {
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
-        let is_corrected = self.rules.is_corrected();
-        self.change_group(key, group, |entries, group| {
+        let (is_corrected, epoch) = (self.rules.is_corrected(), self.keyspace.version());
+        let freed = self.change_group(key, group, |entries, group| {
+            let freed = group.set_limits(limits, epoch, unit.now_ms);
             group.change_policy(change, unit.now_ms);
             if is_corrected && is_new && group.policy.is_some() {
                 for id in released_without_entries(entries, group) {
                     group.drop_if_gone(entries, id);
                 }
             }
+            group.admit_open_block(entries, unit.now_ms);
+            freed
         });
         if is_corrected {
-            self.settle_groups(unit, key, &[]);
+            self.settle_groups(unit, key, &freed.unwrap_or_default());
         }
         unit.wake(key);
         unit.event(EventClass::Stream, "xgroup-policy", key);

@@ -1,6 +1,6 @@
 //! The work that comes due with time: timers, acknowledgement timeouts and idle consumers.
 
-use crate::command::Key;
+use crate::command::{Cron, Key, Occurrence};
 use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Reply, int};
@@ -60,6 +60,33 @@ impl Machine {
         due.collect()
     }
 
+    /// The CRON timers that a sweep with this `limit` would fire. `next` returns the first time after `now_ms`.
+    pub fn due_occurrences(
+        &self,
+        sweep: &DueSweep,
+        now_ms: u64,
+        limit: usize,
+        next: &mut dyn FnMut(&Cron) -> Option<u64>,
+    ) -> Vec<Occurrence> {
+        let timers =
+            self.keyspace.database(sweep.database).and_then(|keys| keys.get(&sweep.key)?.stream()?.timers());
+        let due = timers.into_iter().flat_map(|timers| timers.due_cron(now_ms, limit));
+        due.map(|(token, due_ms, cron)| Occurrence {
+            token: Bytes::copy_from_slice(token),
+            due_ms,
+            next_ms: next(cron),
+        })
+        .collect()
+    }
+
+    /// All served streams that are on an agenda, whether they are due or not.
+    pub(super) fn streams_on(&self, agenda: Agenda) -> impl Iterator<Item = (Database, &Key, &Stream)> {
+        self.keyspace.in_use().flat_map(move |(database, keys)| {
+            let served = keys.due_on(agenda, u64::MAX).filter(move |key| self.owns(database.slot_of(key)));
+            served.filter_map(move |key| Some((database, key, keys.get(key)?.stream()?)))
+        })
+    }
+
     /// When a reader of `group` can next get a retry, in Unix milliseconds.
     pub fn next_retry_ms(&self, database: Database, key: &Key, group: &[u8]) -> Option<u64> {
         let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
@@ -72,10 +99,11 @@ impl Machine {
         key: &Key,
         limit: u32,
         blocked: Option<&[(Bytes, Bytes)]>,
+        occurrences: &[Occurrence],
     ) -> Reply {
         let (now_ms, limit, settings) = (unit.now_ms, limit as usize, self.settings);
         let swept = self.keyspace.change_stream(key, |stream| {
-            let fired = stream.fire_timers(now_ms, limit, &settings);
+            let fired = stream.fire_timers(now_ms, limit, occurrences, &settings);
             let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings) } else { 0 };
             stream.forget_tokens(now_ms, limit);
             (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked, self.rules))

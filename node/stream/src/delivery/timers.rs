@@ -1,12 +1,14 @@
 //! XSCHEDULE ADD and CANCEL.
 
-use crate::command::{ExpireWhen, Key};
+use crate::command::{ExpireWhen, Key, Repeat};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::Timers;
 use crate::values::Value;
 use bytes::Bytes;
 use weir_types::EntryId;
+
+const NEVER: &str = "ERR the CRON expression matches no future time: check its day and month";
 
 impl Machine {
     pub(super) fn schedule(
@@ -38,6 +40,31 @@ impl Machine {
         self.change_timers(key, |timers| timers.schedule(token, due_ms, fields));
         unit.event(EventClass::Stream, "xschedule-add", key);
         Ok(Reply::Int(1))
+    }
+
+    pub(super) fn schedule_series(
+        &mut self,
+        unit: &mut Unit,
+        (key, token): (&Key, &Bytes),
+        (repeat, first_ms): (&Repeat, Option<u64>),
+        fields: &[Bytes],
+        replace: bool,
+    ) -> Result<Reply, Refusal> {
+        self.require_corrected_rules()?;
+        // A REPLACE with the same rule keeps the time, so that a program can send it at each start.
+        let kept_ms = self
+            .timers_at(key)?
+            .filter(|timers| timers.repeat(token) == Some(repeat))
+            .and_then(|timers| timers.due_ms(token));
+        let first_ms = kept_ms
+            .or_else(|| if let Repeat::Every(ms) = repeat { unit.now_ms.checked_add(*ms) } else { first_ms });
+        let at_ms =
+            first_ms.and_then(|ms| i64::try_from(ms).ok()).ok_or_else(|| Refusal::Text(NEVER.into()))?;
+        let reply = self.schedule(unit, key, token, ExpireWhen::At(at_ms), fields, replace)?;
+        if reply == Reply::Int(1) {
+            self.change_timers(key, |timers| timers.set_repeat(token, Some(repeat)));
+        }
+        Ok(reply)
     }
 
     pub(super) fn cancel_timer(

@@ -3,7 +3,7 @@
 use super::stats::CHUNKS_OPENED;
 use super::{AGES_MS, StreamSummary};
 use crate::command::Key;
-use crate::stream::{Consumer, EntryStore, Group, PolicyStats};
+use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats};
 
 /// A borrowed consumer group. Its methods are O(1) unless they say otherwise.
 #[derive(Clone, Copy)]
@@ -51,6 +51,11 @@ impl<'a> GroupView<'a> {
         self.group.policy_stats()
     }
 
+    /// The state of its keys, rate and pause, if it has any of them.
+    pub fn flow_stats(&self) -> Option<FlowStats> {
+        self.group.flow.as_ref().map(|flow| flow.stats())
+    }
+
     /// Its name.
     pub fn name(&self) -> &'a [u8] {
         self.name
@@ -84,13 +89,12 @@ impl<'a> GroupView<'a> {
     /// The number of entries that were not delivered yet. If deletions hide it, the entries are counted, and each block
     /// is taken from `blocks_left`. `None` if that runs out.
     pub fn lag(&self, blocks_left: &mut usize) -> Option<u64> {
-        let counted = || self.entries.count_back_to(self.group.last_delivered_id, blocks_left);
-        self.group.lag(self.entries).or_else(counted)
+        self.group.counted_lag(self.entries, blocks_left)
     }
 
     /// The time between its position and the stream's last ID.
     pub fn distance_ms(&self) -> u64 {
-        self.entries.last_id.ms.saturating_sub(self.group.last_delivered_id.ms)
+        self.entries.last_id.ms.saturating_sub(self.group.position(self.entries).ms)
     }
 
     /// Its consumers, by name.

@@ -153,7 +153,7 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
         };
         let members: Vec<_> = group.consumers.iter().take(left.consumers).map(member).collect();
         left.consumers -= members.len();
-        let cursor = group.last_delivered_id;
+        let cursor = group.position(entries);
         groups.push(GroupStats {
             name: name.clone(),
             consumers: group.consumers.len() as u64,
@@ -162,7 +162,7 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
             members,
             last_delivered_id: cursor,
             distance_ms: entries.last_id.ms.saturating_sub(cursor.ms),
-            lag: group.lag(entries).or_else(|| entries.count_back_to(cursor, &mut left.blocks)),
+            lag: group.counted_lag(entries, &mut left.blocks),
             oldest_delivery_ms: group.pending.oldest_ms(),
         });
     }

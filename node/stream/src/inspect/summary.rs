@@ -94,15 +94,14 @@ impl<'a> StreamSummary<'a> {
         let entries = &self.stream.entries;
         self.stream.groups.iter().map(move |(name, group)| {
             let mut blocks = LAG_BLOCKS_MAX;
-            let lag =
-                group.lag(entries).or_else(|| entries.count_back_to(group.last_delivered_id, &mut blocks));
+            let lag = group.counted_lag(entries, &mut blocks);
             GroupSummary {
                 name,
                 consumers: group.consumers.len() as u64,
                 pending: group.pending.len(),
                 lag: lag.unwrap_or(entries.len),
                 lag_exact: lag.is_some(),
-                last_delivered_id: group.last_delivered_id,
+                last_delivered_id: group.position(entries),
                 oldest_delivery_ms: group.pending.oldest_ms(),
             }
         })

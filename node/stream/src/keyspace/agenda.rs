@@ -18,14 +18,21 @@ pub(crate) enum Agenda {
     Sweeps,
     /// Exhausted entries wait for their dead-letter stream. Always due.
     Letters,
+    /// Entries wait for the leader to read their keys. Always due.
+    Admissions,
 }
 
-pub(crate) const AGENDAS: usize = 3;
+pub(crate) const AGENDAS: usize = 4;
 
 /// When a stream is due on each agenda.
 pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
     let records = stream.idempotence.as_ref().and_then(|known| known.next_expiry_ms());
-    [records, stream.next_sweep_ms(), stream.has_letters().then_some(0)]
+    [
+        records,
+        stream.next_sweep_ms(),
+        stream.has_letters().then_some(0),
+        stream.needs_admission().then_some(0),
+    ]
 }
 
 /// The first entry of each of the [`SlotData::agendas`], as (time, slot).

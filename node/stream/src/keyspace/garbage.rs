@@ -2,9 +2,9 @@
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
-use crate::containers::{CowMap, Debris, Order, Run, Runs};
+use crate::containers::{CowMap, Debris, Order, Run, Runs, Tuple};
 use crate::stream::{
-    Blocks, Consumer, Group, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
+    Blocks, Consumer, Group, KeyState, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
 };
 use crate::values::{Item, Typed, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
@@ -33,6 +33,8 @@ enum Heap {
     Runs(Debris<Box<[u8]>, Run>),
     ListRuns(Debris<i64, Run>),
     Timers(TimerDebris),
+    GroupKeys(Debris<u64, KeyState>),
+    Tuples(Debris<Tuple, Arc<[u8]>>),
 }
 
 /// What weighs less is dropped on the spot, in bytes.
@@ -79,7 +81,7 @@ impl Garbage {
 
     /// A destroyed group, if it is large.
     pub(crate) fn of_group(group: Arc<Group>) -> Option<Garbage> {
-        if (group.pending.len() + group.consumers.len() as u64) * 32 <= SMALL_BYTES {
+        if (group.pending.len() + group.queued() + group.consumers.len() as u64) * 32 <= SMALL_BYTES {
             return None;
         }
         let mut heaps = Vec::new();
@@ -136,6 +138,8 @@ impl Heap {
             Heap::Numbers(numbers) => numbers.drop_slice(budget, drop),
             Heap::Runs(runs) => runs.drop_slice(budget, drop),
             Heap::ListRuns(runs) => runs.drop_slice(budget, drop),
+            Heap::GroupKeys(keys) => keys.drop_slice(budget, drop),
+            Heap::Tuples(chunks) => chunks.drop_slice(budget, drop),
             Heap::Timers(timers) => timers.drop_slice(budget),
         }
     }
@@ -176,6 +180,10 @@ fn shed_group(group: Arc<Group>, heaps: &mut Vec<Heap>) {
     if let Some(group) = Arc::into_inner(group) {
         push_map(group.consumers, Heap::Consumers, heaps);
         push_map(group.names, Heap::Names, heaps);
+        if let Some((keys, sets)) = group.flow.map(|flow| flow.into_parts()) {
+            push_map(keys, Heap::GroupKeys, heaps);
+            heaps.extend(sets.map(|set| Heap::Tuples(set.into_debris())));
+        }
         if group.pending.len() > 0 {
             heaps.push(Heap::Pending(group.pending.into_debris()));
         }

@@ -44,6 +44,7 @@ impl Machine {
         let ttl_ms = group.policy().map_or(0, |policy| policy.consumer_ttl_ms);
         group.deliverable(&stream.entries, now_ms, claim, 1) == 0
             && group.next_timeout_ms().is_none_or(|at_ms| at_ms > now_ms)
+            && group.flow.as_ref().and_then(|flow| flow.next_sweep_ms()).is_none_or(|at_ms| at_ms > now_ms)
             && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < ttl_ms / LOGGED_POLLS_PER_TTL)
             && !stream.needs_conversion()
             && !self.awaits_restore(stream)

@@ -62,9 +62,17 @@ impl Machine {
                 self.write_steps(command).saturating_add(conditions.len() as u64)
             }
             Command::Delivery(command) => match &**command {
-                DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => whole(),
+                DeliveryCommand::SetPolicy { .. }
+                | DeliveryCommand::SetLimits { .. }
+                | DeliveryCommand::RetainUnacked { .. } => whole(),
                 DeliveryCommand::CorrectRules => self.stats().keys + self.stats().pending,
+                DeliveryCommand::ClockStepped { .. } => self.stats().streams,
                 DeliveryCommand::Schedule { .. }
+                | DeliveryCommand::ScheduleSeries { .. }
+                | DeliveryCommand::SweepSeries { .. }
+                | DeliveryCommand::Admit { .. }
+                | DeliveryCommand::Pause { .. }
+                | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Reschedule { .. }
                 | DeliveryCommand::Cancel { .. }
                 | DeliveryCommand::Sweep { .. }

@@ -109,9 +109,10 @@ fn put_stream(
     put_number(out, stream.groups.len() as u64);
     for (name, group) in stream.groups.iter() {
         put_string(out, name);
-        put_id(out, group.last_delivered_id);
+        let (cursor, entries_read) = group.portable_cursor(entries);
+        put_id(out, cursor);
         // Redis takes no counter that is above what was ever added.
-        put_number(out, group.entries_read.map_or(NOT_KNOWN, |read| read.min(entries.entries_added)));
+        put_number(out, entries_read.map_or(NOT_KNOWN, |read| read.min(entries.entries_added)));
         put_group(out, group, form);
     }
     if form >= StreamForm::Producers {

@@ -24,6 +24,10 @@ impl Budget {
         self.entries == 0 || self.bytes == Some(0)
     }
 
+    pub(crate) fn counts_bytes(&self) -> bool {
+        self.bytes.is_some()
+    }
+
     /// One more entry is answered; `None`: one of which only the id is left.
     pub(crate) fn spend(&mut self, entry: Option<&Found<'_>>) {
         self.entries = self.entries.saturating_sub(1);

@@ -1,6 +1,6 @@
 //! Reads of policies and timers: XINFO POLICY, XSCHEDULE LEN and XSCHEDULE LIST.
 
-use crate::command::{DeliveryQuery, Key};
+use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
 use crate::stream::{Stream, Timers};
@@ -8,10 +8,22 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 
 impl Machine {
-    pub(crate) fn query_delivery(&self, query: &DeliveryQuery, meter: &ReplyMeter) -> Result<Reply, Refusal> {
+    pub(crate) fn query_delivery(
+        &self,
+        now_ms: u64,
+        query: &DeliveryQuery,
+        meter: &ReplyMeter,
+    ) -> Result<Reply, Refusal> {
         match query {
             DeliveryQuery::Policy { key, group, with_stats } => self.show_policy(key, group, *with_stats),
-            DeliveryQuery::Timers { key, from_ms, count } => self.list_timers(key, *from_ms, *count, meter),
+            DeliveryQuery::Timers { key, from_ms, count } => {
+                self.list_timers(key, *from_ms, *count, false, meter)
+            }
+            DeliveryQuery::Series { key, from_ms, count } => {
+                self.list_timers(key, *from_ms, *count, true, meter)
+            }
+            DeliveryQuery::Flow { key, group } => self.show_flow(key, group),
+            DeliveryQuery::Keys { key, group, count } => self.list_keys(now_ms, (key, group), *count, meter),
             DeliveryQuery::TimerCount { key } => self.count_timers(key),
             DeliveryQuery::Skipped { key } => self.show_skipped(key),
         }
@@ -43,7 +55,10 @@ impl Machine {
         if with_stats && self.rules.is_corrected() {
             fields.push(("skipped", int(stream.count_skipped())));
         }
-        Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::Bulk(name.into()), value)).collect()))
+        let limits =
+            group.flow.iter().map(|flow| &flow.state.limits).find(|limits| **limits != Limits::default());
+        fields.extend(limits.into_iter().flat_map(show_limits));
+        Ok(map(fields))
     }
 
     fn show_skipped(&self, key: &Key) -> Result<Reply, Refusal> {
@@ -55,19 +70,51 @@ impl Machine {
         Ok(int(self.timers_at(key)?.map_or(0, Timers::waiting)))
     }
 
-    fn list_timers(&self, key: &Key, from_ms: u64, count: u64, meter: &ReplyMeter) -> Result<Reply, Refusal> {
+    fn list_timers(
+        &self,
+        key: &Key,
+        from_ms: u64,
+        count: u64,
+        with_repeat: bool,
+        meter: &ReplyMeter,
+    ) -> Result<Reply, Refusal> {
         let Some(timers) = self.timers_at(key)? else { return Ok(Reply::Array(Vec::new())) };
         let due = timers.waiting_from(from_ms);
         let rows =
             due.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
                 let fields = Reply::Array(meter.bulks(fields));
-                let row = Reply::Array(vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields]);
-                meter.add(3 * size_of::<Reply>()).then_some(row)
+                let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
+                row.extend(with_repeat.then(|| show_repeat(timers.repeat(token))));
+                meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
             });
         Ok(Reply::Array(rows.collect()))
     }
 
     pub(crate) fn timers_at(&self, key: &Key) -> Result<Option<&Timers>, Refusal> {
         Ok(self.keyspace.stream(key)?.and_then(Stream::timers))
+    }
+}
+
+pub(super) fn map(fields: Vec<(&'static str, Reply)>) -> Reply {
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::Bulk(name.into()), value)).collect())
+}
+
+fn show_limits(limits: &Limits) -> [(&'static str, Reply); 5] {
+    let rate = |rate: Rate| Reply::Array(vec![int(rate.count), int(rate.window_ms)]);
+    [
+        ("keyfield", limits.key_field.clone().map_or(Reply::NilBulk, Reply::Bulk)),
+        ("perkey", int(limits.per_key)),
+        ("ondead", Reply::Bulk(if limits.pause_on_dead { "pause" } else { "release" }.into())),
+        ("rate", rate(limits.rate)),
+        ("keyrate", rate(limits.key_rate)),
+    ]
+}
+
+fn show_repeat(repeat: Option<&Repeat>) -> Reply {
+    let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
+    match repeat {
+        None => Reply::NilArray,
+        Some(Repeat::Every(ms)) => map(vec![("every", int(*ms))]),
+        Some(Repeat::Cron(cron)) => map(vec![("cron", text(&cron.expression)), ("tz", text(&cron.zone))]),
     }
 }

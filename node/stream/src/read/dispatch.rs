@@ -73,7 +73,7 @@ impl Machine {
             Query::Keys { pattern } => Ok(self.keys_matching(now_ms, pattern, meter)),
             Query::ScanPage(page) => Ok(self.scan_page(now_ms, page, meter)),
             Query::RandomKey => Ok(self.random_key(now_ms, 0)),
-            Query::Delivery(query) => self.query_delivery(query, meter),
+            Query::Delivery(query) => self.query_delivery(now_ms, query, meter),
         }
     }
 }

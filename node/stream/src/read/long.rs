@@ -41,14 +41,23 @@ impl Machine {
             }),
             Query::XinfoGroups { key } => self.stream_steps(key, |stream| stream.groups.len() as u64),
             Query::XinfoConsumers { key, .. } => self.stream_steps(key, |stream| stream.consumers),
-            Query::Delivery(DeliveryQuery::Timers { key, count, .. }) => self.stream_steps(key, |stream| {
+            Query::Delivery(
+                DeliveryQuery::Timers { key, count, .. } | DeliveryQuery::Series { key, count, .. },
+            ) => self.stream_steps(key, |stream| {
                 let Some(timers) = stream.timers().filter(|timers| timers.waiting() > 0) else { return 0 };
                 timers.waiting().min(*count) * (1 + timers.memory_bytes() / timers.waiting() / STEP_BYTES)
             }),
             Query::Delivery(DeliveryQuery::Policy { key, .. } | DeliveryQuery::Skipped { key }) => {
                 self.stream_steps(key, Stream::skipped_steps)
             }
-            Query::Delivery(DeliveryQuery::TimerCount { .. }) => 1,
+            Query::Delivery(DeliveryQuery::TimerCount { .. } | DeliveryQuery::Flow { .. }) => 1,
+            Query::Delivery(DeliveryQuery::Keys { key, group, .. }) => self.stream_steps(key, |stream| {
+                stream
+                    .groups
+                    .get(group)
+                    .and_then(|group| group.flow.as_ref())
+                    .map_or(1, |flow| 8 * flow.stats().keys)
+            }),
             Query::Scan { cursor, count } => self.scan_steps(*cursor, *count),
             Query::GetKeysInSlot { count, .. } => *count,
             Query::Hash { query: HashQuery::Draw { count, .. }, .. }

@@ -8,6 +8,7 @@ mod combine;
 mod delivery;
 mod dispatch;
 mod encoding;
+mod flow;
 mod hashes;
 mod hyperloglog;
 mod keys;

@@ -57,8 +57,8 @@ impl Machine {
                 field("name", Reply::Bulk(name.clone())),
                 field("consumers", int(group.consumers.len() as u64)),
                 field("pending", int(group.pending.len())),
-                field("last-delivered-id", Reply::Id(group.last_delivered_id)),
-                field("entries-read", known(group.entries_read)),
+                field("last-delivered-id", Reply::Id(group.position(&stream.entries))),
+                field("entries-read", known(group.entries_delivered())),
                 field("lag", known(group.lag(&stream.entries))),
             ])
         };
@@ -140,8 +140,8 @@ fn full_group(name: &Bytes, group: &Group, entries: &EntryStore, count: usize) -
         group.consumers.iter().map(|(name, consumer)| full_consumer(name, consumer, group, count));
     Reply::Map(vec![
         field("name", Reply::Bulk(name.clone())),
-        field("last-delivered-id", Reply::Id(group.last_delivered_id)),
-        field("entries-read", known(group.entries_read)),
+        field("last-delivered-id", Reply::Id(group.position(entries))),
+        field("entries-read", known(group.entries_delivered())),
         field("lag", known(group.lag(entries))),
         field("pel-count", int(group.pending.len())),
         field("nacked-count", int(group.pending.released())),

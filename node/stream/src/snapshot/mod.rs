@@ -31,6 +31,8 @@
 //! | 20 | finished | a list of first and last IDs in postcard; after the timers, at least once if the stream has a ledger |
 //! | 21 | skipped | likewise; last of the stream's records |
 //! | 22 | timed out | a list of IDs and consumer numbers in postcard; after its group's rows |
+//! | 23 | flow | a `FlowRecord` in postcard; last of its group's records |
+//! | 24 | series | a list of tokens with their `Repeat` in postcard; after the timers |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
@@ -39,7 +41,7 @@
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 //! Version 10 adds the records 17 to 19, likewise (format level 6).
-//! Version 11 adds the records 20 to 22. It is written exactly if the shard follows the corrected rules (format level 7).
+//! Version 11 adds the records 20 to 24. It is written exactly if the shard follows the corrected rules (format level 7).
 
 mod restore;
 
@@ -51,7 +53,9 @@ use crate::command::{Key, TimerRecord};
 use crate::containers::{Block, CowMap, Start};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::stream::{Consumer, EntryStore, Group, Idempotence, Nack, Producer, Retention, Stream};
+use crate::stream::{
+    Consumer, EntryStore, FlowPosition, Group, Idempotence, Nack, Producer, Retention, Stream,
+};
 use crate::values::{Collection, Head, Item, Value};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -93,6 +97,8 @@ const TIMERS: u8 = 19;
 const FINISHED: u8 = 20;
 const SKIPPED: u8 = 21;
 const TIMED_OUT: u8 = 22;
+const FLOW: u8 = 23;
+const SERIES: u8 = 24;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -165,6 +171,15 @@ enum At {
         key: Key,
         group: Bytes,
         from: EntryId,
+    },
+    Flow {
+        key: Key,
+        group: Bytes,
+        at: FlowPosition,
+    },
+    Series {
+        key: Key,
+        after: Option<Bytes>,
     },
     /// `tag` is that of the finished or of the skipped ranges.
     Ledger {
@@ -354,7 +369,7 @@ impl Snapshot {
             At::Timers { key, after } => {
                 let timers = timers_after(machine, &key, after.as_deref());
                 match timers.last() {
-                    None => (None, At::Ledger { key, tag: FINISHED, from: EntryId::MIN }),
+                    None => (None, At::Series { key, after: None }),
                     Some(last) => {
                         let after = Some(last.token.clone());
                         (Some(put_postcard(payload, TIMERS, &timers)), At::Timers { key, after })
@@ -386,7 +401,25 @@ impl Snapshot {
                 let rows = find_group(machine, &key, &group).map(|group| &group.timed_out);
                 match rows.filter(|rows| !rows.is_empty()).map(|rows| put_by_id(payload, rows, from)) {
                     Some(Some(from)) => (Some(TIMED_OUT), At::TimedOut { key, group, from }),
-                    last => (last.map(|_| TIMED_OUT), At::Group { key, after: Some(group) }),
+                    last => (last.map(|_| TIMED_OUT), At::Flow { key, group, at: FlowPosition::State }),
+                }
+            }
+            At::Flow { key, group, at } => {
+                match find_group(machine, &key, &group).and_then(|one| one.flow_record(at)) {
+                    Some((record, at)) => {
+                        (Some(put_postcard(payload, FLOW, &record)), At::Flow { key, group, at })
+                    }
+                    None => (None, At::Group { key, after: Some(group) }),
+                }
+            }
+            At::Series { key, after } => {
+                let timers = machine.keyspace.get(&key).and_then(|item| item.stream()?.timers());
+                let series = Vec::from_iter(
+                    timers.into_iter().flat_map(|all| all.series(after.as_deref())).take(ROWS_MAX),
+                );
+                match series.last().map(|(token, _)| token.clone()) {
+                    None => (None, At::Ledger { key, tag: FINISHED, from: EntryId::MIN }),
+                    after => (Some(put_postcard(payload, SERIES, &series)), At::Series { key, after }),
                 }
             }
             At::Ledger { key, tag, from } => {

@@ -1,13 +1,13 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, GROUP, IDEMPOTENCE, IIDS, MAGIC, POLICY,
-    ROWS, RUN, SECTION, SHARD, SKIPPED, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED,
-    VERSION_CORRECTIONS, VERSION_MIN,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, IDEMPOTENCE, IIDS, MAGIC,
+    POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS,
+    UNACKED, VERSION_CORRECTIONS, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
-use crate::command::{Key, Settings, TimerRecord};
+use crate::command::{Key, Repeat, Settings, TimerRecord};
 use crate::containers::{Block, Run};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
@@ -238,6 +238,8 @@ impl Restore {
             TIMERS => self.timers(payload).ok_or(RestoreError::Damaged("timers")),
             FINISHED | SKIPPED => self.ranges(tag, payload).ok_or(RestoreError::Damaged("ledger")),
             TIMED_OUT => self.timed_out(payload).ok_or(RestoreError::Damaged("timeouts")),
+            FLOW => self.flow(payload).ok_or(RestoreError::Damaged("flow control")),
+            SERIES => self.series(payload).ok_or(RestoreError::Damaged("recurring timers")),
             _ => Err(RestoreError::Damaged("record of unknown kind")),
         }
     }
@@ -385,6 +387,17 @@ impl Restore {
         let records: Vec<TimerRecord> = postcard::from_bytes(payload).ok()?;
         let timers = &mut self.stream.as_mut()?.delivery_mut().timers;
         records.iter().all(|record| timers.restore(record)).then_some(())
+    }
+
+    fn flow(&mut self, payload: &[u8]) -> Option<()> {
+        self.group.as_mut()?.1.restore_flow(&postcard::from_bytes(payload).ok()?)
+    }
+
+    fn series(&mut self, payload: &[u8]) -> Option<()> {
+        let series: Vec<(Bytes, Repeat)> = postcard::from_bytes(payload).ok()?;
+        let timers = &mut self.stream.as_mut()?.delivery_mut().timers;
+        series.iter().for_each(|(token, repeat)| timers.set_repeat(token, Some(repeat)));
+        Some(())
     }
 
     fn ranges(&mut self, tag: u8, payload: &[u8]) -> Option<()> {

@@ -1,7 +1,7 @@
 //! A consumer group: its cursor, its consumers and its pending entries.
 
 use super::pending::PendingList;
-use super::{EntryStore, Nack};
+use super::{EntryStore, Flow, Nack};
 use crate::command::PolicyState;
 use crate::containers::CowMap;
 use alloc::boxed::Box;
@@ -13,7 +13,7 @@ use weir_types::EntryId;
 /// Invariants: `names` is the inverse of the numbers in `consumers`; a consumer's `pending` counts its rows.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
-    /// The cursor.
+    /// The cursor. Entries below it may still be queued in `flow`, so clients see [`Group::position`] instead.
     pub(crate) last_delivered_id: EntryId,
     /// How many entries were read up to the cursor, where that is known.
     pub(crate) entries_read: Option<u64>,
@@ -27,6 +27,7 @@ pub(crate) struct Group {
     pub(crate) policy: Option<Box<PolicyState>>,
     /// For each entry that waits for a retry after a timeout, the number of the consumer that had it.
     pub(crate) timed_out: CowMap<EntryId, u32>,
+    pub(crate) flow: Option<Box<Flow>>,
 }
 
 /// A member of a group.
@@ -49,7 +50,7 @@ impl Group {
 
     /// Whether it has the entry pending or has yet to read it.
     pub(crate) fn needs(&self, id: EntryId) -> bool {
-        self.last_delivered_id < id || self.pending.get(id).is_some()
+        self.last_delivered_id < id || self.pending.get(id).is_some() || self.tracks(id)
     }
 
     /// The number of a consumer seen now, created if absent.
@@ -106,6 +107,7 @@ impl Group {
     /// whether the owner gained it.
     pub(crate) fn hand_over(&mut self, id: EntryId, nack: Nack) -> bool {
         self.timed_out.remove(&id);
+        self.flow.iter_mut().for_each(|flow| flow.row_changed(id, Some(nack)));
         match self.pending.set(id, nack) {
             Some(old) if old.owner == nack.owner => false,
             Some(old) => {
@@ -128,6 +130,7 @@ impl Group {
     pub(crate) fn remove_pending(&mut self, id: EntryId) -> Option<Nack> {
         let nack = self.pending.remove(id)?;
         self.timed_out.remove(&id);
+        self.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
         self.count_pending(nack.owner, -1);
         Some(nack)
     }
@@ -166,6 +169,22 @@ impl Group {
         }
         let counted = self.entries_read.filter(|_| !entries.has_tombstones_from(self.last_delivered_id));
         let read = counted.or_else(|| entries.entries_added_up_to(self.last_delivered_id))?;
-        Some(entries.entries_added.saturating_sub(read))
+        Some(entries.entries_added.saturating_sub(read).saturating_add(self.queued()))
+    }
+
+    /// [`Group::lag`], counted with up to `pieces_left` steps if deletions hide it.
+    pub(crate) fn counted_lag(&self, entries: &EntryStore, pieces_left: &mut usize) -> Option<u64> {
+        self.lag(entries)
+            .or_else(|| Some(entries.count_back_to(self.last_delivered_id, pieces_left)? + self.queued()))
+    }
+
+    /// The `entries-read` that clients see.
+    pub(crate) fn entries_delivered(&self) -> Option<u64> {
+        self.entries_read.map(|read| read.saturating_sub(self.queued()))
+    }
+
+    /// The cursor and counter for a copy without flow control, which must still deliver the queued entries.
+    pub(crate) fn portable_cursor(&self, entries: &EntryStore) -> (EntryId, Option<u64>) {
+        (self.position(entries), self.entries_read.filter(|_| self.queued() == 0))
     }
 }

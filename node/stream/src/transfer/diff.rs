@@ -8,7 +8,7 @@ use crate::command::fragment::{
 };
 use crate::containers::{CowMap, Pair, differences};
 use crate::keyspace::Keyspace;
-use crate::stream::{EntryStore, Group, Idempotence, Ledger, Producer, Record, Stream, Timers};
+use crate::stream::{EntryStore, Group, Idempotence, Ledger, Producer, Record, Stream, Timers, flow_changes};
 use crate::values::{Item, List, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -131,7 +131,7 @@ fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
         version: new.version,
     };
     let groups = new.groups.diff(old.map(|old| &old.groups)).filter(is_changed).flat_map(|pair| match pair {
-        (old, Some((name, new))) => group(name, old.map(|(_, old)| &**old), new),
+        (old, Some((name, one))) => group(name, old.map(|(_, old)| &**old), one, &new.entries),
         (old, None) => Box::new(old.map(|(name, _)| Change::RemoveGroup(name.clone())).into_iter()),
     });
     let deduplication =
@@ -149,7 +149,10 @@ fn delivery<'a>(old: Option<&'a Stream>, new: &'a Stream) -> impl Iterator<Item 
         let bytes = timer.as_ref().map_or_else(Bytes::len, TimerRecord::bytes);
         timer.map_or_else(|token| Edit::Remove(token, bytes), |timer| Edit::Put(timer, bytes))
     });
-    unacked.into_iter().chain(batched(edits, Change::RemoveTimers, Change::Timers))
+    let series =
+        new.timers().into_iter().flat_map(move |new| new.changed_series(old.and_then(Stream::timers)));
+    let series = grouped(series, |(token, _)| token.len(), Change::Series);
+    unacked.into_iter().chain(batched(edits, Change::RemoveTimers, Change::Timers)).chain(series)
 }
 
 fn ledger<'a>(old: Option<&'a Ledger>, new: Option<&'a Ledger>) -> impl Iterator<Item = Change> + Send + 'a {
@@ -237,7 +240,7 @@ fn producer(name: Bytes, old: Option<&Producer>, new: Option<&Producer>) -> Vec<
         .collect()
 }
 
-fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes<'a> {
+fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &EntryStore) -> Changes<'a> {
     // Pending entries name their owner by number, and a group that was created again reuses the numbers.
     let recreated = old.is_some_and(|old| {
         let renamed = |pair: Pair<&(u32, Bytes)>| matches!(pair, (Some(old), Some(new)) if old != new);
@@ -268,7 +271,7 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes
         }
         None => Edit::Remove(id, 0),
     });
-    let Group { last_delivered_id, entries_read, next_number, .. } = *new;
+    let ((last_delivered_id, entries_read), next_number) = (new.portable_cursor(entries), new.next_number);
     let changes = (recreated.then(|| Change::RemoveGroup(name.clone())).into_iter())
         .chain([Change::Group { name: name.clone(), last_delivered_id, entries_read, next_number }])
         .chain(grouped(removed, Bytes::len, |names| Change::RemoveConsumers { group: name.clone(), names }))
@@ -286,7 +289,8 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group) -> Changes
         .then(|| Change::Policy { group: name.clone(), state: new.policy.as_deref().cloned() });
     let timed_out = edits_by_id(old.map(|old| &old.timed_out), &new.timed_out);
     let timed_out = grouped(timed_out, |_| 0, |rows| Change::TimedOut { group: name.clone(), rows });
-    Box::new(changes.chain(policy).chain(timed_out))
+    let flow = flow_changes(old, new).map(|record| Change::Flow { group: name.clone(), record });
+    Box::new(changes.chain(policy).chain(timed_out).chain(flow))
 }
 
 fn is_changed<K, V>(pair: &Pair<&(K, Arc<V>)>) -> bool {

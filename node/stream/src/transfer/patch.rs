@@ -126,6 +126,14 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
             let restored = timers.iter().all(|timer| stream.delivery_mut().timers.restore(timer));
             return check(restored, "a timer has a field without a value");
         }
+        Change::Series(series) => series
+            .iter()
+            .for_each(|(token, repeat)| stream.delivery_mut().timers.set_repeat(token, repeat.as_ref())),
+        Change::Flow { group, record } => {
+            return in_group(stream, group, &|group| {
+                group.restore_flow(record).ok_or("a group's flow control is malformed")
+            });
+        }
         Change::RemoveTimers(tokens) => {
             tokens.iter().for_each(|token| stream.delivery_mut().timers.remove(token))
         }
@@ -177,15 +185,19 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         }
         Change::Pending { group, entries } => {
             return in_group(stream, group, &|group| {
-                // Replacing a row would clear its part of this, which a diff sends only if it differs.
-                let timed_out = core::mem::take(&mut group.timed_out);
+                // Replacing a row would change these, which a diff sends only if they differ.
+                let kept = (core::mem::take(&mut group.timed_out), group.flow.take());
                 let applied = entries.iter().try_for_each(|one| put_pending(group, one));
-                group.timed_out = timed_out;
+                (group.timed_out, group.flow) = kept;
                 applied
             });
         }
         Change::RemovePending { group, ids } => {
-            stream.change_group(group, |_, group| ids.iter().for_each(|id| _ = group.remove_pending(*id)));
+            stream.change_group(group, |_, group| {
+                let flow = group.flow.take();
+                ids.iter().for_each(|id| _ = group.remove_pending(*id));
+                group.flow = flow;
+            });
         }
         _ => return Err(WRONG_TYPE),
     }

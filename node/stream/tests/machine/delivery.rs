@@ -42,14 +42,16 @@ impl Shard {
         self.run(xreadgroup("g", consumer, "s", ">"))
     }
 
-    /// Looks up the counters that XINFO POLICY shows for a group of `s`. One that it does not show is 0.
+    /// Looks up the counters of XINFO POLICY and FLOW for a group of `s`. A missing one is 0.
     fn counters(&self, group: &str) -> impl Fn(&str) -> u64 + use<> {
         let query = DeliveryQuery::Policy { key: key("s"), group: key(group), with_stats: true };
         let ask = |query| match self.machine.query_as_logged(self.now_ms, &Query::Delivery(query)) {
             Reply::Map(fields) => Some(fields),
             _ => None,
         };
-        let fields = ask(query).or_else(|| ask(DeliveryQuery::Skipped { key: key("s") })).unwrap_or_default();
+        let mut fields =
+            ask(query).or_else(|| ask(DeliveryQuery::Skipped { key: key("s") })).unwrap_or_default();
+        fields.extend(ask(DeliveryQuery::Flow { key: key("s"), group: key(group) }).unwrap_or_default());
         move |name| {
             let name = Reply::Bulk(key(name));
             fields.iter().find(|field| field.0 == name).map_or(0, |field| show(&field.1).parse().unwrap())
@@ -67,13 +69,39 @@ impl Shard {
         due.flatten().flatten().map(command).collect()
     }
 
+    /// The admissions that the leader would propose now.
+    fn admissions(&self) -> Vec<Command> {
+        let command = |(database, key, group)| match self
+            .machine
+            .in_database(database)
+            .due_admission(key, group, false)
+        {
+            Ok(Some((due, Reply::Entries(entries)))) => due.into_command(&entries),
+            other => panic!("{other:?}"),
+        };
+        self.machine.groups_to_admit().map(command).collect()
+    }
+
+    /// The sweeps that are due. In these tests, a CRON expression is a number, and matches its multiples.
+    fn sweeps(&self, limit: u32) -> Vec<Command> {
+        let mut next = |cron: &Cron| Some(self.now_ms.next_multiple_of(cron.expression.parse().unwrap()));
+        let command = |due| match self.machine.due_occurrences(&due, self.now_ms, limit as usize, &mut next) {
+            none if none.is_empty() => sweep(due.key, limit),
+            occurrences => command(DeliveryCommand::SweepSeries {
+                key: due.key,
+                limit,
+                blocked: Some(Vec::new()),
+                occurrences,
+            }),
+        };
+        self.machine.due_sweeps(self.now_ms, usize::MAX).into_iter().map(command).collect()
+    }
+
     /// Lets time pass, and does the leader's work in small steps. Each step must make progress.
     fn lead(&mut self, ms: u64) {
         self.wait_ms(ms);
         for _ in 0..1000 {
-            let sweeps =
-                self.machine.due_sweeps(self.now_ms, usize::MAX).into_iter().map(|due| sweep(due.key, 3));
-            let commands: Vec<_> = sweeps.chain(self.letter_commands()).collect();
+            let commands = [self.sweeps(3), self.letter_commands(), self.admissions()].concat();
             if commands.is_empty() {
                 return assert!(self.machine.next_sweep_ms().is_none_or(|ms| ms > self.now_ms));
             }
@@ -102,7 +130,21 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
     });
     let change = prop_oneof![9 => change, 1 => Just(PolicyChange { reset: true, ..PolicyChange::default() })];
     let token = || (0..9u8).prop_map(|n| key(&n.to_string()));
+    let rate =
+        || prop::option::of((0..4u64, 1..9u64).prop_map(|(count, window_ms)| Rate { count, window_ms }));
+    let limits = (prop::option::of(1..4u64), any::<Option<bool>>(), rate(), rate());
+    let limits = limits.prop_map(|(per_key, pause_on_dead, rate, key_rate)| LimitsChange {
+        key_field: Some(key("f")),
+        per_key,
+        pause_on_dead,
+        rate,
+        key_rate,
+    });
     prop_oneof![
+        4 => (any_key(), any_group(), change.clone(), limits)
+            .prop_map(|(key, group, change, limits)| command(DeliveryCommand::SetLimits { key, group, change, limits })),
+        1 => (any_key(), any_group(), prop::option::of(Just(key("later"))), small())
+            .prop_map(|(key, group, value, for_ms)| command(DeliveryCommand::Pause { key, group, value, for_ms })),
         4 => (any_key(), any_group(), change)
             .prop_map(|(key, group, change)| command(DeliveryCommand::SetPolicy { key, group, change })),
         3 => (any_key(), token(), 0..20i64).prop_map(|(key, token, ms)| {
@@ -127,7 +169,7 @@ proptest! {
             if ms > 0 {
                 shard.lead(ms);
             }
-            let facts = |machine: &Machine| (machine.next_sweep_ms(), machine.has_letters(), machine.stats());
+            let facts = |machine: &Machine| (machine.next_sweep_ms(), machine.has_letters(), machine.needs_admission(), machine.stats());
             prop_assert_eq!(facts(&through_a_snapshot(&shard.machine, 4096)), facts(&shard.machine));
         }
     }

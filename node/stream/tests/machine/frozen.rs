@@ -5,7 +5,7 @@
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
 
 use bytes::Bytes;
-use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, Repeat};
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, Initial, LoadStep, Transfer};
 use weir_stream::*;
@@ -26,8 +26,12 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
     HyperLogLogEdit: Add Merge CacheCount;
-    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen;
-    DeliveryQuery: Policy Timers TimerCount Skipped;
+    DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
+        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped;
+    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series;
+    Repeat: Every Cron;
+    FlowRecord: State Keys Rows RemoveKeys Remove;
+    FlowTable: Queued Started GroupUsage KeyUsage;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;
@@ -79,7 +83,7 @@ frozen! {
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
-        TimedOut;
+        TimedOut Flow Series;
     Initial: String Stream Hash Set SortedSet List;
 }
 

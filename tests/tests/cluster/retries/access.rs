@@ -14,7 +14,7 @@ async fn a_policy_needs_permissions_on_both_keys() {
     let cluster = start(1, "--shards 1").await;
     let (admin, user) = (&mut connect(&cluster, 0).await, &mut connect(&cluster, 0).await);
     deliver_one(admin, "jobs", "MAXDELIVER 1").await;
-    let set = "XGROUP POLICY jobs g DEADLETTER {jobs}:dead";
+    let set = "XGROUP POLICY jobs g RATE 9 1s DEADLETTER {jobs}:dead";
     let scripted = "EVAL return(redis.call('XGROUP','POLICY',KEYS[1],'g','DEADLETTER','{jobs}:dead')) 1 jobs";
     // The dead-letter stream would reveal the entries to a user who may only write the source.
     for keys in ["~jobs", "~jobs %R~{jobs}:dead", "%W~jobs ~{jobs}:dead", "%R~jobs ~{jobs}:dead"] {
@@ -34,6 +34,10 @@ async fn a_policy_needs_permissions_on_both_keys() {
         "XSCHEDULE LIST other",
         "XINFO POLICY other g",
         "XGROUP POLICY jobs g RESET",
+        "XGROUP PAUSE jobs g",
+        "XGROUP RESUME jobs g",
+        "XINFO KEYS other g",
+        "XINFO FLOW other g",
         "XCFGSET jobs RETAIN-UNACKED yes",
     ] {
         assert_error(user, command, "NOPERM").await;
@@ -128,7 +132,11 @@ async fn the_original_rules_last_until_finalize_and_then_an_idle_shard_switches(
     )
     .await;
     let replace = "XSCHEDULE ADD full t REPLACE IN 1h n 3";
-    assert_error(client, replace, "needs format level 7").await;
+    for command in
+        [replace, "XGROUP POLICY full g RATE 1 1", "XGROUP PAUSE full g", "XSCHEDULE ADD full u EVERY 1h n 1"]
+    {
+        assert_error(client, command, "needs format level 7").await;
+    }
 
     cluster.operate(0, "upgrade finalize").await?;
     script_eventually(client, "XPENDING full g - + 9 => []").await;

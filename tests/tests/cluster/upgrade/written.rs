@@ -26,6 +26,7 @@ const COMMANDS: [(&str, u8); 6] = [
     ("XSCHEDULE ADD {written}s t IN 1000000 f v", 13),
     ("XSCHEDULE ADD {written}s t REPLACE IN 2000000 f v", 15),
     ("XINFO POLICY {written}s", 15),
+    ("XSCHEDULE ADD {written}s u EVERY 1000000 f v", 15),
 ];
 /// Above the group numbers in the recordings.
 const GROUPS: u32 = 64;

@@ -4,7 +4,7 @@ use super::label::NameLabel;
 use super::page::{Labels, Page};
 use crate::telemetry::selection::Selection;
 use std::time::Duration;
-use weir_stream::delivery::PolicyStats;
+use weir_stream::delivery::{FlowStats, PolicyStats};
 use weir_stream::{AGES_MS, ConsumerView, Database, GroupView, Machine, StreamSummary};
 
 /// The most blocks that a scrape counts per shard, for groups whose lag is hidden by deletions.
@@ -50,6 +50,7 @@ pub(super) fn metrics(
             lag_metrics(page, &labels, group, group.lag(&mut blocks_left), stream.length());
             pending_metrics(page, &labels, group, now_ms);
             group.policy_stats().into_iter().for_each(|stats| policy_metrics(page, &labels, stats));
+            group.flow_stats().into_iter().for_each(|stats| flow_metrics(page, &labels, stats));
             listed.groups += 1;
 
             for consumer in consumers.iter().filter_map(|name| group.consumer(name)) {
@@ -89,6 +90,20 @@ fn policy_metrics(page: &mut Page, labels: &Labels<'_>, stats: PolicyStats) {
     page.counter("weir_group_dead_letters_total", help, labels, stats.dead_lettered);
     let help = "Pending entries that the group's policy gave up because they were trimmed or deleted.";
     page.counter("weir_group_dropped_total", help, labels, stats.dropped);
+}
+
+fn flow_metrics(page: &mut Page, labels: &Labels<'_>, stats: FlowStats) {
+    let help = "1 while XGROUP PAUSE stops the group. Present for groups with keys, a rate or a pause.";
+    page.gauge("weir_group_paused", help, labels, u64::from(stats.paused_until_ms > 0));
+    let help = "1 while the group has used up its RATE.";
+    page.gauge("weir_group_throttled", help, labels, u64::from(stats.is_throttled));
+    let help = "Undelivered entries that are indexed by KEYFIELD. They are part of the lag.";
+    page.gauge("weir_group_queued_entries", help, labels, stats.queued);
+    page.gauge("weir_group_keys", "Keys with work, a pause or an open rate window.", labels, stats.keys);
+    page.gauge("weir_group_ready_keys", "Keys that can start an entry.", labels, stats.ready_keys);
+    let help = "Keys that XGROUP PAUSE or a dead letter has paused.";
+    page.gauge("weir_group_paused_keys", help, labels, stats.paused_keys);
+    page.gauge("weir_group_throttled_keys", "Keys that have used up KEYRATE.", labels, stats.throttled_keys);
 }
 
 fn lag_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: Option<u64>, length: u64) {

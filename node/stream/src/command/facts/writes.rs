@@ -386,7 +386,9 @@ impl Command {
             Command::Xnack(nack) => on_all(adds(Added::Released, nack.ids.len() as u64, false)),
             Command::Delivery(command) => match &**command {
                 // Blocked readers share the log entry of the timers that they wait for.
-                DeliveryCommand::Sweep { key, .. } => visit(key, adds(Added::Entries, 1, false)),
+                DeliveryCommand::Sweep { key, .. } | DeliveryCommand::SweepSeries { key, .. } => {
+                    visit(key, adds(Added::Entries, 1, false))
+                }
                 DeliveryCommand::DeadLetter { target, letters, .. } => {
                     visit(target, adds(Added::Entries, letters.len() as u64, false));
                 }
@@ -394,10 +396,15 @@ impl Command {
                 | DeliveryCommand::Reschedule { .. }
                 | DeliveryCommand::CorrectRules
                 | DeliveryCommand::Seen { .. }
+                | DeliveryCommand::ScheduleSeries { .. }
+                | DeliveryCommand::ClockStepped { .. }
+                | DeliveryCommand::Admit { .. }
+                | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Cancel { .. } => {}
-                DeliveryCommand::SetPolicy { .. } | DeliveryCommand::RetainUnacked { .. } => {
-                    on_all(Impact::Takes)
-                }
+                DeliveryCommand::SetPolicy { .. }
+                | DeliveryCommand::SetLimits { .. }
+                | DeliveryCommand::Pause { .. }
+                | DeliveryCommand::RetainUnacked { .. } => on_all(Impact::Takes),
             },
             Command::EditSet { edit, .. } if !matches!(edit, SetEdit::Store { .. }) => {}
             Command::Xtrim { trim: Trim { to: TrimTo::MaxLen(HARMLESS_MAXLEN_MIN..), .. }, .. }

@@ -1,4 +1,4 @@
-//! Removes released pending entries whose stream entry is gone.
+//! Removes queued entries and released pending entries whose stream entry is gone.
 
 use crate::stream::{EntryStore, Group, NOBODY, Stream};
 use alloc::vec::Vec;
@@ -13,6 +13,10 @@ impl Stream {
 
     /// Examines the rows before the first entry, and those of `deleted`.
     pub(crate) fn drop_rows_of_removed(&mut self, deleted: &[EntryId]) {
+        self.change_flows(&|group| group.queued() > 0, &|entries, group| {
+            let trimmed = entries.first_id.prev().filter(|_| entries.len > 0).unwrap_or(EntryId::MAX);
+            group.drop_queued(trimmed, deleted.iter().copied().filter(|id| !entries.has(*id)));
+        });
         self.drop_released(|entries, group| {
             let is_released = |id: &EntryId| group.pending.get(*id).is_some_and(|row| row.is_released());
             let mut ids: Vec<_> = deleted.iter().copied().filter(is_released).collect();

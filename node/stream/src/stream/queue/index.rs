@@ -2,9 +2,10 @@
 
 use crate::containers::CowMap;
 use crate::stream::{Group, Stream};
+use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// What the index holds about one group with a policy.
+/// What the index holds about one group with a policy or flow control.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GroupFacts {
     has_policy: bool,
@@ -13,6 +14,8 @@ pub(crate) struct GroupFacts {
     waiting: u64,
     exhausted: u64,
     sweep_ms: Option<u64>,
+    /// 0 without flow control.
+    flow_bytes: u64,
 }
 
 #[derive(Clone, Default)]
@@ -27,12 +30,17 @@ pub(crate) struct GroupIndex {
     pub(super) sweeps: CowMap<(u64, Bytes), ()>,
     /// Groups with exhausted entries and a dead-letter stream.
     pub(crate) letters: CowMap<Bytes, ()>,
+    /// Groups with flow control, by name.
+    pub(crate) flows: Vec<Bytes>,
+    pub(super) flow_bytes: u64,
 }
 
 impl Group {
     pub(crate) fn facts(&self) -> GroupFacts {
+        let (flow_bytes, sweep_ms) =
+            self.flow.as_ref().map_or((0, None), |flow| (flow.memory_bytes(), flow.next_sweep_ms()));
         let (Some(policy), Some(stats)) = (self.policy(), self.policy_stats()) else {
-            return GroupFacts::default();
+            return GroupFacts { flow_bytes, sweep_ms, ..GroupFacts::default() };
         };
         GroupFacts {
             has_policy: true,
@@ -40,7 +48,11 @@ impl Group {
             has_letters: stats.exhausted > 0 && policy.dead_letter.is_some(),
             waiting: stats.waiting,
             exhausted: stats.exhausted,
-            sweep_ms: self.next_timeout_ms().into_iter().chain(self.next_consumer_check_ms()).min(),
+            sweep_ms: [sweep_ms, self.next_timeout_ms(), self.next_consumer_check_ms()]
+                .into_iter()
+                .flatten()
+                .min(),
+            flow_bytes,
         }
     }
 }
@@ -60,6 +72,12 @@ impl Stream {
             let name = Bytes::copy_from_slice(name);
             before.sweep_ms.map(|at_ms| index.sweeps.remove(&(at_ms, name.clone())));
             after.sweep_ms.map(|at_ms| index.sweeps.insert((at_ms, name), ()));
+        }
+        index.flow_bytes = index.flow_bytes + after.flow_bytes - before.flow_bytes;
+        match (index.flows.binary_search_by(|known| known[..].cmp(name)), after.flow_bytes) {
+            (Ok(at), 0) => _ = index.flows.remove(at),
+            (Err(at), 1..) => index.flows.insert(at, Bytes::copy_from_slice(name)),
+            _ => {}
         }
         match (before.has_letters, after.has_letters) {
             (false, true) => _ = index.letters.insert(Bytes::copy_from_slice(name), ()),

@@ -34,9 +34,11 @@ impl Stream {
         (&self.entries, Arc::make_mut(self.delivery.get_or_insert_default()).ledger.get_or_insert_default())
     }
 
-    /// Whether it has a policy or RETAIN-UNACKED.
+    /// Whether it has a policy, flow control or RETAIN-UNACKED.
     pub(crate) fn is_queue(&self) -> bool {
-        self.delivery.as_ref().is_some_and(|one| one.unacked.is_some() || one.groups.policies > 0)
+        self.delivery.as_ref().is_some_and(|one| {
+            one.unacked.is_some() || one.groups.policies > 0 || !one.groups.flows.is_empty()
+        })
     }
 
     /// Whether it is a queue that was last changed under the original rules.
@@ -180,7 +182,14 @@ impl Stream {
     /// About how many entries and blocks [`Stream::count_skipped`] visits at most.
     pub(crate) fn skipped_steps(&self) -> u64 {
         let ranges = self.ledger().map_or(0, |ledger| ledger.skipped.0.len() as u64);
-        if ranges == 0 { 1 } else { ranges + self.entries.blocks() + self.pending }
+        if ranges == 0 {
+            1
+        } else {
+            ranges
+                + self.entries.blocks()
+                + self.pending
+                + self.flow_groups().map(|(_, group)| group.queued()).sum::<u64>()
+        }
     }
 
     pub(crate) fn slowest_cursor(&self) -> EntryId {
@@ -216,9 +225,9 @@ impl Stream {
         };
         let cursor = ahead.last_delivered_id;
         let (passed, unread) = ((first, last.min(cursor)), ids_after(cursor, last));
-        let next_pending = |from: EntryId| ahead.pending.iter_from(from).next().map(|(id, _)| id);
+        let next_pending = |from: EntryId| ahead.next_held(from);
         let all_need = |id: EntryId| groups().all(|group| group.needs(id));
-        let mut runs: Vec<IdRange> = match ahead.pending.len() <= rows_max {
+        let mut runs: Vec<IdRange> = match ahead.pending.len() + ahead.queued() <= rows_max {
             true => self.runs(passed, next_pending, all_need).collect(),
             false => Vec::from_iter(next_pending(first).map(|from| (from, passed.1))),
         };
@@ -257,6 +266,6 @@ impl Stream {
     }
 
     pub(crate) fn next_pending(&self, from: EntryId) -> Option<EntryId> {
-        self.groups.iter().filter_map(|(_, group)| Some(group.pending.iter_from(from).next()?.0)).min()
+        self.groups.iter().filter_map(|(_, group)| group.next_held(from)).min()
     }
 }

@@ -1,8 +1,9 @@
-//! The state that makes a stream a work queue: group policies, retries, timers and `RETAIN-UNACKED`.
+//! The state that makes a stream a work queue: group policies, retries, flow control, timers and `RETAIN-UNACKED`.
 //!
 //! The commands that change it are in [`crate::delivery`].
 
 mod dangling;
+mod flow;
 mod index;
 mod ledger;
 mod policy;
@@ -12,9 +13,11 @@ mod retry;
 mod sweep;
 mod timers;
 
+pub use flow::FlowStats;
 pub use policy::PolicyStats;
 
 pub(crate) use dangling::released_without_entries;
+pub(crate) use flow::{Flow, FlowPosition, KeyState, flow_changes, key_of, shortened};
 pub(super) use index::GroupFacts;
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
@@ -49,7 +52,11 @@ impl Delivery {
         const RANGE: u64 = 40;
         let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;
         let released = self.groups.waiting + self.groups.exhausted;
-        self.timers.memory_bytes() + self.groups.policies * POLICY + released * RELEASED_ROW + ranges * RANGE
+        self.timers.memory_bytes()
+            + self.groups.policies * POLICY
+            + released * RELEASED_ROW
+            + ranges * RANGE
+            + self.groups.flow_bytes
     }
 }
 

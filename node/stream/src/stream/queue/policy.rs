@@ -64,19 +64,19 @@ impl Group {
         }
     }
 
-    /// How many new entries MAXPENDING allows.
+    /// How many new entries MAXPENDING, RATE and a pause allow.
     pub(crate) fn room(&self) -> u64 {
         self.room_beside(self.pending.len())
     }
 
-    /// How many retries it allows. Replays, or a lowered bound, can leave more of them waiting than may be in flight.
-    pub(super) fn room_for_retries(&self) -> u64 {
+    /// How many retries they allow. Replays, or a lowered bound, can leave more of them waiting than may be in flight.
+    pub(crate) fn room_for_retries(&self) -> u64 {
         self.room_beside(self.pending.len() - self.pending.released())
     }
 
     fn room_beside(&self, taken: u64) -> u64 {
         let bound = self.policy().map(|policy| policy.max_pending).filter(|bound| *bound > 0);
-        bound.map_or(u64::MAX, |bound| bound.saturating_sub(taken))
+        bound.map_or(u64::MAX, |bound| bound.saturating_sub(taken)).min(self.allowance())
     }
 
     pub(crate) fn change_policy(&mut self, change: &PolicyChange, now_ms: u64) {

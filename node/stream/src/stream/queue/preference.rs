@@ -19,13 +19,22 @@ impl Group {
         now_ms: u64,
         consumer: Option<u32>,
     ) -> impl Iterator<Item = EntryId> + '_ {
+        self.offered_retries(now_ms, consumer)
+            .take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
+    }
+
+    /// [`Group::due_retries`], whether or not there is room for them.
+    pub(crate) fn offered_retries(
+        &self,
+        now_ms: u64,
+        consumer: Option<u32>,
+    ) -> impl Iterator<Item = EntryId> + '_ {
         let mut passed_over = 0;
         let due = self.retries_for(consumer).take_while(move |retry| {
             passed_over += usize::from(retry.offered_ms > now_ms);
             retry.due_ms <= now_ms && passed_over <= PASSED_OVER_MAX
         });
-        let offered = due.filter(move |retry| retry.offered_ms <= now_ms).map(|retry| retry.id);
-        offered.take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
+        due.filter(move |retry| retry.offered_ms <= now_ms).map(|retry| retry.id)
     }
 
     /// When `consumer` can first get a retry, in Unix milliseconds.

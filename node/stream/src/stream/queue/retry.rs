@@ -71,7 +71,29 @@ pub(super) fn due_ms(place: u64) -> Option<u64> {
     (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
 }
 
+/// Whether a retry was due but waits for its key. Its time is then the latest possible, so that it delays no other.
+pub(super) fn is_parked(place: u64) -> bool {
+    due_ms(place).is_some_and(|due_ms| due_ms >= TIME_MS_MAX)
+}
+
 impl Group {
+    /// Leaves a due retry to its key; see [`Group::start_next`].
+    pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64) {
+        if let Some(row) = self.pending.get(id) {
+            self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), TIME_MS_MAX, now_ms);
+        }
+    }
+
+    pub(super) fn unpark_retries(&mut self, now_ms: u64) {
+        let mut parked: Vec<_> =
+            self.pending.released_from(0).filter(|row| is_parked(row.0)).map(|row| row.1).collect();
+        parked.sort_unstable();
+        for id in parked {
+            let Some(row) = self.pending.get(id) else { continue };
+            self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), now_ms, now_ms);
+        }
+    }
+
     /// When the first retry is due, if there is room for it.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
@@ -156,6 +178,9 @@ impl Group {
         if row.is_none() && !(nack.force && entries.has(id)) {
             return false;
         }
+        if row.is_none() && (self.key_field().is_some() || self.tracks(id)) {
+            return self.requeue_finished(id);
+        }
         // A repeated XNACK changes nothing, so a client can retry it after a failover.
         if row.is_some_and(|row| row.is_released())
             && nack.retry_count.is_none()
@@ -222,7 +247,10 @@ impl Group {
             matches(place, deliveries).then(|| (id, deliveries, Cause::of(place)))
         });
         let rows: Vec<_> = rows.collect();
+        // The callers put the rows back, so they keep their keys.
+        let flow = self.flow.take();
         rows.iter().for_each(|(id, ..)| _ = self.remove_pending(*id));
+        self.flow = flow;
         rows
     }
 

@@ -1,11 +1,12 @@
 //! Entries that wait inside their stream's value, and get their ID when they are due.
 
 use crate::base::varint::{put_str, take_str};
-use crate::command::{Settings, TimerRecord};
+use crate::command::{Cron, Occurrence, Repeat, Settings, TimerRecord};
 use crate::containers::{CowMap, Debris, Start};
 use crate::stream::{Idempotence, Stream};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
+use core::slice::Iter;
 use weir_types::EntryId;
 
 /// The memory of a timer besides its token and fields.
@@ -31,7 +32,9 @@ pub(crate) struct Timers {
     by_token: CowMap<Token, Timer>,
     waiting: Queue,
     fired: Queue,
-    /// Of all tokens and fields.
+    /// The waiting timers that repeat.
+    series: CowMap<Token, Arc<Repeat>>,
+    /// Of all tokens, fields and rules.
     bytes: u64,
 }
 
@@ -114,14 +117,80 @@ impl Timers {
     pub(crate) fn restore(&mut self, record: &TimerRecord) -> bool {
         let is_sound = record.fields.len().is_multiple_of(2);
         if is_sound {
-            self.remove(&record.token);
+            self.take(&record.token);
             self.insert(record.token[..].into(), Timer::new((record.at_ms, record.sequence), &record.fields));
         }
         is_sound
     }
 
     pub(crate) fn remove(&mut self, token: &[u8]) {
+        self.set_repeat(token, None);
         self.take(token);
+    }
+
+    pub(crate) fn due_ms(&self, token: &[u8]) -> Option<u64> {
+        self.by_token.get(token).map(|timer| timer.at.0)
+    }
+
+    pub(crate) fn repeat(&self, token: &[u8]) -> Option<&Repeat> {
+        self.series.get(token).map(|repeat| &**repeat)
+    }
+
+    /// Does nothing if the token is unknown.
+    pub(crate) fn set_repeat(&mut self, token: &[u8], repeat: Option<&Repeat>) {
+        self.bytes -= self.series.remove(token).map_or(0, |old| old.bytes()) as u64;
+        if let Some(repeat) = repeat
+            && let Some((token, _)) = self.by_token.get_pair(token)
+        {
+            self.bytes += repeat.bytes() as u64;
+            self.series.insert(token.clone(), Arc::new(repeat.clone()));
+        }
+    }
+
+    /// All series after the token `after`, by token.
+    pub(crate) fn series<'a>(
+        &'a self,
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (Bytes, &'a Repeat)> + use<'a> {
+        let series = self.series.iter_from(after.map_or(Start::Edge, Start::Beyond));
+        series.map(|(token, repeat)| (Bytes::copy_from_slice(token), &**repeat))
+    }
+
+    /// The series that differ from those in `old`. `None` for one that is gone.
+    pub(crate) fn changed_series<'a>(
+        &'a self,
+        old: Option<&'a Timers>,
+    ) -> impl Iterator<Item = (Bytes, Option<Repeat>)> + Send + 'a {
+        let pairs = self.series.diff(old.map(|old| &old.series)).filter(|(old, new)| old != new);
+        pairs.filter_map(|(old, new)| {
+            Some((Bytes::copy_from_slice(&old.or(new)?.0), new.map(|(_, one)| Repeat::clone(one))))
+        })
+    }
+
+    /// The token, due time and rule of the CRON timers among the first `limit` that are due.
+    pub(crate) fn due_cron(&self, now_ms: u64, limit: usize) -> impl Iterator<Item = (&[u8], u64, &Cron)> {
+        let first = self.waiting.iter().take(if self.series.is_empty() { 0 } else { limit });
+        first.take_while(move |((at, _), ())| at.0 < now_ms).filter_map(|((at, token), ())| {
+            match self.repeat(token)? {
+                Repeat::Cron(cron) => Some((&token[..], at.0, cron)),
+                Repeat::Every(_) => None,
+            }
+        })
+    }
+
+    /// When a due timer fires next, skipping the times that have passed. `None` if the leader has yet to say.
+    fn next_ms(&self, token: &[u8], now_ms: u64, planned: &mut Iter<'_, Occurrence>) -> Option<Option<u64>> {
+        let Some(repeat) = self.repeat(token) else { return Some(None) };
+        let due_ms = self.due_ms(token)?;
+        match *repeat {
+            Repeat::Every(ms) => {
+                Some((now_ms - due_ms).checked_next_multiple_of(ms).and_then(|ms| due_ms.checked_add(ms)))
+            }
+            Repeat::Cron(_) => {
+                let next_ms = planned.find(|one| one.token == token && one.due_ms == due_ms)?.next_ms;
+                next_ms.is_none_or(|next_ms| next_ms >= now_ms).then_some(next_ms)
+            }
+        }
     }
 
     pub(crate) fn into_debris(self) -> TimerDebris {
@@ -185,18 +254,32 @@ impl Stream {
 
     /// Appends up to `limit` timers that are due, and returns their number. A timer fires once its millisecond has
     /// passed, because times are rounded down.
-    pub(crate) fn fire_timers(&mut self, now_ms: u64, limit: usize, settings: &Settings) -> u64 {
-        let (mut fired, mut bytes) = (0, 0);
+    pub(crate) fn fire_timers(
+        &mut self,
+        now_ms: u64,
+        limit: usize,
+        planned: &[Occurrence],
+        settings: &Settings,
+    ) -> u64 {
+        let (mut fired, mut bytes, mut planned) = (0, 0, planned.iter());
         while fired < limit
             && bytes < FIRED_BYTES_MAX
             && let Some(next_id) = self.entries.last_id.next()
             && let Some(token) = self.timers().and_then(|timers| first_before(&timers.waiting, now_ms))
+            && let Some(next_ms) =
+                self.timers().and_then(|timers| timers.next_ms(&token, now_ms, &mut planned))
             && let Some(timer) = self.delivery_mut().timers.take(&token)
         {
             let fields: Vec<&[u8]> = timer.fields().collect();
-            self.entries.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings);
-            self.delivery_mut().timers.insert(token, Timer { at: (now_ms, 0), fields: None });
+            self.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings, now_ms);
             (fired, bytes) = (fired + 1, bytes + timer.bytes());
+            let timers = &mut self.delivery_mut().timers;
+            if let Some(next_ms) = next_ms {
+                timers.insert(token, Timer { at: (next_ms, timers.next_sequence(next_ms)), ..timer });
+            } else {
+                timers.set_repeat(&token, None);
+                timers.insert(token, Timer { at: (now_ms, 0), fields: None });
+            }
         }
         fired as u64
     }

@@ -6,7 +6,7 @@ use weir_types::EntryId;
 
 impl Machine {
     /// Ends a command that may have moved a cursor or shortened a pending list: wakes readers that wait for room under
-    /// MAXPENDING, and applies RETAIN-UNACKED. A group has just finished `acked`.
+    /// MAXPENDING or for a key, and applies RETAIN-UNACKED. A group has just finished `acked`.
     pub(crate) fn settle_groups(&mut self, unit: &mut Unit, key: &Key, acked: &[EntryId]) {
         self.settle(unit, key, acked, None);
     }
@@ -28,7 +28,7 @@ impl Machine {
     ) {
         let Ok(Some(stream)) = self.keyspace.stream(key) else { return };
         let Some(delivery) = stream.delivery.as_deref() else { return };
-        if delivery.groups.bounded > 0 {
+        if delivery.groups.bounded > 0 || !delivery.groups.flows.is_empty() {
             unit.wake(key);
         }
         let settings = self.settings;

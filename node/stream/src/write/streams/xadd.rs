@@ -49,7 +49,7 @@ impl Machine {
         let (settings, rules, ceiling_ms) = (self.settings, self.rules, self.record_ceiling_ms(unit));
         self.keyspace.try_change_stream(&add.key, |stream| {
             let id = choose_id(&add.id, stream.entries.last_id, unit.now_ms)?;
-            stream.entries.append(id, &add.fields, &settings);
+            stream.append(id, &add.fields, &settings, unit.now_ms);
             if let AddId::Once(once) = &add.id {
                 stream.idempotence_mut().remember(once, id, unit.now_ms, ceiling_ms);
             }

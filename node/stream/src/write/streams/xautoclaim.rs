@@ -1,6 +1,7 @@
 //! XAUTOCLAIM: take over pending entries that have been idle long enough, a stretch of the list at a time.
 
-use super::xclaim::Claimed;
+use super::xclaim::{Claimed, is_delivery};
+use super::xreadgroup::RELEASED_MAX;
 use crate::command::Key;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -46,6 +47,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
     let (mut left, mut looks) = (scan.count, scan.count.saturating_mul(10));
     let (mut claimed, mut vanished, mut any) = (Claimed::new(scan.justid), Vec::new(), false);
     let kind = if scan.justid { Claim::KeepsCount } else { Claim::Delivers };
+    group.advance_flow(now_ms, RELEASED_MAX);
     let mut next = Some(scan.start);
     while let Some(from) = next
         && left > 0
@@ -62,12 +64,18 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             }
             looks -= 1;
             next = id.next();
+            let delivers = is_delivery(Some(nack), scan.justid);
             if group.drop_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;
-            } else if group.admit_claim((id, nack), now_ms, scan.min_idle_ms, kind) {
+            } else if (!delivers || group.may_redeliver(id))
+                && group.admit_claim((id, nack), now_ms, scan.min_idle_ms, kind)
+            {
                 let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };
                 group.set_pending(id, Nack { owner, delivered_ms: now_ms, deliveries });
+                if delivers {
+                    group.count_delivery(id, now_ms);
+                }
                 claimed.push(unit, entries, id);
                 left -= 1;
                 any = true;

@@ -1,5 +1,6 @@
 //! XCLAIM: take over named pending entries.
 
+use super::xreadgroup::RELEASED_MAX;
 use crate::command::{ClaimTime, Xclaim};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply};
@@ -37,10 +38,11 @@ impl Claimed {
 
 impl Machine {
     pub(crate) fn xclaim(&mut self, unit: &mut Unit, claim: &Xclaim) -> Result<Reply, Refusal> {
-        let cursor = self.group(&claim.key, &claim.group)?.1.last_delivered_id;
+        let (_, group) = self.group(&claim.key, &claim.group)?;
+        let (cursor, last_id) = (group.last_delivered_id, claim.last_id.filter(|_| group.reads_at_cursor()));
         self.notify_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
         let claimed = self.keyspace.change_stream(&claim.key, |stream| {
-            if let Some(last_id) = claim.last_id.filter(|last_id| *last_id > cursor) {
+            if let Some(last_id) = last_id.filter(|last_id| *last_id > cursor) {
                 stream.skipping(self.rules, ids_after(cursor, last_id), |stream| {
                     stream.change_group(&claim.group, |_, group| group.last_delivered_id = last_id)
                 });
@@ -58,6 +60,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     let owner = group.see(&claim.consumer, now_ms);
     let mut claimed = Claimed::new(claim.justid);
     let mut any = false;
+    group.advance_flow(now_ms, RELEASED_MAX);
     let kind = match (claim.retry_count, claim.justid) {
         (Some(_), _) => Claim::SetsCount,
         (None, true) => Claim::KeepsCount,
@@ -69,11 +72,13 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         if group.drop_if_gone(entries, id) {
             continue;
         }
+        let delivers = is_delivery(pending, claim.justid);
         let before = match pending {
+            _ if delivers && !group.may_redeliver(id) => continue,
             Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
             Some(nack) => nack.deliveries,
             // A row made by FORCE starts as delivered once, and has no age to compare.
-            None if claim.force => 1,
+            None if claim.force && group.key_field().is_none() && !group.tracks(id) => 1,
             None => continue,
         };
         let deliveries = match claim.retry_count {
@@ -82,6 +87,9 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
             None => one_more(before),
         };
         group.set_pending(id, Nack { owner, delivered_ms, deliveries });
+        if delivers {
+            group.count_delivery(id, now_ms);
+        }
         claimed.push(unit, entries, id);
         any = true;
     }
@@ -89,6 +97,11 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         group.touch_active(&claim.consumer, now_ms);
     }
     claimed
+}
+
+/// Whether flow control applies to a claim. It does not to the heartbeat of an entry in flight.
+pub(super) fn is_delivery(row: Option<Nack>, justid: bool) -> bool {
+    !justid || row.is_none_or(|row| row.is_released())
 }
 
 /// Bogus times become now: clients compute them from clocks of their own.

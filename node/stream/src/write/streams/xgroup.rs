@@ -64,9 +64,11 @@ impl Machine {
                 let set_id = |entries: &EntryStore, group: &mut Group| {
                     group.last_delivered_id = start(*at, entries);
                     group.entries_read = counter(*entries_read, entries);
+                    group.drop_queued(EntryId::MAX, core::iter::empty());
                 };
                 self.keyspace.change_stream(key, |stream| {
-                    stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id))
+                    stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id));
+                    stream.change_group(group, |entries, group| group.admit_open_block(entries, unit.now_ms))
                 });
                 unit.event(EventClass::Stream, "xgroup-setid", key);
                 Ok(Reply::Ok)
@@ -133,12 +135,12 @@ fn skipped_by(change: &GroupChange, stream: &Stream, name: &[u8]) -> Option<IdRa
         GroupChange::Create { .. } if retains && !stream.groups.is_empty() => None,
         GroupChange::Create { at, .. } => Some(ids_after(EntryId::MIN, start(*at, &stream.entries))),
         GroupChange::SetId { at, .. } => {
-            Some(ids_after(group?.last_delivered_id, start(*at, &stream.entries)))
+            Some((group?.first_queued().or(group?.last_delivered_id.next())?, start(*at, &stream.entries)))
         }
         GroupChange::Destroy => {
             let group = group.filter(|_| retains)?;
             Some((
-                group.pending.first().into_iter().chain(group.last_delivered_id.next()).min()?,
+                group.next_held(EntryId::MIN).into_iter().chain(group.last_delivered_id.next()).min()?,
                 EntryId::MAX,
             ))
         }

@@ -15,7 +15,11 @@ impl Machine {
                 Some(_) => group.nack(entries, nack, **id, unit.now_ms, rules),
                 None => release(entries, group, nack, **id),
             };
-            nack.ids.iter().filter(is_released).count() as u64
+            let released = nack.ids.iter().filter(is_released).count() as u64;
+            if nack.force {
+                group.admit_open_block(entries, unit.now_ms);
+            }
+            released
         });
         let released = released.unwrap_or(0);
         if released > 0 {
@@ -30,7 +34,7 @@ fn release(entries: &EntryStore, group: &mut Group, nack: &Xnack, id: EntryId) -
     let (before, place) = match group.pending.get(id) {
         Some(row) if row.is_released() => (row.deliveries, row.delivered_ms),
         Some(row) => (row.deliveries, group.pending.next_release()),
-        None if nack.force && entries.has(id) => (0, group.pending.next_release()),
+        None if nack.force && entries.has(id) && !group.tracks(id) => (0, group.pending.next_release()),
         None => return false,
     };
     let deliveries = match (nack.retry_count, nack.mode) {

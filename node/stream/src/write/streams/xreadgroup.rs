@@ -1,5 +1,6 @@
 //! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
 
+use crate::cold::Found;
 use crate::command::{GroupReadId, Key, ReadLimits, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
@@ -13,7 +14,7 @@ use weir_types::EntryId;
 /// every claim meets them again; only XAUTOCLAIM and XCLAIM drop them.
 const VANISHED_MAX: usize = 4096;
 /// The most timed-out deliveries that a read releases. The leader's sweeps release the others.
-const RELEASED_MAX: usize = 1024;
+pub(super) const RELEASED_MAX: usize = 1024;
 
 impl Machine {
     /// All keys are checked before anything is delivered. `claim`: pending entries of that age (ms) are taken over
@@ -67,13 +68,17 @@ impl Machine {
     fn release_overdue(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
         let stream = self.keyspace.stream(key).ok().flatten();
         let Some(stream) = stream.filter(|stream| stream.delivery.is_some()) else { return false };
-        let timeout_ms = stream.groups.get(name).and_then(|group| group.next_timeout_ms());
+        let group = stream.groups.get(name);
+        let timeout_ms = group.and_then(|group| group.next_timeout_ms());
+        let is_behind =
+            group.and_then(|group| group.flow.as_ref()).is_some_and(|flow| flow.is_behind(unit.now_ms));
         let rules = self.rules;
         if rules.is_corrected() && stream.needs_conversion() {
             self.settle_groups(unit, key, &[]);
         }
-        if timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
+        if is_behind || timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
             self.change_group(key, name, |entries, group| {
+                group.advance_flow(unit.now_ms, RELEASED_MAX);
                 group.release_overdue(entries, unit.now_ms, RELEASED_MAX, rules)
             });
             unit.wake(key);
@@ -97,7 +102,7 @@ impl Machine {
 }
 
 impl Group {
-    /// What a CLAIM of this age would take over: the rows in its order, entries that are gone left out.
+    /// What a CLAIM of this age would take over: the rows in its order, without those that are gone or held back.
     pub(crate) fn claimable<'a>(
         &'a self,
         entries: &'a EntryStore,
@@ -111,12 +116,13 @@ impl Group {
             Some(_) => self.pending.oldest_owned_first(latest_ms),
             None => self.pending.oldest_first(latest_ms),
         };
-        let mut vanished = 0;
-        let rows = rows.take_while(move |(id, _)| {
-            vanished += usize::from(!entries.has(*id));
-            vanished <= VANISHED_MAX
+        let mut passed = if self.allowance() == 0 { VANISHED_MAX } else { 0 };
+        let rows = rows.map_while(move |(id, row)| {
+            let is_open = entries.has(id) && self.may_redeliver(id);
+            passed += usize::from(!is_open);
+            (passed <= VANISHED_MAX).then_some(is_open.then_some((id, row)))
         });
-        rows.filter(|(id, _)| entries.has(*id))
+        rows.flatten()
     }
 
     /// How many entries a read with `>` would find. Counting stops soon after `enough`.
@@ -143,7 +149,11 @@ impl Group {
             claim.into_iter().flat_map(|min_idle_ms| self.claimable(entries, now_ms, min_idle_ms));
         let pending =
             self.due_retries(now_ms, consumer).chain(claimable.map(|(id, _)| id)).take(enough as usize);
-        pending.count() as u64 + entries.count_after(self.last_delivered_id, enough).min(self.room())
+        let new = match self.reads_at_cursor() {
+            true => entries.count_after(self.last_delivered_id, enough).min(self.room()),
+            false => self.startable(),
+        };
+        (pending.count() as u64 + new).min(self.allowance())
     }
 }
 
@@ -156,7 +166,7 @@ fn history_after(from: GroupReadId) -> Option<EntryId> {
 }
 
 /// `None`: no retry, nothing old enough to claim and nothing new. An empty list if no reply is wanted. `acked` gets
-/// the retries that NOACK has acknowledged.
+/// the retries and queued entries that NOACK has acknowledged.
 fn deliver(
     entries: &EntryStore,
     group: &mut Group,
@@ -175,15 +185,22 @@ fn deliver(
         gained: 0,
         any: false,
         active: !read.noack,
+        acked: read.noack.then_some(acked),
+        with_delivery: claim.is_some(),
     };
     if let Some(min_idle_ms) = claim {
         delivery.claim(entries, group, min_idle_ms, budget);
     }
     if group.policy.is_some() {
-        delivery.retry(entries, group, read.noack.then_some(acked), claim.is_some(), budget);
-        delivery.left = delivery.left.min(group.room());
+        delivery.retry(entries, group, budget);
     }
-    delivery.deliver_new(entries, group, read.noack, claim.is_some(), budget);
+    if !group.reads_at_cursor() {
+        delivery.deliver_queued(entries, group, budget);
+    }
+    if group.reads_at_cursor() {
+        delivery.left = delivery.left.min(group.room());
+        delivery.deliver_new(entries, group, budget);
+    }
     if !delivery.any {
         return None;
     }
@@ -205,6 +222,10 @@ struct Delivery<'a> {
     any: bool,
     /// Counts as activity of the consumer.
     active: bool,
+    /// `Some` with NOACK.
+    acked: Option<&'a mut Vec<EntryId>>,
+    /// The reply shows each entry's idle time and earlier deliveries.
+    with_delivery: bool,
 }
 
 impl Delivery<'_> {
@@ -223,19 +244,22 @@ impl Delivery<'_> {
             }
             self.left -= 1;
             budget.spend(entry.as_ref());
-            if let (true, Some(entry)) = (self.unit.want_reply, entry)
-                && self.unit.meter.add_entry(&entry)
+            claimed.push((id, nack));
+        }
+        for (id, nack) in claimed {
+            if !group.may_redeliver(id)
+                || !group.admit_claim((id, nack), now_ms, min_idle_ms, Claim::Delivers)
+            {
+                continue;
+            }
+            if self.unit.want_reply
+                && let Some(entry) = entries.entry(id).filter(|entry| self.unit.meter.add_entry(entry))
             {
                 // What was given back counts as delivered at the beginning of time, as in Redis.
                 let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
                 self.list.push_found_delivered(&entry, idle_ms, nack.deliveries);
             }
-            claimed.push((id, nack));
-        }
-        for (id, nack) in claimed {
-            if !group.admit_claim((id, nack), now_ms, min_idle_ms, Claim::Delivers) {
-                continue;
-            }
+            group.count_delivery(id, now_ms);
             let deliveries = one_more(nack.deliveries);
             let nack = Nack { owner: self.owner, delivered_ms: now_ms, deliveries };
             self.gained += u64::from(group.hand_over(id, nack));
@@ -244,62 +268,95 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers the retries that are due. With `acked`, they leave the pending list and are added there.
-    fn retry(
-        &mut self,
-        entries: &EntryStore,
-        group: &mut Group,
-        mut acked: Option<&mut Vec<EntryId>>,
-        with_delivery: bool,
-        budget: &mut Budget,
-    ) {
+    /// Delivers the retries that are due, and parks those that their key holds back.
+    fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let now_ms = self.unit.now_ms;
-        let (mut due, mut gone) = (Vec::new(), Vec::new());
-        for id in group.due_retries(now_ms, Some(self.owner)) {
-            if self.left == 0 || budget.is_spent() || gone.len() == VANISHED_MAX {
+        let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
+        let room = group.room_for_retries();
+        for id in group.offered_retries(now_ms, Some(self.owner)) {
+            let is_full = self.left == 0 || budget.is_spent() || (due.len() + gone.len()) as u64 == room;
+            if is_full || gone.len() + parked.len() == VANISHED_MAX {
                 break;
             }
-            let Some(entry) = entries.entry(id) else {
-                gone.push(id);
-                continue;
-            };
-            self.left -= 1;
-            budget.spend(Some(&entry));
-            due.push((id, entry));
+            match entries.entry(id) {
+                None => gone.push(id),
+                Some(_) if !group.may_redeliver(id) => parked.push(id),
+                Some(entry) => {
+                    self.left -= 1;
+                    budget.spend(Some(&entry));
+                    due.push(id);
+                }
+            }
         }
         gone.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
-        group.count(|state| &mut state.redelivered, due.len() as u64);
-        due.sort_unstable_by_key(|(id, _)| *id);
+        due.sort_unstable();
         // After SETID, such an entry would appear a second time among the new ones.
-        if due.last().is_some_and(|(id, _)| *id > group.last_delivered_id) {
+        if due.last().is_some_and(|id| *id > group.last_delivered_id) {
             self.left = 0;
         }
-        for (id, entry) in due {
-            let before = group.pending.get(id).map_or(0, |row| row.deliveries);
-            if let Some(acked) = &mut acked {
-                group.remove_pending(id);
-                acked.push(id);
+        for entry in due.into_iter().filter_map(|id| entries.entry(id)) {
+            // An earlier one may have used up the key's rate.
+            if group.may_redeliver(entry.id()) {
+                group.count_delivery(entry.id(), now_ms);
+                let before = self.take(group, entry.id());
+                self.show(&entry, before);
             } else {
-                let row = Nack { owner: self.owner, delivered_ms: now_ms, deliveries: one_more(before) };
-                self.gained += u64::from(group.hand_over(id, row));
+                parked.push(entry.id());
             }
-            match (self.unit.want_reply, with_delivery) {
-                (true, true) => self.list.push_found_delivered(&entry, now_ms, before),
-                (true, false) => self.list.push_found(&entry),
-                (false, _) => {}
+        }
+        parked.into_iter().for_each(|id| group.park_retry(id, now_ms));
+    }
+
+    /// Delivers what the keys offer. The keys take turns, but the reply is in ID order.
+    fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
+        let mut taken = Vec::new();
+        while self.left > 0
+            && !budget.is_spent()
+            && let Some(id) = group.start_next(self.unit.now_ms)
+        {
+            let before = self.take(group, id);
+            self.left -= 1;
+            // Finding an entry is the most expensive step, and followers rarely need it.
+            let entry = (self.unit.want_reply || budget.counts_bytes()).then(|| entries.entry(id)).flatten();
+            budget.spend(entry.as_ref());
+            taken.extend(entry.map(|entry| (entry, before)));
+        }
+        taken.sort_unstable_by_key(|(entry, _)| entry.id());
+        taken.iter().for_each(|(entry, before)| self.show(entry, *before));
+    }
+
+    /// Gives a retry or queued entry to the consumer. Returns the earlier deliveries of a retry.
+    fn take(&mut self, group: &mut Group, id: EntryId) -> Option<u64> {
+        let before = group.pending.get(id).map(|row| row.deliveries);
+        group.count(|state| &mut state.redelivered, before.is_some().into());
+        let row = Nack {
+            owner: self.owner,
+            delivered_ms: self.unit.now_ms,
+            deliveries: one_more(before.unwrap_or(0)),
+        };
+        if let Some(acked) = &mut self.acked {
+            group.remove_pending(id);
+            group.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
+            acked.push(id);
+        } else {
+            self.gained += u64::from(group.hand_over(id, row));
+        }
+        self.any = true;
+        before
+    }
+
+    fn show(&mut self, entry: &Found<'_>, deliveries: Option<u64>) {
+        match (self.unit.want_reply, self.with_delivery) {
+            (true, true) => {
+                let (idle_ms, deliveries) = deliveries.map_or((0, 0), |before| (self.unit.now_ms, before));
+                self.list.push_found_delivered(entry, idle_ms, deliveries);
             }
-            self.any = true;
+            (true, false) => self.list.push_found(entry),
+            (false, _) => {}
         }
     }
 
-    fn deliver_new(
-        &mut self,
-        entries: &EntryStore,
-        group: &mut Group,
-        noack: bool,
-        with_delivery: bool,
-        budget: &mut Budget,
-    ) {
+    fn deliver_new(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         if entries.last_id <= group.last_delivered_id || self.left == 0 || budget.is_spent() {
             return;
         }
@@ -307,14 +364,11 @@ impl Delivery<'_> {
         let nack = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
         entries.walk(start, EntryId::MAX, |entry| {
             group.advance(entries, entry.id());
-            if !noack {
+            group.count_delivery(entry.id(), self.unit.now_ms);
+            if self.acked.is_none() {
                 self.gained += u64::from(group.hand_over(entry.id(), nack));
             }
-            if self.unit.want_reply && with_delivery {
-                self.list.push_found_delivered(&entry, 0, 0);
-            } else if self.unit.want_reply {
-                self.list.push_found(&entry);
-            }
+            self.show(&entry, None);
             self.any = true;
             self.left -= 1;
             self.list.expect(self.left.min(entries.len));

@@ -5,11 +5,11 @@
 mod model;
 mod steps;
 
-use super::sweep;
+use super::{command, sweep};
 use crate::support::*;
-use model::{GroupStep, Model, Policy, Step};
+use model::{GroupStep, Limits, Model, Name, Policy, Step, list};
 use steps::{Random, command_of};
-use weir_stream::delivery::{DeliveryQuery, Rules};
+use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, Rules};
 use weir_stream::transfer::{Slice, SlotSet};
 use weir_stream::*;
 
@@ -52,13 +52,59 @@ impl Run {
             // The leader frees old tokens a little late, unless it sweeps for another reason.
             shard.run(sweep(key("s"), u32::MAX));
         }
-        let reply = shard.run(command_of(step, self.model.steps, &shard.machine));
-        same("reply", if reply.starts_with('!') { "!" } else { &reply }, &expected)?;
-        for due in shard.machine.due_sweeps(shard.now_ms, usize::MAX) {
-            shard.run(sweep(due.key, u32::MAX));
+        match *step {
+            Step::Jump(ms) => {
+                let step = command(DeliveryCommand::ClockStepped {
+                    from_ms: shard.now_ms - ms,
+                    to_ms: shard.now_ms,
+                });
+                shard.run(exec(vec![step.clone(), step]));
+            }
+            Step::In(group, GroupStep::Read { .. }) if expected != "nil-array" => {
+                let ready = shard.machine.ready(shard.now_ms, &key("s"), &entries_for(group, None));
+                same("a blocked reader wakes", matches!(ready, Ready::For(_)), true)?;
+            }
+            _ => {}
         }
+        let reply = shard.run(command_of(step, &self.model, &shard.machine));
+        same("reply", if reply.starts_with('!') { "!" } else { &reply }, &expected)?;
+        shard.admissions().into_iter().for_each(|admission| _ = shard.run(admission));
+        shard.sweeps(u32::MAX).into_iter().for_each(|sweep| _ = shard.run(sweep));
         shard.lead(0);
-        self.compare()
+        self.compare()?;
+        Vec::from_iter(self.model.groups.keys().copied())
+            .into_iter()
+            .try_for_each(|group| self.compare_flow(group))
+    }
+
+    fn compare_flow(&mut self, name: Name) -> Result<(), String> {
+        let (shard, group) = (&mut self.shard, &self.model.groups[name]);
+        let (shown, expected) = (shard.counters(name), group.flow_counters());
+        same("flow", expected.map(|(name, _)| (name, shown(name))), expected)?;
+        if let Some(&(ms, sequence)) = group.flow.queued.first() {
+            let stream = shard.machine.stream_summary(&key("s")).unwrap();
+            let shown = stream.groups().find(|one| one.name == name).unwrap();
+            same("position is below the queue", shown.last_delivered_id < EntryId::new(ms, sequence), true)?;
+            same("lag includes the queue", shown.lag >= group.flow.queued.len() as u64, true)?;
+        }
+        if group.flow.limits != Limits::default() {
+            // The leader forgets old deliveries a little late. Any change of the policy does it at once.
+            shard.run(command(DeliveryCommand::SetPolicy {
+                key: key("s"),
+                group: key(name),
+                change: Default::default(),
+            }));
+            shard.lead(0);
+        }
+        let query = Query::Delivery(DeliveryQuery::Keys { key: key("s"), group: key(name), count: u64::MAX });
+        let Reply::Array(rows) = shard.machine.query_as_logged(shard.now_ms, &query) else {
+            panic!("no keys")
+        };
+        let rows = rows.iter().map(|row| match row {
+            Reply::Map(fields) => Vec::from_iter(fields[..4].iter().map(|field| show(&field.1))).join(" "),
+            other => panic!("{other:?}"),
+        });
+        same("keys", (shard.counters(name)("keys"), list(rows)), group.show_keys())
     }
 
     fn compare(&mut self) -> Result<(), String> {

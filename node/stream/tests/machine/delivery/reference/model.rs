@@ -1,5 +1,9 @@
 //! What `docs/retries.md` promises for one stream, written without indexes and without any code of the server.
 
+mod flow;
+
+pub(super) use flow::Limits;
+use flow::{Flow, PARKED};
 use std::collections::BTreeMap;
 
 pub(super) type Id = (u64, u64);
@@ -18,11 +22,14 @@ pub(super) struct Policy {
     pub(super) dead_letter: bool,
     pub(super) max_pending: u64,
     pub(super) consumer_ttl: u64,
+    pub(super) limits: Limits,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     Wait(u64),
+    /// The clock steps forward.
+    Jump(u64),
     Add,
     Delete(Id),
     Trim(u64),
@@ -37,6 +44,12 @@ pub(super) enum Step {
         delay: u64,
         replace: bool,
     },
+    /// XSCHEDULE ADD REPLACE with EVERY, or with a CRON rule that matches the multiples of `every`.
+    Series {
+        token: Name,
+        every: u64,
+        cron: bool,
+    },
     Cancel(Name),
     Create(Name, Id),
     Destroy(Name),
@@ -50,6 +63,11 @@ pub(super) enum Step {
 #[derive(Debug, Clone)]
 pub(super) enum GroupStep {
     SetPolicy(Option<Policy>),
+    Pause {
+        key: Option<Name>,
+        ms: Option<u64>,
+    },
+    Resume(Option<Name>),
     SetId(Id),
     RemoveConsumer(Name),
     /// The leader logs the time of an earlier empty poll.
@@ -92,6 +110,7 @@ pub(super) struct Group {
     pub(super) pending: BTreeMap<Id, Row>,
     seen: BTreeMap<Name, u64>,
     policy: Option<Policy>,
+    pub(super) flow: Flow,
     turns: u64,
     redelivered: u64,
     dead_lettered: u64,
@@ -117,8 +136,9 @@ pub(super) struct Model {
     retain_unacked: bool,
     retain_length: u64,
     retain_ms: u64,
-    /// (due time, value) to token.
-    timers: BTreeMap<(u64, u64), Name>,
+    /// Due time, value and token, in firing order.
+    timers: Vec<(u64, u64, Name)>,
+    series: BTreeMap<Name, (u64, bool)>,
     fired: BTreeMap<Name, u64>,
     added_once: BTreeMap<u64, usize>,
 }
@@ -127,7 +147,12 @@ pub(super) fn text((ms, sequence): Id) -> String {
     format!("{ms}-{sequence}")
 }
 
-fn list(items: impl Iterator<Item = String>) -> String {
+/// The fields of the entry with this value. Most have one of three keys.
+pub(super) fn fields(value: u64) -> String {
+    if value.is_multiple_of(7) { format!("n {value}") } else { format!("n {value} k {}", value % 3) }
+}
+
+pub(super) fn list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(" "))
 }
 
@@ -137,7 +162,7 @@ fn flag(value: bool) -> String {
 
 impl Group {
     fn needs(&self, id: Id) -> bool {
-        id > self.cursor || self.pending.contains_key(&id)
+        id > self.cursor || self.holds(id)
     }
 
     /// The rows that match, oldest first, and the exhausted ones last.
@@ -209,6 +234,7 @@ impl Group {
     }
 
     fn set_policy(&mut self, policy: Option<Policy>, now: u64) {
+        self.set_limits(policy.clone().unwrap_or_default().limits, now);
         let had_one = std::mem::replace(&mut self.policy, policy).is_some();
         if !had_one {
             (self.redelivered, self.dead_lettered, self.dropped) = (0, 0, 0);
@@ -224,16 +250,17 @@ impl Group {
         }
     }
 
-    /// How many more entries MAXPENDING allows.
+    /// How many more entries MAXPENDING, RATE and a pause allow.
     fn room(&self, taken: usize) -> usize {
         match self.policy.as_ref().map_or(0, |policy| policy.max_pending) {
-            0 => usize::MAX,
-            limit => (limit as usize).saturating_sub(taken),
+            0 => self.flow.allowance(),
+            limit => (limit as usize).saturating_sub(taken).min(self.flow.allowance()),
         }
     }
 
-    fn retries(&self, consumer: Name, count: usize, now: u64) -> Vec<Id> {
-        let Some(policy) = &self.policy else { return Vec::new() };
+    /// The retries to deliver, and those before them that their key holds back.
+    fn retries(&self, consumer: Name, count: usize, now: u64) -> (Vec<Id>, Vec<Id>) {
+        let Some(policy) = &self.policy else { return Default::default() };
         let others = self.seen.iter().filter(|(name, _)| **name != consumer).map(|(_, at)| *at).max();
         let grace = |row: &Row| match others.filter(|_| row.timed_out_at == Some(consumer)) {
             None => 0,
@@ -242,25 +269,51 @@ impl Group {
         };
         let due = self.rows(|row| row.owner.is_none() && !row.exhausted && row.at + grace(row) <= now);
         let room = self.room(self.rows(|row| row.owner.is_some()).len());
-        due.into_iter().take(count.min(room)).map(|(id, _)| id).collect()
+        let (mut ids, mut held) = (Vec::new(), Vec::new());
+        for (id, _) in due {
+            if ids.len() < count.min(room) {
+                if self.may_retry(id) { &mut ids } else { &mut held }.push(id);
+            }
+        }
+        ids.sort();
+        (ids, held)
+    }
+
+    /// Delivers a retry or a queued entry.
+    fn start(&mut self, id: Id, consumer: Name, noack: bool, now: u64) -> Id {
+        self.flow.queued.remove(&id);
+        self.flow.count_delivery(id, now);
+        let before = self.pending.remove(&id).inspect(|_| self.redelivered += 1).unwrap_or_default();
+        if !noack {
+            self.deliver(id, consumer, FATAL.min(before.deliveries + 1), now);
+        }
+        id
     }
 
     fn read(&mut self, stream: &[Id], consumer: Name, count: usize, noack: bool, now: u64) -> Vec<Id> {
         self.seen.insert(consumer, now);
-        let mut ids = self.retries(consumer, count, now);
-        ids.sort();
-        for id in &ids {
-            self.redelivered += 1;
-            let row = self.pending.remove(id).unwrap();
-            if !noack {
-                self.deliver(*id, consumer, FATAL.min(row.deliveries + 1), now);
+        let ((due, mut held), mut ids, cursor) =
+            (self.retries(consumer, count, now), Vec::new(), self.cursor);
+        // No reply has an entry twice.
+        let mut left = if due.last() > Some(&cursor) { 0 } else { count - due.len() };
+        for id in due {
+            match self.may_retry(id) {
+                true => ids.push(self.start(id, consumer, noack, now)),
+                false => held.push(id),
             }
         }
-        let cursor = self.cursor;
-        // No reply has an entry twice.
-        let left = if ids.last() > Some(&cursor) { 0 } else { count - ids.len() };
+        for id in held {
+            self.release(id, self.pending[&id].deliveries, self.pending[&id].reason, PARKED);
+        }
+        let retries = ids.len();
+        while let Some(id) = self.next_queued().filter(|_| left > 0) {
+            ids.push(self.start(id, consumer, noack, now));
+            left -= 1;
+        }
+        ids[retries..].sort();
         for id in stream.iter().filter(|id| **id > cursor).take(left.min(self.room(self.pending.len()))) {
             self.cursor = *id;
+            self.flow.count_delivery(*id, now);
             ids.push(*id);
             if !noack {
                 self.deliver(*id, consumer, 1, now);
@@ -270,6 +323,7 @@ impl Group {
     }
 
     fn time_out(&mut self, now: u64) {
+        self.flow.pass_time(now);
         let Policy { ack_wait, consumer_ttl, .. } = self.policy.clone().unwrap_or_default();
         for (id, row) in self.rows(|row| row.owner.is_some() && ack_wait > 0 && now > row.at + ack_wait) {
             self.fail(id, "ack-timeout", row.at + ack_wait).timed_out_at = row.owner;
@@ -299,6 +353,10 @@ impl Model {
     fn command(&mut self, step: &Step) -> String {
         match *step {
             Step::Wait(ms) => self.now += ms,
+            Step::Jump(ms) => {
+                self.now += ms;
+                self.groups.values_mut().for_each(|group| group.flow.skip_time(ms));
+            }
             Step::Add => return text(self.append(self.steps)),
             Step::Delete(id) => return flag(self.delete(id)),
             Step::Trim(length) => return self.trim(length).to_string(),
@@ -311,12 +369,24 @@ impl Model {
                 (self.retain_length, self.retain_ms) = (length, seconds * 1000)
             }
             Step::Schedule { token, delay, replace } => {
-                let known = self.fired.contains_key(token) || self.timers.values().any(|one| *one == token);
+                let known = self.fired.contains_key(token) || self.timers.iter().any(|one| one.2 == token);
                 if replace || !known {
                     self.cancel(token);
-                    self.timers.insert((self.now + delay, self.steps), token);
+                    self.schedule(self.now + delay, self.steps, token);
                 }
                 return flag(replace || !known);
+            }
+            Step::Series { token, every, cron } => {
+                let same = self
+                    .timers
+                    .iter()
+                    .find(|one| one.2 == token && self.series.get(token) == Some(&(every, cron)));
+                let due =
+                    same.map_or(self.now + every - if cron { self.now % every } else { 0 }, |one| one.0);
+                self.cancel(token);
+                self.schedule(due, self.steps, token);
+                self.series.insert(token, (every, cron));
+                return flag(true);
             }
             Step::Cancel(token) => return flag(self.cancel(token)),
             Step::Create(name, _) if self.groups.contains_key(name) => return "!".into(),
@@ -336,8 +406,18 @@ impl Model {
         let (group, now) = (self.groups.get_mut(name).unwrap(), self.now);
         let stream: Vec<Id> = self.entries.keys().copied().collect();
         match *step {
+            GroupStep::SetPolicy(Some(Policy {
+                ack_wait: 0, limits: Limits { field: Some(_), .. }, ..
+            })) => return "!".into(),
+            GroupStep::Pause { key: Some(_), .. } | GroupStep::Resume(Some(_)) if !group.is_keyed() => {
+                return "!".into();
+            }
+            GroupStep::Pause { key, ms } => {
+                group.flow.pause(key, ms.map_or(u64::MAX, |ms| now + ms + 1), now)
+            }
+            GroupStep::Resume(key) => group.flow.pause(key, 0, now),
             GroupStep::SetPolicy(ref policy) => group.set_policy(policy.clone(), now),
-            GroupStep::SetId(id) => group.cursor = id,
+            GroupStep::SetId(id) => (group.cursor, group.flow.queued) = (id, Default::default()),
             GroupStep::Seen(consumer, at) => {
                 _ = group.seen.entry(consumer).and_modify(|seen| *seen = at.max(*seen))
             }
@@ -366,19 +446,33 @@ impl Model {
             GroupStep::Nack(id, mode) => return flag(group.nack(id, mode, now)),
             GroupStep::Replay(id) => {
                 match group.pending.get_mut(&id) {
-                    None if !stream.contains(&id) => return flag(false),
+                    None if !stream.contains(&id) || group.flow.queued.contains(&id) => return flag(false),
+                    None if group.flow.limits.field.is_some() => {
+                        group.flow.dead.remove(&id);
+                        group.flow.queued.insert(id);
+                    }
                     Some(row) if row.owner.is_none() && group.policy.is_none() => row.deliveries = 0,
                     _ => _ = group.release(id, 0, "nack", now),
                 }
                 return flag(true);
             }
             GroupStep::Claim { consumer, id, last } => {
-                group.cursor = group.cursor.max(last);
+                if !group.is_keyed() && group.flow.queued.is_empty() {
+                    group.cursor = group.cursor.max(last);
+                }
                 group.seen.insert(consumer, now);
                 let row = group.pending.get(&id);
+                let is_heartbeat = row.is_some_and(|row| row.owner.is_some());
+                let may_start = || match row {
+                    Some(row) => !row.exhausted && group.may_retry(id),
+                    None => !group.is_keyed() && !group.holds(id),
+                };
                 if !stream.contains(&id) {
                     group.dropped += u64::from(group.pending.remove(&id).is_some());
-                } else if row.is_none_or(|row| !row.exhausted) {
+                } else if is_heartbeat || group.flow.allowance() > 0 && may_start() {
+                    if !is_heartbeat {
+                        group.flow.count_delivery(id, now);
+                    }
                     group.deliver(id, consumer, row.map_or(1, |row| row.deliveries), now);
                     return format!("[{}]", text(id));
                 }
@@ -391,6 +485,7 @@ impl Model {
     fn append(&mut self, value: u64) -> Id {
         self.last_id = (self.now, 0).max((self.last_id.0, self.last_id.1 + 1));
         self.entries.insert(self.last_id, Entry { value, finished: false });
+        self.index();
         self.last_id
     }
 
@@ -410,14 +505,31 @@ impl Model {
 
     fn cancel(&mut self, token: Name) -> bool {
         self.fired.remove(token);
-        self.timers.extract_if(.., |_, one| *one == token).count() > 0
+        self.series.remove(token);
+        self.timers.extract_if(.., |one| one.2 == token).count() > 0
+    }
+
+    fn schedule(&mut self, due: u64, value: u64, token: Name) {
+        self.timers.push((due, value, token));
+        self.timers.sort_by_key(|one| one.0);
+    }
+
+    fn index(&mut self) {
+        self.groups.values_mut().for_each(|group| group.index(&self.entries, self.now));
     }
 
     fn fire_timers(&mut self) {
-        let later = self.timers.split_off(&(self.now, 0));
-        for ((_, value), token) in std::mem::replace(&mut self.timers, later) {
+        while self.timers.first().is_some_and(|one| one.0 < self.now) {
+            let (due, value, token) = self.timers.remove(0);
             self.append(value);
-            self.fired.insert(token, self.now);
+            match self.series.get(token) {
+                Some(&(every, _)) => self.schedule(
+                    (due..).step_by(every as usize).find(|at| *at >= self.now).unwrap(),
+                    value,
+                    token,
+                ),
+                None => _ = self.fired.insert(token, self.now),
+            }
         }
         self.fired.retain(|_, at| *at + TOKEN_LIFETIME_MS >= self.now);
     }
@@ -429,10 +541,11 @@ impl Model {
             for (id, Row { deliveries, reason, .. }) in group.rows(|row| moves && row.exhausted) {
                 let entry = self.entries.get_mut(&id).unwrap();
                 let origin =
-                    format!("n {} dead-stream s dead-group {name} dead-id {}", entry.value, text(id));
+                    format!("{} dead-stream s dead-group {name} dead-id {}", fields(entry.value), text(id));
                 self.letters.push(format!("{origin} dead-deliveries {deliveries} dead-reason {reason}"));
                 entry.finished = true;
                 group.pending.remove(&id);
+                group.flow.dead_letter(id);
                 group.dead_lettered += 1;
             }
         }
@@ -456,6 +569,7 @@ impl Model {
             let is_gone = |id: &Id, row: &mut Row| row.owner.is_none() && !self.entries.contains_key(id);
             group.dropped += group.pending.extract_if(.., is_gone).count() as u64;
         }
+        self.index();
         for id in Vec::from_iter(self.entries.keys().copied()) {
             if self.retain_unacked && self.entries[&id].finished && !self.is_needed(id) {
                 self.entries.remove(&id);
@@ -466,11 +580,13 @@ impl Model {
     }
 
     pub(super) fn show<'a>(&self, ids: impl Iterator<Item = &'a Id>) -> String {
-        ids.map(|id| format!("{} n {}", text(*id), self.entries[id].value)).collect::<Vec<_>>().join(", ")
+        ids.map(|id| format!("{} {}", text(*id), fields(self.entries[id].value)))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     pub(super) fn show_timers(&self) -> String {
-        list(self.timers.iter().map(|((due, value), token)| format!("[{token} {due} [n {value}]]")))
+        list(self.timers.iter().map(|(due, value, token)| format!("[{token} {due} [{}]]", fields(*value))))
     }
 
     pub(super) fn show_pending(&self, group: Name) -> String {

@@ -1,10 +1,10 @@
 //! Random steps for the model, and the commands that they stand for.
 
-use super::model::{GroupStep, Id, Model, Name, Policy, Step, text};
+use super::model::{GroupStep, Id, Limits, Model, Name, Policy, Step, fields, text};
 use crate::delivery::{command, retain_unacked};
 use crate::dump::{dump, restore};
 use crate::support::*;
-use weir_stream::delivery::{DeliveryCommand, PolicyChange};
+use weir_stream::delivery::{Cron, DeliveryCommand, LimitsChange, PolicyChange, Rate, Repeat};
 use weir_stream::*;
 
 /// A linear congruential generator, so that a seed means the same steps with any version of any library.
@@ -29,7 +29,9 @@ impl Random {
     }
 
     fn pending(&mut self, model: &Model, group: Name) -> Id {
-        let ids = Vec::from_iter(model.groups[group].pending.keys().copied().chain([self.id(model)]));
+        let group = &model.groups[group];
+        let ids =
+            Vec::from_iter(group.pending.keys().chain(&group.flow.dead).copied().chain([self.id(model)]));
         self.pick(&ids)
     }
 
@@ -52,6 +54,8 @@ impl Random {
             39 if self.below(3) == 0 => Step::Restore,
             39 => Step::AddOnce(self.below(4)),
             40 | 41 => Step::Create(group, self.id(model)),
+            42 if self.below(2) == 0 => Step::Jump(self.pick(&[20, 100])),
+            42 => Step::Series { token, every: self.pick(&[70, 95, 400]), cron: self.below(2) == 0 },
             _ if model.groups.contains_key(group) => Step::In(group, self.group_step(model, group)),
             _ => self.step(model),
         }
@@ -59,7 +63,8 @@ impl Random {
 
     fn group_step(&mut self, model: &Model, group: Name) -> GroupStep {
         let consumer = self.pick(&["a", "a", "b", "c"]);
-        match self.below(53) {
+        let key = self.pick(&[None, Some("0"), Some("1"), Some("2")]);
+        match self.below(58) {
             0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy())),
             3 | 4 => GroupStep::SetId(self.id(model)),
             5 | 6 => GroupStep::RemoveConsumer(consumer),
@@ -71,6 +76,9 @@ impl Random {
             }
             47 => GroupStep::Replay(self.id(model)),
             48..51 => GroupStep::Seen(consumer, model.now - self.pick(&[0, 10, 100])),
+            51 => GroupStep::Replay(self.pending(model, group)),
+            52 | 53 => GroupStep::Pause { key, ms: self.pick(&[None, Some(9), Some(10), Some(60)]) },
+            54 | 55 => GroupStep::Resume(key),
             _ => GroupStep::Claim { consumer, id: self.pending(model, group), last: self.id(model) },
         }
     }
@@ -83,6 +91,24 @@ impl Random {
             dead_letter: self.below(3) > 0,
             max_pending: self.pick(&[0, 0, 1, 4]),
             consumer_ttl: self.pick(&[0, 0, 0, 59, 150]),
+            limits: self.limits(),
+        }
+    }
+
+    fn limits(&mut self) -> Limits {
+        let rate = self.pick(&[(0, 0), (0, 0), (0, 0), (2, 19), (5, 100)]);
+        match self.pick(&[None, None, None, Some("k"), Some("k"), Some("k"), Some("k"), Some("n")]) {
+            None => Limits { rate, ..Limits::default() },
+            field => {
+                let key_rate = self.pick(&[(0, 0), (0, 0), (1, 20), (2, 99)]);
+                Limits {
+                    field,
+                    per_key: self.pick(&[1, 1, 2, 9]),
+                    pause_on_dead: self.below(2) == 0,
+                    rate,
+                    key_rate,
+                }
+            }
         }
     }
 }
@@ -91,11 +117,11 @@ fn entry_id((ms, sequence): Id) -> EntryId {
     EntryId::new(ms, sequence)
 }
 
-/// `value` is that of an entry that the step adds.
-pub(super) fn command_of(step: &Step, value: u64, machine: &Machine) -> Command {
-    let (s, fields) = (key("s"), format!("n {value}"));
+/// The command for the step that `model` has just run.
+pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Command {
+    let (s, fields) = (key("s"), fields(model.steps));
     match *step {
-        Step::Wait(_) => Command::ExpireDue { keys: vec![s] },
+        Step::Wait(_) | Step::Jump(_) => Command::ExpireDue { keys: vec![s] },
         Step::Add => xadd("s", "*", &fields),
         Step::Delete(id) => xdel("s", &text(id)),
         Step::Trim(length) => xtrim("s", maxlen(length)),
@@ -116,6 +142,17 @@ pub(super) fn command_of(step: &Step, value: u64, machine: &Machine) -> Command 
                 false => DeliveryCommand::Schedule { key: s, token, when, fields },
             })
         }
+        Step::Series { token, every, cron } => command(DeliveryCommand::ScheduleSeries {
+            key: s,
+            token: key(token),
+            repeat: match cron {
+                true => Repeat::Cron(Cron { expression: every.to_string(), zone: "UTC".into() }),
+                false => Repeat::Every(every),
+            },
+            first_ms: cron.then(|| (model.now + 1).next_multiple_of(every)),
+            fields: words(&fields),
+            replace: true,
+        }),
         Step::Cancel(token) => command(DeliveryCommand::Cancel { key: s, token: key(token) }),
         Step::Create(group, id) => xgroup_create("s", group, &text(id)),
         Step::Destroy(group) => xgroup("s", group, GroupChange::Destroy),
@@ -147,7 +184,27 @@ fn group_command(group: Name, step: &GroupStep) -> Command {
                 max_pending: policy.map(|one| one.max_pending),
                 consumer_ttl_ms: policy.map(|one| one.consumer_ttl),
             };
-            command(DeliveryCommand::SetPolicy { key: key("s"), group: key(group), change })
+            let Some(limits) = policy.map(|one| &one.limits).filter(|one| **one != Limits::default()) else {
+                return command(DeliveryCommand::SetPolicy { key: key("s"), group: key(group), change });
+            };
+            let rate = |(count, window_ms)| Some(Rate { count: count as u64, window_ms });
+            let limits = LimitsChange {
+                key_field: limits.field.map(key),
+                per_key: limits.field.map(|_| limits.per_key as u64),
+                pause_on_dead: Some(limits.pause_on_dead),
+                rate: rate(limits.rate),
+                key_rate: rate(limits.key_rate),
+            };
+            command(DeliveryCommand::SetLimits { key: key("s"), group: key(group), change, limits })
+        }
+        GroupStep::Pause { key: value, ms } => command(DeliveryCommand::Pause {
+            key: key("s"),
+            group: key(group),
+            value: value.map(key),
+            for_ms: ms,
+        }),
+        GroupStep::Resume(value) => {
+            command(DeliveryCommand::Resume { key: key("s"), group: key(group), value: value.map(key) })
         }
         GroupStep::SetId(id) => {
             xgroup("s", group, GroupChange::SetId { at: GroupStart::Id(entry_id(id)), entries_read: None })

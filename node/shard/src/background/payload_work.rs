@@ -1,0 +1,176 @@
+//! The leader's tasks for work that needs the fields of entries, which apply cannot read from disk.
+//!
+//! They are separate from the sweeper, and from each other, so that a slow read delays no other work.
+
+use crate::payloads;
+use crate::request::{Answer, Submission, submit};
+use crate::state::{Core, alarm::Alarm};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use weir_env::in_place;
+use weir_env::time::{Duration, Instant, sleep};
+use weir_stream::{Command, Database, Entries, Key, Machine, Reply};
+
+/// The most groups whose entries are in flight at once.
+const GROUPS_MAX: usize = 32;
+/// With more groups in the shard, listing those with work may take milliseconds.
+const SCANNED_INLINE_MAX: u64 = 4096;
+/// How long a group is left alone after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often other groups are looked for while some are failing.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+const WARN_EVERY: Duration = Duration::from_secs(60);
+/// The most bytes of a name in a log line.
+const NAME_SHOWN_MAX: usize = 128;
+
+/// Database, stream and group.
+type Source = (Database, Key, Bytes);
+
+/// Makes the command to propose from the entries that were read.
+type Proposal = Box<dyn FnOnce(&Entries) -> Command + Send>;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum PayloadWork {
+    /// Moves exhausted entries to their dead-letter stream.
+    DeadLetters,
+    /// Logs the keys of entries for groups with KEYFIELD.
+    Admission,
+}
+
+impl PayloadWork {
+    fn alarm(self, core: &Core) -> &Alarm {
+        match self {
+            Self::DeadLetters => &core.letter_alarm,
+            Self::Admission => &core.admission_alarm,
+        }
+    }
+
+    fn is_due(self, machine: &Machine) -> bool {
+        match self {
+            Self::DeadLetters => machine.has_letters(),
+            Self::Admission => machine.needs_admission(),
+        }
+    }
+
+    pub(crate) async fn run(self, core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
+        let mut failed: BTreeMap<Source, Instant> = BTreeMap::new();
+        let mut warned: Option<Instant> = None;
+        while writes.upgrade().is_some() {
+            failed.retain(|_, at| at.elapsed() < RETRY_AFTER);
+            let Some(sources) = core.serving().then(|| self.due_sources(&core, &failed)).flatten() else {
+                self.alarm(&core).wait(0).await;
+                continue;
+            };
+            let mut progressed = false;
+            for round in sources.chunks(GROUPS_MAX).take_while(|_| core.serving()) {
+                let results = join_all(round.iter().map(|source| self.propose(&core, &writes, source))).await;
+                for (source, result) in round.iter().zip(results) {
+                    progressed |= result.is_ok();
+                    let Err(cause) = result else { continue };
+                    core.metrics.dead_letter_failures.add((self == Self::DeadLetters).into());
+                    if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+                        warned = Some(Instant::now());
+                        self.warn(source, &cause);
+                    }
+                    failed.insert(source.clone(), Instant::now());
+                }
+                // A failure involves no waiting.
+                tokio::task::yield_now().await;
+            }
+            if !progressed {
+                sleep(CHECK_EVERY).await;
+            }
+        }
+    }
+
+    /// The groups of one pass. `None`, with the alarm set, if no group has work.
+    fn due_sources(self, core: &Core, failed: &BTreeMap<Source, Instant>) -> Option<Vec<Source>> {
+        let state = core.lock();
+        if !self.is_due(&state.machine) {
+            self.alarm(core).set(None);
+            return None;
+        }
+        let machine = state.machine.clone();
+        drop(state);
+        let many = machine.stats().groups > SCANNED_INLINE_MAX;
+        let scan = move || {
+            let groups: &mut dyn Iterator<Item = (Database, &Key, &Bytes)> = match self {
+                Self::DeadLetters => &mut machine.groups_with_letters(),
+                Self::Admission => &mut machine.groups_to_admit(),
+            };
+            let all = groups.map(|(database, key, group)| (database, key.clone(), group.clone()));
+            let is_held = |(database, key, _): &Source| core.holds.stops_stream(database.slot_of(key), key);
+            all.filter(|source| !failed.contains_key(source) && !is_held(source)).collect()
+        };
+        Some(if many { in_place(scan) } else { scan() })
+    }
+
+    /// The entries to read for one group, if it still has work.
+    fn plan(
+        self,
+        core: &Core,
+        (database, key, group): &Source,
+    ) -> Result<Option<(Proposal, Reply)>, &'static str> {
+        // The leader's own proposals pass none of the checks that a client's writes do.
+        let lacks_memory = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+        let state = core.lock();
+        let machine = state.machine.in_database(*database);
+        match self {
+            Self::DeadLetters if core.space_low() => Err("the disk is full"),
+            Self::DeadLetters if lacks_memory => Err("the data exceeds maxmemory"),
+            Self::DeadLetters => {
+                let Some((due, reply)) = machine.due_letters(key, group)? else { return Ok(None) };
+                Ok(Some((Box::new(|entries| due.into_command(entries)), reply)))
+            }
+            Self::Admission => {
+                let is_full = lacks_memory || core.space_low();
+                let Some((due, reply)) = machine.due_admission(key, group, is_full)? else { return Ok(None) };
+                Ok(Some((Box::new(|entries| due.into_command(entries)), reply)))
+            }
+        }
+    }
+
+    /// Succeeds too if the work is gone or its slot has left meanwhile.
+    async fn propose(
+        self,
+        core: &Core,
+        writes: &mpsc::WeakUnboundedSender<Submission>,
+        source: &Source,
+    ) -> Result<(), String> {
+        let Some((proposal, reply)) = self.plan(core, source)? else { return Ok(()) };
+        let read = match payloads::complete(Answer::Reply { reply, index: 0 }) {
+            Ok(answer) => Some(answer),
+            Err(from_disk) => from_disk.await.ok(),
+        };
+        let command = match read {
+            Some(Answer::Reply { reply: Reply::Entries(entries), .. }) => proposal(&entries),
+            _ => return Err("the entries cannot be read from disk".into()),
+        };
+        match core.holds.unless_stopped(command, |command| submit(writes, command)).await.flatten() {
+            Some(Answer::Reply { reply: Reply::Int(moved), .. }) => {
+                core.metrics.dead_letters.add(moved.unsigned_abs())
+            }
+            Some(Answer::Reply { reply: Reply::Ok, .. }) => {}
+            Some(Answer::OutOfSpace) => return Err("the disk is full".into()),
+            Some(Answer::TooLarge) => return Err("an entry is too large for one log entry".into()),
+            // The state or the leader has changed, or a script holds a stream. The next round shows which.
+            _ => sleep(CHECK_EVERY).await,
+        }
+        Ok(())
+    }
+
+    fn warn(self, (database, key, group): &Source, cause: &str) {
+        let shown = |name: &[u8]| name[..name.len().min(NAME_SHOWN_MAX)].escape_ascii().to_string();
+        let (stream, group) = (shown(key), shown(group));
+        let message = match self {
+            Self::DeadLetters => "cannot move entries to the dead-letter stream; they stay pending",
+            Self::Admission => {
+                "cannot index more entries by KEYFIELD; only those indexed so far are delivered"
+            }
+        };
+        tracing::warn!(%database, stream, group, cause, "{message}");
+    }
+}

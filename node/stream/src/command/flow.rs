@@ -1,0 +1,154 @@
+//! The settings and stored records of keys, rates, pauses and recurring timers. The order of variants and fields is
+//! part of format level 7.
+
+use alloc::{boxed::Box, string::String, vec::Vec};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use weir_types::EntryId;
+
+/// The largest PERKEY, and the largest count of a rate.
+pub const LIMIT_MAX: u64 = 1_000_000_000;
+
+/// At most `count` deliveries in any `window_ms`. The default is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the type's comment describes its fields")]
+pub struct Rate {
+    pub count: u64,
+    pub window_ms: u64,
+}
+
+/// The options of XGROUP POLICY that decide which entry may start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// KEYFIELD. Without it, only `rate` can be set.
+    pub key_field: Option<Bytes>,
+    /// PERKEY.
+    pub per_key: u64,
+    /// ONDEAD PAUSE.
+    pub pause_on_dead: bool,
+    /// RATE.
+    pub rate: Rate,
+    /// KEYRATE.
+    pub key_rate: Rate,
+}
+
+/// New values for [`Limits`]. `None` keeps one, and an empty `key_field` turns keys off.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of `Limits`")]
+pub struct LimitsChange {
+    pub key_field: Option<Bytes>,
+    pub per_key: Option<u64>,
+    pub pause_on_dead: Option<bool>,
+    pub rate: Option<Rate>,
+    pub key_rate: Option<Rate>,
+}
+
+/// When a recurring timer fires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Repeat {
+    /// EVERY, in milliseconds.
+    Every(u64),
+    /// CRON. Apply does not interpret it, because time zone rules differ between builds.
+    Cron(Cron),
+}
+
+impl Repeat {
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Repeat>()
+            + if let Repeat::Cron(cron) = self { cron.expression.len() + cron.zone.len() } else { 0 }
+    }
+}
+
+/// A cron expression and the name of its time zone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the type's comment describes its fields")]
+pub struct Cron {
+    pub expression: String,
+    pub zone: String,
+}
+
+/// A CRON timer that is due. Times are Unix milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Occurrence {
+    /// The timer.
+    pub token: Bytes,
+    /// The time that the leader saw. Another one means that the timer has fired or was replaced.
+    pub due_ms: u64,
+    /// The next time. `None` ends the series.
+    pub next_ms: Option<u64>,
+}
+
+/// The scalar part of a group's flow control.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowState {
+    /// The settings.
+    pub limits: Limits,
+    /// When the group's pause ends, in Unix milliseconds. 0 without a pause, and `u64::MAX` for one without an end.
+    pub paused_until_ms: u64,
+    /// A lower bound of the reported `last-delivered-id`, unless an earlier entry is queued.
+    pub(crate) delivered_id: EntryId,
+    /// Differs each time that KEYFIELD is set, so that a stale admission is ignored.
+    pub(crate) epoch: u64,
+    /// The highest key number so far.
+    pub(crate) last_key: u64,
+    /// Orders deliveries: it rises with each, and is at least the time in 1/1024 ms.
+    pub(crate) turn: u64,
+    /// The sum of the clock's forward steps. Rates use the time minus this.
+    pub(crate) stepped_ms: u64,
+    /// Where the last of those steps ended.
+    pub(crate) stepped_to_ms: u64,
+}
+
+/// A key of a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRecord {
+    /// Stands for the key in the tables.
+    pub number: u64,
+    /// The value. `None` for the entries without the field.
+    pub name: Option<Bytes>,
+    /// The turn of its last delivery.
+    pub served: u64,
+    /// As [`FlowState::paused_until_ms`].
+    pub paused_until_ms: u64,
+}
+
+/// A stored table of a group's flow control. `stream/queue/flow/mod.rs` describes their rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "see the type's comment")]
+pub enum FlowTable {
+    Queued,
+    Started,
+    GroupUsage,
+    KeyUsage,
+}
+
+/// A part of a group's flow control, or a change to it, in a snapshot or fragment. They come in this order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum FlowRecord {
+    /// Creates or updates it. `cursor` is the last admitted entry, and `entries_read` counts up to there.
+    State { state: Box<FlowState>, cursor: EntryId, entries_read: Option<u64> },
+    /// Adds or replaces keys.
+    Keys(Vec<KeyRecord>),
+    /// Removes and adds rows, which are packed as in `containers/tuple_set.rs`.
+    Rows { table: FlowTable, removed: Bytes, added: Bytes },
+    /// Removes keys by number.
+    RemoveKeys(Vec<u64>),
+    /// Removes all of it.
+    Remove,
+}
+
+impl FlowRecord {
+    /// About how many elements it has, and their bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        match self {
+            FlowRecord::State { state, .. } => (1, state.limits.key_field.as_ref().map_or(0, Bytes::len)),
+            FlowRecord::Keys(keys) => {
+                (keys.len(), keys.iter().flat_map(|key| &key.name).map(Bytes::len).sum())
+            }
+            FlowRecord::Rows { removed, added, .. } => ((removed.len() + added.len()) / 4, 0),
+            FlowRecord::RemoveKeys(numbers) => (numbers.len(), 0),
+            FlowRecord::Remove => (0, 0),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The leader's part in giving entries their keys: finds those that apply cannot read, and logs their keys.
+
+use crate::command::{Command, DeliveryCommand, Key};
+use crate::keyspace::Agenda;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Entries, Reply};
+use crate::stream::key_of;
+use alloc::boxed::Box;
+use bytes::Bytes;
+use core::ops::ControlFlow;
+use weir_types::{Database, EntryId};
+
+/// The bounds of one read, and so of one log entry. It has at least one entry.
+const ENTRIES_MAX: usize = 2048;
+const BYTES_MAX: usize = 2 << 20;
+
+/// The next entries of a group that need a key.
+#[derive(Debug)]
+pub struct DueAdmission {
+    database: Database,
+    key: Key,
+    group: Bytes,
+    field: Bytes,
+    epoch: u64,
+}
+
+impl DueAdmission {
+    /// The command that admits them. `entries` is the reply that came with this value, after [`Reply::fill`].
+    pub fn into_command(self, entries: &Entries) -> Command {
+        let DueAdmission { database, key, group, field, epoch } = self;
+        let name = |fields| key_of(&field, fields).map(|name| Bytes::copy_from_slice(&name));
+        let keys = entries.iter().map(|entry| (entry.id, entry.fields.and_then(name))).collect();
+        Command::Delivery(Box::new(DeliveryCommand::Admit { key, group, epoch, keys })).in_database(database)
+    }
+}
+
+impl Machine {
+    /// Whether any group has entries without a key.
+    pub fn needs_admission(&self) -> bool {
+        self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Admissions).is_some())
+    }
+
+    /// The database, stream and name of each such group.
+    pub fn groups_to_admit(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
+        self.streams_on(Agenda::Admissions).filter(|(.., stream)| !self.awaits_restore(stream)).flat_map(
+            |(database, key, stream)| {
+                let groups = stream.flow_groups().filter(|(_, group)| group.needs_admission(&stream.entries));
+                groups.map(move |(name, _)| (database, key, name))
+            },
+        )
+    }
+
+    /// The next entries to admit for a group of the selected database, and a reply with their contents.
+    ///
+    /// # Errors
+    /// The node `is_full`, and the group has enough queued entries to go on with.
+    pub fn due_admission(
+        &self,
+        key: &Key,
+        name: &Bytes,
+        is_full: bool,
+    ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
+        let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
+        let (Some(flow), Some(field)) = (&group.flow, group.key_field().cloned()) else { return Ok(None) };
+        if is_full && !flow.has_unknown_keys() && group.queued() >= 8 * ENTRIES_MAX as u64 {
+            return Err("the data exceeds maxmemory, or the disk is full");
+        }
+        let mut ids = group.unadmitted(&stream.entries, ENTRIES_MAX).into_iter().peekable();
+        let (mut entries, mut bytes) = (Entries::new(), 0);
+        while let Some(&first) = ids.peek().filter(|_| bytes < BYTES_MAX) {
+            // Most are consecutive, and a walk is much cheaper than a lookup for each.
+            stream.entries.walk(first, EntryId::MAX, |entry| {
+                if bytes >= BYTES_MAX || ids.next_if_eq(&entry.id()).is_none() {
+                    return ControlFlow::Break(());
+                }
+                bytes += entry.reply_bytes();
+                entries.push_found(&entry);
+                ControlFlow::Continue(())
+            });
+            ids.next_if_eq(&first).into_iter().for_each(|gone| entries.push_gone(gone));
+        }
+        entries.read_ahead(&stream.entries);
+        let (database, epoch) = (self.keyspace.selected(), flow.state.epoch);
+        let due = DueAdmission { database, key: key.clone(), group: name.clone(), field, epoch };
+        Ok((!entries.is_empty()).then_some((due, Reply::Entries(entries))))
+    }
+
+    pub(super) fn admit(
+        &mut self,
+        unit: &mut Unit,
+        (key, name): (&Key, &Bytes),
+        epoch: u64,
+        keys: &[(EntryId, Option<Bytes>)],
+    ) -> Reply {
+        self.change_group(key, name, |entries, group| {
+            if group.flow.as_ref().is_some_and(|flow| flow.state.epoch == epoch) {
+                group.admit(entries, keys, unit.now_ms);
+                group.admit_open_block(entries, unit.now_ms);
+            }
+        });
+        self.settle_groups(unit, key, &[]);
+        Reply::Ok
+    }
+}

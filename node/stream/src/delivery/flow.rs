@@ -1,0 +1,109 @@
+//! The options of XGROUP POLICY for keys and rates, XGROUP PAUSE and RESUME, and steps of the clock.
+
+use crate::command::{Key, Limits, LimitsChange, PolicyChange, Rate};
+use crate::keyspace::Agenda;
+use crate::machine::{EventClass, Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use crate::stream::{Group, shortened};
+use alloc::{format, vec::Vec};
+use bytes::Bytes;
+
+/// The most keys of a group that XGROUP PAUSE can hold at once.
+const PAUSED_KEYS_MAX: u64 = 100_000;
+
+const NEEDS_ACKWAIT: &str =
+    "ERR KEYFIELD needs ACKWAIT, or a dead worker would block its key forever: add one, such as ACKWAIT 30s";
+const NEEDS_KEYFIELD: &str =
+    "ERR PERKEY, KEYRATE and ONDEAD PAUSE need KEYFIELD: name the field that holds an entry's key";
+const NO_KEYS: &str = "ERR the group has no keys: set KEYFIELD with XGROUP POLICY, or omit KEY";
+const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 7";
+
+/// The limits of `group` after an XGROUP POLICY.
+pub(super) fn changed_limits(
+    group: &Group,
+    policy: &PolicyChange,
+    change: &LimitsChange,
+) -> Result<Limits, Refusal> {
+    let base = group
+        .flow
+        .as_ref()
+        .filter(|_| !policy.reset)
+        .map(|flow| flow.state.limits.clone())
+        .unwrap_or_default();
+    let rate = change.rate.unwrap_or(base.rate);
+    let Some(field) = change.key_field.as_ref().or(base.key_field.as_ref()).filter(|field| !field.is_empty())
+    else {
+        let needs_keys = change.per_key.is_some()
+            || change.pause_on_dead == Some(true)
+            || change.key_rate.is_some_and(|rate| rate != Rate::default());
+        return if needs_keys {
+            Err(Refusal::Text(NEEDS_KEYFIELD.into()))
+        } else {
+            Ok(Limits { rate, ..Limits::default() })
+        };
+    };
+    let ack_wait_ms = group.policy().filter(|_| !policy.reset).map_or(0, |policy| policy.ack_wait_ms);
+    if policy.ack_wait_ms.unwrap_or(ack_wait_ms) == 0 {
+        return Err(Refusal::Text(NEEDS_ACKWAIT.into()));
+    }
+    Ok(Limits {
+        key_field: Some(Bytes::copy_from_slice(field)),
+        per_key: change.per_key.unwrap_or(base.per_key).max(1),
+        pause_on_dead: change.pause_on_dead.unwrap_or(base.pause_on_dead),
+        rate,
+        key_rate: change.key_rate.unwrap_or(base.key_rate),
+    })
+}
+
+impl Machine {
+    /// Flow control and series exist only under the corrected rules. A long script can delay the switch to them.
+    pub(super) fn require_corrected_rules(&self) -> Result<(), Refusal> {
+        if self.rules.is_corrected() { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
+    }
+
+    /// `until_ms` 0 resumes.
+    pub(super) fn set_pause(
+        &mut self,
+        unit: &mut Unit,
+        (key, name): (&Key, &Bytes),
+        value: Option<&[u8]>,
+        until_ms: u64,
+    ) -> Result<Reply, Refusal> {
+        self.require_corrected_rules()?;
+        let (_, group) = self.group(key, name)?;
+        if value.is_some() {
+            let flow = group.flow.as_ref().filter(|flow| flow.is_keyed());
+            if flow.ok_or_else(|| Refusal::Text(NO_KEYS.into()))?.pauses() >= PAUSED_KEYS_MAX && until_ms > 0
+            {
+                let text = format!(
+                    "ERR {PAUSED_KEYS_MAX} keys are paused already: resume some, or pause the whole group"
+                );
+                return Err(Refusal::Text(text));
+            }
+        }
+        let value = value.map(shortened);
+        let freed =
+            self.change_group(key, name, |_, group| group.set_pause(value.as_deref(), until_ms, unit.now_ms));
+        self.settle_groups(unit, key, &freed.unwrap_or_default());
+        unit.wake(key);
+        unit.event(EventClass::Stream, if until_ms > 0 { "xgroup-pause" } else { "xgroup-resume" }, key);
+        Ok(Reply::Ok)
+    }
+
+    pub(super) fn skip_time(&mut self, unit: &mut Unit, from_ms: u64, to_ms: u64) -> Reply {
+        let has_usage = |group: &Group| group.flow.as_ref().is_some_and(|flow| flow.has_usage());
+        let limited = self.streams_on(Agenda::Sweeps).filter(|(.., stream)| {
+            stream.flow_groups().any(|(_, group)| has_usage(group)) && !self.awaits_restore(stream)
+        });
+        for (database, key) in Vec::from_iter(limited.map(|(database, key, _)| (database, key.clone()))) {
+            self.with_database(unit, database, |machine, _| {
+                machine.keyspace.change_stream(&key, |stream| {
+                    stream.change_flows(&has_usage, &|_, group| {
+                        group.flow.iter_mut().for_each(|flow| flow.skip_time(from_ms, to_ms))
+                    })
+                });
+            });
+        }
+        Reply::Ok
+    }
+}

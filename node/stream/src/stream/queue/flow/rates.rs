@@ -1,0 +1,120 @@
+//! The sliding windows of RATE and KEYRATE, and the end of pauses.
+//!
+//! Nothing here changes with time alone: a read, a claim or the leader's sweep calls [`Flow::advance`].
+
+use super::keys::TURNS_PER_MS;
+use super::{Flow, Stage};
+use crate::command::Rate;
+use crate::containers::TupleSet;
+
+/// While no rate is used up, old deliveries are forgotten this late, so that many go in one sweep.
+const FORGET_AFTER_MS: u64 = 250;
+
+fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
+    let before = usage.get(at_ms, key).inspect(|count| _ = usage.remove([at_ms, key, *count]));
+    usage.insert([at_ms, key, before.unwrap_or(0).wrapping_add(1)]);
+}
+
+impl Flow {
+    /// How many deliveries the group may make now.
+    pub(super) fn allowance(&self) -> u64 {
+        // A started entry with an unknown key could belong to any key.
+        if self.state.paused_until_ms > 0 || self.unknown[Stage::InFlight as usize..] != [0; 4] {
+            return 0;
+        }
+        self.rate_left()
+    }
+
+    pub(super) fn rate_left(&self) -> u64 {
+        match self.state.limits.rate.count {
+            0 => u64::MAX,
+            count => count.saturating_sub(self.used),
+        }
+    }
+
+    /// Counts a delivery of an entry of `key`.
+    pub(super) fn spend(&mut self, key: u64, now_ms: u64) {
+        let (limits, at_ms) = (&self.state.limits, now_ms.saturating_sub(self.state.stepped_ms));
+        if limits.rate.count > 0 {
+            record(&mut self.group_usage, at_ms, 0);
+            self.used = self.used.wrapping_add(1);
+        }
+        let is_limited =
+            limits.key_rate.count > 0 && self.keys.get(&key).is_some_and(|key| key.name.is_some());
+        if is_limited {
+            record(&mut self.key_usage, at_ms, key);
+        }
+        let turn = self.state.turn.saturating_add(1).max(now_ms.saturating_mul(TURNS_PER_MS));
+        self.state.turn = turn;
+        self.change_key(key, &|key| {
+            (key.served, key.used) = (turn, key.used.wrapping_add(is_limited.into()))
+        });
+    }
+
+    /// When the oldest delivery has certainly left its window, since its time was rounded down.
+    fn expiry_ms(&self, usage: &TupleSet, rate: Rate) -> Option<u64> {
+        let at_ms = usage.first()?[0].saturating_add(self.state.stepped_ms);
+        Some(if rate.count == 0 { 0 } else { at_ms.saturating_add(rate.window_ms).saturating_add(1) })
+    }
+
+    fn next_change_ms(&self, slack_ms: u64) -> Option<u64> {
+        let late = |is_used_up: bool| move |ms: u64| ms.saturating_add(if is_used_up { 0 } else { slack_ms });
+        let times = [
+            Some(self.state.paused_until_ms).filter(|ms| *ms > 0),
+            self.pauses.first().map(|row| row[0]),
+            self.expiry_ms(&self.group_usage, self.state.limits.rate).map(late(self.rate_left() == 0)),
+            self.expiry_ms(&self.key_usage, self.state.limits.key_rate).map(late(self.throttled > 0)),
+        ];
+        times.into_iter().flatten().min().filter(|ms| *ms < u64::MAX)
+    }
+
+    /// When the leader has to call [`Flow::advance`].
+    pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
+        self.next_change_ms(FORGET_AFTER_MS)
+    }
+
+    /// Whether [`Flow::advance`] would change anything.
+    pub(crate) fn is_behind(&self, now_ms: u64) -> bool {
+        self.next_change_ms(0).is_some_and(|at_ms| at_ms <= now_ms)
+    }
+
+    /// Ends the pauses and forgets the deliveries whose time is over, up to `limit` of each kind.
+    pub(super) fn advance(&mut self, now_ms: u64, limit: usize) {
+        if self.state.paused_until_ms <= now_ms {
+            self.state.paused_until_ms = 0;
+        }
+        for _ in 0..limit {
+            let expired = |usage: &TupleSet, rate| {
+                usage.first().filter(|_| self.expiry_ms(usage, rate) <= Some(now_ms))
+            };
+            let of_group = expired(&self.group_usage, self.state.limits.rate);
+            let of_key = expired(&self.key_usage, self.state.limits.key_rate);
+            let pause = self.pauses.first().filter(|row| row[0] <= now_ms);
+            if let Some(row @ [.., count]) = of_group {
+                self.group_usage.remove(row);
+                self.used = self.used.wrapping_sub(count);
+            }
+            if let Some(row @ [_, key, count]) = of_key {
+                self.key_usage.remove(row);
+                self.change_key(key, &|key| key.used = key.used.wrapping_sub(count as u32));
+            }
+            match pause {
+                Some([_, key, _]) => self.change_key(key, &|key| key.paused_until_ms = 0),
+                None if of_group.or(of_key).is_none() => return,
+                None => {}
+            }
+        }
+    }
+
+    pub(crate) fn has_usage(&self) -> bool {
+        self.group_usage.len() + self.key_usage.len() > 0
+    }
+
+    /// Keeps a forward step of the clock out of the windows. Each node reports it with slightly different times.
+    pub(crate) fn skip_time(&mut self, from_ms: u64, to_ms: u64) {
+        if self.state.stepped_to_ms < from_ms.midpoint(to_ms) {
+            self.state.stepped_ms = self.state.stepped_ms.saturating_add(to_ms.saturating_sub(from_ms));
+            self.state.stepped_to_ms = to_ms;
+        }
+    }
+}
