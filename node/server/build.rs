@@ -1,22 +1,32 @@
-//! Has the linker fold identical functions in the release binary, if it can. LLD, gold and mold can, GNU ld cannot.
+//! Passes the options that make the release binary smaller, if the linker and the system support them.
 
 use std::env::var;
 use std::process::Command;
 
+/// Folds identical functions. LLD, gold and mold can, GNU ld cannot.
 const FOLD: &str = "-Wl,--icf=all";
+/// Packs the relocations. Loading the result needs glibc 2.36 or musl 1.2.4.
+const PACK: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let is = |name, value: &str| var(name).is_ok_and(|actual| actual == value);
     // Folded functions would confuse a profiler.
-    if is("PROFILE", "release") && is("DEBUG", "false") && probe(FOLD) == Some(true) {
+    if !is("PROFILE", "release") || !is("DEBUG", "false") {
+        return;
+    }
+    if probe(FOLD).is_some() {
         println!("cargo::rustc-link-arg-bins={FOLD}");
+    }
+    let runs = |program| Command::new(program).output().is_ok_and(|output| output.status.success());
+    if var("HOST") == var("TARGET") && probe(PACK).is_some_and(runs) {
+        println!("cargo::rustc-link-arg-bins={PACK}");
     }
 }
 
-/// Whether an empty program links with `option`.
+/// The path of an empty program, if it links with `option`.
 #[expect(clippy::disallowed_methods, reason = "a build script uses the real file system")]
-fn probe(option: &str) -> Option<bool> {
+fn probe(option: &str) -> Option<String> {
     let program = format!("{}/probe", var("OUT_DIR").ok()?);
     let source = format!("{program}.rs");
     std::fs::write(&source, "fn main() {}").ok()?;
@@ -24,5 +34,5 @@ fn probe(option: &str) -> Option<bool> {
     rustc.args([&source, "-o", &program, "--target", &var("TARGET").ok()?, &format!("-Clink-arg={option}")]);
     rustc.args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
     rustc.args(var("CARGO_ENCODED_RUSTFLAGS").ok()?.split_terminator('\x1f'));
-    Some(rustc.output().ok()?.status.success())
+    rustc.output().ok()?.status.success().then_some(program)
 }
