@@ -7,6 +7,7 @@ pub mod dlq;
 mod escape;
 mod name;
 mod operation;
+pub mod repair;
 mod slots;
 mod status;
 mod stream_query;
@@ -24,11 +25,12 @@ pub use status::{
     Warning, group_name,
 };
 pub use stream_query::{SplitAt, StreamOrder, StreamQuery};
-pub use streams::{GroupRow, Split, StreamList, StreamRow, StreamTotals};
+pub use streams::{DeadLetterStream, GroupRow, Sample, Split, StreamList, StreamRow, StreamTotals};
 pub use table::format_table;
 pub use verification::{Alarm, Verdict};
 
-/// Whether this is a client name that Weir's tools give in HELLO. They see the real database numbers despite `plain-database`.
+/// Whether this is a client name that Weir's tools give in HELLO. They see the real database numbers despite `plain-database`,
+/// and may SELECT one on the client port.
 pub fn is_tool(name: &[u8]) -> bool {
     [TOOL_NAME, "weir-consumers", "weir-dlq", "weir-tail"].iter().any(|tool| tool.as_bytes() == name)
 }

@@ -18,6 +18,12 @@ impl From<&[u8]> for Name {
     }
 }
 
+impl From<&Name> for bytes::Bytes {
+    fn from(name: &Name) -> Self {
+        Self::copy_from_slice(&name.0)
+    }
+}
+
 fn needs_escape(c: char) -> bool {
     is_terminal_control(c)
         || matches!(c, '\\' | '\u{61c}' | '\u{200b}' | '\u{2060}'..='\u{2065}' | '\u{feff}')

@@ -98,6 +98,33 @@ pub struct StreamRow {
     /// Only for a request with AT or KEEP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
+    /// Where its dead letters are, if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dead_letters: Vec<DeadLetterStream>,
+}
+
+/// A stream that receives the dead letters of another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterStream {
+    /// Its key, in the same database.
+    pub key: Name,
+    /// Its entries, including those of other sources that share it.
+    pub length: u64,
+}
+
+/// One point in the history of a group, a stream or all streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Sample {
+    /// Cluster time, in Unix milliseconds.
+    pub ms: u64,
+    /// The entries that were ever added.
+    pub entries_added: u64,
+    /// The number of entries.
+    pub length: u64,
+    /// Entries that were not delivered yet.
+    pub lag: u64,
+    /// Entries that were delivered but not acknowledged.
+    pub pending: u64,
 }
 
 /// The part of a stream before an ID.

@@ -5,7 +5,7 @@ use crate::progress::Meter;
 use crate::resharding;
 use crate::session::{POLL, Session};
 use crate::table::Table;
-use crate::terminal::{confirm, note, print, print_json, printable};
+use crate::terminal::{confirm, note, print, print_json, printable, unless_interrupted};
 use anyhow::{Context, bail};
 use clap::ArgMatches;
 use serde::Serialize;
@@ -68,9 +68,28 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     if matches.get_flag("no-wait") {
         return finish(&plan, None, matches);
     }
-    let followed = within_timeout(matches, follow(&mut session, &operation, &plan)).await;
+    let followed =
+        unless_interrupted(within_timeout(matches, Box::pin(follow(&mut session, &operation, &plan)))).await;
+    let followed = followed
+        .with_context(|| format!("interrupted. {CONTINUES}. {}", how_to_cancel(&operation, &status)))?;
     let status = followed.with_context(|| format!("timed out. {CONTINUES}"))??;
     finish(&plan, Some(&conclusion(&operation, &plan, &status)?), matches)
+}
+
+fn how_to_cancel(operation: &Operation, before: &Status) -> String {
+    match operation {
+        Operation::Drain(name) | Operation::Remove(name) => {
+            format!("To cancel it, run `weir node undrain {name}`")
+        }
+        Operation::Undrain(name) => format!("To reverse it, run `weir node drain {name}`"),
+        Operation::Reshard { .. } | Operation::MoveSlots { .. } => {
+            "To cancel it, run `weir rebalance --cancel`".to_owned()
+        }
+        Operation::Rebalance { replicas: Some(replicas) } if *replicas as usize != before.replication => {
+            format!("To reverse it, run `weir rebalance --replicas {}`", before.replication)
+        }
+        _ => "It cannot be cancelled".to_owned(),
+    }
 }
 
 /// The meta leader checks this too, but if it is the outdated node, it knows no higher level and reports success.

@@ -70,8 +70,7 @@ impl Connector {
     pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Failure> {
         let dialed = timeout(CONNECT_TIMEOUT, self.dial(address)).await;
         let stream = dialed.map_err(|_| unreachable(address, "timed out"))??;
-        let resp = weir_resp::Connection::new(stream).read_bytes(16 << 10).reply_bytes_max(REPLY_BYTES_MAX);
-        let mut connection = Connection { address: address.to_owned(), resp };
+        let mut connection = Connection::over(stream, address);
         let (user, password) = (self.endpoint.user.as_deref(), self.endpoint.password.as_deref());
         if user.is_some() || password.is_some() {
             let auth = ["AUTH", user.unwrap_or("default"), password.unwrap_or_default()];
@@ -96,6 +95,12 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// `address` names the peer in errors.
+    pub(crate) fn over(stream: BoxStream, address: &str) -> Connection {
+        let resp = weir_resp::Connection::new(stream).read_bytes(16 << 10).reply_bytes_max(REPLY_BYTES_MAX);
+        Connection { address: address.to_owned(), resp }
+    }
+
     /// Runs a command whose reply is a string.
     pub(crate) async fn call(&mut self, command: &[&str], limit: Duration) -> Result<Bytes, Failure> {
         let mut request = Vec::new();

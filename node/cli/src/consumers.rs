@@ -6,7 +6,7 @@ use crate::table::Table;
 use crate::terminal::{print, print_json, printable, rough_duration};
 use clap::{Arg, ArgMatches, Command};
 use std::time::Duration;
-use weir_client::{Client, ConsumerInfo};
+use weir_client::ConsumerInfo;
 
 const EXAMPLES: &str = "Examples:
   weir consumers orders billing                     # list the consumers of group billing on stream orders
@@ -42,10 +42,7 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
         let text = |name| matches.get_one::<String>(name).map_or("", String::as_str);
         let (endpoint, database) = Endpoint::with_database(matches)?;
         let options = endpoint.client_options().name("weir-consumers");
-        let client = match database {
-            None | Some(0) => Client::connect_with([endpoint.address], options).await?,
-            Some(database) => crate::database::connect(endpoint, database, options).await?,
-        };
+        let client = crate::database::connect(endpoint, database.unwrap_or(0), options).await?;
         let (stream, group, json) = (text("stream"), text("group"), matches.get_flag("json"));
         let Some(consumer) = matches.get_one::<String>("delete") else {
             let consumers = client.xinfo_consumers(stream, group).await?;
@@ -55,7 +52,7 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
             Some(0) if json => print_json(&serde_json::json!({ "deleted": consumer })),
             Some(0) => print(&format!("{} is deleted", printable(consumer.as_bytes()))),
             Some(pending) => anyhow::bail!(
-                "{consumer} has {pending} pending entries: claim them for another consumer first \
+                "{consumer} has {pending} pending entries: run `weir give-back` for it, or claim them for another consumer first \
                  (XAUTOCLAIM {stream} {group} ...)"
             ),
             None => anyhow::bail!("group {group} of stream {stream} has no consumer {consumer}"),

@@ -1,6 +1,7 @@
 //! Connects the client to a database through any port of any node.
 //!
-//! Databases 1 to 15 are served only on plain ports, which the slot map does not list.
+//! Databases 1 to 15 are served on plain ports, which the slot map does not list. A client port serves them only to Weir's
+//! tools, and not in older releases.
 
 use crate::connection::{Connection, Connector, Failure};
 use crate::endpoint::Endpoint;
@@ -24,6 +25,7 @@ pub(crate) async fn connect(endpoint: Endpoint, database: u8, options: Options) 
             Err(failure) => return Err(failure.into()),
         }
     } else {
+        request(&mut connection, &["HELLO", "2", "SETNAME", weir_admin::TOOL_NAME]).await?;
         match request(&mut connection, &["SELECT", &database.to_string()]).await {
             Ok(_) => addresses.push(address.clone()),
             Err(Failure::Reply(ErrorKind::ClusterMode, _)) => {}
@@ -39,7 +41,7 @@ pub(crate) async fn connect(endpoint: Endpoint, database: u8, options: Options) 
     }
     ensure!(
         !addresses.is_empty(),
-        "database {database} is served only on plain ports, and {address} is not one: {}",
+        "{address} runs an older release, which serves database {database} only on plain ports: {}",
         match listed {
             Ok(Value::Array(urls)) if urls.is_empty() => "start a node with --plain-port".to_owned(),
             Ok(_) => format!("pass the --url of one, {} TLS", if tls { "without" } else { "with" }),

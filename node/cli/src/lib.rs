@@ -19,9 +19,11 @@ mod flags;
 pub mod generate;
 mod import;
 mod init;
+mod link;
 mod operations;
 mod progress;
 mod recover;
+mod repair;
 mod resharding;
 mod session;
 mod size;
@@ -37,12 +39,12 @@ mod verify;
 
 use clap::{ArgMatches, Command};
 
-pub use doctor::startup_warnings;
+pub use doctor::{diagnose, startup_warnings};
 pub use endpoint::VARIABLES;
 
 /// The subcommands, in the order of `weir --help`.
 pub fn commands() -> Vec<Command> {
-    vec![
+    let mut commands = vec![
         init::command(),
         status::command(),
         doctor::command(),
@@ -60,9 +62,10 @@ pub fn commands() -> Vec<Command> {
         tail::command(),
         consumers::command(),
         dlq::command(),
-        generate::completions_command("weir"),
-        generate::man_command("weir"),
-    ]
+    ];
+    commands.extend(repair::commands());
+    commands.extend([generate::completions_command("weir"), generate::man_command("weir")]);
+    commands
 }
 
 /// Runs the one of [`commands`] that `matches` selects. `root` is the whole command line, for completions.
@@ -92,6 +95,8 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "status" => block_on(status::run(matches)),
         "streams" => block_on(streams::run(matches)),
         "tail" => block_on(tail::run(matches)),
+        "find" | "publish" | "give-back" | "policy" | "retention" | "pause" | "resume" | "keys"
+        | "timers" => block_on(repair::run(name, matches)),
         _ => block_on(change::run(operations::parse(name, matches)?, matches)),
     };
     if let Err(error) = &result

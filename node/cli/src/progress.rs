@@ -6,6 +6,8 @@ use std::time::Duration;
 use weir_admin::{Progress, SlotMove, Task, abbreviate_slots, group_name};
 use weir_env::time::Instant;
 
+/// Shorter work shows no progress.
+pub(crate) const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 const SPINNER: &str = "{spinner} {elapsed} {msg}";
 const BAR: &str = "{spinner} {bar:40.cyan} {pos:>3}% {elapsed}\n  {msg}";
 const TICK: Duration = Duration::from_millis(100);

@@ -29,7 +29,11 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(matches: &ArgMatches) -> anyhow::Result<Session> {
-        let connector = Connector::new(Endpoint::from_flags(matches)?)?;
+        Session::at(Endpoint::from_flags(matches)?)
+    }
+
+    pub(crate) fn at(endpoint: Endpoint) -> anyhow::Result<Session> {
+        let connector = Connector::new(endpoint)?;
         let addresses = vec![connector.endpoint.address.clone()];
         Ok(Session { connector, addresses, connection: None, cluster_id: None, in_doubt: false })
     }

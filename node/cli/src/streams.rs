@@ -1,6 +1,6 @@
 //! `weir streams`.
 
-use crate::connection::Connector;
+use crate::connection::{Connection, Connector};
 use crate::endpoint::{self, Endpoint};
 use crate::flags::{self, option, switch};
 use crate::table::Table;
@@ -67,23 +67,18 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     };
     let connector = Connector::new(endpoint)?;
     let mut connection = connector.connect(&connector.endpoint.address).await?;
-    let mut fetch = async |query: &StreamQuery| {
-        let mut request = Vec::new();
-        encode_command(query.command(), &mut request);
-        let reply = connection.request(&request, TIMEOUT).await?;
-        let list = reply.bytes().and_then(|json| serde_json::from_slice::<StreamList>(json).ok());
-        list.context("cannot read the reply: use the node's version of weir")
-    };
-    let mut list = fetch(&query).await?;
+    let mut list = fetch(&mut connection, &query).await?;
     let names_one = list.totals.streams == 1 && (query.pattern.is_some() || query.key.is_some());
     if let [row] = &list.streams[..]
         && names_one
         && query.key.is_none()
         && row.key_bytes.is_none()
     {
-        let one =
-            fetch(&StreamQuery { key: Some(row.key.clone()), db: Some(row.db), ..StreamQuery::default() })
-                .await?;
+        let one = fetch(
+            &mut connection,
+            &StreamQuery { key: Some(row.key.clone()), db: Some(row.db), ..StreamQuery::default() },
+        )
+        .await?;
         if !one.streams.is_empty() {
             list = StreamList { missing_shards: list.missing_shards, ..one };
         }
@@ -102,6 +97,14 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let shards: Vec<_> = list.missing_shards.iter().map(u32::to_string).collect();
     note(&format!("shards without a reachable leader: {}", shards.join(", ")));
     Err(CheckFailed("the list is incomplete: see `weir status`").into())
+}
+
+pub(crate) async fn fetch(connection: &mut Connection, query: &StreamQuery) -> anyhow::Result<StreamList> {
+    let mut request = Vec::new();
+    encode_command(query.command(), &mut request);
+    let reply = connection.request(&request, TIMEOUT).await?;
+    let list = reply.bytes().and_then(|json| serde_json::from_slice::<StreamList>(json).ok());
+    list.context("cannot read the reply: use the node's version of weir")
 }
 
 /// Turns the text form of a name into a glob pattern. A backslash escapes only the glob's special characters, so that a
@@ -154,6 +157,9 @@ fn page(list: &StreamList, with_groups: bool) -> String {
     if with_groups && list.streams.iter().any(|row| row.group_count > 0) {
         sections.push(groups(&list.streams));
     }
+    if list.streams.iter().any(|row| !row.dead_letters.is_empty()) {
+        sections.push(dead_letters(&list.streams));
+    }
     let (shown, all) = (list.streams.len() as u64, totals.streams);
     if shown < all {
         sections.push(format!(
@@ -163,6 +169,21 @@ fn page(list: &StreamList, with_groups: bool) -> String {
         ));
     }
     sections.join("\n\n")
+}
+
+fn dead_letters(streams: &[StreamRow]) -> String {
+    let mut table = Table::new(&["STREAM", ">DB", ">DEAD LETTERS", "IN"]);
+    for row in streams {
+        for target in &row.dead_letters {
+            table.row([
+                name(&row.key, row.key_bytes),
+                row.db.to_string(),
+                count(target.length),
+                name(&target.key, None),
+            ]);
+        }
+    }
+    table.to_string()
 }
 
 fn groups(streams: &[StreamRow]) -> String {
@@ -186,7 +207,7 @@ fn groups(streams: &[StreamRow]) -> String {
                 format!("{}{}", if group.lag_exact { "" } else { "<=" }, count(group.lag)),
                 count(group.pending),
                 age(group.oldest_pending_ms),
-                group.last_delivered_id.clone(),
+                crate::times::with_time(&group.last_delivered_id),
             ]);
         }
     }

@@ -90,6 +90,15 @@ pub(crate) fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns `None` after Ctrl-C. From then on Ctrl-C no longer ends the process, so this must be a command's last wait.
+pub(crate) async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => None,
+        result = work => Some(result),
+    }
+}
+
 /// A key for a terminal: cut short if it is long, and `""` if it is empty.
 pub(crate) fn key_name(key: &[u8]) -> String {
     match key.split_at_checked(NAME_BYTES_MAX) {

@@ -1,4 +1,4 @@
-//! The parser for points in time, which `--at`, `--from` and `--to` share.
+//! Points in time: the parser that `--at`, `--from` and `--to` share, and the dates of IDs.
 
 use weir_backup::time;
 use weir_types::EntryId;
@@ -46,10 +46,28 @@ fn parse(text: &str, missing_sequence: u64) -> Result<EntryId, String> {
 
 /// A bound of a range as it was understood: its date, and the ID.
 pub(crate) fn describe(id: EntryId) -> String {
-    let date =
-        if id.ms > time::TIME_MS_MAX { "beyond the year 9999".to_owned() } else { time::format(id.ms) };
+    let date = date(id.ms);
     match id.seq {
         u64::MAX => format!("{date} (ID {}-*)", id.ms),
         _ => format!("{date} (ID {id})"),
     }
+}
+
+pub(crate) fn date(unix_ms: u64) -> String {
+    if unix_ms > time::TIME_MS_MAX { "beyond the year 9999".to_owned() } else { time::format(unix_ms) }
+}
+
+/// The date in an ID. `None` outside the years 2001 to 2286, where a producer has probably chosen the ID.
+pub(crate) fn of_id(id: &str) -> Option<String> {
+    id.split('-')
+        .next()?
+        .parse()
+        .ok()
+        .filter(|ms| (1_000_000_000_000..10_000_000_000_000).contains(ms))
+        .map(date)
+}
+
+/// An ID, followed by its date if it has one.
+pub(crate) fn with_time(id: &str) -> String {
+    of_id(id).map_or_else(|| id.to_owned(), |date| format!("{id} ({date})"))
 }

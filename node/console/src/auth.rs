@@ -27,7 +27,7 @@ const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 pub(crate) struct Caller {
     pub(crate) user: Arc<Checked>,
     pub(crate) peer: Peer,
-    backend: Arc<dyn Backend>,
+    pub(crate) backend: Arc<dyn Backend>,
 }
 
 impl Caller {

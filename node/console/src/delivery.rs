@@ -4,13 +4,13 @@ use crate::auth::Caller;
 use crate::entries::{Fields, IN_PAGE};
 use crate::error::ApiError;
 use crate::extract::{self, Params, entry_id};
-use crate::link::{Argument, array, command, number, string};
+use crate::link::{Argument, command, number};
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use weir_admin::Name;
 use weir_admin::dlq::{Filter, Policy, Scan, short_name};
-use weir_resp::Value;
+use weir_admin::repair;
 
 const PAGE_MAX: usize = 200;
 /// A page ends early once this much was read for it.
@@ -54,6 +54,8 @@ pub(crate) struct TimersOf {
 struct Timer {
     token: Name,
     due_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeat: Option<String>,
     #[serde(flatten)]
     fields: Fields,
 }
@@ -68,21 +70,25 @@ pub(crate) async fn timers(
         Err(error) if error.kind.is_unsupported() => 0,
         reply => number(&reply?)?,
     };
-    let parse = |row: &Value| match array(row)? {
-        [token, due, fields] => Ok(Timer {
-            token: Name::from(&string(token)?[..]),
-            due_ms: number(due)?,
-            fields: Fields::of_reply(array(fields)?, IN_PAGE)?,
-        }),
-        _ => Err(ApiError::unexpected_reply()),
+    let shorten = |repair::Timer { token, due_ms, repeat, fields, .. }| Timer {
+        token,
+        due_ms,
+        repeat,
+        fields: Fields::new(&fields, IN_PAGE),
     };
+    let mut with_repeat = true;
     // XSCHEDULE LIST has no limit on bytes, so the list is requested again with a higher count while it is small.
     let (mut timers, mut step): (Vec<Timer>, _) = (Vec::new(), usize::from(total > 0));
     while step > timers.len() {
-        link.send(&command!["XSCHEDULE", "LIST", of.key, "FROM", of.from_ms, "COUNT", step]).await?;
+        link.send(&repair::Timer::command(&of.key, of.from_ms, step, with_repeat).into_words()).await?;
         let bytes_max = if timers.is_empty() { usize::MAX } else { PAGE_BYTES };
-        let Some(reply) = link.receive_within(bytes_max).await? else { break };
-        timers = array(&reply)?.iter().map(parse).collect::<Result<_, _>>()?;
+        let reply = link.receive_within(bytes_max).await;
+        if with_repeat && reply.as_ref().is_err_and(|error| error.kind.is_unsupported()) {
+            with_repeat = false;
+            continue;
+        }
+        let Some(reply) = reply? else { break };
+        timers = repair::Timer::list(&reply)?.into_iter().map(shorten).collect();
         let largest = timers.iter().map(|timer| timer.fields.bytes).max().unwrap_or(0);
         step = if timers.len() < step { 0 } else { (step * 10).min(count).min(PAGE_BYTES / largest.max(1)) };
     }

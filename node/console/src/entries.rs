@@ -54,10 +54,10 @@ pub(crate) struct Page {
 }
 
 #[derive(Serialize)]
-struct Entry {
-    id: String,
+pub(crate) struct Entry {
+    pub(crate) id: String,
     #[serde(flatten)]
-    fields: Fields,
+    pub(crate) fields: Fields,
 }
 
 /// The shortened fields of an entry, a timer or a dead letter.

@@ -3,14 +3,14 @@
 use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::extract::{self, Params};
-use crate::link::{Link, array, command, id, number, string};
+use crate::link::{Link, array, command, number, string};
 use axum::Json;
-use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use weir_admin::Name;
+use weir_admin::repair::{Pending, PendingFilter};
 use weir_resp::Value;
 use weir_stream::{AGES_MS, EntryId};
 
@@ -63,60 +63,16 @@ pub(crate) async fn consumers(
     let mut link = caller.connect(of.db).await?;
     let mut consumers = all_consumers(&mut link, &of.key, &of.group).await?;
     let old = PendingFilter { key: &of.key, group: &of.group, consumer: None, min_idle_ms: STUCK_MS };
-    let request = old.command(EntryId::MIN, EntryId::MAX, STUCK_SAMPLE);
+    let request = old.command(EntryId::MIN, EntryId::MAX, STUCK_SAMPLE).into_words();
     if caller.may(&request) {
         let holders: BTreeSet<_> =
-            pending_rows(&link.call(&request).await?)?.into_iter().map(|row| row.consumer).collect();
+            Pending::list(&link.call(&request).await?)?.into_iter().map(|row| row.consumer).collect();
         consumers.iter_mut().for_each(|consumer| consumer.stuck |= holders.contains(&consumer.name));
     }
     consumers.sort_by_key(|consumer| Reverse((consumer.stuck, consumer.pending)));
     let total = consumers.len();
     consumers.truncate(count);
     Ok(Json(json!({ "consumers": consumers, "total": total })))
-}
-
-#[derive(Serialize)]
-pub(crate) struct Pending {
-    #[serde(serialize_with = "as_text")]
-    pub(crate) id: EntryId,
-    consumer: Name,
-    /// `None` if XNACK has released the entry. It then has no consumer, and matches any minimum.
-    pub(crate) idle_ms: Option<u64>,
-    deliveries: u64,
-}
-
-fn as_text<S: Serializer>(id: &EntryId, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(id)
-}
-
-pub(crate) struct PendingFilter<'a> {
-    pub(crate) key: &'a Name,
-    pub(crate) group: &'a Name,
-    pub(crate) consumer: Option<&'a Name>,
-    pub(crate) min_idle_ms: u64,
-}
-
-impl PendingFilter<'_> {
-    /// The XPENDING command for an inclusive range.
-    pub(crate) fn command(&self, first: EntryId, last: EntryId, count: usize) -> Vec<Bytes> {
-        let mut request =
-            command!["XPENDING", self.key, self.group, "IDLE", self.min_idle_ms, first, last, count];
-        request.extend(self.consumer.into_iter().flat_map(|consumer| command![consumer]));
-        request
-    }
-}
-
-pub(crate) fn pending_rows(reply: &Value) -> Result<Vec<Pending>, ApiError> {
-    let parse = |row: &Value| match array(row)? {
-        [entry, consumer, idle, deliveries] => Ok(Pending {
-            id: id(entry)?,
-            consumer: consumer.bytes().map(|name| Name::from(&name[..])).unwrap_or_default(),
-            idle_ms: if let Value::Int(ms) = idle { u64::try_from(*ms).ok() } else { None },
-            deliveries: number(deliveries)?,
-        }),
-        _ => Err(ApiError::unexpected_reply()),
-    };
-    array(reply)?.iter().map(parse).collect()
 }
 
 #[derive(Deserialize)]
@@ -150,8 +106,8 @@ pub(crate) async fn pending(
     };
     let mut rows = Vec::new();
     if let Some(first) = first {
-        let request = filter.command(first, EntryId::MAX, count + 1);
-        rows = pending_rows(&caller.connect(of.db).await?.call(&request).await?)?;
+        let request = filter.command(first, EntryId::MAX, count + 1).into_words();
+        rows = Pending::list(&caller.connect(of.db).await?.call(&request).await?)?;
     }
     let more = rows.len() > count;
     rows.truncate(count);

@@ -15,8 +15,10 @@ mod error;
 mod extract;
 mod groups;
 mod guard;
+mod inspect;
 mod link;
 mod listing;
+mod search;
 mod state;
 mod tokens;
 
@@ -27,12 +29,17 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use error::ApiError;
+use extract::Body;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 impl Console {
     /// The console's routes. Each request must have a [`Peer`] among its extensions.
     pub fn routes(&self) -> Router {
-        let api = Router::new()
+        let repairs = actions::repair::ACTIONS.into_iter().fold(Router::new(), |router, action| {
+            let run = move |caller, Body(request)| actions::repair::run(action, caller, request);
+            router.route(&format!("/actions/{action}"), post(run))
+        });
+        let api = repairs
             .route("/session", get(auth::session).post(auth::log_in).delete(auth::log_out))
             .route("/cluster", get(listing::cluster))
             .route("/streams", get(listing::streams))
@@ -44,6 +51,12 @@ impl Console {
             .route("/policy", get(delivery::policy))
             .route("/timers", get(delivery::timers))
             .route("/dead-letters", get(delivery::dead_letters))
+            .route("/settings", get(inspect::settings))
+            .route("/keys", get(inspect::keys))
+            .route("/findings", get(inspect::findings))
+            .route("/history", get(inspect::history))
+            .route("/search", get(search::search))
+            .route("/actions/give-back", post(actions::pending::give_back))
             .route("/actions/replay", post(actions::dead_letters::replay))
             .route("/actions/purge", post(actions::dead_letters::purge))
             .route("/actions/claim", post(actions::pending::claim))

@@ -7,10 +7,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
+use weir_admin::{Name, Sample};
 use weir_cluster::acl::check::{Checked, Denied};
 use weir_cluster::acl::directory::Directory;
 use weir_command::table::Row;
-use weir_env::Env;
+use weir_env::{BoxFuture, Env};
 
 /// The node that serves the console.
 pub trait Backend: Send + Sync {
@@ -31,6 +32,24 @@ pub trait Backend: Send + Sync {
 
     /// The node's name.
     fn name(&self) -> &str;
+
+    /// Runs the checks of `weir doctor` as `user`, on one database and key or on the `streams` worst streams, and returns
+    /// its JSON. The nodes are checked only if the user `sees_cluster`.
+    fn diagnose(
+        &self,
+        _peer: &Peer,
+        _user: &Arc<Checked>,
+        _sees_cluster: bool,
+        _only: Option<(u8, Name)>,
+        _streams: usize,
+    ) -> Option<BoxFuture<'static, String>> {
+        None
+    }
+
+    /// The last hour of a database, stream and group, oldest first. `None` asks for the totals, if `user` may see them.
+    fn history(&self, _user: &Checked, _series: Option<(u8, Name, Option<Name>)>) -> Vec<Sample> {
+        Vec::new()
+    }
 }
 
 /// The HTTP connection of a request.

@@ -1,11 +1,11 @@
 // Actions on a stream. Each is shown as a preview, and the confirmation sends the request that the preview returned.
 
-import { post } from "./api.js";
+import { post, usePoll } from "./api.js";
 import { html, useEffect, useRef, useState } from "./libraries.js";
-import { Dialog, Name, Notice } from "./widgets.js";
+import { Dialog, Loading, Name, Notice } from "./widgets.js";
 
 // An action has a `path` in the API, the fixed `target` of its request, and optionally `inputs` with a function that
-// turns their values into the `rest` of the request.
+// turns their values into the `rest` of the request. If those two depend on the server, `load` returns them.
 
 export const claim = (target, candidates) => {
   const others = candidates.filter((name) => name !== target.consumer);
@@ -79,6 +79,16 @@ export const trim = (target, stream) => ({
 });
 
 export function ActionDialog({ action, onChange, onClose }) {
+  const poll = usePoll(action.load ? "load" : null, 0, action.load);
+  return html`
+    <${Dialog} title=${action.title} onClose=${onClose}>
+      ${action.load && !poll.data
+        ? html`<${Loading} poll=${poll} /><footer><button onClick=${onClose}>Cancel</button></footer>`
+        : html`<${ActionForm} action=${{ ...action, ...poll.data }} onChange=${onChange} onClose=${onClose} />`}
+    <//>`;
+}
+
+function ActionForm({ action, onChange, onClose }) {
   const { target } = action;
   const [{ busy, error, outcome }, setState] = useState({});
   const form = useRef();
@@ -96,26 +106,25 @@ export function ActionDialog({ action, onChange, onClose }) {
     preview();
   }
   useEffect(() => void (action.inputs || preview()), []);
-  const subjects = [["Database", String(target.db)], ["Stream", target.key], ["Source", target.stream], ["Group", target.group], ["Consumer", target.consumer]];
+  useEffect(() => void ((outcome || error) && form.current.lastElementChild.scrollIntoView({ block: "nearest" })), [outcome, error]);
+  const subjects = [["Database", String(target.db)], ["Stream", target.key], ["Source", target.stream], ["Group", target.group], ["Consumer", target.consumer], ["Key", target.value]];
   return html`
-    <${Dialog} title=${action.title} onClose=${onClose}>
-      <form ref=${form} onSubmit=${submit} onInput=${() => setState({})}>
-        <dl class="subjects">
-          ${subjects.map(([label, name]) => name !== undefined && html`<dt>${label}</dt><dd><${Name} text=${name} /></dd>`)}
-        </dl>
-        <fieldset disabled=${busy || outcome?.done}>${action.inputs}</fieldset>
-        ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-        ${outcome && html`<${Notice} tone=${outcome.done ? "good" : "plain"}>${outcome.summary}<//>`}
-        ${outcome?.warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
-        <footer>
-          <button type="button" onClick=${onClose}>${outcome?.done ? "Close" : "Cancel"}</button>
-          ${outcome?.request
-            ? html`
-              <button key="confirm" type="button" class=${action.harmless ? "primary" : "danger"} onClick=${() => send(() => outcome.request).then(onChange)}>
-                ${action.verb}
-              </button>`
-            : !outcome?.done && html`<button key="preview" class="primary" disabled=${busy}>${busy ? "Working…" : "Preview"}</button>`}
-        </footer>
-      </form>
-    <//>`;
+    <form ref=${form} onSubmit=${submit} onInput=${() => setState({})}>
+      <dl class="subjects">
+        ${subjects.map(([label, name]) => name !== undefined && html`<dt>${label}</dt><dd><${Name} text=${name} /></dd>`)}
+      </dl>
+      <fieldset disabled=${busy || outcome?.done}>${action.inputs}</fieldset>
+      ${error && html`<${Notice} tone="bad">${error.message}<//>`}
+      ${outcome && html`<${Notice} tone=${outcome.done ? "good" : "plain"}>${outcome.summary}<//>`}
+      ${outcome?.warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
+      <footer>
+        <button type="button" onClick=${onClose}>${outcome?.done ? "Close" : "Cancel"}</button>
+        ${outcome?.request
+          ? html`
+            <button key="confirm" type="button" class=${action.harmless ? "primary" : "danger"} onClick=${() => send(() => outcome.request).then(onChange)}>
+              ${action.verb}
+            </button>`
+          : !outcome?.done && html`<button key="preview" class="primary" disabled=${busy}>${busy ? "Working…" : "Preview"}</button>`}
+      </footer>
+    </form>`;
 }

@@ -1,9 +1,13 @@
-// Time series that the page collects while it is open, and their charts.
+// Charts of time series, which start with the node's history and grow while the page is open.
 
+import { get } from "./api.js";
 import { clock, compact, rate } from "./format.js";
 import { html, uPlot, useLayoutEffect, useRef } from "./libraries.js";
 
-const SAMPLES_MAX = 900;
+const SAMPLES_MAX = 2000;
+const KEPT_MS = 3_600_000;
+/** A longer gap is filled from the node's history. */
+const GAP_MS = 20_000;
 const HISTORIES_MAX = 50;
 /** A chart covers at least this time, so that it fills from the right instead of rescaling. */
 const WINDOW_S = 60;
@@ -11,9 +15,13 @@ const HEIGHT = 150;
 
 const histories = new Map();
 
-/** Adds a sample, which has the time `ms`, to the history of this name. Returns the history. */
-export function record(name, sample) {
-  const samples = [...(histories.get(name) ?? []).filter(({ ms }) => ms < sample.ms), sample].slice(-SAMPLES_MAX);
+/** Adds a sample, which has the time `ms`, to the history of this name, and returns that. `series` names the node's history, if it has one. */
+export async function record(name, sample, series) {
+  const known = histories.get(name) ?? [];
+  const lastMs = known.at(-1)?.ms ?? 0;
+  const stored = series && sample.ms - lastMs > GAP_MS ? await get("history", series).then(({ samples }) => samples, () => []) : [];
+  const earlier = [...known, ...stored.filter(({ ms }) => ms > lastMs)].filter(({ ms }) => ms < sample.ms && ms > sample.ms - KEPT_MS);
+  const samples = [...earlier, sample].slice(-SAMPLES_MAX);
   histories.delete(name);
   histories.set(name, samples);
   if (histories.size > HISTORIES_MAX) histories.delete(histories.keys().next().value);
@@ -80,6 +88,6 @@ export function Chart({ title, samples, series }) {
         <h2>${title}</h2>
         <span ref=${legend} class="legend">${labels.map((label, at) => html`<span class="series-${at}">${label} <b /></span>`)}</span>
       </figcaption>
-      <div ref=${element} role="img" aria-label=${title} />
+      <div ref=${element} role="img" aria-label=${samples.length > 0 ? `${title} since ${clock(samples[0].ms)}` : title} />
     </figure>`;
 }

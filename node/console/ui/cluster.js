@@ -1,6 +1,7 @@
 // The cluster page: nodes, shards, running operations, and the changes seen since the console was opened.
 
 import { get } from "./api.js";
+import { Findings } from "./findings.js";
 import { bytes, clock, number, plural } from "./format.js";
 import { html } from "./libraries.js";
 import { Badge, Card, Failure, Loading, Meter, Name, Notice, Table, Tiles } from "./widgets.js";
@@ -146,6 +147,7 @@ export function ClusterPage({ poll }) {
       <${Table} columns=${shardColumns(status)} rows=${groups(status)} rowKey=${(group) => groupName(group.shard)}
         rowClass=${(group) => (changed(group) ? "changed" : "")} />
     <//>
+    <${Findings} ofCluster />
     <${Card} title="Events">
       ${events.length === 0
         ? html`<p class="empty">No node or leader has changed since you opened the console.</p>`

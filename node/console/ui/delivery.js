@@ -4,12 +4,17 @@ import { purge, replay } from "./actions.js";
 import { get, usePoll } from "./api.js";
 import { fields } from "./entries.js";
 import { bytes, duration, number, setting } from "./format.js";
+import { Keys } from "./keys.js";
 import { html, useEffect, useState } from "./libraries.js";
+import { cancelTimer, editPolicy, pause, removePolicy, resume } from "./repairs.js";
 import { REFRESH_MS } from "./streams.js";
-import { Badge, Card, Failure, Loading, Name, NameLink, Table, link } from "./widgets.js";
+import { Badge, Card, Failure, Id, Loading, Name, NameLink, Notice, Table, link } from "./widgets.js";
 
 const PAGE = 10;
 const TIMERS_MAX = 200;
+const KEYS_MAX = 1000;
+/** The server's work per key of a group, all of which it visits to list some. */
+const COST_US_PER_KEY = 0.5;
 /** How often a policy or timers are looked for while there are none. */
 const ABSENT_MS = 15_000;
 /** The server's work per KiB that it reads, which slows the polling of very large entries. */
@@ -28,50 +33,84 @@ function useOptional(key, load, isPresent) {
 const Facts = ({ facts }) => html`
   <dl class="facts">${facts.map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}</dl>`;
 
-export function Policy({ of }) {
-  const poll = useOptional("policy", () => get("policy", of), ({ policy }) => policy !== null);
-  const policy = poll.data?.policy;
-  if (!policy) return null;
+async function loadPolicy(of, count) {
+  const [{ policy }, { flow, keys }] = await Promise.all([get("policy", of), get("keys", { ...of, count })]);
+  const { settings } = policy ? await get("settings", of) : { settings: [] };
+  const limits = Object.fromEntries(settings.map(({ name, value }) => [name, value]));
+  return { policy, limits, flow, keys, cost_us: flow.keys * COST_US_PER_KEY };
+}
+
+export function Policy({ of, nowMs, changes, act, open }) {
+  const [count, setCount] = useState(PAGE);
+  const poll = useOptional("policy", () => loadPolicy(of, count), ({ policy, flow }) => policy !== null || flow.paused);
+  useEffect(() => void ((changes || count > PAGE) && poll.refresh()), [changes, count]);
+  if (!poll.data) return html`<${Failure} error=${poll.error} />`;
+  const { policy, limits, flow, keys } = poll.data;
+  const tools = html`
+    <span class="hint">${policy ? "of" : "None: nothing is retried in"} group <${Name} text=${of.group} /></span>
+    ${flow.paused
+      ? html`<button class="primary" onClick=${() => act(resume(of))}>Resume…</button>`
+      : html`<button onClick=${() => act(pause(of))}>Pause…</button>`}
+    <button onClick=${() => act(editPolicy(of))}>${policy ? "Edit…" : "Set a policy…"}</button>
+    ${policy && html`<button onClick=${() => act(removePolicy(of))}>Remove…</button>`}`;
+  const showMore = keys.length >= count && count < KEYS_MAX ? () => setCount(count * 10) : null;
+  return html`
+    <${Card} title="Policy" tools=${tools}>
+      <${Failure} error=${poll.error} />
+      ${flow.paused && html`
+        <${Notice} tone="warn">This group is paused ${flow.paused_until_ms ? `for another ${duration(flow.paused_until_ms - nowMs)}` : "until it is resumed"}.<//>`}
+      ${policy && html`<${PolicyFacts} of=${of} ...${poll.data} />`}
+    <//>
+    ${limits["key-field"] && html`<${Keys} of=${of} poll=${poll} deadLetter=${policy.dead_letter} nowMs=${nowMs} act=${act} open=${open} showMore=${showMore} />`}`;
+}
+
+function PolicyFacts({ of, policy, limits, flow }) {
   const orOff = (value, show) => (value ? show(value) : "off");
   const target = (key) => html`<${NameLink} text=${key} href=${link("stream", { db: of.db, key, letters: 1 })} />`;
   const alarming = (count, tone) => (count > 0 ? html`<${Badge} tone=${tone}>${number(count)}<//>` : "0");
   return html`
-    <${Card} title="Policy" tools=${html`<span class="hint">of group <${Name} text=${of.group} /></span>`}>
-      <${Failure} error=${poll.error} />
-      <${Facts} facts=${[
-        ["Ack wait", orOff(policy.ack_wait_ms, setting)],
-        ["Back-off", policy.backoff_ms.map(setting).join(", ")],
-        ["Max deliveries", orOff(policy.max_deliver, number)],
-        ["Dead-letter stream", policy.dead_letter === null ? "off" : target(policy.dead_letter)],
-        ["Max pending", orOff(policy.max_pending, number)],
-        ["Consumer TTL", orOff(policy.consumer_ttl_ms, setting)],
-      ]} />
-      <${Facts} facts=${[
-        ["Waiting for a retry", number(policy.waiting)],
-        ["Exhausted, still pending", alarming(policy.exhausted, "bad")],
-        ["Redelivered in total", number(policy.redelivered)],
-        ["Dead-lettered in total", number(policy.dead_lettered)],
-        ["Dropped in total", alarming(policy.dropped, "warn")],
-      ]} />
-    <//>`;
+    <${Facts} facts=${[
+      ["Ack wait", orOff(policy.ack_wait_ms, setting)],
+      ["Back-off", policy.backoff_ms.map(setting).join(", ")],
+      ["Max deliveries", orOff(policy.max_deliver, number)],
+      ["Dead-letter stream", policy.dead_letter === null ? "off" : target(policy.dead_letter)],
+      ["Max pending", orOff(policy.max_pending, number)],
+      ["Consumer TTL", orOff(policy.consumer_ttl_ms, setting)],
+      ["Rate", html`${limits.rate || "off"} ${flow.throttled && html`<${Badge} tone="plain">reached<//>`}`],
+      ["Key field", orOff(limits["key-field"], (field) => html`<${Name} text=${field} />`)],
+      ...(limits["key-field"] ? [
+        ["Pending per key", limits["per-key"] || "1"],
+        ["A dead letter", limits["on-dead"] ? "pauses its key" : "releases its key"],
+        ["Rate per key", limits["key-rate"] || "off"],
+      ] : []),
+    ]} />
+    <${Facts} facts=${[
+      ["Waiting for a retry", number(policy.waiting)],
+      ["Exhausted, still pending", alarming(policy.exhausted, "bad")],
+      ["Redelivered in total", number(policy.redelivered)],
+      ["Dead-lettered in total", number(policy.dead_lettered)],
+      ["Dropped in total", alarming(policy.dropped, "warn")],
+    ]} />`;
 }
 
-export function Timers({ at, nowMs }) {
+export function Timers({ at, nowMs, changes, act }) {
   const [count, setCount] = useState(PAGE);
   async function load() {
     const list = await get("timers", { ...at, count });
     return { ...list, cost_us: cost(list.timers) };
   }
   const poll = useOptional("timers", load, ({ total }) => total > 0);
-  useEffect(() => void (count > PAGE && poll.refresh()), [count]);
+  useEffect(() => void ((changes || count > PAGE) && poll.refresh()), [changes, count]);
   const { timers, total } = poll.data ?? {};
   if (!total) return null;
   const columns = [
     { title: "Token", kind: "key", cell: ({ token }) => html`<${Name} text=${token} />` },
     { title: "Due", cell: ({ due_ms }) => (due_ms > nowMs ? `in ${duration(due_ms - nowMs)}` : "now") },
     { title: "Time", kind: "wide", cell: ({ due_ms }) => (due_ms < 1e13 ? new Date(due_ms).toLocaleString("sv-SE") : "") },
-    { title: "Fields", kind: "prose", cell: fields },
+    { title: "Repeats", kind: "key", cell: ({ repeat }) => repeat ?? "no" },
+    { title: "Fields", kind: "prose wide", cell: fields },
     { title: "Size", kind: "num wide", cell: (timer) => bytes(timer.bytes) },
+    { title: "", kind: "num", cell: ({ token }) => html`<button onClick=${() => act(cancelTimer({ ...at, token }))}>Cancel…</button>` },
   ];
   return html`
     <${Card} title="Timers">
@@ -104,7 +143,7 @@ function Letters({ at, changes, act, open }) {
   const toggle = (id) => setIds(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id]);
   const columns = [
     { title: "", cell: ({ id }) => html`<input type="checkbox" aria-label="Select ${id}" checked=${ids.includes(id)} onChange=${() => toggle(id)} />` },
-    { title: "ID", kind: "id", cell: ({ id }) => html`<button class="link" onClick=${() => open(id)}>${id}</button>` },
+    { title: "ID", kind: "id", cell: ({ id }) => html`<${Id} id=${id} open=${open} />` },
     { title: "Source", kind: "key wide", cell: ({ stream }) => html`<${NameLink} text=${stream} href=${link("stream", { db: at.db, key: stream })} />` },
     { title: "Group", kind: "key", cell: ({ group }) => html`<${Name} text=${group} />` },
     { title: "Deliveries", kind: "num wide", cell: (letter) => number(letter.deliveries) },

@@ -3,7 +3,7 @@
 import { download, get, usePoll } from "./api.js";
 import { bytes, idTime, nextId, number, plural, previousId } from "./format.js";
 import { html, useState } from "./libraries.js";
-import { Badge, Card, Dialog, Failure, Loading, Name, Table } from "./widgets.js";
+import { Badge, Card, Dialog, Failure, Id, Loading, Name, Table } from "./widgets.js";
 
 const PAGE = 25;
 const TAIL_MS = 1000;
@@ -40,13 +40,26 @@ async function loadTail(at, previous) {
 }
 
 /** An ID, or a time that is local unless it names a zone. A timestamp includes all its entries. Null for anything else. */
-function upperBound(text) {
+function parseBound(text, isUpper) {
   if (/^\d+-\d+$/.test(text)) return text;
   const today = new Date().toLocaleDateString("sv-SE");
   const time = /^\d\d:/.test(text) ? `${today}T${text}` : /^[\d-]{10}$/.test(text) ? `${text}T00:00` : text.replace(/\s+/, "T");
   const ms = /^\d+$/.test(text) ? text : /^\d{4}-/.test(time) ? Date.parse(time) : NaN;
-  return Number.isNaN(ms) ? null : `${ms}-${2n ** 64n - 1n}`;
+  return Number.isNaN(ms) ? null : `${ms}-${isUpper ? 2n ** 64n - 1n : 0}`;
 }
+
+/** The ID in an input field, or undefined if it is empty. Marks the field if it is invalid. */
+export function bound(input, isUpper) {
+  const id = input.value.trim() ? parseBound(input.value.trim(), isUpper) : undefined;
+  input.setCustomValidity(id === null ? "Enter an entry ID, or a time such as 14:30 or 2030-01-31 14:30." : "");
+  return id;
+}
+
+export const entryColumns = (open) => [
+  { title: "ID", kind: "id", cell: ({ id }) => html`<${Id} id=${id} open=${open} />` },
+  { title: "Fields", kind: "prose", cell: fields },
+  { title: "Size", kind: "num wide", cell: (entry) => bytes(entry.bytes) },
+];
 
 /** The page that ends at `max`, or starts at `min`. Before the first entry, that is the oldest page. */
 async function loadPage(at, { min, max }) {
@@ -70,16 +83,9 @@ export function Entries({ at, changes, open }) {
   function jump(event) {
     event.preventDefault();
     const input = event.target.elements.max;
-    const max = input.value.trim() ? upperBound(input.value.trim()) : undefined;
-    input.setCustomValidity(max === null ? "Enter an entry ID, or a time such as 2030-01-31 14:30." : "");
+    const max = bound(input, true);
     if (input.reportValidity()) show(false, { max });
   }
-  const columns = [
-    { title: "ID", kind: "id", cell: ({ id }) => html`<button class="link" onClick=${() => open(id)}>${id}</button>` },
-    { title: "Time", kind: "wide", cell: ({ id }) => idTime(id) },
-    { title: "Fields", kind: "prose", cell: fields },
-    { title: "Size", kind: "num wide", cell: (entry) => bytes(entry.bytes) },
-  ];
   const tools = html`
     <form noValidate onSubmit=${jump}><input name="max" type="search" aria-label="Go to an ID or time" placeholder="Go to ID or YYYY-MM-DD hh:mm" /></form>
     <label><input type="checkbox" checked=${live} onChange=${() => show(!live, {})} /> Live tail</label>`;
@@ -88,7 +94,7 @@ export function Entries({ at, changes, open }) {
     <${Card} title="Entries" tools=${tools}>
       ${!entries ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />
-        <${Table} columns=${columns} rows=${entries} rowKey=${({ id }) => id} empty="No entries." />`}
+        <${Table} columns=${entryColumns(open)} rows=${entries} rowKey=${({ id }) => id} empty="No entries." />`}
       <footer>
         <span class="hint">Newest first. Reading here does not affect any group.</span>
         <button disabled=${live} onClick=${() => show(false, {})}>Newest</button>
@@ -107,7 +113,7 @@ export function EntryDialog({ at, id, onClose }) {
     <${Dialog} title="Entry ${id}" onClose=${onClose}>
       ${!poll.data ? html`<${Loading} poll=${poll} />` : !entry ? html`<p>This entry was deleted or trimmed from the stream.</p>` : html`
         <p class="hint">
-          ${plural(entry.field_count, "field")}, ${bytes(entry.bytes)}
+          ${idTime(id) && `${idTime(id)}, `}${plural(entry.field_count, "field")}, ${bytes(entry.bytes)}
           ${entry.field_count > entry.fields.length && `; the first ${entry.fields.length} are shown`}
         </p>
         ${entry.fields.map((field, position) => html`

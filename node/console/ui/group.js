@@ -5,8 +5,9 @@ import { get, usePoll } from "./api.js";
 import { Policy } from "./delivery.js";
 import { duration, number } from "./format.js";
 import { html, useEffect, useState } from "./libraries.js";
+import { giveBack } from "./repairs.js";
 import { REFRESH_MS, age } from "./streams.js";
-import { Badge, Card, Failure, Loading, Name, Table } from "./widgets.js";
+import { Badge, Card, Failure, Id, Loading, Name, Table } from "./widgets.js";
 
 const PAGE = 10;
 const CONSUMERS_PAGE = 10;
@@ -34,7 +35,8 @@ function Consumers({ of, poll, candidates, act, showMore }) {
     {
       title: "",
       kind: "num buttons",
-      cell: ({ name: consumer, pending }) => html`
+      cell: ({ name: consumer, pending, stuck }) => html`
+        <button class=${stuck ? "primary" : ""} disabled=${pending === 0} onClick=${() => act(giveBack({ ...of, consumer }))}>Give back…</button>
         <button disabled=${pending === 0} onClick=${() => act(claim({ ...of, consumer }, candidates))}>Claim…</button>
         <button onClick=${() => act(deleteConsumer({ ...of, consumer }))}>Delete…</button>`,
     },
@@ -69,8 +71,8 @@ function PendingEntries({ of, group, changes, candidates, act, open }) {
   const toggle = (id) => setIds(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id]);
   const columns = [
     { title: "", cell: ({ id }) => html`<input type="checkbox" aria-label="Select ${id}" checked=${ids.includes(id)} onChange=${() => toggle(id)} />` },
-    { title: "ID", kind: "id", cell: ({ id }) => html`<button class="link" onClick=${() => open(id)}>${id}</button>` },
-    { title: "Consumer", kind: "key wide", cell: (row) => html`<${Name} text=${row.consumer} />` },
+    { title: "ID", kind: "id", cell: ({ id }) => html`<${Id} id=${id} open=${open} />` },
+    { title: "Consumer", kind: "key wide", cell: (row) => row.idle_ms != null && html`<${Name} text=${row.consumer} />` },
     { title: "Age", kind: "num", cell: (row) => (row.idle_ms == null ? "released" : age(row.idle_ms)) },
     { title: "Deliveries", kind: "num", cell: (row) => number(row.deliveries) },
   ];
@@ -90,6 +92,7 @@ function PendingEntries({ of, group, changes, candidates, act, open }) {
         <${Failure} error=${poll.error} />
         <${Table} columns=${columns} rows=${pending} rowKey=${({ id }) => id} empty="No pending entries." />
         <footer>
+          <button disabled=${pending.length === 0} onClick=${() => act(giveBack(selection))}>Give back ${scope}…</button>
           <button disabled=${pending.length === 0} onClick=${() => act(claim(selection, candidates))}>Claim ${scope}…</button>
           <button disabled=${pending.length === 0} onClick=${() => act(acknowledge(selection))}>Acknowledge ${scope}…</button>
           <span class="hint" />
@@ -99,7 +102,7 @@ function PendingEntries({ of, group, changes, candidates, act, open }) {
     <//>`;
 }
 
-export function Group({ at, group, changes, act, open }) {
+export function Group({ at, group, nowMs, changes, act, open }) {
   const of = { ...at, group: group.name };
   const [count, setCount] = useState(CONSUMERS_PAGE);
   const poll = usePoll(count, REFRESH_MS, async () => {
@@ -110,7 +113,7 @@ export function Group({ at, group, changes, act, open }) {
   const active = (poll.data?.consumers ?? []).filter(({ stuck }) => !stuck).toSorted((a, b) => a.idle_ms - b.idle_ms);
   const candidates = active.map(({ name }) => name);
   return html`
-    <${Policy} of=${of} />
+    <${Policy} of=${of} nowMs=${nowMs} changes=${changes} act=${act} open=${open} />
     <div class="columns">
       <${Consumers} of=${of} poll=${poll} candidates=${candidates} act=${act} showMore=${() => setCount(count * 10)} />
       <${PendingEntries} of=${of} group=${group} changes=${changes} candidates=${candidates} act=${act} open=${open} />

@@ -2,6 +2,7 @@
 
 import { get, usePoll } from "./api.js";
 import { Chart, rates, record } from "./chart.js";
+import { Findings } from "./findings.js";
 import { bytes, duration, number, rate } from "./format.js";
 import { html, useEffect, useRef, useState } from "./libraries.js";
 import { Badge, Card, Failure, Loading, NameLink, Notice, Table, Tiles, link } from "./widgets.js";
@@ -19,6 +20,10 @@ const streamId = (stream) => `${stream.db}/${stream.key}`;
 
 export const age = (ms) => (ms >= OLD_MS ? html`<${Badge} tone="warn">${duration(ms)}<//>` : duration(ms));
 
+/** A stream's dead letters, as a link to each stream that holds some. */
+export const deadLetters = ({ db, dead_letters: targets }) =>
+  targets?.map(({ key, length }, at) => html`${at > 0 && " + "}<a class="dead" title="In ${key}" href=${link("stream", { db, key, letters: 1 })}>${number(length)}</a>`) ?? "0";
+
 /** Text without wildcards matches anywhere in a key. */
 const pattern = (search) => (!search ? null : /[*?]/.test(search) ? search : `*${search.replace(/\\\\|[[\]\\]/g, (c) => `\\${c[0]}`)}*`);
 
@@ -32,7 +37,9 @@ async function load(request, previous) {
   }
   // Partial totals would show as a drop followed by a spike.
   const totals = list.missing_shards.length === 0 ? list.totals : {};
-  return { ...list, first: request.offset + 1, samples: record(JSON.stringify([request.match, request.db]), { ms: list.now_ms, ...totals }) };
+  const series = request.match || request.db ? null : {};
+  const samples = await record(JSON.stringify([request.match, request.db]), { ms: list.now_ms, ...totals }, series);
+  return { ...list, first: request.offset + 1, samples };
 }
 
 function Search({ value, onChange }) {
@@ -62,6 +69,7 @@ function columns(sort, go) {
     sortable("Lag", "lag", "num wide", (stream) => number(stream.lag)),
     sortable("Pending", "pending", "num wide", (stream) => number(stream.pending)),
     sortable("Oldest pending", "oldest", "num", (stream) => age(stream.oldest_pending_ms)),
+    { title: "Dead letters", kind: "num wide", cell: deadLetters },
     { title: "Added/s", kind: "num wide", cell: (stream) => rate(stream.rate) },
     sortable("Length", "length", "num wide", (stream) => number(stream.length)),
     { title: "Groups", kind: "num wide", cell: (stream) => number(stream.group_count) },
@@ -103,6 +111,7 @@ export function StreamsPage({ params }) {
       <${Chart} title="Backlog" samples=${samples}
         series=${{ Lag: samples.map(({ lag }) => lag ?? null), Pending: samples.map(({ pending }) => pending ?? null) }} />
     </div>
+    <${Findings} />
     <${Card} title="Streams" tools=${tools}>
       ${!streams ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />

@@ -1,6 +1,7 @@
 // Small components that the pages share, and links between pages.
 
 import { queryString } from "./api.js";
+import { idTime } from "./format.js";
 import { html, useLayoutEffect, useRef } from "./libraries.js";
 
 /** A longer name is cut on screen. */
@@ -16,6 +17,10 @@ export function Name({ text }) {
 
 /** The server cuts very long names. Such a name could mean something else, so it links nowhere. */
 export const NameLink = ({ text, cut, href }) => (cut ? html`<${Name} text=${text} />` : html`<a href=${href}><${Name} text=${text} /></a>`);
+
+/** An entry ID with its time. With `open`, it is a link to the entry. */
+export const Id = ({ id, open }) => html`
+  ${open ? html`<button class="link" onClick=${() => open(id)}>${id}</button>` : id}<time>${idTime(id)}</time>`;
 
 export const Badge = ({ tone, children }) => html`<span class="badge ${tone}">${children}</span>`;
 

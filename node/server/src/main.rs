@@ -55,7 +55,10 @@ fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     match matches.subcommand() {
         Some(("dev", matches)) => launch::dev::run(matches, &hooks),
         Some(("start", matches)) => launch::start::run(matches, &hooks),
-        Some(("config", matches)) => print_settings(matches.get_one("redis-conf")),
+        Some(("config", matches)) => match matches.get_one::<String>("check") {
+            Some(file) => cli::check::run(file),
+            None => print_settings(matches.get_one("redis-conf")),
+        },
         _ => weir_cli::run(matches, cli::flags::command()),
     }
 }

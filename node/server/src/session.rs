@@ -36,6 +36,8 @@ pub struct Session {
     pub(crate) zero: Database,
     /// Whether `zero` comes from `plain-database`.
     pub(crate) follows_plain_database: bool,
+    /// HELLO gave the name of one of Weir's tools.
+    pub(crate) is_tool: bool,
     /// Between MULTI and EXEC.
     pub transaction: Option<Transaction>,
     /// WATCH: keys of one slot, and the versions that they had.
@@ -82,6 +84,7 @@ impl Session {
             database: Database::ZERO,
             zero: Database::ZERO,
             follows_plain_database: false,
+            is_tool: false,
             fieldsets: Fieldsets::default(),
             subscriptions: Subscriptions::default(),
             written: Written::default(),

@@ -1,5 +1,6 @@
 //! The connection that callers provide, and helpers for its replies.
 
+use crate::Name;
 use bytes::Bytes;
 use std::fmt;
 use weir_resp::Value;
@@ -9,7 +10,7 @@ pub trait Connection {
     /// An error reply, or a failure of the connection.
     type Error: From<UnexpectedReply>;
 
-    /// Sends a command and returns its reply. Every command of this module may be sent again after a lost reply.
+    /// Sends a command and returns its reply. After a lost reply, it may be sent again if [`Command::is_repeatable`].
     fn call(&mut self, command: Command) -> impl Future<Output = Result<Value, Self::Error>> + Send;
 }
 
@@ -32,6 +33,16 @@ impl Command {
     /// A read whose first argument is its key.
     pub(crate) fn read(name: &'static str, key: &Bytes, after: impl IntoIterator<Item = Bytes>) -> Command {
         Command { name, keys: vec![key.clone()], after: Vec::from_iter(after), ..Command::default() }
+    }
+
+    /// A write whose first argument is its key.
+    pub(crate) fn write(name: &'static str, key: &Name, after: Vec<Bytes>) -> Command {
+        Command { name, before: Vec::new(), keys: vec![key.into()], after, writes: true }
+    }
+
+    /// Whether a second run is harmless. A second XNACK could end another worker's attempt.
+    pub fn is_repeatable(&self) -> bool {
+        !matches!(self.name, "XADD" | "XNACK")
     }
 
     /// The name and all arguments, in order.
@@ -62,4 +73,32 @@ pub(crate) fn array(value: &Value) -> Result<&[Value], UnexpectedReply> {
 
 pub(crate) fn string(value: &Value) -> Result<&Bytes, UnexpectedReply> {
     value.bytes().ok_or(UnexpectedReply)
+}
+
+/// Alternating names and values.
+pub(crate) fn pairs(value: &Value) -> Result<Vec<(Bytes, Bytes)>, UnexpectedReply> {
+    let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
+    array(value)?.chunks_exact(2).map(pair).collect()
+}
+
+/// `None` unless it is an integer from 0.
+pub(crate) fn number(value: &Value) -> Option<u64> {
+    if let Value::Int(number) = value { u64::try_from(*number).ok() } else { None }
+}
+
+/// A value of a map, in RESP2 or RESP3.
+pub(crate) fn field<'a>(map: &'a Value, wanted: &str) -> Option<&'a Value> {
+    let is_wanted = |name: &Value| name.bytes().is_some_and(|name| name == wanted);
+    match map {
+        Value::Map(pairs) => pairs.iter().find(|(name, _)| is_wanted(name)).map(|(_, value)| value),
+        flat => flat.array()?.chunks_exact(2).find(|pair| is_wanted(&pair[0])).map(|pair| &pair[1]),
+    }
+}
+
+pub(crate) fn number_in(map: &Value, name: &str) -> Option<u64> {
+    number(field(map, name)?)
+}
+
+pub(crate) fn name_in(map: &Value, name: &str) -> Option<Name> {
+    Some(field(map, name)?.bytes()?[..].into())
 }

@@ -1,10 +1,10 @@
 //! The format of a dead letter.
 
 use crate::Name;
-use crate::dlq::connection::{UnexpectedReply, array, string};
+use crate::dlq::connection::{UnexpectedReply, array, pairs, string};
 use bytes::Bytes;
 use weir_resp::Value;
-use weir_types::{EntryId, parse_u64};
+use weir_types::{EntryId, hash_tag, parse_u64};
 
 /// The fields that the server and the Rust worker append, in this order.
 const TRAILER: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
@@ -59,20 +59,27 @@ pub fn short_name(bytes: &[u8]) -> Name {
     }
 }
 
+/// The key to which the Rust worker writes a stream's dead letters by default.
+pub fn default_key(stream: &[u8]) -> Vec<u8> {
+    if hash_tag(stream) == stream { [b"{", stream, b"}:dead"].concat() } else { [stream, b":dead"].concat() }
+}
+
 /// Any stream entry.
-pub(crate) struct Entry {
-    pub(crate) id: EntryId,
-    pub(crate) fields: Vec<(Bytes, Bytes)>,
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// Its ID.
+    pub id: EntryId,
+    /// Its fields and their values.
+    pub fields: Vec<(Bytes, Bytes)>,
 }
 
 impl Entry {
     /// Reads a reply like that of XRANGE.
     pub(crate) fn list(reply: &Value) -> Result<Vec<Entry>, UnexpectedReply> {
-        let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
         let entry = |row: &Value| match array(row)? {
             [id, fields] => Ok(Entry {
                 id: EntryId::parse(string(id)?, 0).map_err(|_| UnexpectedReply)?,
-                fields: array(fields)?.chunks_exact(2).map(pair).collect::<Result<_, _>>()?,
+                fields: pairs(fields)?,
             }),
             _ => Err(UnexpectedReply),
         };

@@ -3,7 +3,7 @@
 //! Everything is done with ordinary commands on the caller's [`Connection`], so the caller's permissions apply. Any client
 //! that may write to a stream can add an entry that looks like a letter, so no field of a letter is trusted.
 
-mod connection;
+pub(crate) mod connection;
 mod letter;
 mod policy;
 mod replay;
@@ -11,7 +11,7 @@ mod report;
 mod scan;
 
 pub use connection::{Command, Connection, UnexpectedReply};
-pub use letter::{Letter, short_name};
+pub use letter::{Entry, Letter, default_key, short_name};
 pub use policy::Policy;
 pub use replay::{Replay, purge};
 pub use report::{Outcome, Report, Row};

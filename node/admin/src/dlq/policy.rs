@@ -1,7 +1,7 @@
 //! The reply to `XINFO POLICY`.
 
 use crate::Name;
-use crate::dlq::connection::{UnexpectedReply, array};
+use crate::dlq::connection::{UnexpectedReply, array, field, number};
 use serde::Serialize;
 use weir_resp::{ErrorKind, Value};
 
@@ -38,19 +38,11 @@ impl Policy {
     /// # Errors
     /// The reply is not that of `XINFO POLICY`.
     pub fn parse(reply: &Value) -> Result<Option<Policy>, UnexpectedReply> {
-        let pairs: Vec<(&Value, &Value)> = match reply {
-            _ if reply.is_nil() => return Ok(None),
-            Value::Map(pairs) => pairs.iter().map(|(name, value)| (name, value)).collect(),
-            flat => array(flat)?.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect(),
-        };
-        let field = |wanted: &str| {
-            let found = pairs.iter().find(|(name, _)| name.bytes().is_some_and(|name| name == wanted));
-            found.map(|(_, value)| *value).ok_or(UnexpectedReply)
-        };
-        let number = |value: &Value| match value {
-            Value::Int(number) => u64::try_from(*number).map_err(|_| UnexpectedReply),
-            _ => Err(UnexpectedReply),
-        };
+        if reply.is_nil() {
+            return Ok(None);
+        }
+        let field = |name: &str| field(reply, name).ok_or(UnexpectedReply);
+        let number = |value: &Value| number(value).ok_or(UnexpectedReply);
         Ok(Some(Policy {
             ack_wait_ms: number(field("ackwait")?)?,
             backoff_ms: array(field("backoff")?)?.iter().map(number).collect::<Result<_, _>>()?,

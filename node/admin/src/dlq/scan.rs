@@ -69,6 +69,11 @@ impl Scan {
         self.next
     }
 
+    /// The last ID that it will read.
+    pub fn end(&self) -> EntryId {
+        self.last
+    }
+
     /// Reads up to `entries_max` entries, and returns the letters among them that match. Returns `None` at the end.
     ///
     /// # Errors
@@ -78,6 +83,24 @@ impl Scan {
         connection: &mut C,
         entries_max: u64,
     ) -> Result<Option<Vec<Letter>>, C::Error> {
+        let Some(entries) = self.next_entries(connection, entries_max).await? else { return Ok(None) };
+        let read = entries.len();
+        let mut letters: Vec<_> = entries.into_iter().filter_map(Letter::parse).collect();
+        self.other_entries += (read - letters.len()) as u64;
+        let Filter { stream, group, .. } = &self.filter;
+        letters.retain(|letter| {
+            stream.as_ref().is_none_or(|stream| *stream == letter.stream)
+                && group.as_ref().is_none_or(|group| *group == letter.group)
+        });
+        Ok(Some(letters))
+    }
+
+    /// The same for entries of any kind.
+    pub(crate) async fn next_entries<C: Connection>(
+        &mut self,
+        connection: &mut C,
+        entries_max: u64,
+    ) -> Result<Option<Vec<Entry>>, C::Error> {
         let Some(next) = self.next else { return Ok(None) };
         let mut entries = if self.filter.ids.is_some() {
             let reply = connection.call(Command::read("XRANGE", &self.key, [text(next), text(next)])).await?;
@@ -93,17 +116,9 @@ impl Scan {
             entries
         };
         entries.retain(|entry| entry.id <= self.last);
-        let read = entries.len();
-        self.examined += read as u64;
+        self.examined += entries.len() as u64;
         self.examined_bytes += entries.iter().map(Entry::bytes).sum::<u64>();
-        let mut letters: Vec<_> = entries.into_iter().filter_map(Letter::parse).collect();
-        self.other_entries += (read - letters.len()) as u64;
-        let Filter { stream, group, .. } = &self.filter;
-        letters.retain(|letter| {
-            stream.as_ref().is_none_or(|stream| *stream == letter.stream)
-                && group.as_ref().is_none_or(|group| *group == letter.group)
-        });
-        Ok(Some(letters))
+        Ok(Some(entries))
     }
 
     fn continue_at(&mut self, id: Option<EntryId>) {

@@ -4,7 +4,7 @@ use super::destination;
 use crate::progress::Meter;
 use crate::session::{POLL, Session};
 use crate::table::Table;
-use crate::terminal::{CheckFailed, note, print, print_json, printable};
+use crate::terminal::{CheckFailed, note, print, print_json, printable, unless_interrupted};
 use crate::{endpoint, flags};
 use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Command};
@@ -72,7 +72,10 @@ pub(super) async fn start(matches: &ArgMatches) -> Result<()> {
     meter.say("checking that all nodes can write to the destination");
     let mut status = ask(&mut session, &words).await?;
     if !matches.get_flag("no-wait") {
-        let waited = flags::within_timeout(matches, wait_for_bases(&mut session, &mut meter)).await;
+        let waited = flags::within_timeout(matches, Box::pin(wait_for_bases(&mut session, &mut meter)));
+        let waited = unless_interrupted(waited).await.context(
+            "interrupted. Archiving continues in the cluster: see `weir backup status`. To cancel it, run `weir backup stop`",
+        )?;
         status = Some(waited.context("timed out before the first base was complete; archiving continues")??);
     }
     drop(meter);

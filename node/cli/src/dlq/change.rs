@@ -10,6 +10,7 @@ use clap::ArgMatches;
 use indicatif::HumanCount;
 use serde_json::json;
 use weir_admin::dlq::{Outcome, Replay, Report};
+use weir_admin::repair::Origins;
 
 pub(super) async fn replay(mut letters: DeadLetters, matches: &ArgMatches) -> anyhow::Result<()> {
     let (dry_run, all_groups) = (matches.get_flag("dry-run"), matches.get_flag("all-groups"));
@@ -42,10 +43,11 @@ async fn replay_pass(
 ) -> anyhow::Result<Report> {
     let mut pass = letters.start(if replay.dry_run { "planning" } else { "replaying" }).await?;
     pass.total = total;
-    let mut report = Report::default();
+    let (mut report, mut origins) = (Report::default(), Origins::default());
     let run = async {
         while let Some(page) = pass.next(&mut letters.link).await? {
             replay.run(&mut letters.link, &page, &mut report).await?;
+            origins.add(&page);
             letters.filter.last = page.last().map(|letter| letter.id);
         }
         Ok(())
@@ -54,9 +56,14 @@ async fn replay_pass(
         Err(error) if replay.dry_run => return Err(error),
         Err(error) => return Err(interrupted(&error, "replayed", report.count(Outcome::is_replayed))),
         Ok(()) if pass.letters == 0 => letters.explain_none(pass).await,
-        Ok(()) => {}
+        Ok(()) if replay.dry_run => {}
+        Ok(()) => note_paused_keys(letters, &origins).await,
     }
     Ok(report)
+}
+
+async fn note_paused_keys(letters: &mut DeadLetters, origins: &Origins) {
+    origins.paused_keys(&mut letters.link).await.iter().for_each(|warning| note(warning));
 }
 
 fn print_report(report: &Report, dry_run: bool, json: bool) -> anyhow::Result<()> {
@@ -88,10 +95,12 @@ fn table(report: &Report) -> String {
 }
 
 pub(super) async fn purge(mut letters: DeadLetters, matches: &ArgMatches) -> anyhow::Result<()> {
-    let mut pass = letters.start("counting").await?;
+    let (mut pass, mut origins) = (letters.start("counting").await?, Origins::default());
     while let Some(page) = pass.next(&mut letters.link).await? {
+        origins.add(&page);
         letters.filter.last = page.last().map(|letter| letter.id);
     }
+    note_paused_keys(&mut letters, &origins).await;
     let (total, key, dry_run) = (pass.letters, key_name(&letters.key), matches.get_flag("dry-run"));
     let mut deleted = if dry_run { total } else { 0 };
     if total == 0 {

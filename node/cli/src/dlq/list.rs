@@ -18,6 +18,10 @@ const FIELDS_WIDTH: usize = 80;
 
 #[derive(Serialize)]
 struct JsonLetter {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    db: Option<u8>,
     id: String,
     stream: Name,
     group: Name,
@@ -27,12 +31,14 @@ struct JsonLetter {
     fields: Vec<Field>,
 }
 
-pub(super) async fn run(mut letters: DeadLetters, matches: &ArgMatches) -> anyhow::Result<()> {
+/// Returns the number of letters listed.
+pub(super) async fn run(letters: &mut DeadLetters, matches: &ArgMatches) -> anyhow::Result<u64> {
+    let place = (!matches.contains_id("key")).then(|| (Name::from(&letters.key[..]), letters.database));
     let format = Format { json: matches.get_flag("json"), full: matches.get_flag("full") };
     let count = matches.get_one("count").copied().filter(|_| !matches.get_flag("all")).unwrap_or(u64::MAX);
     let mut pass = letters.start("searching").await?;
     let (mut output, mut listed, mut next) =
-        (Output { format, lines: Vec::new(), rows: Vec::new(), bytes: 0 }, 0, None);
+        (Output { format, place, lines: Vec::new(), rows: Vec::new(), bytes: 0 }, 0, None);
     while next.is_none()
         && let Some(page) = pass.next(&mut letters.link).await?
     {
@@ -46,7 +52,7 @@ pub(super) async fn run(mut letters: DeadLetters, matches: &ArgMatches) -> anyho
             if output.is_full() {
                 pass.hide_progress();
                 if !output.flush()? {
-                    return Ok(());
+                    return Ok(listed);
                 }
             }
         }
@@ -55,18 +61,20 @@ pub(super) async fn run(mut letters: DeadLetters, matches: &ArgMatches) -> anyho
     output.flush()?;
     if let Some(next) = next {
         note(&format!("There are more: continue with --from {next}, or pass --all."));
-    } else if listed == 0 {
+    } else if listed == 0 && output.place.is_none() {
         letters.explain_none(pass).await;
         if !output.format.json {
             print("No dead letters match.")?;
         }
     }
-    Ok(())
+    Ok(listed)
 }
 
 /// The letters that are not printed yet, as lines of JSON or rows of a table.
 struct Output {
     format: Format,
+    /// The dead-letter stream and its database, if several are listed.
+    place: Option<(Name, u8)>,
     lines: Vec<String>,
     rows: Vec<[String; 7]>,
     bytes: usize,
@@ -81,7 +89,9 @@ impl Output {
         let (stream, group, reason) = (name(&letter.stream), name(&letter.group), name(&letter.reason));
         if json {
             let fields = self.format.fields(&letter.fields).collect();
-            let line = json_line(&JsonLetter { id, stream, group, source_id, deliveries, reason, fields })?;
+            let (key, db) = self.place.clone().unzip();
+            let line =
+                json_line(&JsonLetter { key, db, id, stream, group, source_id, deliveries, reason, fields })?;
             self.bytes += line.len();
             self.lines.push(line);
             return Ok(());
@@ -90,8 +100,15 @@ impl Output {
             |text: &str, width| truncate_str(text, if full { usize::MAX } else { width }, "...").into_owned();
         let reason = cut(&reason.to_string(), REASON_WIDTH);
         let fields = cut(self.format.pairs(&letter.fields).trim_start(), FIELDS_WIDTH);
-        let row =
-            [id, stream.to_string(), group.to_string(), source_id, deliveries.to_string(), reason, fields];
+        let row = [
+            crate::times::with_time(&id),
+            stream.to_string(),
+            group.to_string(),
+            source_id,
+            deliveries.to_string(),
+            reason,
+            fields,
+        ];
         self.bytes += row.iter().map(String::len).sum::<usize>();
         self.rows.push(row);
         Ok(())
@@ -107,7 +124,10 @@ impl Output {
             let mut table =
                 Table::new(&["ID", "STREAM", "GROUP", "SOURCE ID", ">DELIVERIES", "REASON", "FIELDS"]);
             self.rows.drain(..).for_each(|row| table.row(row));
-            self.lines.push(table.to_string());
+            self.lines.push(match &self.place {
+                Some((key, db)) => format!("{key} in database {db}:\n{table}\n"),
+                None => table.to_string(),
+            });
         }
         self.bytes = 0;
         Ok(self.lines.is_empty() || try_print(&std::mem::take(&mut self.lines).join("\n"))?)

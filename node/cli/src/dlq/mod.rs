@@ -1,5 +1,6 @@
 //! `weir dlq`: lists, replays and purges dead letters.
 
+mod all;
 mod change;
 mod list;
 mod stream;
@@ -17,6 +18,7 @@ const HELP: &str =
 DEADLETTER key of `XGROUP POLICY`, or by the Rust worker, by default to {STREAM}:dead.";
 
 const LIST_HELP: &str = "Examples:
+  weir dlq list                                      # every dead-letter stream, in all databases
   weir dlq list '{orders}:dead'                      # the oldest 50
   weir dlq list '{orders}:dead' --group billing --from 1700000000000
   weir dlq list failed --db 1 --id 1700000000000-0 --full
@@ -44,7 +46,7 @@ const FILTERS: [&str; 5] = ["id", "from", "to", "stream", "group"];
 
 pub(crate) fn command() -> Command {
     let list = subcommand("list", "List dead letters, oldest first", LIST_HELP).args([
-        option("count", "N", "List at most N letters")
+        option("count", "N", "List at most N letters of each dead-letter stream")
             .short('n')
             .value_parser(value_parser!(u64).range(1..))
             .default_value("50"),
@@ -75,7 +77,7 @@ pub(crate) fn command() -> Command {
 }
 
 fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Command {
-    let key = Arg::new("key").value_name("KEY").required(true).value_parser(value_parser!(Name));
+    let key = Arg::new("key").value_name("KEY").required(name != "list").value_parser(value_parser!(Name));
     let filters = [
         option("id", "ID,...", "Letters with these IDs in the dead-letter stream")
             .value_parser(id)
@@ -101,14 +103,17 @@ fn id(text: &str) -> Result<EntryId, &'static str> {
 }
 
 pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {
-    let letters = DeadLetters::connect(matches).await?;
+    if !matches.contains_id("key") {
+        return all::run(matches).await;
+    }
+    let mut letters = DeadLetters::connect(matches, None).await?;
     let bound = |flag, word| Some(format!(" {word} {}", times::describe(*matches.get_one(flag)?)));
     let range: String = [bound("from", "from"), bound("to", "up to")].into_iter().flatten().collect();
     if subcommand != "list" && !range.is_empty() {
         note(&format!("Selecting letters{range}."));
     }
     match subcommand {
-        "list" => list::run(letters, matches).await,
+        "list" => list::run(&mut letters, matches).await.map(drop),
         "replay" => change::replay(letters, matches).await,
         _ => change::purge(letters, matches).await,
     }

@@ -1,25 +1,19 @@
 //! The dead-letter stream and the filter that the flags name.
 
 use crate::endpoint::Endpoint;
-use crate::progress::Meter;
-use crate::terminal::{key_name, note, printable};
-use anyhow::{anyhow, bail};
+use crate::link::Link;
+use crate::progress::{Meter, PROGRESS_AFTER};
+use crate::terminal::{key_name, note};
+use anyhow::bail;
 use bytes::Bytes;
 use clap::ArgMatches;
 use indicatif::HumanCount;
-use std::time::Duration;
 use weir_admin::Name;
-use weir_admin::dlq::{Command, Connection, Filter, Letter, Policy, Scan};
-use weir_client::{Client, Value};
+use weir_admin::dlq::{Filter, Letter, Policy, Scan};
 use weir_env::time::Instant;
-use weir_resp::ErrorKind;
 
-/// The time limit of one command, with its retries.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit of a script. One that is sent again reports the letters of its first run as gone.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Shorter work shows no progress.
-const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd, \
+                           on both the dead-letter and the source stream";
 /// The most groups whose policies are read for a hint.
 const HINT_GROUPS_MAX: usize = 20;
 
@@ -31,12 +25,10 @@ pub(super) struct DeadLetters {
 }
 
 impl DeadLetters {
-    pub(super) async fn connect(matches: &ArgMatches) -> anyhow::Result<DeadLetters> {
-        let (endpoint, database) = Endpoint::with_database(matches)?;
-        let (options, database) = (
-            endpoint.client_options().name("weir-dlq").timeout(TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT),
-            database.unwrap_or(0),
-        );
+    /// `database` overrides the flags.
+    pub(super) async fn connect(matches: &ArgMatches, database: Option<u8>) -> anyhow::Result<DeadLetters> {
+        let (endpoint, given) = Endpoint::with_database(matches)?;
+        let database = database.or(given).unwrap_or(0);
         let name = |flag| matches.get_one::<Name>(flag).map(|name| Bytes::from(name.0.clone()));
         let filter = Filter {
             ids: matches.get_many("id").map(|ids| ids.copied().collect()),
@@ -48,7 +40,7 @@ impl DeadLetters {
         if filter.first.zip(filter.last).is_some_and(|(first, last)| first > last) {
             bail!("--from is after --to: swap them");
         }
-        let link = Link(crate::database::connect(endpoint, database, options).await?);
+        let link = Link::connect(endpoint, database, "weir-dlq", PERMISSIONS).await?;
         Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter })
     }
 
@@ -60,7 +52,7 @@ impl DeadLetters {
 
     /// Says why a pass found nothing. A missing key is no error, because the first letter creates it.
     pub(super) async fn explain_none(&self, pass: Pass) {
-        let (key, client, scan) = (key_name(&self.key), &self.link.0, pass.scan);
+        let (key, client, scan) = (key_name(&self.key), &self.link.client, pass.scan);
         if client.exists([&self.key]).await.is_ok_and(|count| count == 0) {
             return note(&format!(
                 "{key} does not exist: it has had no letter yet, or the key or --db is wrong"
@@ -126,28 +118,5 @@ impl Pass {
     /// Clears the terminal's last line for other output.
     pub(super) fn hide_progress(&mut self) {
         (self.meter, self.started) = (None, Instant::now());
-    }
-}
-
-pub(super) struct Link(Client);
-
-impl Connection for Link {
-    type Error = anyhow::Error;
-
-    async fn call(&mut self, command: Command) -> anyhow::Result<Value> {
-        let raw = self.0.raw(command.name).args(&command.before);
-        let raw = command.keys.iter().fold(raw, |raw, key| raw.key(key)).args(&command.after);
-        let reply = if command.writes { raw.is_idempotent() } else { raw.is_read() }.query().await;
-        reply.map_err(|error| {
-            let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
-            match error.server().map(|reply| ErrorKind::of(&reply.to_string())) {
-                Some(ErrorKind::WrongType) => anyhow!("{key} is not a stream: `weir streams` lists the streams"),
-                Some(ErrorKind::NoPermission) => anyhow!(
-                    "{text}: listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd, \
-                     on both the dead-letter and the source stream"
-                ),
-                _ => anyhow!(text),
-            }
-        })
     }
 }

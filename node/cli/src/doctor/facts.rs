@@ -4,10 +4,11 @@ use super::usage::{Size, Usage};
 use crate::connection::Failure;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::rc::Rc;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 use weir_admin::dlq::Policy;
+use weir_admin::repair::{Flow, KeyState};
 use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
@@ -175,7 +176,7 @@ impl StreamDetails {
 }
 
 pub(super) struct Group {
-    pub(super) stream: Rc<Stream>,
+    pub(super) stream: Arc<Stream>,
     pub(super) row: GroupRow,
     /// At least a second newer than `row` if the group has a large lag.
     pub(super) info: Fact<GroupInfo>,
@@ -186,6 +187,11 @@ pub(super) struct Group {
     pub(super) next_id: Fact<Option<EntryId>>,
     /// Its `exhausted` leaves out entries that are just being moved to the dead-letter stream.
     pub(super) policy: Fact<Option<Policy>>,
+    /// Whether the policy has RATE or KEYRATE.
+    pub(super) has_rate: bool,
+    pub(super) flow: Fact<Flow>,
+    /// The keys with the longest wait.
+    pub(super) keys: Fact<Vec<KeyState>>,
 }
 
 /// A group with a smaller lag is not behind.
@@ -217,7 +223,9 @@ impl Context {
             now_ms: cluster.keyspace.as_ref().map_or(0, |keyspace| keyspace.now_ms),
             stale_after,
             blocked_clients: counts("blocked_clients").flatten().sum(),
-            connected_clients: counts("connected_clients").sum(),
+            connected_clients: counts("connected_clients")
+                .sum::<Option<u64>>()
+                .filter(|_| !cluster.nodes.is_empty()),
             resources,
         }
     }

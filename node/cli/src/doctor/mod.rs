@@ -1,15 +1,17 @@
-//! `weir doctor`, and the same checks for a node that starts.
+//! `weir doctor`, and the same checks for a node that starts and for the console.
 //!
 //! `collect` reads facts from the cluster, `checks` judges them without IO, and `report` groups the results.
 
 mod checks;
 mod collect;
+mod embedded;
 mod facts;
 mod render;
 mod report;
 mod startup;
 mod usage;
 
+pub use embedded::diagnose;
 pub use startup::startup_warnings;
 
 use crate::flags::{self, option, switch};
@@ -18,13 +20,17 @@ use crate::{endpoint, session::Session};
 use clap::builder::PossibleValuesParser;
 use clap::{ArgAction, ArgMatches, Command, value_parser};
 use collect::{Inspector, Listing};
-use facts::{Cluster, Context, Gap};
+use facts::{Cluster, Context, Fact, Gap, Node};
 use report::{Report, Severity};
 use std::time::Duration;
+use weir_admin::Status;
 use weir_env::time::Instant;
 
 /// Streams that have not been inspected after this long are reported as not checked.
 const INSPECTION_MAX: Duration = Duration::from_secs(60);
+
+/// The default of `--stale-after`.
+const STALE_AFTER: Duration = Duration::from_secs(300);
 
 const HELP: &str = "Examples:
   weir doctor --url redis://:secret@10.0.0.1:7001
@@ -59,6 +65,7 @@ pub(crate) fn command() -> Command {
             option("streams", "COUNT", "Inspect this many streams, the worst first")
                 .value_parser(value_parser!(u16).range(1..=10_000))
                 .default_value("200"),
+            flags::database("Inspect only the streams of this database [default: all]"),
             flags::json(),
             flags::yes().hide(true),
         ])
@@ -89,25 +96,41 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
 }
 
 async fn examine(matches: &ArgMatches, report: &mut Report) -> anyhow::Result<()> {
-    let mut inspector = Inspector::connect(matches).await?;
-    let status = Session::new(matches)?.status().await.map_err(Gap::from);
+    // The database in an application's URL does not narrow the checks.
+    let endpoint = || endpoint::Endpoint::with_database(matches).map(|(endpoint, _)| endpoint);
+    let mut inspector = Inspector::connect(endpoint()?).await?;
+    let status = Session::at(endpoint()?)?.status().await.map_err(Gap::from);
     let nodes = inspector.nodes(&status).await;
-    let listing = inspector.list(matches.get_one::<u16>("streams").copied().unwrap_or(1).into()).await;
+    let listing = inspector
+        .list(matches.get_one::<u16>("streams").copied().unwrap_or(1).into(), matches.get_one("db").copied())
+        .await;
     if let (Err(why), Err(_)) = (&status, &listing)
         && nodes.iter().all(|node| node.info.is_err())
     {
         anyhow::bail!("nothing could be checked: {why}");
     }
+    let stale_after = matches.get_one("stale-after").copied().unwrap_or(STALE_AFTER);
+    judge(&mut inspector, status, nodes, listing, stale_after, report).await;
+    Ok(())
+}
+
+async fn judge(
+    inspector: &mut Inspector,
+    status: Fact<Status>,
+    nodes: Vec<Node>,
+    listing: Fact<Listing>,
+    stale_after: Duration,
+    report: &mut Report,
+) {
     let keyspace = listing.as_ref().map(|listing| listing.keyspace.clone()).map_err(Gap::from);
     let cluster = Cluster { status, nodes, keyspace };
-    let stale_after = matches.get_one("stale-after").copied().unwrap_or_default();
-    let context = Context::new(&cluster, stale_after);
+    let mut context = Context::new(&cluster, stale_after);
+    context.blocked_clients = context.blocked_clients.max(inspector.blocked_clients());
     checks::cluster(&cluster, &context, report);
     match listing {
-        Ok(listing) => examine_streams(&mut inspector, listing, &context, report).await,
+        Ok(listing) => examine_streams(inspector, listing, &context, report).await,
         Err(why) => report.skip(checks::stream_codes(), "all streams", &why),
     }
-    Ok(())
 }
 
 /// Holds the facts of one stream at a time.

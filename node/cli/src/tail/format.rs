@@ -1,11 +1,11 @@
 //! One line per entry, as text or JSON.
 
 use crate::terminal::json_line;
+use crate::times;
 use bytes::Bytes;
 use indicatif::HumanBytes;
 use serde::Serialize;
 use weir_admin::Name;
-use weir_client::Entry;
 
 /// Longer fields and values are cut, unless `--full` is given.
 const BYTES_MAX: usize = 256;
@@ -18,6 +18,8 @@ pub(crate) struct Format {
 #[derive(Serialize)]
 struct JsonEntry {
     id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
     /// A list, because a name may occur twice.
     fields: Vec<Field>,
 }
@@ -34,14 +36,17 @@ pub(crate) struct Field {
 }
 
 impl Format {
-    pub(crate) fn line(&self, entry: &Entry) -> anyhow::Result<String> {
+    pub(crate) fn line(
+        &self,
+        id: String,
+        fields: &[(Bytes, Bytes)],
+        with_time: bool,
+    ) -> anyhow::Result<String> {
         if self.json {
-            return json_line(&JsonEntry {
-                id: entry.id.to_string(),
-                fields: self.fields(&entry.fields).collect(),
-            });
+            let time = with_time.then(|| times::of_id(&id)).flatten();
+            return json_line(&JsonEntry { id, time, fields: self.fields(fields).collect() });
         }
-        Ok(format!("{} {}", entry.id, self.pairs(&entry.fields)))
+        Ok(format!("{} {}", if with_time { times::with_time(&id) } else { id }, self.pairs(fields)))
     }
 
     pub(crate) fn fields(&self, fields: &[(Bytes, Bytes)]) -> impl Iterator<Item = Field> {

@@ -9,6 +9,7 @@ use crate::times;
 use anyhow::{anyhow, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use format::Format;
+use std::io::IsTerminal;
 use std::time::Duration;
 use weir_admin::Name;
 use weir_client::{Client, Entry, EntryId, Error};
@@ -49,6 +50,7 @@ pub(crate) fn command() -> Command {
             switch("follow", "Wait for new entries, which is the default")
                 .short('f')
                 .conflicts_with("no-follow"),
+            switch("time", "Show the time in each ID, which is the default on a terminal"),
             switch("full", "Do not cut fields and values after 256 bytes"),
             flags::database("Database of the stream [default: that of the URL, or 0]"),
             switch("json", "Print each entry as one line of JSON"),
@@ -64,6 +66,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
         client: crate::database::connect(endpoint, database.unwrap_or(0), options).await?,
         key: matches.get_one::<Name>("stream").cloned().unwrap_or_default().0,
         follow: !matches.get_flag("no-follow"),
+        with_time: matches.get_flag("time") || std::io::stdout().is_terminal() && !matches.get_flag("json"),
         format: Format { json: matches.get_flag("json"), full: matches.get_flag("full") },
     };
     let from = matches.get_one::<weir_types::EntryId>("from").map(|id| EntryId::new(id.ms, id.seq));
@@ -78,6 +81,7 @@ struct Tail {
     client: Client,
     key: Vec<u8>,
     follow: bool,
+    with_time: bool,
     format: Format,
 }
 
@@ -99,7 +103,9 @@ impl Tail {
                 break;
             }
             let wanted = entries.iter().take_while(|entry| entry.id <= end);
-            let lines = wanted.map(|entry| self.format.line(entry)).collect::<anyhow::Result<Vec<_>>>()?;
+            let lines = wanted
+                .map(|entry| self.format.line(entry.id.to_string(), &entry.fields, self.with_time))
+                .collect::<anyhow::Result<Vec<_>>>()?;
             if !lines.is_empty() && !try_print(&lines.join("\n"))? {
                 break;
             }

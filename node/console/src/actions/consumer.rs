@@ -45,7 +45,7 @@ pub(crate) async fn delete(caller: Caller, Body(request): Body<Delete>) -> Reply
         let policy = link.call(&command!["XINFO", "POLICY", key, group]).await;
         let warning = match policy.is_ok_and(|policy| matches!(Policy::parse(&policy), Ok(Some(_)))) {
             true => format!("The group's policy takes back its {held}, which counts as a failed attempt."),
-            false => format!("Its {held} will never be delivered again. To keep them, claim them first."),
+            false => format!("Its {held} will never be delivered again. To keep them, give them back first."),
         };
         let warnings = if found.pending > 0 { vec![warning] } else { Vec::new() };
         let summary = format!(

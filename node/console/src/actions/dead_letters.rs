@@ -8,6 +8,7 @@ use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
 use weir_admin::dlq::{Filter, Letter, Outcome, Replay, Report, Scan};
+use weir_admin::repair::Origins;
 use weir_stream::EntryId;
 
 /// The most entries that one action reads, and their size, so that it ends within the time limit of a request.
@@ -40,6 +41,7 @@ struct Pass {
     scan: Scan,
     /// The last matching letter so far.
     last: Option<EntryId>,
+    origins: Origins,
 }
 
 impl Pass {
@@ -57,7 +59,11 @@ impl Pass {
             stream: of.stream.as_ref().map(Argument::to_bytes),
             group: of.group.as_ref().map(Argument::to_bytes),
         };
-        Ok(Pass { scan: Scan::start(link, of.key.to_bytes(), filter).await?, last: None })
+        Ok(Pass {
+            scan: Scan::start(link, of.key.to_bytes(), filter).await?,
+            last: None,
+            origins: Origins::default(),
+        })
     }
 
     async fn next(&mut self, link: &mut Link) -> Result<Option<Vec<Letter>>, ApiError> {
@@ -66,6 +72,7 @@ impl Pass {
         }
         let page = self.scan.next_page(link, u64::MAX).await?;
         self.last = page.iter().flatten().last().map(|letter| letter.id).or(self.last);
+        self.origins.add(page.as_deref().unwrap_or_default());
         Ok(page)
     }
 
@@ -117,6 +124,7 @@ pub(crate) async fn replay(caller: Caller, Body(request): Body<Selection>) -> Re
     }
     warnings.extend(pass.limit());
     if request.confirm {
+        warnings.extend(pass.origins.paused_keys(&mut link).await);
         let summary = format!("Replayed {}.{routes}", letters(replayed));
         return done_with_warnings(&caller, (&request.key, request.db), replayed, summary, warnings);
     }
@@ -149,15 +157,16 @@ pub(crate) async fn purge(caller: Caller, Body(request): Body<Selection>) -> Rep
     };
     let result = run.await;
     result.map_err(|error| if request.confirm { interrupted(error, count) } else { error })?;
-    let limit = Vec::from_iter(pass.limit());
+    let mut warnings = pass.origins.paused_keys(&mut link).await;
+    warnings.extend(pass.limit());
     if request.confirm {
         let summary = format!("Deleted {}.", letters(count));
-        return done_with_warnings(&caller, (&request.key, request.db), count, summary, limit);
+        return done_with_warnings(&caller, (&request.key, request.db), count, summary, warnings);
     }
     if count == 0 {
-        return preview_without_effect("No dead letter matches.", limit);
+        return preview_without_effect("No dead letter matches.", warnings);
     }
-    let warnings = [vec!["They can no longer be replayed.".to_owned()], limit].concat();
+    warnings.insert(0, "They can no longer be replayed.".to_owned());
     preview(count, format!("Deletes {}.", letters(count)), warnings, pass.pin(request))
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod consumer;
 pub(crate) mod dead_letters;
 pub(crate) mod pending;
 pub(crate) mod position;
+pub(crate) mod repair;
 
 use crate::auth::Caller;
 use crate::error::ApiError;

@@ -1,10 +1,10 @@
-//! Claims and acknowledges pending entries.
+//! Gives back, claims and acknowledges pending entries.
 
 use super::{Reply, done, entries, nothing_to_do, preview};
 use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::extract::{Body, entry_id};
-use crate::groups::{Pending, PendingFilter, all_consumers, pending_rows};
+use crate::groups::all_consumers;
 use crate::link::{Link, array, command, number};
 use crate::listing::split;
 use crate::state::Console;
@@ -13,14 +13,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use weir_admin::Name;
+use weir_admin::repair::{GiveBack, Pending, PendingFilter};
 use weir_resp::Value;
 use weir_stream::EntryId;
 
-/// The most entries of one action, and the most that a request may list.
-const SELECTED_MAX: usize = 100_000;
+/// The most IDs that a request may list.
 const LISTED_MAX: usize = 200;
-/// Entries per command.
-const CHUNK: usize = 2000;
 
 /// Pending entries of a group. All filters apply; without any, it is the whole pending list.
 #[derive(Serialize, Deserialize)]
@@ -40,6 +38,9 @@ pub(crate) struct Selection {
     as_of_ms: Option<u64>,
     /// The consumer that claims them.
     to: Option<Name>,
+    /// For giving back: the ACKWAIT of a new policy, if the group has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ack_wait_ms: Option<u64>,
     /// Refuse if the selection is larger.
     expect: Option<usize>,
     #[serde(default)]
@@ -47,7 +48,13 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    async fn resolve(&self, link: &mut Link, now_ms: u64) -> Result<Vec<Pending>, ApiError> {
+    /// Entries without an owner match any `min_idle_ms`, unless `owned_only` is set.
+    async fn resolve(
+        &self,
+        link: &mut Link,
+        now_ms: u64,
+        owned_only: bool,
+    ) -> Result<Vec<Pending>, ApiError> {
         let Self { key, group, .. } = self;
         let min_idle_ms =
             self.min_idle_ms.saturating_add(now_ms.saturating_sub(self.as_of_ms.unwrap_or(now_ms)));
@@ -64,19 +71,15 @@ impl Selection {
             let ids: BTreeSet<_> = ids.iter().map(|id| entry_id("ids", id)).collect::<Result<_, _>>()?;
             let ids = ids.iter().filter(|id| (first..=last).contains(id));
             for id in ids.clone() {
-                link.send(&filter.command(*id, *id, 1)).await?;
+                link.send(&filter.command(*id, *id, 1).into_words()).await?;
             }
             for _ in ids {
-                selected.extend(pending_rows(&link.receive().await?)?);
+                selected.extend(Pending::list(&link.receive().await?)?);
             }
         } else {
-            let mut next = Some(first);
-            while let Some(first) = next.filter(|_| selected.len() < SELECTED_MAX) {
-                let rows = pending_rows(&link.call(&filter.command(first, last, CHUNK)).await?)?;
-                next = rows.last().filter(|_| rows.len() == CHUNK).and_then(|row| row.id.next());
-                selected.extend(rows);
-            }
+            selected = filter.select(link, first, last).await?;
         }
+        selected.retain(|row| row.idle_ms.is_some() || !owned_only);
         match self.expect {
             Some(expected) if selected.len() > expected => Err(ApiError::changed(format_args!(
                 "{} match now",
@@ -97,7 +100,7 @@ impl Selection {
         let (Some(first), Some(last)) = (selected.first(), selected.last()) else {
             return nothing_to_do("No pending entry matches.");
         };
-        if selected.len() >= SELECTED_MAX {
+        if selected.len() >= Pending::SELECTED_MAX {
             warnings.push("This is the limit of one action. Repeat it for the remaining entries.".to_owned());
         }
         let count = selected.len() as u64;
@@ -123,7 +126,7 @@ async fn apply(
     count: impl Fn(&Value) -> Result<u64, ApiError>,
 ) -> Result<u64, ApiError> {
     let mut total = 0;
-    for chunk in selected.chunks(CHUNK) {
+    for chunk in selected.chunks(Pending::CHUNK) {
         let request = build(chunk, chunk.iter().flat_map(|row| command![row.id]).collect());
         total += match link.call(&request).await {
             Ok(reply) => count(&reply)?,
@@ -134,17 +137,49 @@ async fn apply(
     Ok(total)
 }
 
-/// A lower bound on how many of the `count` selected IDs in the range were trimmed or deleted.
-async fn missing_entries(
-    link: &mut Link,
-    of: &Selection,
-    range: Option<(EntryId, EntryId)>,
-    count: usize,
-) -> Result<u64, ApiError> {
-    let Some((first, last)) = range else { return Ok(0) };
-    let (_, before) = split(link, &of.key, of.db, command!["AT", first]).await?;
-    let (_, through) = split(link, &of.key, of.db, command!["AT", last.next().unwrap_or(last)]).await?;
-    Ok((count as u64).saturating_sub(through.entries_before.saturating_sub(before.entries_before)))
+/// Warns if some of the selected entries were trimmed or deleted.
+async fn missing_entries(link: &mut Link, of: &Selection, selected: &[Pending]) -> Option<String> {
+    let (first, last) = (selected.first()?.id, selected.last()?.id);
+    let (_, before) = split(link, &of.key, of.db, command!["AT", first]).await.ok()?;
+    let (_, through) = split(link, &of.key, of.db, command!["AT", last.next().unwrap_or(last)]).await.ok()?;
+    let gone =
+        (selected.len() as u64).saturating_sub(through.entries_before.saturating_sub(before.entries_before));
+    (gone > 0).then(|| {
+        format!(
+            "At least {} left the stream, and will be removed from the pending list instead.",
+            entries(gone, "")
+        )
+    })
+}
+
+pub(crate) async fn give_back(
+    State(console): State<Console>,
+    caller: Caller,
+    Body(request): Body<Selection>,
+) -> Reply {
+    let Selection { key, group, .. } = &request;
+    if request.to.is_some() {
+        return Err(ApiError::invalid("`to` belongs to a claim; select by `consumer`"));
+    }
+    caller.require(&command!["XNACK", key, group, "SILENT", "IDS", "1", "0-0"])?;
+    let mut link = caller.connect(request.db).await?;
+    let Some(give_back) = GiveBack::prepare(&mut link, key, group, request.ack_wait_ms).await? else {
+        let why = format!("{}; create one with `ack_wait_ms`", GiveBack::NEEDS_POLICY);
+        return Err(ApiError::new(http::StatusCode::BAD_REQUEST, "no-policy", why));
+    };
+    if let Some(policy) = give_back.policy_command() {
+        caller.require(&policy.into_words())?;
+    }
+    let selected = request.resolve(&mut link, console.env.clock.wall_ms(), request.min_idle_ms > 0).await?;
+    if !request.confirm {
+        let mut warnings = give_back.warnings(&selected);
+        warnings.extend(missing_entries(&mut link, &request, &selected).await);
+        let object = ", for any worker of the group";
+        return request.preview(&selected, console.env.clock.wall_ms(), "Gives back", object, warnings);
+    }
+    let count =
+        give_back.run(&mut link, &selected).await.map_err(|error| error.with_note(GiveBack::INTERRUPTED))?;
+    done(&caller, (key, request.db), count, format!("Gave back {} to group {group}.", entries(count, "")))
 }
 
 pub(crate) async fn claim(
@@ -157,18 +192,12 @@ pub(crate) async fn claim(
     let to = to.ok_or_else(|| ApiError::invalid("`to` must name the consumer that takes the entries"))?;
     caller.require(&command!["XCLAIM", key, group, to, "0", "0-0"])?;
     let mut link = caller.connect(request.db).await?;
-    let selected = request.resolve(&mut link, console.env.clock.wall_ms()).await?;
+    let selected = request.resolve(&mut link, console.env.clock.wall_ms(), false).await?;
     if !request.confirm {
         let mut warnings = vec![format!(
-            "{to} receives them when it reads its own pending entries (XREADGROUP with ID 0), not through `>`."
+            "{to} receives them when it reads its own pending entries (XREADGROUP with ID 0), not through `>`. For such workers, give them back instead."
         )];
-        let ids = selected.first().zip(selected.last()).map(|(first, last)| (first.id, last.id));
-        if let Ok(gone @ 1..) = missing_entries(&mut link, &request, ids, selected.len()).await {
-            let gone = entries(gone, "");
-            warnings.push(format!(
-                "At least {gone} left the stream, and will be removed from the pending list instead."
-            ));
-        }
+        warnings.extend(missing_entries(&mut link, &request, &selected).await);
         let consumers = all_consumers(&mut link, key, group).await;
         if consumers.is_ok_and(|consumers| consumers.iter().all(|consumer| consumer.name != *to)) {
             warnings.push(format!("The group has no consumer named {to}; it will be created."));
@@ -185,7 +214,7 @@ pub(crate) async fn claim(
     let mut summary = format!("Claimed {} of group {group} for consumer {to}.", entries(claimed, ""));
     if let skipped @ 1.. = selected.len() as u64 - claimed {
         summary += &format!(
-            " Not claimed: {}, either acknowledged or redelivered meanwhile, or gone from the stream and now no longer pending.",
+            " Not claimed: {}, either acknowledged or redelivered meanwhile, held back by a pause, rate or key, or gone from the stream and now no longer pending.",
             entries(skipped, "")
         );
     }
@@ -203,7 +232,7 @@ pub(crate) async fn acknowledge(
     }
     caller.require(&command!["XACK", key, group, "0-0"])?;
     let mut link = caller.connect(request.db).await?;
-    let selected = request.resolve(&mut link, console.env.clock.wall_ms()).await?;
+    let selected = request.resolve(&mut link, console.env.clock.wall_ms(), false).await?;
     if !request.confirm {
         let warning =
             format!("Group {group} will not receive them again, whether or not they were processed.");

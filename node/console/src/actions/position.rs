@@ -7,6 +7,7 @@ use crate::extract::{Body, entry_id};
 use crate::link::{command, number};
 use crate::listing::{describe, split};
 use serde::{Deserialize, Serialize};
+use weir_admin::repair::Flow;
 use weir_admin::{GroupRow, Name};
 use weir_stream::EntryId;
 
@@ -125,7 +126,7 @@ pub(crate) async fn set_position(caller: Caller, Body(request): Body<SetPosition
         link.call(&command!["XGROUP", "SETID", key, name, id]).await?;
         return done(&caller, (key, *db), affected, format!("Moved group {name} from {from} to {id}."));
     }
-    let warnings = match direction {
+    let mut warnings = match direction {
         std::cmp::Ordering::Equal => return nothing_to_do("The group is already at this position."),
         std::cmp::Ordering::Greater => vec![format!("The group skips {}.", undelivered(affected, group))],
         std::cmp::Ordering::Less => vec![
@@ -137,6 +138,13 @@ pub(crate) async fn set_position(caller: Caller, Body(request): Body<SetPosition
                 .to_owned(),
         ],
     };
+    let flow = Flow::or_default(&mut link, key, name).await;
+    if flow.queued > 0 && lag > 0 {
+        warnings.push(format!("Keys deliver out of ID order. Entries after {id} that the group has already finished are delivered again."));
+    }
+    if flow.has_keys() {
+        warnings.push("Pending entries keep holding their keys, and paused keys stay paused.".to_owned());
+    }
     let summary = format!("Moves group {name} from {from} to {id}, leaving {} to deliver.", entries(lag, ""));
     preview(
         affected,

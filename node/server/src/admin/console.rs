@@ -1,22 +1,34 @@
 //! Connects the console to this node.
 
+use crate::client::Kind;
 use crate::frontend::listener::connect_in_process;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::io::DuplexStream;
+use weir_admin::{Name, Sample};
 use weir_cluster::acl::check::{Checked, Denied};
 use weir_cluster::acl::directory::Directory;
 use weir_command::table::Row;
 use weir_console::{Backend, Peer};
+use weir_env::{Addressed, BoxFuture, BoxStream};
 
 const CLIENT_NAME: &str = "weir-console";
+
+/// Records the history of the console's charts for as long as it is polled. Returns at once if the console is off.
+pub fn record_history(node: &Node) -> BoxFuture<'_, ()> {
+    Box::pin(async {
+        if node.config.console {
+            node.lister.record_history().await;
+        }
+    })
+}
 
 pub(super) struct NodeBackend(pub(super) Arc<Node>);
 
 impl Backend for NodeBackend {
     fn connect(&self, peer: &Peer, user: Option<Arc<Checked>>) -> DuplexStream {
-        connect_in_process(&self.0, CLIENT_NAME, peer.addr, peer.local_addr, user)
+        connect_in_process(&self.0, CLIENT_NAME, Kind::Whole, peer.addr, peer.local_addr, user)
     }
 
     fn users(&self) -> &Directory {
@@ -40,5 +52,27 @@ impl Backend for NodeBackend {
 
     fn name(&self) -> &str {
         &self.0.config.name
+    }
+
+    fn diagnose(
+        &self,
+        peer: &Peer,
+        user: &Arc<Checked>,
+        sees_cluster: bool,
+        only: Option<(u8, Name)>,
+        streams: usize,
+    ) -> Option<BoxFuture<'static, String>> {
+        let Peer { addr: peer_addr, local_addr, .. } = *peer;
+        let connect = |kind: Kind| -> BoxStream {
+            let inner =
+                connect_in_process(&self.0, CLIENT_NAME, kind, peer_addr, local_addr, Some(user.clone()));
+            Box::new(Addressed { inner, peer_addr, local_addr })
+        };
+        let own = sees_cluster.then(|| connect(Kind::Plain));
+        Some(Box::pin(weir_cli::diagnose(connect(Kind::Whole), own, only, streams)))
+    }
+
+    fn history(&self, user: &Checked, series: Option<(u8, Name, Option<Name>)>) -> Vec<Sample> {
+        self.0.lister.history(user, &series)
     }
 }

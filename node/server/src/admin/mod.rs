@@ -9,6 +9,7 @@ pub(crate) mod probes;
 mod routes;
 mod site;
 
+pub use console::record_history;
 pub use site::Site;
 
 use axum::Router;

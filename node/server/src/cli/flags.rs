@@ -38,6 +38,7 @@ const DEV_EXAMPLES: &str = "Examples:
 
 const CONFIG_EXAMPLES: &str = "Examples:
   weir config > weir.toml                           # start from the defaults
+  weir config --check weir.toml                     # exit with 1 if a node would refuse it
   weir config --redis-conf redis.conf > weir.toml   # translate a Redis configuration";
 
 /// Settings that identify or place one node, which `weir dev` decides itself.
@@ -92,6 +93,13 @@ pub(crate) fn command() -> Command {
             Command::new("config")
                 .about("Print all settings with their defaults and descriptions, as TOML")
                 .after_help(CONFIG_EXAMPLES)
+                .arg(
+                    Arg::new("check")
+                        .long("check")
+                        .value_name("FILE")
+                        .conflicts_with("redis-conf")
+                        .help("Validate a settings file and the certificates that it names"),
+                )
                 .arg(
                     Arg::new("redis-conf").long("redis-conf").value_name("FILE").help(
                         "Translate a redis.conf to TOML and list the directives that have no equivalent",

@@ -111,11 +111,12 @@ fn admit(
     }
 }
 
-/// Opens a plain-port connection within the process, on behalf of `addr`. The caller has authenticated `user`, applied
+/// Opens a connection within the process, on behalf of `addr`. The caller has authenticated `user`, applied
 /// protected mode, and bounds the number of such connections; they are admitted even at `maxclients`.
 pub(crate) fn connect_in_process(
     node: &Arc<Node>,
     name: &'static str,
+    kind: Kind,
     addr: SocketAddr,
     local_addr: SocketAddr,
     user: Option<Arc<Checked>>,
@@ -123,7 +124,7 @@ pub(crate) fn connect_in_process(
     let (near, inner) = tokio::io::duplex(PIPE_BYTES);
     let backlog = Backlog::new(node.settings.client_output_buffer_limit.size());
     let now = node.env.clock.mono();
-    if let Some(client) = node.clients.register(usize::MAX, addr, local_addr, Kind::Whole, now, backlog) {
+    if let Some(client) = node.clients.register(usize::MAX, addr, local_addr, kind, now, backlog) {
         client.update(|state| state.name = name.into());
         let mut session = Session::new(client, &node.acl);
         if let Some(user) = user {

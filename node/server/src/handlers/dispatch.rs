@@ -84,6 +84,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             if let Some(name) = name {
                 if weir_admin::is_tool(&name) {
                     session.set_zero(None);
+                    session.is_tool = true;
                 }
                 session.client.update(|state| state.name = name);
             }

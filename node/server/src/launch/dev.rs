@@ -150,6 +150,8 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
         };
         let ready = format!("ready {} nodes on {host}, client ports {}", nodes.len(), shown.join(", "));
         announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data})"));
+        let histories = nodes.iter().map(|node| weir_server::admin::record_history(node.node()));
+        futures_util::future::select_all(histories).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {

@@ -53,6 +53,7 @@ async fn serve(config: &Config, hooks: &Hooks) -> anyhow::Result<()> {
         let ready = async {
             running.ready().await;
             announce(&format!("{}\n{}", ready_line(&running), hints(config)));
+            weir_server::admin::record_history(running.node()).await;
             std::future::pending().await
         };
         let failure = tokio::select! {

@@ -45,6 +45,8 @@ impl Pattern<'_> {
 pub(super) struct Filter<'a> {
     /// A key must match one pattern of each list.
     lists: Vec<Vec<Pattern<'a>>>,
+    /// Whether the first list is the user's.
+    is_restricted: bool,
     spent: Duration,
 }
 
@@ -53,7 +55,13 @@ impl<'a> Filter<'a> {
         // Permissions come first, so that MATCH reveals nothing about other keys.
         let lists = [request.readable.as_deref(), request.query.pattern.as_ref().map(std::slice::from_ref)];
         let lists = lists.into_iter().flatten().map(|list| list.iter().map(Pattern::new).collect());
-        Filter { lists: lists.collect(), spent: Duration::ZERO }
+        Filter { lists: lists.collect(), is_restricted: request.readable.is_some(), spent: Duration::ZERO }
+    }
+
+    /// Ignores MATCH.
+    pub(super) fn may_read(&mut self, key: &[u8]) -> bool {
+        !self.is_restricted
+            || self.lists[0].iter().any(|pattern| pattern.matches(key, &mut self.spent) == Ok(true))
     }
 
     /// The error is the reply to the client.

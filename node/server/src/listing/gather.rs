@@ -52,12 +52,13 @@ impl Lister {
         let (databases, readable) = (databases(&user, &query), readable(&user));
         let request = Request { query, databases, readable, now_ms, shards: Vec::new() };
         let gathered = self.gather(&request).await;
-        let reply = gathered.and_then(|(parts, missing)| in_place(|| merge(&request, parts, missing)));
+        let reply = gathered
+            .and_then(|(parts, missing)| in_place(|| messages::encode(&merge(&request, parts, missing)?)));
         reply.map_or_else(error, Reply::Bulk)
     }
 
     /// Returns the parts and the missing shards.
-    async fn gather(self: &Arc<Self>, request: &Request) -> Result<(Vec<Part>, Vec<u32>), String> {
+    pub(super) async fn gather(self: &Arc<Self>, request: &Request) -> Result<(Vec<Part>, Vec<u32>), String> {
         let (began, mut left) = (Instant::now(), wanted_slots(request));
         let (mut parts, mut silent, mut has_failures) = (Vec::new(), BTreeSet::new(), false);
         loop {
@@ -124,7 +125,7 @@ impl Lister {
 }
 
 /// The databases that `query` selects and `user` may see.
-fn databases(user: &Checked, query: &StreamQuery) -> Vec<Database> {
+pub(super) fn databases(user: &Checked, query: &StreamQuery) -> Vec<Database> {
     let selected = query.db.or_else(|| query.key.as_ref().map(|_| 0));
     let may_select = |database: &Database| {
         let args = [Bytes::from_static(b"SELECT"), database.to_string().into()];
@@ -135,7 +136,7 @@ fn databases(user: &Checked, query: &StreamQuery) -> Vec<Database> {
     Database::all().filter(is_selected).filter(may_select).collect()
 }
 
-fn readable(user: &Checked) -> Option<Vec<Name>> {
+pub(super) fn readable(user: &Checked) -> Option<Vec<Name>> {
     let Some(row) = table::find_full(b"weir|streams") else { return Some(Vec::new()) };
     Some(user.readable_keys(row)?.into_iter().map(Name::from).collect())
 }
@@ -158,8 +159,11 @@ fn by_shard(view: &View, slots: &SlotSet) -> impl Iterator<Item = (ShardId, Vec<
     })
 }
 
-/// Returns the JSON of the reply.
-fn merge(request: &Request, parts: Vec<Part>, missing_shards: Vec<u32>) -> Result<Bytes, String> {
+pub(super) fn merge(
+    request: &Request,
+    parts: Vec<Part>,
+    missing_shards: Vec<u32>,
+) -> Result<StreamList, String> {
     let StreamQuery { sort, offset, count, .. } = request.query;
     let mut list = StreamList { missing_shards, now_ms: request.now_ms, ..StreamList::default() };
     for part in parts {
@@ -169,9 +173,13 @@ fn merge(request: &Request, parts: Vec<Part>, missing_shards: Vec<u32>) -> Resul
     }
     list.streams.sort_by(|a, b| rows::rank(sort, a, &a.key.0).cmp(&rows::rank(sort, b, &b.key.0)));
     list.streams = list.streams.into_iter().skip(offset).take(count).collect();
-    let names = |row: &StreamRow| row.key.0.len() + row.groups.iter().map(|g| g.name.0.len()).sum::<usize>();
+    let names = |row: &StreamRow| {
+        row.key.0.len()
+            + row.dead_letters.iter().map(|to| to.key.0.len()).sum::<usize>()
+            + row.groups.iter().map(|g| g.name.0.len()).sum::<usize>()
+    };
     if list.streams.iter().map(names).sum::<usize>() > NAMES_BYTES_MAX {
         return Err(format!("ERR the names in the reply exceed {} MiB: lower COUNT", NAMES_BYTES_MAX >> 20));
     }
-    messages::encode(&list)
+    Ok(list)
 }

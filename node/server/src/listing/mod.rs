@@ -3,10 +3,13 @@
 //! The client's node divides the hash slots among the shard leaders. Each returns its best rows, its totals and the
 //! slots that it covered. Slots that were moving or had no leader are asked for again, so none is counted twice.
 
+mod dead_letters;
 mod filter;
 mod gather;
+mod history;
 mod messages;
 mod rows;
+mod sampler;
 mod turns;
 mod walk;
 
@@ -39,6 +42,7 @@ pub(crate) struct Lister {
     walks: Turns,
     /// Separate, so that a lookup never queues behind a walk.
     lookups: Turns,
+    history: parking_lot::Mutex<history::History>,
 }
 
 impl Lister {
@@ -50,7 +54,7 @@ impl Lister {
         clock: Arc<StampClock>,
     ) -> Arc<Lister> {
         let (walks, lookups) = (Turns::new(WALKS_WAITING_MAX), Turns::new(LOOKUPS_WAITING_MAX));
-        Arc::new(Lister { env, topology, shards, peers, clock, walks, lookups })
+        Arc::new(Lister { env, topology, shards, peers, clock, walks, lookups, history: Default::default() })
     }
 
     /// Serves `Rpc::Streams`.

@@ -6,7 +6,7 @@ use weir_admin::{GroupRow, Name, Split, SplitAt, StreamOrder, StreamQuery, Strea
 use weir_stream::{EntryId, GroupSummary, StreamSummary};
 
 /// Longer keys are cut, and so are the group names of a single stream.
-const NAME_BYTES_MAX: usize = 1024;
+pub(super) const NAME_BYTES_MAX: usize = 1024;
 const LISTED_GROUP_NAME_BYTES_MAX: usize = 256;
 const LISTED_GROUPS_MAX: usize = 5;
 const DETAILED_GROUPS_MAX: usize = 1000;
@@ -90,7 +90,9 @@ pub(super) fn complete(
         for group in &mut all {
             let next = group.last_delivered_id.next();
             group.lag = next.map_or(0, |next| stream.length() - stream.entries_before(next));
-            group.lag_exact = true;
+            // With keys, some entries after the position may have been delivered.
+            let flow = stream.group_view(group.name).and_then(|view| view.flow_stats());
+            group.lag_exact = flow.is_none_or(|flow| flow.queued == 0);
         }
     }
     let details = detailed.then(|| stream.details(now_ms, all.len()).groups);

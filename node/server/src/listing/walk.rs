@@ -1,5 +1,6 @@
 //! Computes one node's part of a listing from clones of its shards.
 
+use super::dead_letters;
 use super::filter::Filter;
 use super::messages::{Part, Request};
 use super::rows::{self, Smallest};
@@ -58,7 +59,9 @@ pub(super) fn run(sources: &[Source], request: &Request) -> Result<Part, String>
     }
     let row = |(_, key, at): (_, &[u8], usize)| {
         let stream = keyspaces[at].machine.stream_summary(key)?;
-        let row = keyspaces[at].measure(stream, request.now_ms);
+        let mut row = keyspaces[at].measure(stream, request.now_ms);
+        row.dead_letters =
+            dead_letters::of(stream, &keyspaces[at].machine, keyspaces[at].now_ms, &mut filter);
         Some(rows::complete(row, stream, query, request.now_ms))
     };
     part.rows = first.into_sorted().into_iter().filter_map(row).collect();

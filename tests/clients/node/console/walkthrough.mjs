@@ -79,6 +79,29 @@ async function openStream(search, name) {
   assert.equal(await page.getByRole("heading", { level: 1 }).textContent(), name);
 }
 
+/** Carries out the action behind `button`, with `inputs` by name, and saves the preview as `view`. */
+async function perform(within, button, verb, result, inputs, view) {
+  await click(within, button);
+  for (const [name, value] of Object.entries(inputs ?? {})) {
+    const input = dialog.locator(`[name=${name}]`);
+    await ((await input.evaluate(({ tagName }) => tagName)) === "SELECT" ? input.selectOption(value) : input.fill(value));
+  }
+  if (inputs) await click(dialog, "Preview");
+  await dialog.getByRole("button", { name: verb, exact: true }).waitFor();
+  if (view) await look(view);
+  await click(dialog, verb);
+  await dialog.locator(".notice.good", { hasText: result }).waitFor();
+  await click(dialog, "Close");
+}
+
+/** What a worker that reads only `>` receives from the stream `parcels`, as IDs by the value of `job`. */
+async function receiveParcels() {
+  const reply = await redis.xreadgroup("GROUP", "shipping", "healthy", "STREAMS", "parcels", ">");
+  return Object.fromEntries(reply?.[0][1].map(([id, fields]) => [fields[3], id]) ?? []);
+}
+
+const expectParcels = async (...jobs) => assert.deepEqual(Object.keys(await receiveParcels()).sort(), jobs);
+
 const steps = {
   async "logs in"() {
     await page.goto(`${origin}/console`);
@@ -89,6 +112,7 @@ const steps = {
     await sees(page, "Healthy");
     await page.reload();
     await row("Nodes", "eu-1c").waitFor();
+    await sees(card("Findings"), "no-archive");
     await look("cluster");
   },
 
@@ -96,6 +120,7 @@ const steps = {
     await page.getByRole("link", { name: "Streams" }).click();
     await sees(card("Streams"), "1–50 of 123");
     assert.match(await row("Streams").first().textContent(), /^orders/);
+    await sees(card("Findings"), "orders / billing");
     await runTraffic(10);
     await look("streams");
     await click(card("Streams"), "Stream");
@@ -141,22 +166,10 @@ const steps = {
   },
 
   async "acknowledges, moves the group and trims"() {
-    const actions = [
-      [card("Pending entries"), "Acknowledge 1…", "Acknowledge", undefined, "Acknowledged 1 entry"],
-      [card("Groups"), "Move…", "Move", ["id", "$"], "Moved group billing"],
-      [page, "Trim…", "Trim", ["value", "10"], "Deleted"],
-    ];
     await card("Pending entries").getByRole("checkbox").first().check();
-    for (const [within, button, verb, input, result] of actions) {
-      await click(within, button);
-      if (input) {
-        await dialog.locator(`[name=${input[0]}]`).fill(input[1]);
-        await click(dialog, "Preview");
-      }
-      await click(dialog, verb);
-      await dialog.locator(".notice.good", { hasText: result }).waitFor();
-      await click(dialog, "Close");
-    }
+    await perform(card("Pending entries"), "Acknowledge 1…", "Acknowledge", "Acknowledged 1 entry");
+    await perform(card("Groups"), "Move…", "Move", "Moved group billing", { id: "$" });
+    await perform(page, "Trim…", "Trim", "Deleted", { value: "10" });
     const [group] = await redis.xinfo("GROUPS", "orders");
     assert.deepEqual([await redis.xlen("orders"), group[5], group.at(-1)], [10, 46, 0]);
   },
@@ -226,6 +239,96 @@ const steps = {
     const received = async (group) => (await redis.xreadgroup("GROUP", group, "c", "STREAMS", "mail", ">"))[0][1].map(([, [, to]]) => to);
     assert.deepEqual([await received("sender"), await received("statistics")], [["ann@example.com", "bob@example.com"], ["bob@example.com"]]);
     assert.equal(await page.locator("main img, main script").count(), 0);
+  },
+
+  async "gives a stuck consumer's entries to a worker that reads only new ones"() {
+    await redis.xgroup("CREATE", "parcels", "shipping", "0", "MKSTREAM");
+    const id = await redis.xadd("parcels", "*", "customer", "ann", "job", "late");
+    await receiveParcels();
+    await redis.xclaim("parcels", "shipping", "hung", 0, id, "IDLE", 1_200_000, "JUSTID");
+    await page.goto(`${origin}/console/#/stream?key=parcels`);
+    await sees(card("Findings"), "stuck-pending");
+    await sees(row("Pending entries", id), /^\d{4}-\d\d-\d\d \d\d:/);
+    const blocked = redis.xreadgroup("GROUP", "shipping", "healthy", "BLOCK", 60_000, "STREAMS", "parcels", ">");
+    await perform(row("Consumers", "hung"), "Give back…", "Give back", "Gave back 1 entry", { seconds: "3600" }, "give-back");
+    assert.equal((await blocked)[0][1][0][0], id);
+    await redis.xack("parcels", "shipping", id);
+    await card("Findings").waitFor({ state: "detached" });
+  },
+
+  async "edits the policy and the retention, pauses, publishes and resumes"() {
+    const policy = { backoff: "1h", "dead-letter": "{parcels}:dead", "key-field": "customer", "on-dead": "pause", "key-rate": "100/1s" };
+    await perform(card("Policy"), "Edit…", "Save", "key-field from unset to customer", policy, "edit-policy");
+    await sees(card("Policy"), "pauses its key");
+    await perform(page, "Retention…", "Save", "max-age from unset to 7d", { "max-age": "7d" }, "retention");
+    assert.ok((await redis.xinfo("STREAM", "parcels")).includes(7 * 86_400));
+    await perform(card("Policy"), "Pause…", "Pause", "Paused group shipping for 1h", { duration: "1h" });
+    await perform(page, "Publish…", "Publish", "Its ID is", { fields: "customer=dee\njob=a=b\n" }, "publish");
+    await sees(card("Findings"), "paused-group");
+    await look("paused");
+    await expectParcels();
+    await perform(card("Policy"), "Resume…", "Resume", "Resumed group shipping");
+    await expectParcels("a=b");
+  },
+
+  async "unblocks keys and cancels a recurring timer"() {
+    await perform(card("Keys"), "Pause a key…", "Pause", "until it is resumed", { value: HOSTILE });
+    for (const [customer, job] of [["ann", "a1"], ["ann", "a2"], ["bob", "b1"], ["bob", "b2"], [HOSTILE, "c1"]]) {
+      await redis.xadd("parcels", "*", "customer", customer, "job", job);
+    }
+    const { a1, b1 } = await receiveParcels();
+    await redis.call("XNACK", "parcels", "shipping", "FATAL", "IDS", 1, a1);
+    await redis.call("XNACK", "parcels", "shipping", "FAIL", "IDS", 1, b1);
+    await redis.call("XSCHEDULE", "ADD", "parcels", "leap-day", "CRON", "30 2 29 2 *", "TZ", "Europe/Berlin", "job", "report");
+    while ((await redis.xlen("{parcels}:dead")) === 0) await sleep(10);
+    await page.reload();
+    await sees(card("Findings"), "dead-letter-keys");
+    await sees(row("Timers", "leap-day"), "cron 30 2 29 2 * Europe/Berlin");
+    await sees(row("Keys", "bob"), "back-off");
+    assert.equal(await page.getByTitle("In {parcels}:dead").textContent(), "1");
+    await look("keys");
+    assert.equal(await page.locator("main img, main script").count(), 0);
+    await perform(row("Timers", "leap-day"), "Cancel…", "Cancel the timer", "Cancelled timer leap-day");
+    assert.equal(await redis.call("XSCHEDULE", "LEN", "parcels"), 0);
+    await perform(row("Keys", "bob"), "Retry now…", "Give back", "Gave back 1 entry");
+    await perform(row("Keys", HOSTILE), "Resume…", "Resume", "Resumed key");
+    await expectParcels("b1", "c1");
+    await row("Keys", "ann").getByRole("link").click();
+    await perform(card("Dead letters"), "Replay all…", "Replay", "Replayed 1 dead letter", {});
+    await expectParcels("a1");
+  },
+
+  async "finds entries, and cancels and continues the search"() {
+    await redis.eval("for n = 1, 24000 do redis.call('XADD', KEYS[1], 1700000000000 + n * 1000, 'order', n % 19000) end", 1, "archive");
+    await page.goto(`${origin}/console/#/stream?key=archive`);
+    const search = card("Find entries");
+    // Holds back every request after the first, so that the search is still running when it is cancelled.
+    const isLaterPart = ({ pathname, searchParams }) => pathname.endsWith("/search") && searchParams.has("max");
+    await page.route(isLaterPart, () => {});
+    await search.getByLabel("Field and value").fill("order=4711");
+    await click(search, "Find");
+    await sees(search, /Searching: found \d in [1-9]/);
+    await look("search");
+    await click(search, "Cancel");
+    await sees(search, "Stopped");
+    await page.unroute(isLaterPart);
+    await click(search, "Continue");
+    await sees(search, "Finished: found 2 in 24,000 entries");
+    await search.getByLabel("From").fill(new Date(1_700_023_001_000).toISOString());
+    await click(search, "Find");
+    await sees(search, "Finished: found 1 in 1,000 entries");
+    await row("Find entries", "1700023711000-0").waitFor();
+  },
+
+  async "opens a chart with the node's history"() {
+    await page.goto(`${origin}/console/#/stream?key=orders`);
+    const samples = () => page.evaluate(async () => (await (await import("./api.js")).get("history", { key: "orders", group: "billing" })).samples);
+    while ((await samples()).length === 0) await sleep(200);
+    const [{ ms }] = await samples();
+    await page.reload();
+    await page.getByRole("img", { name: `Backlog of the group since ${new Date(ms).toLocaleTimeString("en-GB")}` }).waitFor();
+    await look("history");
+    await page.goto(`${origin}/console/#/stream?key=mail`);
   },
 
   async "limits a restricted user"() {

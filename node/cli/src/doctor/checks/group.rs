@@ -9,9 +9,9 @@ use crate::terminal::key_name;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
-use weir_admin::dlq::Policy;
-use weir_client::{ConsumerInfo, PendingEntry};
-use weir_types::{hash_tag, key_slot};
+use weir_admin::dlq::{Policy, default_key};
+use weir_client::{ConsumerInfo, EntryId, PendingEntry};
+use weir_types::key_slot;
 
 /// The Rust worker gives up after this many deliveries by default.
 const DELIVERIES_MAX: u64 = 10;
@@ -37,11 +37,11 @@ pub(super) const CHECKS: &[Check<Group>] = &[
 
 impl Group {
     /// The key and the group, as arguments of a command.
-    fn arguments(&self) -> String {
+    pub(super) fn arguments(&self) -> String {
         format!("{} {}", argument(&self.stream.row.key, "KEY"), argument(&self.row.name, "GROUP"))
     }
 
-    fn case(&self, severity: Severity, evidence: String, remedy: String) -> Case {
+    pub(super) fn case(&self, severity: Severity, evidence: String, remedy: String) -> Case {
         Case::new(severity, evidence, in_database(self.stream.row.db, remedy))
     }
 
@@ -50,7 +50,7 @@ impl Group {
     }
 
     /// A number from the policy, or 0 without one.
-    fn in_policy(&self, number: impl Fn(&Policy) -> u64) -> Fact<u64> {
+    pub(super) fn in_policy(&self, number: impl Fn(&Policy) -> u64) -> Fact<u64> {
         Ok(self.policy.as_ref()?.as_ref().map_or(0, number))
     }
 
@@ -69,8 +69,7 @@ impl Group {
             return Ok(String::new());
         }
         let key = &self.stream.row.key.0[..];
-        let dead =
-            if hash_tag(key) == key { [b"{", key, b"}:dead"].concat() } else { [key, b":dead"].concat() };
+        let dead = default_key(key);
         let is_usable = self.stream.row.db != 0 || key_slot(&dead) == key_slot(key);
         let placeholder = "KEY_IN_THE_SAME_SLOT";
         Ok(format!(
@@ -98,9 +97,20 @@ impl Group {
         Ok(self.silent_consumers(context)?.len() < self.consumers.as_ref()?.len())
     }
 
-    /// Describes the undelivered entries, unless the oldest is recent.
-    fn overdue(&self, context: &Context) -> Fact<Option<String>> {
+    /// The oldest entry that only lacks a reader. Workers that wait for a pause, a rate or a key look silent.
+    fn next_deliverable(&self) -> Fact<Option<EntryId>> {
         let Some(next) = *self.next_id.as_ref()? else { return Ok(None) };
+        let (flow, keys) = (self.flow.as_ref()?, self.keys.as_ref()?);
+        Ok(match keys.iter().find(|key| key.reason == "ready") {
+            _ if flow.paused || flow.throttled => None,
+            Some(key) => key.id.as_ref().and_then(|id| id.parse().ok()),
+            None => Some(next).filter(|_| keys.is_empty() && !flow.indexing),
+        })
+    }
+
+    /// Describes the undelivered entries, unless the oldest deliverable one is recent.
+    fn overdue(&self, context: &Context) -> Fact<Option<String>> {
+        let Some(next) = self.next_deliverable()? else { return Ok(None) };
         let bound = if self.row.lag_exact { "" } else { "up to " };
         let lag = format!("the lag is {bound}{}", HumanCount(self.row.lag));
         Ok(match context.age(next) {
@@ -132,7 +142,11 @@ fn no_consumers(group: &Group, context: &Context) -> Verdict {
 }
 
 fn growing_backlog(group: &Group, context: &Context) -> Verdict {
-    if group.row.lag < LAG_MIN {
+    if group.row.lag < LAG_MIN || group.has_rate {
+        return Ok(None);
+    }
+    // A key is briefly ready between an acknowledgement and the next read. More consumers help only if more keys wait.
+    if !group.keys.as_ref()?.is_empty() && group.flow.as_ref()?.ready_keys <= group.row.consumers {
         return Ok(None);
     }
     let Some(overdue) = group.overdue(context)? else { return Ok(None) };
@@ -159,7 +173,7 @@ fn dead_consumer(group: &Group, context: &Context) -> Verdict {
             format!("{name} has {pending} pending and has been silent for {}{others}", span(worst.idle));
         let deleting = if has_policy { "also releases" } else { "without a policy would drop" };
         let remedy = format!(
-            "let the server retry them with {retry}, or have a live consumer run {} and process the result. \
+            "give them back with the console or weir give-back, let the server retry them with {retry}, or have a live consumer run {} and process the result. \
              Deleting the consumer {deleting} its entries",
             group.claim_command(context)
         );
@@ -196,8 +210,8 @@ fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     };
     Ok(evidence.map(|evidence| {
         let remedy = format!(
-            "make the handler call XACK on every path that is done with an entry, and retry the others with {retry} \
-             or {}",
+            "give them back with the console or weir give-back. Make the handler call XACK on every path that is done \
+             with an entry, and retry the others with {retry} or {}",
             group.claim_command(context)
         );
         group.case(Warning, evidence, remedy)
@@ -258,7 +272,8 @@ fn trimmed_pending(group: &Group, context: &Context) -> Verdict {
 }
 
 fn trimmed_unread(group: &Group, _: &Context) -> Verdict {
-    if group.row.lag == 0 {
+    // With keys, the position and the read counter do not tell which entries were delivered.
+    if group.row.lag == 0 || group.flow.as_ref()?.queued > 0 {
         return Ok(None);
     }
     let (details, info) = (group.stream.details.as_ref()?, group.info.as_ref()?);

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod configuration;
+mod flow;
 mod group;
 mod health;
 mod status;
@@ -39,8 +40,12 @@ fn node_codes() -> impl Iterator<Item = &'static str> {
     NODE_CHECKS.into_iter().flat_map(codes_of)
 }
 
+fn group_codes() -> impl Iterator<Item = &'static str> {
+    codes_of(group::CHECKS).chain(codes_of(flow::CHECKS))
+}
+
 pub(super) fn stream_codes() -> impl Iterator<Item = &'static str> {
-    codes_of(stream::CHECKS).chain(codes_of(group::CHECKS))
+    codes_of(stream::CHECKS).chain(group_codes())
 }
 
 pub(super) fn codes() -> Vec<&'static str> {
@@ -74,10 +79,11 @@ pub(super) fn stream(facts: &Stream, groups: &[Group], context: &Context, report
     for group in groups {
         let subject = Subject { group: Some(group.row.name.clone()), ..subject.clone() };
         run(group::CHECKS, group, &subject, context, report);
+        run(flow::CHECKS, group, &subject, context, report);
     }
     if facts.row.group_count > groups.len() as u64 {
         let why = Gap::new("only the groups with the largest backlog are inspected");
-        report.skip(codes_of(group::CHECKS), &subject.to_string(), &why);
+        report.skip(group_codes(), &subject.to_string(), &why);
     }
 }
 

@@ -23,8 +23,9 @@ pub(in crate::doctor) struct Listing {
 
 impl Inspector {
     /// Finds up to `count` streams, taking turns between the rankings.
-    pub(in crate::doctor) async fn list(&mut self, count: usize) -> Fact<Listing> {
-        let first = self.streams(&format!("SORT bytes COUNT {count}"), &[]).await?;
+    pub(in crate::doctor) async fn list(&mut self, count: usize, db: Option<u8>) -> Fact<Listing> {
+        let scope = db.map(|db| format!(" DB {db}")).unwrap_or_default();
+        let first = self.streams(&format!("SORT bytes COUNT {count}{scope}"), &[]).await?;
         let (totals, now_ms) = (first.totals, first.now_ms);
         let largest = first.streams.first().map(Size::of).unwrap_or_default();
         let common_tag = self.common_tag(&first.streams).await;
@@ -32,7 +33,7 @@ impl Inspector {
         let mut rankings = vec![first.streams];
         if totals.streams > count as u64 {
             for order in ["lag", "pending", "oldest"] {
-                let list = self.streams(&format!("SORT {order} COUNT {count}"), &[]).await?;
+                let list = self.streams(&format!("SORT {order} COUNT {count}{scope}"), &[]).await?;
                 missing_shards.extend(list.missing_shards);
                 rankings.push(list.streams);
             }
@@ -48,6 +49,16 @@ impl Inspector {
             sleep(LAG_INTERVAL).await;
         }
         Ok(Listing { keyspace: Keyspace { now_ms, totals, largest, common_tag }, worst, missing_shards })
+    }
+
+    pub(in crate::doctor) async fn list_one(&mut self, db: u8, key: &Name) -> Fact<Listing> {
+        let StreamList { streams: worst, totals, now_ms, missing_shards, .. } =
+            self.streams(&format!("DB {db} KEY"), &[&key.0[..]]).await?;
+        if totals.lag >= LAG_MIN {
+            sleep(LAG_INTERVAL).await;
+        }
+        let keyspace = Keyspace { now_ms, totals, largest: Size::default(), common_tag: Ok(None) };
+        Ok(Listing { keyspace, worst, missing_shards: BTreeSet::from_iter(missing_shards) })
     }
 
     pub(super) async fn streams(&mut self, options: &str, rest: &[&[u8]]) -> Fact<StreamList> {

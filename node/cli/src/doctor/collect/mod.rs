@@ -7,19 +7,21 @@ mod streams;
 
 pub(super) use listing::Listing;
 
-use super::facts::{Fact, Fields, Gap};
-use crate::connection::Connector;
+use super::facts::{Fact, Fields, Gap, lookup};
+use crate::connection::{Connection, Connector};
 use crate::endpoint::{Endpoint, bracket_ipv6};
-use clap::ArgMatches;
 use link::Link;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use weir_admin::StreamRow;
 use weir_client::FromValue;
+use weir_env::BoxStream;
 use weir_resp::ErrorKind;
 
 /// Connections to the nodes of one cluster.
 pub(super) struct Inspector {
-    connector: Connector,
+    /// `None` within a node, where `entry` reaches every stream.
+    connector: Option<Arc<Connector>>,
     /// The connection to `--url`.
     entry: Link,
     /// Its INFO.
@@ -28,7 +30,7 @@ pub(super) struct Inspector {
     links: BTreeMap<String, Link>,
     /// The address of each shard's leader, from redirects.
     leaders: BTreeMap<u32, String>,
-    /// Plain ports that have not been tried yet.
+    /// Untried ports that may serve databases 1 to 15. The last is tried first.
     plain_addresses: Vec<String>,
     /// The connection for databases 1 to 15, unless `entry` is a plain port.
     plain: Link,
@@ -37,13 +39,24 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) async fn connect(matches: &ArgMatches) -> anyhow::Result<Inspector> {
-        let connector = Connector::new(Endpoint::from_flags(matches)?)?;
+    pub(super) async fn connect(endpoint: Endpoint) -> anyhow::Result<Inspector> {
+        let connector = Connector::new(endpoint)?;
         let mut entry = Link(Ok(connector.connect(&connector.endpoint.address).await?));
         let entry_info = entry.info("server weir").await;
         entry.use_real_database_numbers().await;
-        let no_plain_port = "databases 1 to 15 need a plain port: pass one in --url";
-        Ok(Inspector {
+        Ok(Inspector::new(Some(Arc::new(connector)), entry, entry_info))
+    }
+
+    /// Uses only `plain`, a connection to a plain port.
+    pub(super) async fn over(plain: BoxStream, with_info: bool) -> Inspector {
+        let mut entry = Link(Ok(Connection::over(plain, "this node")));
+        let entry_info = if with_info { entry.info("clients weir").await } else { Ok(Fields::new()) };
+        Inspector::new(None, entry, entry_info)
+    }
+
+    fn new(connector: Option<Arc<Connector>>, entry: Link, entry_info: Fact<Fields>) -> Inspector {
+        let no_plain_port = "in an older release, databases 1 to 15 need a plain port: pass one in --url";
+        Inspector {
             connector,
             entry,
             entry_info,
@@ -52,7 +65,12 @@ impl Inspector {
             plain_addresses: Vec::new(),
             plain: Link(Err(Gap::new(no_plain_port))),
             selected: 0,
-        })
+        }
+    }
+
+    /// Those of all nodes, if the plain port has reported them.
+    pub(super) fn blocked_clients(&self) -> u64 {
+        lookup(&self.entry_info, "blocked_clients").unwrap_or(0)
     }
 
     fn entry_field(&self, name: &str) -> Option<&str> {
@@ -60,7 +78,7 @@ impl Inspector {
     }
 
     fn entry_is_plain(&self) -> bool {
-        self.entry_field("redis_mode") == Some("standalone")
+        self.connector.is_none() || self.entry_field("redis_mode") == Some("standalone")
     }
 
     /// Sends `words`, the stream's key and `rest` to a node that serves the stream.
@@ -77,10 +95,12 @@ impl Inspector {
 
     async fn leader(&mut self, shard: u32) -> &mut Link {
         use std::collections::btree_map::Entry;
-        let Some(address) = self.leaders.get(&shard) else { return &mut self.entry };
+        let (Some(address), Some(connector)) = (self.leaders.get(&shard), &self.connector) else {
+            return &mut self.entry;
+        };
         match self.links.entry(address.clone()) {
             Entry::Occupied(link) => link.into_mut(),
-            Entry::Vacant(place) => place.insert(Link::open(&self.connector, address).await),
+            Entry::Vacant(place) => place.insert(Link::open(connector, address).await),
         }
     }
 
@@ -88,13 +108,17 @@ impl Inspector {
         let is_entry = self.entry_is_plain();
         while !is_entry
             && self.plain.0.is_err()
+            && let Some(connector) = &self.connector
             && let Some(address) = self.plain_addresses.pop()
         {
-            let mut link = Link::open(&self.connector, &address).await;
+            let mut link = Link::open(connector, &address).await;
             let cluster_id = link.info("weir").await.ok().and_then(|mut info| info.remove("cluster_id"));
             if cluster_id.is_some() && cluster_id.as_deref() == self.entry_field("cluster_id") {
                 link.use_real_database_numbers().await;
-                (self.plain, self.selected) = (link, 0);
+                match link.call::<()>(&format!("SELECT {db}"), &[]).await {
+                    Err(Gap { kind: ErrorKind::ClusterMode, .. }) => {}
+                    reply => (self.plain, self.selected) = (link, if reply.is_ok() { db } else { 0 }),
+                }
             }
         }
         let link = if is_entry { &mut self.entry } else { &mut self.plain };

@@ -3,9 +3,10 @@
 use super::Inspector;
 use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails, lookup};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
-use weir_admin::dlq::Policy;
+use weir_admin::dlq::{Policy, UnexpectedReply};
+use weir_admin::repair::{Flow, KeyState, POLICY, Settings};
 use weir_admin::{GroupRow, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
@@ -27,7 +28,7 @@ impl Inspector {
     pub(in crate::doctor) async fn inspect(
         &mut self,
         mut row: StreamRow,
-    ) -> Option<(Rc<Stream>, Vec<Group>)> {
+    ) -> Option<(Arc<Stream>, Vec<Group>)> {
         if row.key_bytes.is_some() {
             return None;
         }
@@ -46,7 +47,7 @@ impl Inspector {
             true => self.call_on(&row, "XINFO POLICY", &[]).await.map(skipped),
             false => Ok(0),
         };
-        let (stream, mut groups) = (Rc::new(Stream { row, details, skipped }), Vec::new());
+        let (stream, mut groups) = (Arc::new(Stream { row, details, skipped }), Vec::new());
         for row in rows {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
@@ -75,10 +76,11 @@ impl Inspector {
             }
         }
         groups.retain(|group| group.name_bytes.is_none());
+        groups.truncate(GROUPS_MAX);
         groups
     }
 
-    async fn group(&mut self, stream: &Rc<Stream>, row: GroupRow, info: Fact<GroupInfo>) -> Group {
+    async fn group(&mut self, stream: &Arc<Stream>, row: GroupRow, info: Fact<GroupInfo>) -> Group {
         let name = &row.name.0[..];
         let consumers = match row.consumers {
             0 => Ok(Vec::new()),
@@ -98,30 +100,56 @@ impl Inspector {
                 next.map(|entries| entries.first().map(|entry| entry.id))
             }
         };
-        let mut policy = self.policy(&stream.row, name).await;
+        let reply = self.if_supported(&stream.row, "XINFO POLICY", name).await;
+        let settings =
+            reply.as_ref().ok().and_then(Option::as_ref).map(|reply| Settings::parse(POLICY, reply));
+        let has_rate = settings.is_some_and(|settings| settings.has("rate") || settings.has("key-rate"));
+        let mut policy = reply.and_then(parse_policy);
         if let Ok(Some(first)) = &policy
             && first.exhausted > 0
             && first.dead_letter.is_some()
         {
             let moved = first.dead_lettered;
             sleep(DEAD_LETTER_TIME).await;
-            policy = self.policy(&stream.row, name).await;
+            policy = self.if_supported(&stream.row, "XINFO POLICY", name).await.and_then(parse_policy);
             if let Ok(Some(second)) = &mut policy
                 && second.dead_lettered > moved
             {
                 second.exhausted = 0;
             }
         }
-        Group { stream: stream.clone(), row, info, consumers, pending, next_id, policy }
+        let flow = self.if_supported(&stream.row, "XINFO FLOW", name).await;
+        let flow = flow.and_then(|reply| {
+            reply.map_or_else(|| Ok(Flow::default()), |reply| Flow::parse(&reply).map_err(unreadable))
+        });
+        let keys = match &flow {
+            Ok(flow) if flow.has_keys() => {
+                let count = KeyState::SAMPLE.to_string();
+                let reply =
+                    self.call_on(&stream.row, "XINFO KEYS", &[name, b"COUNT", count.as_bytes()]).await;
+                reply.and_then(|reply| KeyState::list(&reply).map_err(unreadable))
+            }
+            Ok(_) => Ok(Vec::new()),
+            Err(why) => Err(why.clone()),
+        };
+        Group { stream: stream.clone(), row, info, consumers, pending, next_id, policy, has_rate, flow, keys }
     }
 
-    async fn policy(&mut self, stream: &StreamRow, group: &[u8]) -> Fact<Option<Policy>> {
-        match self.call_on(stream, "XINFO POLICY", &[group]).await {
-            Ok(reply) => Policy::parse(&reply).map_err(|why| Gap::new(why.to_string())),
+    /// `None` if the cluster is too old for the command.
+    async fn if_supported(&mut self, stream: &StreamRow, words: &str, group: &[u8]) -> Fact<Option<Value>> {
+        match self.call_on(stream, words, &[group]).await {
             Err(why) if why.kind.is_unsupported() => Ok(None),
-            Err(why) => Err(why),
+            reply => reply.map(Some),
         }
     }
+}
+
+fn unreadable(why: UnexpectedReply) -> Gap {
+    Gap::new(why.to_string())
+}
+
+fn parse_policy(reply: Option<Value>) -> Fact<Option<Policy>> {
+    reply.map_or(Ok(None), |reply| Policy::parse(&reply).map_err(unreadable))
 }
 
 fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {

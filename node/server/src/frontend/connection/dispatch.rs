@@ -46,6 +46,9 @@ impl Connection {
             let reply = self.queue(row, args, slot);
             return self.answer(name, reply);
         }
+        if self.session.is_tool && name == "select" {
+            self.start_forwarding();
+        }
         match self.prepare(row, args, slot) {
             Ok(command) => self.start_or_hold(command),
             Err(reply) => self.answer(name, reply),

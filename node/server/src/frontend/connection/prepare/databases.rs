@@ -2,6 +2,7 @@
 
 use crate::frontend::connection::Connection;
 use crate::frontend::connection::pipeline::in_flight::redirected;
+use crate::routing::forward::lane::Lane;
 use crate::routing::redirect::Redirect;
 use bytes::Bytes;
 use weir_cluster::level::Feature;
@@ -19,6 +20,14 @@ impl Connection {
     /// Whether this is the plain port of a cluster whose format level has databases.
     pub(crate) fn has_databases(&self) -> bool {
         self.lane.is_some() && self.node.topology.map().level().has(Feature::Databases)
+    }
+
+    /// Makes a client port route like the plain port, so that Weir's tools reach every database without one. Commands that are
+    /// in flight could be overtaken, so it does nothing while there are any.
+    pub(crate) fn start_forwarding(&mut self) {
+        if self.lane.is_none() && self.in_flight.is_empty() {
+            self.lane = Some(Lane::open(&self.node.forwarder));
+        }
     }
 
     pub(crate) fn parse_in_database(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {

@@ -1,0 +1,19 @@
+//! Inspects and repairs streams and groups, for the command line and the console.
+//!
+//! As in [`dlq`](crate::dlq), everything is an ordinary command on the caller's connection.
+
+mod change;
+mod flow;
+mod give_back;
+mod pending;
+mod search;
+mod settings;
+mod timers;
+
+pub use change::{Change, Repair};
+pub use flow::{Flow, KeyState, Origins};
+pub use give_back::GiveBack;
+pub use pending::{Pending, PendingFilter};
+pub use search::{Pair, Search};
+pub use settings::{POLICY, RETENTION, Setting, Settings};
+pub use timers::Timer;

@@ -1,0 +1,59 @@
+//! The reply to `XSCHEDULE LIST`.
+
+use super::settings::duration_text;
+use crate::Name;
+use crate::dlq::connection::{array, name_in, number, number_in, pairs, string, text};
+use crate::dlq::{Command, UnexpectedReply};
+use bytes::Bytes;
+use weir_resp::Value;
+
+/// A waiting timer.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Timer {
+    /// Its token.
+    pub token: Name,
+    /// When it fires next, in Unix milliseconds.
+    pub due_ms: u64,
+    /// The rule of a series, such as `every 10m` or `cron 30 2 * * * UTC`.
+    pub repeat: Option<String>,
+    /// The fields of its entry.
+    pub fields: Vec<(Bytes, Bytes)>,
+}
+
+impl Timer {
+    /// Lists the earliest timers. A cluster below format level 7 has no series, and refuses `with_repeat`.
+    pub fn command(key: &Name, from_ms: u64, count: usize, with_repeat: bool) -> Command {
+        let mut after = vec!["FROM".into(), text(from_ms), "COUNT".into(), text(count)];
+        after.extend(with_repeat.then(|| "WITHREPEAT".into()));
+        Command::read("XSCHEDULE LIST", &key.into(), after)
+    }
+
+    /// Whether an error is that refusal. Older releases report the option as an unknown subcommand.
+    pub fn lacks_series(error: &str) -> bool {
+        error.contains("nknown subcommand") || error.contains(" needs format level ")
+    }
+
+    /// # Errors
+    /// The reply is not that of `XSCHEDULE LIST`.
+    pub fn list(reply: &Value) -> Result<Vec<Timer>, UnexpectedReply> {
+        let mut timers = Vec::new();
+        for row in array(reply)? {
+            let [token, due, fields, rest @ ..] = array(row)? else { return Err(UnexpectedReply) };
+            timers.push(Timer {
+                token: string(token)?[..].into(),
+                due_ms: number(due).ok_or(UnexpectedReply)?,
+                repeat: rest.first().and_then(rule),
+                fields: pairs(fields)?,
+            });
+        }
+        Ok(timers)
+    }
+}
+
+fn rule(repeat: &Value) -> Option<String> {
+    Some(match number_in(repeat, "every") {
+        Some(ms) => format!("every {}", duration_text(ms)),
+        None => format!("cron {} {}", name_in(repeat, "cron")?, name_in(repeat, "tz")?),
+    })
+}

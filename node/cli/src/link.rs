@@ -1,0 +1,63 @@
+//! The connection on which the code that is shared with the console runs its commands.
+
+use crate::endpoint::Endpoint;
+use crate::terminal::{key_name, printable};
+use anyhow::anyhow;
+use std::time::Duration;
+use weir_admin::dlq::{Command, Connection};
+use weir_client::{Client, Value};
+use weir_resp::ErrorKind;
+
+/// The time limit of one command, with its retries.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit of a script. One that is sent again reports the letters of its first run as gone.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Link {
+    pub(crate) client: Client,
+    /// Follows a NOPERM error.
+    permissions: &'static str,
+}
+
+impl Link {
+    /// `name` must be one that [`weir_admin::is_tool`] knows.
+    pub(crate) async fn connect(
+        endpoint: Endpoint,
+        database: u8,
+        name: &str,
+        permissions: &'static str,
+    ) -> anyhow::Result<Link> {
+        let options = endpoint.client_options().name(name).timeout(TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT);
+        Ok(Link { client: crate::database::connect(endpoint, database, options).await?, permissions })
+    }
+}
+
+impl Connection for Link {
+    type Error = anyhow::Error;
+
+    async fn call(&mut self, command: Command) -> anyhow::Result<Value> {
+        let raw = self.client.raw(command.name).args(&command.before);
+        let raw = command.keys.iter().fold(raw, |raw, key| raw.key(key)).args(&command.after);
+        let raw = match command.writes {
+            false => raw.is_read(),
+            true if command.is_repeatable() => raw.is_idempotent(),
+            true => raw,
+        };
+        raw.query().await.map_err(|error| {
+            let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
+            match error.server().map(|reply| ErrorKind::of(&reply.to_string())) {
+                Some(ErrorKind::WrongType) => {
+                    anyhow!("{key} is not a stream: `weir streams` lists the streams")
+                }
+                Some(ErrorKind::NoSuchKey) => {
+                    anyhow!("{key} does not exist: check --db, or see `weir streams`")
+                }
+                Some(ErrorKind::NoPermission) => anyhow!("{text}: {}", self.permissions),
+                _ if text.contains("NOGROUP") => {
+                    anyhow!("{text}: check --db, or see `weir streams --groups`")
+                }
+                _ => anyhow!(text),
+            }
+        })
+    }
+}
