@@ -4,6 +4,7 @@
 //! that converts into one. Both run when awaited.
 
 mod add;
+mod flow;
 mod groups;
 mod info;
 mod keys;
@@ -18,17 +19,18 @@ mod timers;
 mod watch;
 
 pub use add::{Add, AddId, Refs, Removal, Trim, XAdd};
+pub use flow::{FlowInfo, KeyInfo, WaitReason, XGroupPause, XGroupResume};
 pub use groups::GroupStart;
 pub use info::{ConsumerInfo, GroupInfo, StreamInfo};
 pub use keys::{ExpireIf, Set};
 pub use pending::{AutoClaimed, Nack, PendingEntry, PendingSummary, XAutoClaim, XClaim, XClaimIds, XPending};
-pub use policy::{Policy, PolicyInfo};
+pub use policy::{OnDead, Policy, PolicyInfo, Rate};
 pub use reads::{Claimed, XRange, XRead, XReadGroup, XReadGroupClaim};
 pub use retention::{Retention, SetRetention};
 pub use scan::Scan;
 pub use script::{Eval, Script};
 pub use server::{Raw, Transaction};
-pub use timers::{Due, Timer, XSchedule, XScheduleList};
+pub use timers::{Due, Recurrence, Timer, XSchedule, XScheduleList};
 pub use watch::Watch;
 
 /// Implements `call`, `timeout` and `IntoFuture` for a builder.

@@ -29,6 +29,43 @@ pub struct Policy {
     pub pending_max: Option<u64>,
     /// The idle time after which a consumer is removed and its entries are released (`CONSUMERTTL`).
     pub consumer_ttl: Option<Duration>,
+    /// The field whose value is an entry's key. The entries of a key start in ID order. Needs `ack_wait` (`KEYFIELD`).
+    pub key_field: Option<Bytes>,
+    /// The maximum number of unacknowledged entries per key. The default and minimum is 1 (`PERKEY`).
+    pub per_key: u64,
+    /// What a dead letter does to its key (`ONDEAD`).
+    pub on_dead: OnDead,
+    /// The limit on the group's deliveries, including retries (`RATE`).
+    pub rate: Option<Rate>,
+    /// The same limit for each key (`KEYRATE`).
+    pub key_rate: Option<Rate>,
+}
+
+/// What a dead letter does to its key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnDead {
+    /// The key continues with its next entry.
+    #[default]
+    Release,
+    /// The key waits for the letter's replay, or for [`Client::xgroup_resume`].
+    Pause,
+}
+
+/// A limit on the deliveries in a sliding window.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rate {
+    /// The maximum number of deliveries.
+    pub count: u64,
+    /// The length of the window.
+    pub window: Duration,
+}
+
+impl Rate {
+    fn read(fields: &mut Fields, name: &str) -> Result<Option<Rate>, Value> {
+        let (count, ms) = fields.get::<Option<(u64, u64)>>(name)?.unwrap_or_default();
+        Ok((count > 0).then_some(Rate { count, window: Duration::from_millis(ms) }))
+    }
 }
 
 impl Default for Policy {
@@ -40,6 +77,11 @@ impl Default for Policy {
             dead_letters: None,
             pending_max: None,
             consumer_ttl: None,
+            key_field: None,
+            per_key: 1,
+            on_dead: OnDead::Release,
+            rate: None,
+            key_rate: None,
         }
     }
 }
@@ -76,6 +118,49 @@ impl Policy {
         Policy { consumer_ttl: Some(idle), ..self }
     }
 
+    /// Sets [`key_field`](#structfield.key_field).
+    pub fn key_field(self, field: impl AsRef<[u8]>) -> Policy {
+        Policy { key_field: Some(Bytes::copy_from_slice(field.as_ref())), ..self }
+    }
+
+    /// Sets [`per_key`](#structfield.per_key).
+    pub fn per_key(self, entries: u64) -> Policy {
+        Policy { per_key: entries, ..self }
+    }
+
+    /// Sets [`on_dead`](#structfield.on_dead).
+    pub fn on_dead(self, on_dead: OnDead) -> Policy {
+        Policy { on_dead, ..self }
+    }
+
+    /// Sets [`rate`](#structfield.rate).
+    pub fn rate(self, count: u64, window: Duration) -> Policy {
+        Policy { rate: Some(Rate { count, window }), ..self }
+    }
+
+    /// Sets [`key_rate`](#structfield.key_rate).
+    pub fn key_rate(self, count: u64, window: Duration) -> Policy {
+        Policy { key_rate: Some(Rate { count, window }), ..self }
+    }
+
+    /// Appends the options for keys and rates. Defaults are omitted, because older servers reject these options.
+    fn append_limits(&self, cmd: &mut Cmd) {
+        if let Some(field) = &self.key_field {
+            cmd.args.push("KEYFIELD").push(field);
+        }
+        if self.per_key > 1 {
+            cmd.args.push("PERKEY").push_int(self.per_key);
+        }
+        if self.on_dead == OnDead::Pause {
+            cmd.args.push("ONDEAD").push("PAUSE");
+        }
+        for (option, rate) in [("RATE", self.rate), ("KEYRATE", self.key_rate)] {
+            if let Some(Rate { count, window }) = rate {
+                cmd.args.push(option).push_int(count).push_int(millis(window));
+            }
+        }
+    }
+
     fn read(fields: &mut Fields) -> Result<Policy, Value> {
         let mut limit = |name| fields.get::<u64>(name).map(|n| (n > 0).then_some(n));
         Ok(Policy {
@@ -85,6 +170,14 @@ impl Policy {
             consumer_ttl: limit("consumerttl")?.map(Duration::from_millis),
             backoff: fields.get::<Vec<u64>>("backoff")?.into_iter().map(Duration::from_millis).collect(),
             dead_letters: fields.get("deadletter")?,
+            key_field: fields.get("keyfield")?,
+            per_key: fields.get::<Option<u64>>("perkey")?.unwrap_or(1).max(1),
+            on_dead: match fields.get::<Option<Bytes>>("ondead")?.as_deref() {
+                Some(b"pause") => OnDead::Pause,
+                _ => OnDead::Release,
+            },
+            rate: Rate::read(fields, "rate")?,
+            key_rate: Rate::read(fields, "keyrate")?,
         })
     }
 }
@@ -136,6 +229,9 @@ impl Client {
     /// The server then redelivers entries that time out or are released with [`Client::xnack`]. A
     /// [`Worker`](crate::Worker) follows the policy instead of its own retry options.
     ///
+    /// **Options that `policy` does not set are turned off**, including a key field or rate that an operator has set.
+    /// To keep them, edit the result of [`Client::xgroup_policy`].
+    ///
     /// # Examples
     ///
     /// ```no_run
@@ -179,6 +275,7 @@ impl Client {
         if let Some(stream) = &policy.dead_letters {
             cmd = cmd.arg("DEADLETTER").key(stream);
         }
+        policy.append_limits(&mut cmd);
         self.call(cmd.idempotent())
     }
 
@@ -191,7 +288,9 @@ impl Client {
         self.call(Cmd::read("XGROUP POLICY").key(key).arg(group))
     }
 
-    /// Removes the policy of a group. Pending entries stay pending. The call is retried after a lost reply.
+    /// Removes the policy of a group, with its keys and rates. Pending entries stay pending.
+    ///
+    /// The call is retried after a lost reply.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use crate::client::{Call, Client};
 use crate::command::Cmd;
 use crate::connection::NotAfter;
 use crate::error::Error;
-use crate::reply::FromValue;
+use crate::reply::{Fields, FromValue};
 use bytes::Bytes;
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -26,6 +26,43 @@ pub enum Due {
     AtMs(u64),
 }
 
+/// When the entries of a series are appended. See [`Client::xschedule_series`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Recurrence {
+    /// After each such interval, rounded up to whole milliseconds (`EVERY`).
+    Every(Duration),
+    /// By the calendar (`CRON`).
+    Cron {
+        /// Five fields: minute, hour, day of month, month and day of week.
+        expression: String,
+        /// An IANA time zone, such as `Europe/Berlin`.
+        zone: String,
+    },
+}
+
+impl Recurrence {
+    /// Creates a [`Recurrence::Cron`] in UTC.
+    pub fn cron(expression: impl Into<String>) -> Recurrence {
+        Recurrence::cron_in(expression, "UTC")
+    }
+
+    /// Creates a [`Recurrence::Cron`].
+    pub fn cron_in(expression: impl Into<String>, zone: impl Into<String>) -> Recurrence {
+        Recurrence::Cron { expression: expression.into(), zone: zone.into() }
+    }
+}
+
+impl FromValue for Recurrence {
+    fn from_value(value: Value) -> Result<Self, Value> {
+        let mut fields = Fields::read(value)?;
+        Ok(match fields.get("every")? {
+            Some(ms) => Recurrence::Every(Duration::from_millis(ms)),
+            None => Recurrence::Cron { expression: fields.get("cron")?, zone: fields.get("tz")? },
+        })
+    }
+}
+
 /// A timer that has not fired yet, returned by [`Client::xschedule_list`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,12 +73,18 @@ pub struct Timer {
     pub due_ms: u64,
     /// The `(field, value)` pairs of the entry.
     pub fields: Vec<(Bytes, Bytes)>,
+    /// The rule of a series. Always `None` without [`XScheduleList::with_recurrence`].
+    pub recurrence: Option<Recurrence>,
 }
 
 impl FromValue for Timer {
-    fn from_value(value: Value) -> Result<Self, Value> {
+    fn from_value(mut value: Value) -> Result<Self, Value> {
+        let recurrence = match &mut value {
+            Value::Array(parts) if parts.len() == 4 => FromValue::from_value(parts.remove(3))?,
+            _ => None,
+        };
         let (token, due_ms, fields) = FromValue::from_value(value)?;
-        Ok(Timer { token, due_ms, fields })
+        Ok(Timer { token, due_ms, fields, recurrence })
     }
 }
 
@@ -160,6 +203,12 @@ impl XScheduleList {
         self
     }
 
+    /// Also returns [`Timer::recurrence`] (`WITHREPEAT`). Servers without recurring timers reject this.
+    pub fn with_recurrence(mut self) -> Self {
+        self.cmd.args.push("WITHREPEAT");
+        self
+    }
+
     fn into_cmd(self) -> Cmd {
         self.cmd
     }
@@ -174,6 +223,16 @@ fn with_timer(cmd: Cmd, due: Due, entry: Add) -> Cmd {
     };
     cmd.args.append(&entry.fields);
     cmd
+}
+
+fn with_series(cmd: Cmd, recurrence: &Recurrence, entry: Add) -> Cmd {
+    let mut cmd = match recurrence {
+        Recurrence::Every(interval) => cmd.arg("EVERY").int(millis(*interval)),
+        Recurrence::Cron { expression, zone } => cmd.arg("CRON").arg(expression).arg("TZ").arg(zone),
+    };
+    cmd.args.append(&entry.fields);
+    // The token of a series never expires, and a REPLACE with the same rule keeps the next time.
+    cmd.idempotent()
 }
 
 impl Client {
@@ -217,7 +276,7 @@ impl Client {
     }
 
     /// Like [`Client::xschedule`], but atomically replaces the timer of `token`, whether it is waiting, has fired or is
-    /// unknown. Always returns `true`.
+    /// unknown. A series with that token ends. Always returns `true`.
     ///
     /// # Errors
     ///
@@ -237,7 +296,52 @@ impl Client {
         ))
     }
 
-    /// Cancels a timer and frees its token. Returns `false` if it is unknown or has already fired.
+    /// Starts a series, for which the server appends the entry once per occurrence. After downtime, one entry stands for
+    /// all missed occurrences. [`Client::xschedule_cancel`] ends it.
+    ///
+    /// Returns `false` and changes nothing if the token is known, which can be the result of a retry after a lost reply.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: weir_client::Client) -> Result<(), weir_client::Error> {
+    /// let nightly = weir_client::Recurrence::cron_in("30 2 * * *", "Europe/Berlin");
+    /// client.xschedule_series("jobs", "report", &nightly, [("task", "report")]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Server`] with code `ERR` if the rule is invalid. See [`Client::xschedule`] for other errors.
+    pub fn xschedule_series(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<[u8]>,
+        recurrence: &Recurrence,
+        entry: impl Into<Add>,
+    ) -> Call<bool> {
+        self.call(with_series(Cmd::write("XSCHEDULE ADD").key(key).arg(token), recurrence, entry.into()))
+    }
+
+    /// Like [`Client::xschedule_series`], but replaces any timer or series of `token`. An unchanged rule keeps its next
+    /// time, so a program can call this at each start.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::xschedule_series`].
+    pub fn xschedule_replace_series(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<[u8]>,
+        recurrence: &Recurrence,
+        entry: impl Into<Add>,
+    ) -> Call<()> {
+        let cmd = Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE");
+        self.call(with_series(cmd, recurrence, entry.into()))
+    }
+
+    /// Cancels a timer or series and frees its token. Returns `false` if it is unknown or has already fired.
     ///
     /// # Errors
     ///

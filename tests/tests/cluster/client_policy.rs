@@ -1,5 +1,7 @@
 //! The client's calls for policies, timers and retention, and its worker under a policy.
 
+mod keys;
+
 use crate::client_commands::{LossyProxy, plain_address};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -191,7 +191,8 @@ impl Runner {
         if self.jobs.contains_key(&id) || self.to_ack.contains(&id) {
             return;
         }
-        let mut job = Job { counted: server_retries, ..Job::new(entry, deliveries) };
+        self.received += 1;
+        let mut job = Job { counted: server_retries, arrival: self.received, ..Job::new(entry, deliveries) };
         if !server_retries && self.config.dead_letters.is_some() && deliveries > self.config.deliveries_max {
             // Whoever had it did not live to tell.
             job.state = State::Doomed("delivered too often without success".to_owned(), Instant::now());

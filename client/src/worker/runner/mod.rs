@@ -32,6 +32,8 @@ pub(super) struct Runner {
     stop: watch::Receiver<Stop>,
     jobs: BTreeMap<EntryId, Job>,
     running: usize,
+    /// The number of entries received so far.
+    received: u64,
     /// Entries that were handled but not yet acknowledged.
     to_ack: BTreeSet<EntryId>,
     /// Requests in flight.
@@ -70,6 +72,8 @@ struct Job {
     deliveries: u64,
     /// Whether `deliveries` was read under a policy. Otherwise it may omit the server's retries.
     counted: bool,
+    /// Its position in the order of delivery.
+    arrival: u64,
     state: State,
     /// The time of the last confirmed lease renewal.
     held_since: Instant,
@@ -133,6 +137,7 @@ impl Runner {
             stop,
             jobs: BTreeMap::new(),
             running: 0,
+            received: 0,
             to_ack: BTreeSet::new(),
             asked: FuturesUnordered::new(),
             reading: false,
@@ -315,6 +320,11 @@ impl Runner {
         if stopping {
             self.give_back();
         }
+        if let Some(ack_wait) =
+            self.policy().filter(|policy| policy.key_field.is_some()).and_then(|policy| policy.ack_wait)
+        {
+            return self.start_keyed(now, ack_wait);
+        }
         let in_order = self.config.concurrency == 1;
         let retries = self.policy().is_none();
         let mut starts = Vec::new();
@@ -465,6 +475,7 @@ impl Job {
             entry,
             deliveries,
             counted: false,
+            arrival: 0,
             state: State::Ready,
             held_since: Instant::now(),
             lost: Arc::default(),

@@ -3,11 +3,13 @@
 //! The worker then only renews the entries that it holds, and releases those that fail. It reads the policy
 //! periodically, so that one can be set, changed or removed while it runs.
 
-use super::{ACKS_MAX, Event, Job, Runner};
+use super::{ACKS_MAX, Event, Job, Runner, State};
 use crate::error::{Error, Fate};
 use crate::worker::ops::{self, Releases};
 use crate::worker::{LEASE_MIN, Taken};
 use crate::{Nack, Policy};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::time::Duration;
 use weir_env::time::Instant;
 
@@ -24,7 +26,7 @@ pub(super) enum Mode {
     Client,
     /// As `Client`, but there may be a policy that the user is not allowed to read.
     Denied,
-    Server(Policy),
+    Server(Box<Policy>),
 }
 
 impl Runner {
@@ -41,6 +43,20 @@ impl Runner {
         limits.flatten().fold(self.config.lease, Duration::min).max(LEASE_MIN)
     }
 
+    /// Starts handlers in the order of delivery. In ID order, one key's old backlog would starve the other keys.
+    pub(super) fn start_keyed(&mut self, now: Instant, ack_wait: Duration) {
+        let is_ready = |job: &Job| matches!(job.state, State::Ready);
+        // Without a renewal, the server has taken the entry back, and later entries of its key may be finished.
+        self.jobs.retain(|_, job| !is_ready(job) || now < job.held_since + ack_wait.max(LEASE_MIN));
+        let ready = self.jobs.iter().filter(|(_, job)| is_ready(job));
+        let mut ready: BinaryHeap<_> = ready.map(|(id, job)| Reverse((job.arrival, *id))).collect();
+        while self.running < self.config.concurrency
+            && let Some(Reverse((_, id))) = ready.pop()
+        {
+            self.handle(id);
+        }
+    }
+
     pub(super) fn check_policy(&mut self, now: Instant) {
         if self.next_policy_check.take_if(|at| *at <= now).is_some() {
             let check = ops::read_policy(self.client.clone(), self.config.clone());
@@ -50,7 +66,7 @@ impl Runner {
 
     pub(super) fn policy_checked(&mut self, result: Result<Option<Policy>, Error>) {
         let (mode, pause) = match result {
-            Ok(policy) => (policy.map_or(Mode::Client, Mode::Server), CHECK_EVERY),
+            Ok(policy) => (policy.map(Box::new).map_or(Mode::Client, Mode::Server), CHECK_EVERY),
             Err(error) if error.is_passing() => (self.mode.clone(), self.client.options().backoff_max),
             // The next read recreates the group.
             Err(Error::Server(error)) if error.code() == "NOGROUP" || error.message() == "no such key" => {
