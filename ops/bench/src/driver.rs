@@ -3,6 +3,7 @@
 use crate::report::figures::Figures;
 use crate::servers::weir::{NODES, leaders};
 use anyhow::{Context, Result, ensure};
+use clap::builder::RangedU64ValueParser;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use weir_harness::process::{Cluster, ClusterOptions, weir_binary};
@@ -59,6 +60,10 @@ impl Setup {
         ensure!(errors.is_empty(), "{}", errors.join("\n"));
         Ok(())
     }
+}
+
+pub(crate) fn positive() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..=100_000_000)
 }
 
 /// Measures each part in turn. A part that fails adds to `errors` and does not stop the others.

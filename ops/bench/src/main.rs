@@ -15,8 +15,8 @@ mod targets;
 
 use anyhow::{Result, ensure};
 use benchmarks::{
-    backlog, bullmq, commands, complexity, cost, delivery, floor, guard, lifecycle, memory, model, one_slot,
-    retries, rss, slow_link, stalls, sweep,
+    backlog, bullmq, commands, complexity, cost, delivery, floor, guard, keys, lifecycle, memory, model,
+    one_slot, retries, rss, slow_link, stalls, sweep,
 };
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
@@ -38,7 +38,8 @@ const EXAMPLES: &str = "Examples:
   weir-bench --only delivery,capacity --baseline old/weir
   weir-bench --before old/weir
   weir-bench backlog --entry json-100
-  weir-bench retries --only timers,retries";
+  weir-bench retries --only timers,retries
+  weir-bench keys --only fairness,rates";
 
 #[derive(Parser)]
 #[command(
@@ -104,6 +105,8 @@ enum Part {
     Backlog(Box<backlog::Backlog>),
     /// Measure timers and group policies: lateness, idle CPU, the cost of a policy, and JetStream with the same policy.
     Retries(Box<retries::Retries>),
+    /// Measure keys in a group: a paused key, memory, fairness, rates through failovers, and throughput.
+    Keys(Box<keys::Keys>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
     Ideal(servers::ideal::Ideal),
@@ -116,6 +119,7 @@ async fn main() -> ExitCode {
     let done = match arguments.part.take() {
         Some(Part::Backlog(backlog)) => backlog.run().await,
         Some(Part::Retries(retries)) => retries.run().await,
+        Some(Part::Keys(keys)) => keys.run().await,
         Some(Part::Ideal(ideal)) => ideal.run().await,
         None => run(&arguments).await,
     };

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use tokio::time::sleep;
 
-use super::nodes::{Nodes, SETTLE};
 use super::{Retries, redelivery, timers};
+use crate::benchmarks::queue::nodes::{Nodes, SETTLE};
 use crate::report::{figures::Figures, verdict::Bound};
 use crate::system::{monitor::Monitor, usage::ThreadTimes};
 
@@ -18,8 +18,8 @@ const WINDOWS: u32 = 5;
 const RATIO_MAX: f64 = 1.1;
 
 pub(super) async fn measure(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
-    let control = Nodes::start(options, &dir.join("control")).await?;
-    let nodes = Nodes::start(options, &dir.join("loaded")).await?;
+    let control = Nodes::start(&options.setup, options.streams, &dir.join("control")).await?;
+    let nodes = Nodes::start(&options.setup, options.streams, &dir.join("loaded")).await?;
     // Connecting waits until the leaders are balanced.
     tokio::try_join!(control.connect(0), nodes.connect(0))?;
     let duration = Duration::from_secs(options.seconds as u64);

@@ -14,10 +14,10 @@ use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use weir_harness::process::Process;
 
-use super::client::ENTRY;
-use super::nodes::{MAX_DELIVER, Policy};
-use super::rounds::{Comparison, Consumer, Limits, Round};
 use super::{Retries, nats_server, throughput};
+use crate::benchmarks::queue::client::ENTRY;
+use crate::benchmarks::queue::nodes::{MAX_DELIVER, Policy};
+use crate::benchmarks::queue::rounds::{Comparison, Consumer, Limits, Round};
 use crate::load::jetstream::{Stream, connect, receive, reply_subject, retry};
 use crate::load::wire::Wire;
 use crate::report::figures::Figures;

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 
-use super::client::Batch;
-use super::nodes::{GROUP, Nodes};
+use crate::benchmarks::queue::client::Batch;
+use crate::benchmarks::queue::nodes::{GROUP, Nodes};
 use crate::report::figures::{Figures, quantiles};
 use crate::system::monitor::Monitor;
 

@@ -1,12 +1,9 @@
 //! Timers and group policies: how late due entries arrive, and what waiting entries and a policy cost.
 
-mod client;
 mod idle;
 mod jetstream;
 mod lateness;
-mod nodes;
 mod redelivery;
-mod rounds;
 mod throughput;
 mod timers;
 
@@ -17,7 +14,7 @@ use anyhow::{Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{ValueEnum, value_parser};
 
-use crate::driver::{Setup, run_parts};
+use crate::driver::{Setup, positive, run_parts};
 use crate::load::Load;
 use crate::report::figures::Figures;
 use crate::servers::peers::repository;
@@ -79,10 +76,6 @@ pub(crate) struct Retries {
     round_ms: Option<u64>,
     #[command(flatten)]
     setup: Setup,
-}
-
-fn positive() -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::new().range(1..=100_000_000)
 }
 
 impl Retries {

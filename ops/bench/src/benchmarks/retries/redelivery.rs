@@ -14,9 +14,9 @@ use weir_harness::connection::show;
 use weir_resp::{Value, decode_value};
 
 use super::Retries;
-use super::client::{Batch, Client, LOAD_BATCH};
 use super::lateness::{self, millis_between};
-use super::nodes::{DAY, GROUP, Nodes, Policy, SETTLE, create_group};
+use crate::benchmarks::queue::client::{Batch, Client, LOAD_BATCH};
+use crate::benchmarks::queue::nodes::{DAY, GROUP, Nodes, Policy, SETTLE, create_group};
 use crate::report::figures::{Figures, quantiles};
 use crate::system::monitor::Monitor;
 
@@ -30,7 +30,7 @@ struct Release {
 }
 
 pub(super) async fn measure(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
-    let nodes = Nodes::start(options, dir).await?;
+    let nodes = Nodes::start(&options.setup, options.streams, dir).await?;
     let monitor = Monitor::start(nodes.pids.clone());
     let (waiting, count) = (options.per_stream(options.waiting), options.due_per_stream());
     append(options, &nodes, count, &monitor).await?;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::Retries;
-use super::client::{Batch, Client};
-use super::nodes::{GROUP, Nodes, Policy, SETTLE, create_group};
-use super::rounds::{Comparison, Consumer, Limits, Round};
+use crate::benchmarks::queue::client::{Batch, Client};
+use crate::benchmarks::queue::nodes::{GROUP, Nodes, Policy, SETTLE, create_group};
+use crate::benchmarks::queue::rounds::{Comparison, Consumer, Limits, Round};
 use crate::load::Load;
 use crate::report::figures::Figures;
 use crate::system::monitor::Monitor;
@@ -37,7 +37,8 @@ pub(super) fn policy(load: Load) -> Policy {
 
 /// Starts a cluster and fills its streams. Also returns their length.
 pub(super) async fn start(options: &Retries, dir: &Path) -> Result<(Nodes, usize)> {
-    let (nodes, length) = (Nodes::start(options, dir).await?, options.per_stream(options.entries));
+    let (nodes, length) =
+        (Nodes::start(&options.setup, options.streams, dir).await?, options.per_stream(options.entries));
     let monitor = Monitor::start(nodes.pids.clone());
     monitor.begin(format!("appending {} entries", options.entries));
     let load = async |client: &mut Client, _| {

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
-use super::client::Client;
-use super::nodes::{DAY, Nodes, SETTLE, create_group};
 use super::{Retries, lateness};
+use crate::benchmarks::queue::client::Client;
+use crate::benchmarks::queue::nodes::{DAY, Nodes, SETTLE, create_group};
 use crate::report::figures::Figures;
 use crate::system::monitor::Monitor;
 
 pub(super) async fn measure(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
-    let nodes = Nodes::start(options, dir).await?;
+    let nodes = Nodes::start(&options.setup, options.streams, dir).await?;
     let monitor = Monitor::start(nodes.pids.clone());
     let (waiting, count) = (options.per_stream(options.waiting), options.due_per_stream());
     nodes.each_stream(async |client, _| create_group(client).await).await?;

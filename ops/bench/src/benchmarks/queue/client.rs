@@ -12,74 +12,81 @@ use crate::load::{wire::Wire, wire::expect};
 use crate::system::monitor::Monitor;
 
 /// Commands or entries per round trip while loading.
-pub(super) const LOAD_BATCH: usize = 500;
-pub(super) const ENTRY: Entry = Entry::Json;
+pub(crate) const LOAD_BATCH: usize = 500;
+pub(crate) const ENTRY: Entry = Entry::Json;
 
-pub(super) struct Client {
-    pub(super) key: String,
-    pub(super) wire: Wire,
+pub(crate) struct Client {
+    pub(crate) key: String,
+    pub(crate) wire: Wire,
     output: Vec<u8>,
 }
 
 /// The entries in one reply of XREADGROUP.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     reply: BytesMut,
     /// The ID and the first value of each entry, as positions in `reply`.
     entries: Vec<(Range<usize>, Range<usize>)>,
 }
 
 impl Batch {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.iter().map(|(id, _)| &self.reply[id.clone()])
     }
 
     /// The number that [`Client::load`] gave to each entry, if any.
-    pub(super) fn numbers(&self) -> impl Iterator<Item = Option<usize>> {
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = Option<usize>> {
         self.entries.iter().map(|(_, value)| number(&self.reply[value.clone()]))
     }
 }
 
 impl Client {
-    pub(super) async fn open(address: &str, key: &str) -> Result<Client> {
+    pub(crate) async fn open(address: &str, key: &str) -> Result<Client> {
         Ok(Client { key: key.to_owned(), wire: Wire::open(address).await?, output: Vec::new() })
     }
 
     /// Runs a command whose words are separated by spaces.
-    pub(super) async fn call(&mut self, command: &str) -> Result<Value> {
+    pub(crate) async fn call(&mut self, command: &str) -> Result<Value> {
         self.queue(command, []);
         self.flush().await?;
         self.receive().await.with_context(|| command.to_owned())
     }
 
+    /// A number in INFO memory.
+    pub(crate) async fn memory(&mut self, name: &str) -> Result<f64> {
+        let info = show(&self.call("INFO memory").await?);
+        let value = info.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'));
+        Ok(value.with_context(|| format!("INFO has no {name}"))?.parse()?)
+    }
+
     /// Queues the words of `command`, followed by `arguments`.
-    pub(super) fn queue<'a>(&mut self, command: &'a str, arguments: impl IntoIterator<Item = &'a [u8]>) {
+    pub(crate) fn queue<'a>(&mut self, command: &'a str, arguments: impl IntoIterator<Item = &'a [u8]>) {
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).chain(arguments).collect();
         encode_command(words, &mut self.output);
     }
 
-    pub(super) async fn flush(&mut self) -> Result<()> {
+    pub(crate) async fn flush(&mut self) -> Result<()> {
         self.wire.send(&self.output).await?;
         self.output.clear();
         Ok(())
     }
 
     /// Fails on an error reply.
-    pub(super) async fn receive(&mut self) -> Result<Value> {
+    pub(crate) async fn receive(&mut self) -> Result<Value> {
         expect(self.wire.receive().await?)
     }
 
     /// Sends `count` commands that end with the fields of a new entry. `command` returns the words before the fields,
     /// and the number to store in the entry if its lateness is measured.
-    pub(super) async fn load(
+    pub(crate) async fn load(
         &mut self,
         count: usize,
         monitor: &Monitor,
@@ -107,7 +114,7 @@ impl Client {
     }
 
     /// Sends `ack` for the entries of `batch` together with `read`, and replaces them with the entries read.
-    pub(super) async fn exchange(&mut self, ack: &str, read: Option<&str>, batch: &mut Batch) -> Result<()> {
+    pub(crate) async fn exchange(&mut self, ack: &str, read: Option<&str>, batch: &mut Batch) -> Result<()> {
         if !batch.is_empty() {
             self.queue(ack, batch.ids());
         }
@@ -146,7 +153,7 @@ impl Client {
     }
 
     /// Fails unless the command replies with this integer, or with an array that starts with it.
-    pub(super) async fn check(&mut self, command: &str, expected: usize) -> Result<()> {
+    pub(crate) async fn check(&mut self, command: &str, expected: usize) -> Result<()> {
         let reply = self.call(command).await?;
         let found = if let Value::Array(items) = &reply { items.first() } else { Some(&reply) };
         ensure!(
@@ -158,7 +165,7 @@ impl Client {
     }
 
     /// Fails unless XINFO POLICY shows these counters.
-    pub(super) async fn check_policy(&mut self, group: &str, counters: &[(&str, usize)]) -> Result<()> {
+    pub(crate) async fn check_policy(&mut self, group: &str, counters: &[(&str, usize)]) -> Result<()> {
         let reply = self.call(&format!("XINFO POLICY {} {group}", self.key)).await?;
         let Value::Array(items) = &reply else { bail!("the group of {} has no policy", self.key) };
         for (name, count) in counters {

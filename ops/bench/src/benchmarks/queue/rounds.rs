@@ -11,7 +11,7 @@ use crate::report::{figures::Figures, verdict::Bound};
 use crate::system::usage::ThreadTimes;
 
 /// One connection of a round.
-pub(super) trait Consumer {
+pub(crate) trait Consumer {
     /// Acknowledges the previous batch and requests exactly `count` more entries in one write, and then waits for the
     /// confirmation and the entries.
     async fn exchange(&mut self, count: usize) -> Result<()>;
@@ -19,17 +19,17 @@ pub(super) trait Consumer {
 
 /// The limits of a round.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) load: Load,
-    pub(super) duration: Duration,
-    pub(super) streams: usize,
+pub(crate) struct Limits {
+    pub(crate) load: Load,
+    pub(crate) duration: Duration,
+    pub(crate) streams: usize,
     /// Entries per stream.
-    pub(super) length: usize,
+    pub(crate) length: usize,
 }
 
-pub(super) struct Round {
+pub(crate) struct Round {
     /// Entries that were read and acknowledged, by stream.
-    pub(super) entries: Vec<usize>,
+    pub(crate) entries: Vec<usize>,
     seconds: f64,
     server_cpu_seconds: f64,
     generator_cpu_seconds: f64,
@@ -37,7 +37,7 @@ pub(super) struct Round {
 
 impl Round {
     /// Runs until the time is over or one stream is used up. Consumer `n` reads stream `n % streams`.
-    pub(super) async fn run(consumers: &mut [impl Consumer], limits: Limits, pids: &[u32]) -> Result<Round> {
+    pub(crate) async fn run(consumers: &mut [impl Consumer], limits: Limits, pids: &[u32]) -> Result<Round> {
         let (requested, used_up) = (vec![Cell::new(0); limits.streams], Cell::new(false));
         let own = [std::process::id()];
         let (servers, generator, began) = (ThreadTimes::of(pids)?, ThreadTimes::of(&own)?, Instant::now());
@@ -74,16 +74,16 @@ impl Round {
 }
 
 /// Two systems, and the least ratio of the first one's throughput to the second one's.
-pub(super) struct Comparison {
-    pub(super) part: &'static str,
-    pub(super) names: [&'static str; 2],
-    pub(super) ratio_min: f64,
-    pub(super) pairs: usize,
+pub(crate) struct Comparison {
+    pub(crate) part: &'static str,
+    pub(crate) names: [&'static str; 2],
+    pub(crate) ratio_min: f64,
+    pub(crate) pairs: usize,
 }
 
 impl Comparison {
     /// Runs pairs of rounds in the order AB, BA, AB, after one pair as a warm-up. `round` gets the system's index.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &self,
         load: Load,
         figures: &mut Figures,
