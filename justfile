@@ -272,6 +272,12 @@ reshard-load *args: build
 retry-drill *args: build
     ops/drills/retry-drill --weir {{target}}/weir {{args}}
 
+# Check order per key under 50 plain loops in four libraries, through kills and slot moves (--jobs N, --json)
+[private, group("drills")]
+key-drill *args: build
+    ops/setup libraries >&2
+    ops/drills/key-drill --weir {{target}}/weir {{args}}
+
 # Move BullMQ and a consumer group from Redis with `weir import --follow`, and time the pause (--mb N, --json)
 [private, group("drills")]
 cutover *args: build
@@ -293,6 +299,11 @@ monitoring-drill *args: build
 bench *args:
     ops/setup bench
     ops/measure {{args}}
+
+# Measure keys, fairness and rates: just key-bench --only fairness,rates (--json FILE)
+[private, group("benchmarks")]
+key-bench *args: build
+    {{target}}/weir-bench keys --weir {{target}}/weir {{args}}
 
 # Simulate growing clusters: just scale --sizes 3/9,30/90 (--json)
 [private, group("benchmarks")]

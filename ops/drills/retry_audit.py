@@ -1,7 +1,8 @@
-"""Accounts for every job of ops/drills/retry-drill, from the workers' logs and the server's final state."""
+"""Accounts for every job of queue_drill.py, from the workers' journal and the server's final state."""
 
+import hashlib
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -10,11 +11,38 @@ from lib.driver import Failure
 STREAM, GROUP, DEAD_LETTERS = "jobs", "workers", "{jobs}:dead"
 MAX_DELIVER = 3
 POISON_EVERY = 100
+KEYS = 10_000
+HOT_KEYS = 100
 
 
 def job_number(entry_id: str) -> int:
     """Job N has the ID N-0."""
     return int(entry_id.removesuffix("-0"))
+
+
+def key_of(job: int) -> int:
+    """Key K has a share proportional to 1 / (K + HOT_KEYS), so the hottest gets 100 times the jobs of the coldest."""
+    uniform = int.from_bytes(hashlib.blake2s(str(job).encode(), digest_size=4).digest(), "big") / 2**32
+    return int(HOT_KEYS * (1 + KEYS / HOT_KEYS) ** uniform) - HOT_KEYS
+
+
+def origin(letter: list[str]) -> int:
+    return job_number(letter[letter.index("dead-id") + 1])
+
+
+def steps(journal: Path) -> Iterator[tuple[int, str, list[str]]]:
+    """Yields the byte position, worker and words of each step.
+
+    A worker appends each step with one write, as a newline, the words and a semicolon. A kill can cut that write short.
+    """
+    position = 0
+    with journal.open() as lines:
+        for line in lines:
+            step, complete, _ = line.partition(";")
+            if complete:
+                worker, *words = step.split()
+                yield position, worker, words
+            position += len(line)
 
 
 @dataclass
@@ -24,32 +52,35 @@ class WorkerLogs:
     deliveries: Counter[int] = field(default_factory=Counter)
     xacks: Counter[int] = field(default_factory=Counter)
     confirmed: Counter[int] = field(default_factory=Counter)
+    by_library: Counter[str] = field(default_factory=Counter)
     zero_replies: int = 0
 
     @classmethod
-    def read(cls, paths: Iterable[Path]) -> "WorkerLogs":
+    def read(cls, journal: Path) -> "WorkerLogs":
         logs = cls()
-        for path in paths:
-            # A killed worker may leave an incomplete last line.
-            for line in path.read_text().split("\n")[:-1]:
-                match line.split():
-                    case ["delivered", *ids]:
-                        logs.deliveries.update(map(job_number, ids))
-                    case ["xack", entry_id]:
-                        logs.xacks[job_number(entry_id)] += 1
-                    case ["reply", entry_id, "1"]:
-                        logs.confirmed[job_number(entry_id)] += 1
-                    case ["reply", _, "0"]:
-                        logs.zero_replies += 1
-                    case _:
-                        raise Failure(f"unexpected line in {path}: {line!r}")
+        for _, worker, words in steps(journal):
+            match words:
+                case ["read"]:
+                    pass
+                case ["delivered", *ids]:
+                    logs.deliveries.update(map(job_number, ids))
+                case ["xack", entry_id]:
+                    logs.xacks[job_number(entry_id)] += 1
+                case ["reply", entry_id, "1"]:
+                    logs.confirmed[job_number(entry_id)] += 1
+                    logs.by_library[worker.partition(".")[0]] += 1
+                case ["reply", _, "0"]:
+                    logs.zero_replies += 1
+                case _:
+                    raise Failure(f"unexpected step of {worker} in {journal}: {words}")
         return logs
 
 
 def expected_letter(number: int, reason: str) -> list[str]:
     kind = "healthy" if number % POISON_EVERY else "poison"
     return [
-        *("kind", kind, "n", str(number), "dead-stream", STREAM, "dead-group", GROUP, "dead-id", f"{number}-0"),
+        *("kind", kind, "n", str(number), "key", str(key_of(number))),
+        *("dead-stream", STREAM, "dead-group", GROUP, "dead-id", f"{number}-0"),
         *("dead-deliveries", str(MAX_DELIVER), "dead-reason", reason),
     ]
 
@@ -63,7 +94,7 @@ def audit(
     killed, or its library repeated the XACK and got 0. A worker has one XACK in flight, so there is at most one
     such job for each of the `interruptions` of a worker or of its connection.
     """
-    origins = [job_number(letter[letter.index("dead-id") + 1]) for letter in letters]
+    origins = [origin(letter) for letter in letters]
     dead, everything = Counter(origins), set(range(1, jobs + 1))
     poison = set(range(POISON_EVERY, jobs + 1, POISON_EVERY))
     unconfirmed = everything - logs.confirmed.keys() - dead.keys()

@@ -87,27 +87,45 @@ def run_tool(directory: Path, *command: str | Path) -> None:
 
 def build_java(libraries: list[str]) -> Program:
     everything = libraries != ["jedis"]
+    sources = sorted(JAVA.glob("weir/*.java")) if everything else [JAVA / "weir/Main.java", JAVA / "weir/WithJedis.java"]
+    return Program([*compile_java(sources, everything), "weir.Main"], libraries)
+
+
+def jedis_program(name: str) -> list[str]:
+    """Builds a standalone class, and returns its command."""
+    return [*compile_java([JAVA / f"{name}.java"], everything=False), name]
+
+
+def compile_java(sources: list[Path], everything: bool) -> list[str]:
     output = OUTPUT / ("java-all" if everything else "java")
     jars = output / "classpath"
     if not jars.exists() or jars.stat().st_mtime < POM.stat().st_mtime:
         jars.unlink(missing_ok=True)
         profile = ["-Pall"] if everything else []
         run_tool(JAVA, "mvn", "--batch-mode", "--quiet", *profile, BUILD_CLASSPATH, f"-Dmdep.outputFile={jars}")
-    sources = sorted(JAVA.glob("weir/*.java")) if everything else [JAVA / "weir/Main.java", JAVA / "weir/WithJedis.java"]
     # `classfile` warns about annotations inside the jars of Vert.x, not about these sources.
     javac = ["javac", *(f"-J{flag}" for flag in JVM_FLAGS), "-Xlint:all,-classfile", "-Werror", "-proc:none"]
     run_tool(JAVA, *javac, "-cp", jars.read_text(), "-sourcepath", ".", "-d", output, *sources)
-    return Program(["java", *JVM_FLAGS, "-cp", f"{output}{os.pathsep}{jars.read_text()}", "weir.Main"], libraries)
+    return ["java", *JVM_FLAGS, "-cp", f"{output}{os.pathsep}{jars.read_text()}"]
 
 
 def build_go(manifest: Path, libraries: list[str]) -> Program:
     everything = manifest == GO_MOD and libraries != ["go-redis"]
     output = OUTPUT / ("go-all" if everything else libraries[0])
     flags = [*GO_FLAGS, f"-modfile={manifest}", *(["-tags=all"] if everything else [])]
-    run_tool(GO, "gofmt", "-d", ".")
-    run_tool(GO, "go", "build", *flags, "-ldflags=-s", "-o", output)
-    run_tool(GO, "go", "vet", *flags)
-    return Program([str(output)], libraries)
+    return Program(compile_go(GO, flags, output), libraries)
+
+
+def go_redis_program(name: str) -> list[str]:
+    """Builds a standalone package, and returns its command."""
+    return compile_go(GO / name, GO_FLAGS, OUTPUT / name)
+
+
+def compile_go(package: Path, flags: list[str], output: Path) -> list[str]:
+    run_tool(package, "gofmt", "-d", ".")
+    run_tool(package, "go", "build", *flags, "-ldflags=-s", "-o", output)
+    run_tool(package, "go", "vet", *flags)
+    return [str(output)]
 
 
 class Process:

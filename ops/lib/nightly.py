@@ -43,7 +43,7 @@ def steps(first_seed: int) -> list[Step]:
         step("deploy", 20, "the Debian package, the image and the chart", "just deploy-test"),
         # `planted` covers the skipped tests.
         step("system", 20, "the system tests, with those too slow for each commit", "just test-system --skip _bugs_are_detected"),
-        step("long", 40, "the long cluster tests", "just build-hooks",
+        step("long", 40, "the long cluster tests", "just build-hooks", "ops/setup libraries",
              f'WEIR_BIN="$PWD/target/ci/weir" just profile=dev test-long --skip upgrade:: --skip {INSTALL_TEST}'),
         step("model", 10, "the state machine agrees with the reference model",
              f"WEIR_MODEL_SEED={first_seed} WEIR_MODEL_COMMANDS=400000 cargo test --workspace --test machine reference"),
@@ -65,6 +65,8 @@ def steps(first_seed: int) -> list[Step]:
         step("failovers", 15, "histories, exactly-once appends and retries, with the release build",
              "just process-test 60 --seed $RANDOM", "just exactly-once --appends 200000 --failovers 10",
              "just retry-drill --jobs 50000 --rounds 6"),
+        step("keys", 15, "order per key and rates hold through failovers", "just key-drill --jobs 200000 --rounds 6",
+             "just key-bench --paused 1000000 --waiting 200000 --rounds 3"),
         step("membership", 15, "nodes and slots move under load", "just membership-load", "just reshard-load",
              "just replace-bench --mb 200", "just migrate-bench --mb 100", "just migrate-bench --mb 100 --one-stream"),
         step("transfer", 10, "restore from S3, cut-over from Redis, import and export",

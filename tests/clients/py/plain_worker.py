@@ -1,19 +1,27 @@
-"""The redis-py worker of ops/drills/retry-drill: plain_worker.py PORT CONSUMER
+"""The redis-py worker of ops/drills/queue_drill.py: plain_worker.py PORT CONSUMER
 
-An ordinary XREADGROUP and XACK loop that knows nothing about retries. It logs each step, and exits on any error.
+An ordinary XREADGROUP and XACK loop that knows nothing about retries or keys. It logs each step, and exits on any error.
 """
 
+import os
 import sys
 
 from redis import RedisCluster
 
 port, consumer = sys.argv[1:]
+
+
+def log(*words: str) -> None:
+    os.write(sys.stdout.fileno(), f"\n{consumer} {' '.join(words)};".encode())
+
+
 client = RedisCluster(host="127.0.0.1", port=int(port), decode_responses=True)
 while True:
+    log("read")
     for _, entries in client.xreadgroup("workers", consumer, {"jobs": ">"}, count=20, block=1000):
-        print("delivered", *(entry_id for entry_id, _ in entries), flush=True)
+        log("delivered", *(entry_id for entry_id, _ in entries))
         for entry_id, job in entries:
             if job["kind"] == "poison":
                 continue
-            print("xack", entry_id, flush=True)
-            print("reply", entry_id, client.xack("jobs", "workers", entry_id), flush=True)
+            log("xack", entry_id)
+            log("reply", entry_id, str(client.xack("jobs", "workers", entry_id)))
