@@ -6,6 +6,7 @@ mod guides;
 mod install;
 mod machines;
 mod markdown;
+mod ordered;
 mod references;
 mod retries;
 mod steps;
