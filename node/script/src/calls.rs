@@ -215,8 +215,7 @@ impl Calls {
         match request {
             // Nothing waits inside a script.
             Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
-            Request::Write(mut command, _) => {
-                command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.trial.now_ms()));
+            Request::Write(command, _) => {
                 let command = self.trial.stream_settings().attach(command).in_database(self.database);
                 match self.trial.is_overdrawn_by(&command) && !self.job.source.has_flag(ALLOW_OOM) {
                     true => self.refuse(OUT_OF_MEMORY),

@@ -60,6 +60,8 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     };
     let (blocked, machine) = (Vec::from_iter(due.iter().map(readers)), machine.clone());
     drop(state);
+    let is_full = core.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+    let is_full = is_full && machine.rules().is_corrected();
     // Timers that are due together mostly have the same rule.
     let mut last: Option<(Cron, Option<u64>)> = None;
     let mut next_ms = |cron: &Cron| {
@@ -68,9 +70,14 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     };
     let command = |(due, blocked): (DueSweep, _)| {
         let occurrences = machine.due_occurrences(&due, now_ms, limit as usize, &mut next_ms);
-        let sweep = match occurrences.is_empty() {
+        let sweep = match occurrences.is_empty() && !is_full {
             true => DeliveryCommand::Sweep { key: due.key, limit, blocked },
-            false => DeliveryCommand::SweepSeries { key: due.key, limit, blocked, occurrences },
+            false => DeliveryCommand::SweepSeries {
+                key: due.key,
+                limit,
+                blocked,
+                occurrences: (!is_full).then_some(occurrences),
+            },
         };
         Command::Delivery(Box::new(sweep)).in_database(due.database)
     };

@@ -110,6 +110,7 @@ impl Trials {
         let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
         let payloads = &self.core.payloads;
         trial
+            .with_calendar(weir_command::cron::next_ms)
             .with_cold_reads(access, payloads.cache.delivery_bytes_max())
             .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
     }

@@ -62,8 +62,14 @@ pub enum DeliveryCommand {
         fields: Vec<Bytes>,
         replace: bool,
     },
-    /// Proposed by the leader: a sweep that also fires these CRON timers, which are in firing order.
-    SweepSeries { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>>, occurrences: Vec<Occurrence> },
+    /// Proposed by the leader: a sweep that also fires these CRON timers, which are in firing order. `None` means that
+    /// the leader is out of memory or disk space, and postpones all series.
+    SweepSeries {
+        key: Key,
+        limit: u32,
+        blocked: Option<Vec<(Bytes, Bytes)>>,
+        occurrences: Option<Vec<Occurrence>>,
+    },
     /// Proposed by the leader, before any command with the new time: cluster time has stepped forward.
     ClockStepped { from_ms: u64, to_ms: u64 },
 }
@@ -209,7 +215,12 @@ impl DeliveryCommand {
             Self::RetainUnacked { .. } | Self::CorrectRules | Self::ClockStepped { .. } => 0,
             Self::Sweep { blocked, .. } => readers(blocked),
             Self::SweepSeries { blocked, occurrences, .. } => {
-                readers(blocked) + occurrences.iter().map(|one| 16 + one.token.len()).sum::<usize>()
+                readers(blocked)
+                    + occurrences
+                        .iter()
+                        .flatten()
+                        .map(|one| 64 + one.cron.expression.len() + one.token.len())
+                        .sum::<usize>()
             }
             Self::DeadLetter { group, letters, .. } => {
                 group.len() + letters.iter().map(|letter| 24 + all(&letter.fields)).sum::<usize>()

@@ -74,6 +74,8 @@ pub struct Occurrence {
     pub token: Bytes,
     /// The time that the leader saw. Another one means that the timer has fired or was replaced.
     pub due_ms: u64,
+    /// Likewise, its rule.
+    pub cron: Cron,
     /// The next time. `None` ends the series.
     pub next_ms: Option<u64>,
 }

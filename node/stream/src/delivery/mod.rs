@@ -78,10 +78,10 @@ impl Machine {
                 Ok(self.retain_unacked(unit, key, *enabled))
             }
             DeliveryCommand::Sweep { key, limit, blocked } => {
-                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), &[]))
+                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), Some(&[])))
             }
             DeliveryCommand::SweepSeries { key, limit, blocked, occurrences } => {
-                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), occurrences))
+                Ok(self.sweep(unit, key, *limit, blocked.as_deref(), occurrences.as_deref()))
             }
             DeliveryCommand::DeadLetter { key, group, target, letters } => {
                 self.dead_letter(unit, (key, group), target, letters)

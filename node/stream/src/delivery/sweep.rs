@@ -74,6 +74,7 @@ impl Machine {
         due.map(|(token, due_ms, cron)| Occurrence {
             token: Bytes::copy_from_slice(token),
             due_ms,
+            cron: cron.clone(),
             next_ms: next(cron),
         })
         .collect()
@@ -99,7 +100,7 @@ impl Machine {
         key: &Key,
         limit: u32,
         blocked: Option<&[(Bytes, Bytes)]>,
-        occurrences: &[Occurrence],
+        occurrences: Option<&[Occurrence]>,
     ) -> Reply {
         let (now_ms, limit, settings) = (unit.now_ms, limit as usize, self.settings);
         let swept = self.keyspace.change_stream(key, |stream| {

@@ -6,7 +6,7 @@
 use super::{DeliveryLimits, MemoryLimit};
 use crate::cold::Access;
 use crate::command::{
-    Command, Condition, Cost, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
+    Command, Condition, Cost, Cron, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
 };
 use crate::machine::{Lookups, Machine};
 use crate::reply::{Refusal, Reply, ready};
@@ -31,6 +31,7 @@ pub struct Trial {
     cold_bytes_max: usize,
     missed: bool,
     deliveries: Option<DeliveryLimits>,
+    calendar: fn(&Cron, u64) -> Option<u64>,
     memory: Option<MemoryLimit>,
     out_of_memory: bool,
 }
@@ -70,6 +71,7 @@ impl Trial {
             cold_bytes_max: usize::MAX,
             missed: false,
             deliveries: None,
+            calendar: |_, _| None,
             memory: None,
             out_of_memory: false,
         }
@@ -108,6 +110,11 @@ impl Trial {
     /// Sets the limits that commands have outside a trial. By default there are none.
     pub fn with_limits(self, deliveries: DeliveryLimits, memory: Option<MemoryLimit>) -> Trial {
         Trial { deliveries: Some(deliveries), memory, ..self }
+    }
+
+    /// `calendar` returns the first occurrence of a CRON rule after a time.
+    pub fn with_calendar(self, calendar: fn(&Cron, u64) -> Option<u64>) -> Trial {
+        Trial { calendar, ..self }
     }
 
     /// The bytes left of `maxmemory`, if that is set.
@@ -179,6 +186,7 @@ impl Trial {
         if self.declines_long && self.machine.is_long_write(&command) {
             return self.decline();
         }
+        command.plan_series(&|cron| (self.calendar)(cron, self.now_ms));
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
             && let Cost { deliveries: 1.., mixes_history: false, .. } = command.cost()

@@ -1,5 +1,6 @@
 //! Policies, timers and RETAIN-UNACKED, with the test in the role of the leader.
 
+mod flow;
 mod policies;
 mod reference;
 mod rules;
@@ -91,7 +92,7 @@ impl Shard {
                 key: due.key,
                 limit,
                 blocked: Some(Vec::new()),
-                occurrences,
+                occurrences: Some(occurrences),
             }),
         };
         self.machine.due_sweeps(self.now_ms, usize::MAX).into_iter().map(command).collect()

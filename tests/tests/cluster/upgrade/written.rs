@@ -19,7 +19,7 @@ use weir_stream::Batch;
 const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] =
     [[7, 6, 4], [7, 6, 5], [8, 7, 6], [10, 8, 7], [12, 9, 7], [14, 10, 7], [16, 11, 7]];
 /// Each command with the version of its batch.
-const COMMANDS: [(&str, u8); 6] = [
+const COMMANDS: [(&str, u8); 7] = [
     ("XADD {written}s * f v", 7),
     ("SETBIT {written}b 1 1", 9),
     ("XCFGSET {written}s RETAIN-BYTES 100000", 11),

@@ -178,8 +178,10 @@ impl Group {
         if row.is_none() && !(nack.force && entries.has(id)) {
             return false;
         }
-        if row.is_none() && (self.key_field().is_some() || self.tracks(id)) {
-            return self.requeue_finished(id);
+        if row.is_none()
+            && let Some(is_queued) = self.requeue_finished(id)
+        {
+            return is_queued;
         }
         // A repeated XNACK changes nothing, so a client can retry it after a failover.
         if row.is_some_and(|row| row.is_released())

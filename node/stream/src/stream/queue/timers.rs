@@ -13,6 +13,8 @@ use weir_types::EntryId;
 const TIMER_BYTES: u64 = 176;
 /// One sweep stops firing timers after this many bytes.
 const FIRED_BYTES_MAX: usize = 1 << 20;
+/// How long a series waits for memory or disk space before it tries again.
+const POSTPONED_MS: u64 = 1000;
 
 type Token = Arc<[u8]>;
 /// ((time, sequence), token)
@@ -186,8 +188,10 @@ impl Timers {
             Repeat::Every(ms) => {
                 Some((now_ms - due_ms).checked_next_multiple_of(ms).and_then(|ms| due_ms.checked_add(ms)))
             }
-            Repeat::Cron(_) => {
-                let next_ms = planned.find(|one| one.token == token && one.due_ms == due_ms)?.next_ms;
+            Repeat::Cron(ref cron) => {
+                let next_ms = planned
+                    .find(|one| one.token == token && one.due_ms == due_ms && one.cron == *cron)?
+                    .next_ms;
                 next_ms.is_none_or(|next_ms| next_ms >= now_ms).then_some(next_ms)
             }
         }
@@ -253,26 +257,36 @@ impl Stream {
     }
 
     /// Appends up to `limit` timers that are due, and returns their number. A timer fires once its millisecond has
-    /// passed, because times are rounded down.
+    /// passed, because times are rounded down. Without `planned`, series are postponed.
     pub(crate) fn fire_timers(
         &mut self,
         now_ms: u64,
         limit: usize,
-        planned: &[Occurrence],
+        planned: Option<&[Occurrence]>,
         settings: &Settings,
     ) -> u64 {
-        let (mut fired, mut bytes, mut planned) = (0, 0, planned.iter());
-        while fired < limit
-            && bytes < FIRED_BYTES_MAX
-            && let Some(next_id) = self.entries.last_id.next()
-            && let Some(token) = self.timers().and_then(|timers| first_before(&timers.waiting, now_ms))
-            && let Some(next_ms) =
-                self.timers().and_then(|timers| timers.next_ms(&token, now_ms, &mut planned))
-            && let Some(timer) = self.delivery_mut().timers.take(&token)
-        {
-            let fields: Vec<&[u8]> = timer.fields().collect();
-            self.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings, now_ms);
-            (fired, bytes) = (fired + 1, bytes + timer.bytes());
+        let (mut fired, mut bytes, mut planned) = (0, 0, planned.map(<[_]>::iter));
+        for _ in 0..limit {
+            let token = self.timers().and_then(|timers| first_before(&timers.waiting, now_ms));
+            let (Some(token), Some(next_id), ..FIRED_BYTES_MAX) = (token, self.entries.last_id.next(), bytes)
+            else {
+                break;
+            };
+            let timers = &mut self.delivery_mut().timers;
+            let is_postponed = planned.is_none() && timers.repeat(&token).is_some();
+            let next_ms = match &mut planned {
+                Some(planned) => timers.next_ms(&token, now_ms, planned),
+                None => Some(is_postponed.then_some(now_ms.saturating_add(POSTPONED_MS))),
+            };
+            let Some((next_ms, timer)) = next_ms.and_then(|next_ms| Some((next_ms, timers.take(&token)?)))
+            else {
+                break;
+            };
+            if !is_postponed {
+                let fields: Vec<&[u8]> = timer.fields().collect();
+                self.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings, now_ms);
+                (fired, bytes) = (fired + 1, bytes + timer.bytes());
+            }
             let timers = &mut self.delivery_mut().timers;
             if let Some(next_ms) = next_ms {
                 timers.insert(token, Timer { at: (next_ms, timers.next_sequence(next_ms)), ..timer });
@@ -281,7 +295,7 @@ impl Stream {
                 timers.insert(token, Timer { at: (now_ms, 0), fields: None });
             }
         }
-        fired as u64
+        fired
     }
 
     /// Removes up to `limit` tokens of timers that fired long ago.

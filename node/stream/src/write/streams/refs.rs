@@ -91,7 +91,7 @@ impl Stream {
     fn free_entries(&self, trim: &Trim, most: u64) -> Vec<EntryId> {
         let mut free = Vec::new();
         // What the slowest group has yet to come to is held, and all that follows.
-        let Some(reached) = self.groups.iter().map(|(_, group)| group.last_delivered_id).min() else {
+        let Some(reached) = self.groups.iter().map(|(_, group)| group.position(&self.entries)).min() else {
             return free;
         };
         let (mut looks, mut left) = (LOOKS_MAX, self.entries.len);

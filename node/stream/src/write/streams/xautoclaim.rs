@@ -65,6 +65,9 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             looks -= 1;
             next = id.next();
             let delivers = is_delivery(Some(nack), scan.justid);
+            if group.holds_key(nack) && !entries.has(id) {
+                continue;
+            }
             if group.drop_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;

@@ -69,7 +69,11 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     for &id in &claim.ids {
         let pending = group.pending.get(id);
         // What left the stream leaves the list too, whatever its age.
-        if group.drop_if_gone(entries, id) {
+        let is_gone = match pending.is_some_and(|row| group.holds_key(row)) {
+            true => !claim.justid && !entries.has(id),
+            false => group.drop_if_gone(entries, id),
+        };
+        if is_gone {
             continue;
         }
         let delivers = is_delivery(pending, claim.justid);

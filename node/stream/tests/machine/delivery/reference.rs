@@ -68,7 +68,9 @@ impl Run {
         }
         let reply = shard.run(command_of(step, &self.model, &shard.machine));
         same("reply", if reply.starts_with('!') { "!" } else { &reply }, &expected)?;
-        shard.admissions().into_iter().for_each(|admission| _ = shard.run(admission));
+        while let Some(admission) = shard.admissions().pop() {
+            shard.run(admission);
+        }
         shard.sweeps(u32::MAX).into_iter().for_each(|sweep| _ = shard.run(sweep));
         shard.lead(0);
         self.compare()?;

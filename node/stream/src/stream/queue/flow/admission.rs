@@ -36,8 +36,14 @@ impl Flow {
         self.is_keyed() && self.unknown != [0; 5]
     }
 
+    /// Such an entry could belong to any key.
+    pub(super) fn has_started_without_key(&self) -> bool {
+        self.unknown[Stage::InFlight as usize..] != [0; 4]
+    }
+
     fn identify(&mut self, id: EntryId, name: Option<&[u8]>, now_ms: u64) {
-        let Some(tag) = self.tag_of(id).filter(|tag| tag.key == UNKNOWN) else { return };
+        let tags = [&self.started, &self.queued].map(|table| table.get(id.ms, id.seq).and_then(Tag::decode));
+        let Some(tag) = tags.into_iter().flatten().find(|tag| tag.key == UNKNOWN) else { return };
         if tag.stage == Stage::Dead && name.is_none() {
             self.retag(id, Some(tag), None);
         } else if tag.stage != Stage::Queued || self.first_with(tag) == Some(id) {
@@ -57,15 +63,19 @@ impl Group {
         flow.has_unknown_keys() || entries.count_after(self.last_delivered_id, 1) > 0
     }
 
-    /// The next entries that need a key, ascending. There are at most `limit` of each stage.
+    /// The next entries that need a key, ascending. There are at most `limit` of each stage. Started ones come
+    /// first and alone, since they stop all deliveries.
     pub(crate) fn unadmitted(&self, entries: &EntryStore, limit: usize) -> Vec<EntryId> {
         let mut ids = Vec::new();
         let Some(flow) = self.flow.as_deref().filter(|flow| flow.is_keyed()) else { return ids };
-        for (tag, count) in (0..).zip(flow.unknown) {
+        let is_stopped = flow.has_started_without_key();
+        for (tag, count) in (0..).zip(flow.unknown).skip(is_stopped.into()) {
             let rows = flow.by_tag.iter_from([tag, 0, 0]).take(limit.min(count as usize));
             ids.extend(rows.map(|[_, ms, seq]| EntryId::new(ms, seq)));
         }
-        if let Some(start) = self.last_delivered_id.next().filter(|_| flow.unknown[0] <= limit as u64) {
+        if let Some(start) =
+            self.last_delivered_id.next().filter(|_| !is_stopped && flow.unknown[0] <= limit as u64)
+        {
             entries.walk(start, EntryId::MAX, |entry| {
                 ids.push(entry.id());
                 if ids.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -95,8 +105,12 @@ impl Group {
 
     /// Completes the admission if only the open block is left.
     pub(crate) fn admit_open_block(&mut self, entries: &EntryStore, now_ms: u64) {
-        let (Some(field), Some(open)) = (self.key_field(), &entries.open) else { return };
-        if self.unadmitted(entries, 1).first().is_some_and(|first| *first >= open.first) {
+        let (Some(field), Some(open)) = (&self.key_field().cloned(), &entries.open) else { return };
+        // Once for the started entries, and once for the others.
+        for _ in 0..2 {
+            if self.unadmitted(entries, 1).first().is_none_or(|first| *first < open.first) {
+                return;
+            }
             let mut live = open.iter().filter(|entry| !entry.deleted).peekable();
             let keys = self.unadmitted(entries, usize::MAX).into_iter().map(|id| {
                 while live.next_if(|entry| entry.id < id).is_some() {}

@@ -11,6 +11,8 @@ use weir_types::EntryId;
 
 /// The ready keys whose entries an estimate counts. Each further one counts as one entry.
 const KEYS_COUNTED_MAX: usize = 4;
+/// The old deliveries that a change of the limits forgets. Sweeps forget the rest.
+const FORGOTTEN_MAX: usize = 1024;
 
 impl Flow {
     /// Follows a change of the pending list.
@@ -141,15 +143,21 @@ impl Group {
         (flow.ready.len() + more).min(self.room_for(if class == 0 { Stage::Parked } else { Stage::Queued }))
     }
 
-    /// XNACK FORCE of an entry that is not pending: queues it again, unless it is still to be delivered.
-    pub(crate) fn requeue_finished(&mut self, id: EntryId) -> bool {
-        let Some(flow) = self.flow.as_deref_mut().filter(|_| id <= self.last_delivered_id) else {
-            return false;
-        };
-        let from = flow.tag_of(id);
-        let to = Some(Tag { key: from.map_or(UNKNOWN, |tag| tag.key), stage: Stage::Queued });
-        flow.retag(id, from, to);
-        from != to
+    /// XNACK FORCE of an entry that is not pending: returns whether it was queued again. `None` if it becomes a retry
+    /// instead, because it holds its key or there are no keys.
+    pub(crate) fn requeue_finished(&mut self, id: EntryId) -> Option<bool> {
+        let flow = self.flow.as_deref_mut()?;
+        if let Some(tag) = flow.tag_of(id) {
+            return (tag.stage == Stage::Queued).then_some(false);
+        }
+        let was_delivered = flow.is_keyed().then_some(id <= self.last_delivered_id)?;
+        flow.retag(id, None, was_delivered.then_some(Tag { key: UNKNOWN, stage: Stage::Queued }));
+        Some(was_delivered)
+    }
+
+    /// Whether a consumer is working on an entry with a key. Claims then keep its row, even if the entry is gone.
+    pub(crate) fn holds_key(&self, row: Nack) -> bool {
+        self.key_field().is_some() && !row.is_released()
     }
 
     /// Forgets the queued entries up to `last`, and those among `others`.
@@ -187,7 +195,7 @@ impl Group {
         } else {
             self.flow.get_or_insert_default().replace_limits(limits);
         }
-        self.advance_flow(now_ms, usize::MAX);
+        self.advance_flow(now_ms, FORGOTTEN_MAX);
         freed
     }
 

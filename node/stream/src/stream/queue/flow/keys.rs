@@ -77,7 +77,7 @@ impl Flow {
 
     pub(super) fn find_or_add_key(&mut self, name: Option<&[u8]>, now_ms: u64) -> u64 {
         self.find_key(name).unwrap_or_else(|| {
-            self.state.last_key += 1;
+            self.state.last_key = 1 + self.keys.last().map_or(0, |(last, _)| *last).max(self.state.last_key);
             let served = now_ms.saturating_sub(NEW_KEY_CREDIT_MS).saturating_mul(TURNS_PER_MS);
             self.insert_key(
                 self.state.last_key,

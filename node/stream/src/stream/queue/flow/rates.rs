@@ -2,8 +2,8 @@
 //!
 //! Nothing here changes with time alone: a read, a claim or the leader's sweep calls [`Flow::advance`].
 
+use super::Flow;
 use super::keys::TURNS_PER_MS;
-use super::{Flow, Stage};
 use crate::command::Rate;
 use crate::containers::TupleSet;
 
@@ -18,8 +18,7 @@ fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
 impl Flow {
     /// How many deliveries the group may make now.
     pub(super) fn allowance(&self) -> u64 {
-        // A started entry with an unknown key could belong to any key.
-        if self.state.paused_until_ms > 0 || self.unknown[Stage::InFlight as usize..] != [0; 4] {
+        if self.state.paused_until_ms > 0 || self.has_started_without_key() {
             return 0;
         }
         self.rate_left()
@@ -110,9 +109,10 @@ impl Flow {
         self.group_usage.len() + self.key_usage.len() > 0
     }
 
-    /// Keeps a forward step of the clock out of the windows. Each node reports it with slightly different times.
+    /// Keeps a forward step of the clock out of the windows. The log can repeat it, also after a delivery at the new
+    /// time, and each node reports it with slightly different times.
     pub(crate) fn skip_time(&mut self, from_ms: u64, to_ms: u64) {
-        if self.state.stepped_to_ms < from_ms.midpoint(to_ms) {
+        if self.state.stepped_to_ms.max(self.state.turn / TURNS_PER_MS) < from_ms.midpoint(to_ms) {
             self.state.stepped_ms = self.state.stepped_ms.saturating_add(to_ms.saturating_sub(from_ms));
             self.state.stepped_to_ms = to_ms;
         }

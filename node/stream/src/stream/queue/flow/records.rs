@@ -145,7 +145,7 @@ impl Flow {
 
     /// A group that was created again reuses the numbers, so the name may change.
     fn restore_key(&mut self, record: &KeyRecord) -> Option<()> {
-        let number = Some(record.number).filter(|number| (1..=self.state.last_key).contains(number))?;
+        let number = Some(record.number).filter(|number| (1..KEY_END).contains(number))?;
         let known = self.remove_key(number).unwrap_or_default();
         self.insert_key(number, KeyState { name: record.name.as_deref().map(Arc::from), ..known });
         self.reindex_key(number, &|key| {

@@ -447,8 +447,7 @@ impl Model {
             GroupStep::Replay(id) => {
                 match group.pending.get_mut(&id) {
                     None if !stream.contains(&id) || group.flow.queued.contains(&id) => return flag(false),
-                    None if group.flow.limits.field.is_some() => {
-                        group.flow.dead.remove(&id);
+                    None if group.flow.limits.field.is_some() && !group.flow.dead.remove(&id) => {
                         group.flow.queued.insert(id);
                     }
                     Some(row) if row.owner.is_none() && group.policy.is_none() => row.deliveries = 0,
@@ -467,7 +466,7 @@ impl Model {
                     Some(row) => !row.exhausted && group.may_retry(id),
                     None => !group.is_keyed() && !group.holds(id),
                 };
-                if !stream.contains(&id) {
+                if !(stream.contains(&id) || is_heartbeat && group.is_keyed()) {
                     group.dropped += u64::from(group.pending.remove(&id).is_some());
                 } else if is_heartbeat || group.flow.allowance() > 0 && may_start() {
                     if !is_heartbeat {

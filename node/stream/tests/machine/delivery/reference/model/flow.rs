@@ -158,7 +158,7 @@ impl Group {
             flow.queued.insert(*id);
         }
         self.cursor = new.last().copied().unwrap_or(self.cursor);
-        for id in held.iter().chain(&new) {
+        for id in (&held - &flow.queued).iter().chain(&flow.queued.clone()) {
             let words = entries.get(id).map(|entry| fields(entry.value)).unwrap_or_default();
             let key = words.split(' ').skip_while(|word| *word != field).nth(1).map(String::from);
             let key = flow.key_of.entry(*id).or_insert(key).clone();

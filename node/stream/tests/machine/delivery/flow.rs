@@ -1,0 +1,69 @@
+//! Flow control and series when the leader's commands are repeated, stale, or report a full node.
+
+use super::*;
+
+fn limit(limits: LimitsChange) -> Command {
+    let change = PolicyChange { ack_wait_ms: Some(1 << 30), ..Default::default() };
+    let set = DeliveryCommand::SetLimits { key: key("s"), group: key("g"), change, limits };
+    exec(vec![Command::correct_rules(), command(set)])
+}
+
+#[test]
+fn a_clock_step_that_is_logged_again_after_a_delivery_does_not_stall_the_rate() {
+    let mut shard = Shard::with_jobs(2);
+    shard.run(limit(LimitsChange { rate: Some(Rate { count: 1, window_ms: 100 }), ..Default::default() }));
+    let step = command(DeliveryCommand::ClockStepped { from_ms: shard.now_ms, to_ms: shard.now_ms + 60_000 });
+    shard.wait_ms(60_000);
+    for expected in ["s: 1-0 n 1", "s: 2-0 n 2"] {
+        shard.run(step.clone());
+        assert_eq!(shard.read("ann"), expected);
+        shard.wait_ms(101);
+    }
+}
+
+#[test]
+fn an_admission_for_an_earlier_field_or_a_repeated_one_changes_nothing() {
+    let mut shard = Shard::with_jobs(300);
+    let mut admissions = Vec::new();
+    for field in ["other", "n"] {
+        shard.run(limit(LimitsChange { key_field: Some(key(field)), ..Default::default() }));
+        admissions.extend([shard.admissions(), shard.admissions()].concat());
+    }
+    shard.run(exec(admissions));
+    assert_eq!(["queued", "keys"].map(shard.counters("g")), [300, 300]);
+}
+
+#[test]
+fn a_full_node_postpones_series_but_not_the_timers_behind_them() {
+    let mut shard = Shard::with_jobs(1);
+    let (fields, repeat) = (words("n 2"), Repeat::Every(5000));
+    shard.run(Command::correct_rules());
+    shard.run(command(DeliveryCommand::Schedule {
+        key: key("s"),
+        token: key("once"),
+        when: ExpireWhen::In(5500),
+        fields: fields.clone(),
+    }));
+    shard.run(command(DeliveryCommand::ScheduleSeries {
+        key: key("s"),
+        token: key("t"),
+        repeat,
+        first_ms: None,
+        fields,
+        replace: false,
+    }));
+    shard.wait_ms(6000);
+    assert_eq!(
+        shard.run(command(DeliveryCommand::SweepSeries {
+            key: key("s"),
+            limit: 9,
+            blocked: None,
+            occurrences: None
+        })),
+        "1"
+    );
+    for (wait_ms, length) in [(0, "2"), (1001, "3")] {
+        shard.lead(wait_ms);
+        assert_eq!(shard.ask(xlen("s")), length);
+    }
+}
