@@ -103,6 +103,16 @@ bugs! {
     TrimWholeBlocks, "trim-whole-blocks", "A small MAXLEN ~ removes only whole blocks";
     ForgetSeenTime, "forget-seen-time", "The time of an empty poll never reaches the log";
     UnconfirmedPoll, "unconfirmed-poll", "A leader replies to an empty poll without confirming its leadership";
+    ExtraPerKey, "extra-per-key", "A key starts one entry more than PERKEY allows";
+    IndexWithoutKeys, "index-without-keys", "The entries of an existing backlog are indexed without their keys";
+    KeysShareLimit, "keys-share-limit", "A few blocked keys hold back all others";
+    ShortRateWindow, "short-rate-window", "RATE forgets a delivery after half of its window";
+    ExtraKeyRate, "extra-key-rate", "A key gets one delivery more than KEYRATE allows";
+    StepRefillsRate, "step-refills-rate", "A forward step of the clocks counts towards the windows of rates";
+    ShortPause, "short-pause", "XGROUP PAUSE FOR ends after half of its time";
+    IgnoreOnDead, "ignore-ondead", "A dead letter releases its key despite ONDEAD PAUSE";
+    SeriesBurst, "series-burst", "After downtime, EVERY appends an entry for each missed occurrence";
+    RepeatOccurrence, "repeat-occurrence", "Each occurrence of a CRON series fires twice";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

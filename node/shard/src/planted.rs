@@ -10,9 +10,9 @@ use weir_raft::{Fate, Nonce};
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
-    Batch, ClaimTime, Command, Condition, Database, EntryId, GroupChange, GroupStart, Key, Machine, NackMode,
-    Op, PendingRange, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp, Trim, TrimTo, Xclaim,
-    Xnack,
+    Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupStart, Key,
+    Machine, NackMode, Op, PendingRange, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp,
+    Trim, TrimTo, Xclaim, Xnack,
 };
 
 /// Answers the clients of a batch with what it would come to, before anybody has it.
@@ -82,6 +82,9 @@ impl ApplyBugs {
     }
 }
 
+/// The bugs that also change the commands within a transaction.
+const TRANSACTION_BUGS: [Bug; 4] = [Bug::ExtraPerKey, Bug::ExtraKeyRate, Bug::ShortPause, Bug::IgnoreOnDead];
+
 /// The command to apply instead of `command`.
 fn spoiled<'a>(
     machine: &mut Machine,
@@ -92,6 +95,13 @@ fn spoiled<'a>(
     match command {
         Command::Exec(ops) if planted(Bug::HalfExec) && !proposed_here && ops.len() > 1 => {
             Cow::Owned(Command::Exec(ops[..ops.len() - 1].to_vec()))
+        }
+        Command::Exec(ops) if TRANSACTION_BUGS.into_iter().any(planted) => {
+            let spoil = |op: &Op| match op {
+                Op::Command(inner) => Op::Command(spoiled(machine, stamp, inner, proposed_here).into_owned()),
+                _ => op.clone(),
+            };
+            Cow::Owned(Command::Exec(ops.iter().map(spoil).collect()))
         }
         Command::Xdelex { key, refs: Refs::Delete, ids } if planted(Bug::ForgetAGroup) => {
             let acked: Vec<Bytes> = ids.iter().map(|id| Bytes::from(id.to_string())).collect();
@@ -206,16 +216,22 @@ fn spoiled_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComma
             let ids = letters.iter().map(|letter| Bytes::from(letter.id.to_string())).collect();
             Some(Command::Xack { key: key.clone(), group: group.clone(), ids })
         }
-        DeliveryCommand::SetPolicy { key, group, change } => {
-            let mut change = change.clone();
-            if planted(Bug::ExtraAttempt) {
-                *change.max_deliver.as_mut()? += 1;
-            } else if planted(Bug::ConstantBackoff) {
-                change.backoff_ms.as_mut()?.truncate(1);
-            } else {
-                return None;
-            }
-            Some(delivery(DeliveryCommand::SetPolicy { key: key.clone(), group: group.clone(), change }))
+        DeliveryCommand::SetPolicy { .. }
+        | DeliveryCommand::SetLimits { .. }
+        | DeliveryCommand::Pause { .. }
+        | DeliveryCommand::Admit { .. }
+        | DeliveryCommand::ClockStepped { .. } => spoiled_arguments(stamp, command.clone()),
+        DeliveryCommand::SweepSeries { .. } if planted(Bug::RepeatOccurrence) => {
+            spoiled_arguments(stamp, command.clone())
+        }
+        DeliveryCommand::Sweep { key, .. } | DeliveryCommand::SweepSeries { key, .. }
+            if planted(Bug::SeriesBurst) =>
+        {
+            let query =
+                Query::Delivery(DeliveryQuery::Series { key: key.clone(), from_ms: 0, count: u64::MAX });
+            let Reply::Array(rows) = machine.query_as_logged(stamp.now_ms, &query) else { return None };
+            rows.iter().for_each(|row| _ = schedule_missed(machine, stamp, key, row));
+            None
         }
         DeliveryCommand::Schedule { key, token, when, fields } if planted(Bug::ForgetFiredToken) => {
             let known = machine.clone().apply(stamp, &delivery(command.clone()), true).reply == Reply::Int(0);
@@ -236,6 +252,51 @@ fn spoiled_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComma
         }
         _ => None,
     }
+}
+
+/// The command with the argument that a bug changes, if any.
+fn spoiled_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Command> {
+    use DeliveryCommand::{Admit, ClockStepped, Pause, SetLimits, SetPolicy, SweepSeries};
+    match &mut command {
+        SetPolicy { change, .. } | SetLimits { change, .. } if planted(Bug::ExtraAttempt) => {
+            *change.max_deliver.as_mut()? += 1
+        }
+        SetPolicy { change, .. } | SetLimits { change, .. } if planted(Bug::ConstantBackoff) => {
+            change.backoff_ms.as_mut()?.truncate(1)
+        }
+        SetLimits { change, .. } if planted(Bug::KeysShareLimit) => change.max_pending = Some(2),
+        SetLimits { limits, .. } if planted(Bug::ExtraPerKey) => *limits.per_key.as_mut()? += 1,
+        SetLimits { limits, .. } if planted(Bug::ShortRateWindow) => limits.rate.as_mut()?.window_ms /= 2,
+        SetLimits { limits, .. } if planted(Bug::ExtraKeyRate) => {
+            limits.key_rate.as_mut().filter(|rate| rate.count > 0)?.count += 1
+        }
+        SetLimits { limits, .. } if planted(Bug::IgnoreOnDead) => limits.pause_on_dead = None,
+        Pause { for_ms: Some(ms), .. } if planted(Bug::ShortPause) => *ms /= 2,
+        Admit { keys, .. } if planted(Bug::IndexWithoutKeys) => {
+            keys.iter_mut().for_each(|(_, name)| *name = None)
+        }
+        ClockStepped { from_ms, to_ms } if planted(Bug::StepRefillsRate) => *from_ms = *to_ms,
+        SweepSeries { occurrences: Some(occurrences), .. } if planted(Bug::RepeatOccurrence) => {
+            occurrences.iter_mut().find(|one| one.due_ms.is_multiple_of(60_000))?.next_ms = Some(stamp.now_ms)
+        }
+        _ => return None,
+    }
+    Some(delivery(command))
+}
+
+/// Adds a timer for each occurrence that an EVERY series would skip. `row` is from `XSCHEDULE LIST WITHREPEAT`.
+fn schedule_missed(machine: &mut Machine, stamp: Stamp, key: &Key, row: &Reply) -> Option<()> {
+    let Reply::Array(row) = row else { return None };
+    let [_, Reply::Int(due_ms), Reply::Array(fields), Reply::Map(rule)] = &row[..] else { return None };
+    let [(_, Reply::Int(every_ms))] = rule[..] else { return None };
+    let bytes = |field: &Reply| if let Reply::Bulk(bytes) = field { Some(bytes.clone()) } else { None };
+    for at_ms in (due_ms + every_ms..stamp.now_ms as i64).step_by(every_ms as usize) {
+        let (token, fields) = (at_ms.to_string().into(), fields.iter().filter_map(bytes).collect());
+        let timer =
+            DeliveryCommand::Schedule { key: key.clone(), token, when: ExpireWhen::At(at_ms), fields };
+        machine.apply(stamp, &delivery(timer), false);
+    }
+    Some(())
 }
 
 /// The tokens of a stream's waiting timers.

@@ -46,13 +46,21 @@ impl Watch {
     ) -> Result<(), String> {
         let room = policy.pending_max == 0 || (state.work.pending.len() as u64) < policy.pending_max;
         let available = state.retries_waiting > 0 || room && state.has_undelivered();
+        self.check_stall(now, available, deliveries)
+            .map_err(|text| format!("{text} ({} retries)", state.retries_waiting))
+    }
+
+    /// Fails if jobs have been `available` for too long without another delivery.
+    pub(crate) fn check_stall(
+        &mut self,
+        now: Duration,
+        available: bool,
+        deliveries: usize,
+    ) -> Result<(), String> {
         self.available.take_if(|(_, before)| !available || *before != deliveries);
         let may_be_lost = self.forwarded_from == Some(deliveries) && now < FORWARDED_READ_LOST_MAX;
         if available && now - self.available.get_or_insert((now, deliveries)).0 > STALL_MAX && !may_be_lost {
-            let waiting = state.retries_waiting;
-            return Err(format!(
-                "readers stayed blocked for {STALL_MAX:?} with jobs available ({waiting} retries)"
-            ));
+            return Err(format!("readers stayed blocked for {STALL_MAX:?} with jobs available"));
         }
         Ok(())
     }

@@ -17,6 +17,9 @@ pub(crate) mod followers_catch_up;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
 pub(crate) mod jobs_end_once;
+pub(crate) mod keyed;
+pub(crate) mod keyed_jobs_end;
+pub(crate) mod keys_keep_order;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
 pub(crate) mod log_matching;
@@ -30,11 +33,14 @@ pub(crate) mod one_identity_per_raft_id;
 pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
+pub(crate) mod pauses_hold;
 pub(crate) mod pending_is_bounded;
 pub(crate) mod pending_is_settled;
 pub(crate) mod polls_are_fresh;
 pub(crate) mod polls_are_seen;
 pub(crate) mod queue;
+pub(crate) mod rates_hold;
+pub(crate) mod ready_jobs_are_delivered;
 pub(crate) mod records_expire_on_time;
 pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
@@ -42,6 +48,7 @@ pub(crate) mod restores_are_exact;
 pub(crate) mod retention_follows_acks;
 pub(crate) mod retries_are_not_early;
 pub(crate) mod search;
+pub(crate) mod series_fire_once;
 pub(crate) mod settings_converge;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
@@ -61,7 +68,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 59] = [
+pub(crate) const WORDS: [(&str, &str); 65] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -163,6 +170,15 @@ pub(crate) const WORDS: [(&str, &str); 59] = [
     ),
     (blocked_readers_wake::NAME, "after the faults, a blocked reader receives an available job within 3 s"),
     (idle_consumers_are_removed::NAME, "CONSUMERTTL removes every consumer that has stopped reading"),
+    (keys_keep_order::NAME, "at most PERKEY jobs of a key are pending, and they start in ID order"),
+    (keyed_jobs_end::NAME, "every job of a keyed queue ends, and comes back only if it is replayed"),
+    (ready_jobs_are_delivered::NAME, "a blocked key delays no other"),
+    (rates_hold::NAME, "no window exceeds RATE or KEYRATE, even if all clocks step forward"),
+    (pauses_hold::NAME, "nothing is delivered from a paused group or key"),
+    (
+        series_fire_once::NAME,
+        "a recurring timer appends one entry per occurrence, and one for all that it missed",
+    ),
     (drills::SKIPPED_ENTRIES_STAY, "RETAIN-UNACKED keeps an entry that no group has finished"),
     (
         drills::DELETED_RETRIES_LEAVE,

@@ -92,6 +92,9 @@ struct Run {
 impl Run {
     fn new(world: World, plan: &Plan) -> Self {
         let mut cluster = Cluster::new(world, &plan.cluster());
+        for node in (0..cluster.nodes()).filter(|_| plan.clock_offset_ms > 0) {
+            cluster.world.set_skew(node, plan.clock_offset_ms.into());
+        }
         let keys = keys_of_every_shard("s", plan.shards, plan.keys_per_shard);
         let trace = cluster.world.trace.clone();
         // There and back, each up to a tick longer than the network takes.

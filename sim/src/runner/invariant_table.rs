@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 75] = [
+const TOPICS: [(&str, &str); 81] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -26,6 +26,12 @@ const TOPICS: [(&str, &str); 75] = [
     ("retention_follows_acks", "delivery"),
     ("blocked_readers_wake", "liveness"),
     ("idle_consumers_are_removed", "delivery"),
+    ("keys_keep_order", "ordering"),
+    ("keyed_jobs_end", "delivery"),
+    ("ready_jobs_are_delivered", "liveness"),
+    ("rates_hold", "limits"),
+    ("pauses_hold", "delivery"),
+    ("series_fire_once", "time"),
     ("skipped_entries_stay", "delivery"),
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),
@@ -125,7 +131,7 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "drills", "queue", "search"].contains(&name.as_str()) {
+                if !["mod", "drills", "keyed", "queue", "search"].contains(&name.as_str()) {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }

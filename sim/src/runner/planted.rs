@@ -74,6 +74,16 @@ impl Bug {
             | ServerBug::TrimWholeBlocks
             | ServerBug::PauseAllDatabases
             | ServerBug::DeadLetterWithoutWake => Scenario::Retries,
+            ServerBug::ExtraPerKey
+            | ServerBug::IndexWithoutKeys
+            | ServerBug::KeysShareLimit
+            | ServerBug::ShortRateWindow
+            | ServerBug::ExtraKeyRate
+            | ServerBug::StepRefillsRate
+            | ServerBug::ShortPause
+            | ServerBug::IgnoreOnDead
+            | ServerBug::SeriesBurst
+            | ServerBug::RepeatOccurrence => Scenario::Keys,
         }
     }
 
@@ -183,6 +193,13 @@ impl Bug {
             ServerBug::TrimWholeBlocks => &["small_caps_hold"],
             ServerBug::IgnoreReplace => &["timers_are_replaced"],
             ServerBug::PauseAllDatabases => &["expiry_pauses_per_database"],
+            ServerBug::ExtraPerKey | ServerBug::IndexWithoutKeys => &["keys_keep_order"],
+            ServerBug::KeysShareLimit => &["ready_jobs_are_delivered"],
+            ServerBug::ShortRateWindow | ServerBug::ExtraKeyRate | ServerBug::StepRefillsRate => {
+                &["rates_hold"]
+            }
+            ServerBug::ShortPause | ServerBug::IgnoreOnDead => &["pauses_hold"],
+            ServerBug::SeriesBurst | ServerBug::RepeatOccurrence => &["series_fire_once"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

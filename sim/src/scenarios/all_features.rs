@@ -56,6 +56,7 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
         pipeliners: 2,
         trimmers: 1,
         queues: 1,
+        keyed_workers: 2,
         queue_database: *pick(rng, &[0, QUEUE_DATABASE]),
         drills: 1,
         cachers: 1,

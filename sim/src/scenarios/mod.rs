@@ -16,6 +16,7 @@ mod expiry;
 mod failover;
 mod groups;
 mod join;
+mod keys;
 mod large_values;
 mod leadership_transfer;
 mod leases;
@@ -141,6 +142,8 @@ pub(crate) enum Scenario {
     ColdStreams,
     /// Retries, dead letters and timers while nodes fail, clocks jump and slots move.
     Retries,
+    /// Order per key, rates, pauses and recurring timers while nodes fail, clocks step and slots move.
+    Keys,
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
@@ -230,6 +233,7 @@ impl Scenario {
             Self::Databases => databases::draw,
             Self::ColdStreams => cold_streams::draw,
             Self::Retries => retries::draw,
+            Self::Keys => keys::draw,
             Self::AllFeatures => all_features::draw,
             Self::Raft | Self::Power | Self::Wal => return None,
         };

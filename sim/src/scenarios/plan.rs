@@ -30,6 +30,9 @@ pub(crate) struct Plan {
     pub(crate) keys_per_shard: usize,
     /// How long the clients work before the faults are over.
     pub(crate) work_ms: u64,
+    /// The skew with which all wall clocks start. Without it, a run starts at a full minute.
+    #[serde(default)]
+    pub(crate) clock_offset_ms: u32,
     pub(crate) crowd: Crowd,
     /// Settings of the nodes that differ from the simulator's usual ones.
     pub(crate) settings: Vec<(String, String)>,
@@ -63,6 +66,7 @@ impl Plan {
             shards: 3,
             keys_per_shard: rng.random_range(1..=2),
             work_ms: 0,
+            clock_offset_ms: 0,
             crowd: Crowd {
                 producers: rng.random_range(1..=3),
                 repeaters: 1,
@@ -87,6 +91,8 @@ impl Plan {
                 false_wakers: 0,
                 trimmers: 0,
                 queues: 0,
+                keyed_workers: 0,
+                true_time_rates: false,
                 queue_database: 0,
                 drills: 0,
                 plain: false,

@@ -61,7 +61,13 @@ pub(crate) struct Crowd {
     /// Job queues with a group policy and timers. Each has a producer, two consumers and an auditor.
     #[serde(default)]
     pub(crate) queues: usize,
-    /// The database of those queues.
+    /// The consumers of one more queue, which has keys, rates, pauses and recurring timers.
+    #[serde(default)]
+    pub(crate) keyed_workers: usize,
+    /// Also checks that queue's rates against simulated time. Only for plans whose only fault is a step of all clocks.
+    #[serde(default)]
+    pub(crate) true_time_rates: bool,
+    /// The database of all those queues.
     #[serde(default)]
     pub(crate) queue_database: u8,
     /// Short command sequences with known results, on keys of their own. At most one set.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::Value;
 
-use super::{Phase, QUEUE_DATABASE, Worker, command, in_script, restorer};
+use super::{OLD_LEVEL, Phase, QUEUE_DATABASE, Worker, command, in_script, restorer};
 use crate::{
     invariants::{
         blocked_readers_wake::STALL_MAX,
@@ -23,8 +23,6 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 const POLLS_MAX: usize = 100;
 /// Succeeds once the shard is at format level 7, whose rules the drills expect.
 const LEVEL_PROBE: &str = "XSCHEDULE ADD KEY t REPLACE IN 3600000 f v";
-/// In the error of a node that has not learned of that level yet.
-const OLD_LEVEL: &str = "needs format level";
 
 /// Why a drill ended early.
 enum Stop {

@@ -12,6 +12,7 @@ mod crowd;
 mod deduplicator;
 mod driller;
 mod false_waker;
+mod keyed;
 mod leaseholder;
 mod overwriter;
 mod pipeliner;
@@ -31,6 +32,7 @@ mod taker;
 mod tenant;
 mod timed;
 mod trimmer;
+mod values;
 mod waiter;
 
 use std::{
@@ -73,6 +75,8 @@ const NOACK_GROUP: u8 = 2;
 const LATE_CLIENT: u32 = 800;
 /// The numbered database for queues. Tenants use 1 and 2.
 pub(crate) const QUEUE_DATABASE: u8 = 3;
+/// In the error of a node that has not yet learned of the format level that a command needs.
+const OLD_LEVEL: &str = "needs format level";
 
 /// How far the run is. The world moves it on, except for `Ready`, `Healed` and `Finished`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -245,6 +249,10 @@ impl Stage {
         for _ in 0..crowd.cachers {
             workers.push(spawn_local(cacher::run(worker())));
         }
+        if crowd.keyed_workers > 0 {
+            let consumers = (0..crowd.keyed_workers).map(|_| worker()).collect();
+            workers.push(spawn_local(keyed::run(worker(), consumers)));
+        }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {
                 workers.push(spawn_local(prober::run(worker(), key)));
@@ -416,6 +424,13 @@ impl Worker {
             }
         }
     }
+}
+
+/// An invariant and how it was violated.
+type Violation = (&'static str, String);
+
+fn named(invariant: &'static str, result: Result<(), String>) -> Result<(), Violation> {
+    result.map_err(|text| (invariant, text))
 }
 
 /// A pause that grows with how bad the last answer was.

@@ -41,6 +41,7 @@ fn all_features_work_together() {
         &[
             "dead letters",
             "fired timers",
+            "keyed deliveries",
             "restores",
             "slot migrations",
             "block files",
@@ -80,6 +81,23 @@ fn retries_dead_letters_and_timers_survive_faults() {
     exercises(
         "retries",
         &["redeliveries", "heartbeats", "dead letters", "fired timers", "dropped entries", "slot migrations"],
+    );
+}
+
+#[test]
+fn keys_rates_pauses_and_series_survive_faults() {
+    exercises(
+        "keys",
+        &[
+            "keyed deliveries",
+            "dead workers",
+            "returns to ID order",
+            "pauses",
+            "ordered replays",
+            "EVERY occurrences",
+            "CRON occurrences",
+            "block files",
+        ],
     );
 }
 
@@ -217,6 +235,15 @@ mod system {
             "ignore-replace",
             "pause-all-databases",
         ] {
+            catches(bug);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn key_rate_pause_and_series_bugs_are_detected() {
+        for bug in ["extra-per-key", "short-rate-window", "ignore-ondead", "repeat-occurrence"] {
             catches(bug);
         }
     }

@@ -18,20 +18,13 @@ use crate::{
         queue::{Action, Firing, State},
         retention_follows_acks, retries_are_not_early, timers_fire_once,
     },
-    workload::{Phase, Worker},
+    workload::{Phase, Violation, Worker, named},
 };
 
 /// After the cluster has recovered, all timers must fire and all jobs must end within this time.
 const DRAIN_MAX: Duration = Duration::from_secs(15);
 /// Entries whose token is a multiple of this stay pending in the auditor's group, so that retention has to leave gaps.
 const HOLD_EVERY: u64 = 7;
-
-/// An invariant and how it was violated.
-type Violation = (&'static str, String);
-
-fn named(invariant: &'static str, result: Result<(), String>) -> Result<(), Violation> {
-    result.map_err(|text| (invariant, text))
-}
 
 pub(super) async fn run(me: &mut Worker, queue: &Queue, producer: &JoinHandle<()>) -> Result<(), Violation> {
     let mut state = State::default();

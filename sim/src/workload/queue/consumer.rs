@@ -11,7 +11,7 @@ use weir_resp::Value;
 use super::{Outcome, PATIENCE, Queue, WORK, command, replies, unexpected};
 use crate::{
     invariants::{blocked_readers_wake, queue::Action},
-    workload::{Phase, Worker},
+    workload::{Phase, Worker, values},
 };
 
 /// Jobs whose token is a multiple of this are never acknowledged.
@@ -113,7 +113,7 @@ impl Consumer {
         let timed = self.me.client.rng().random();
         let attempt = self.queue.send(&mut self.me, &[command(&line)], timed).await;
         match &attempt.outcome {
-            Outcome::Applied(replies) => match replies::ids(&replies[0]) {
+            Outcome::Applied(replies) => match values::ids(&replies[0]) {
                 Some(kept) => {
                     kept.into_iter().for_each(|id| self.queue.record(&attempt, id, Action::Heartbeat))
                 }

@@ -23,7 +23,7 @@ use weir_checker::{
 };
 use weir_resp::Value;
 
-use super::{Worker, command, in_script, words};
+use super::{Worker, command, in_script, values, words};
 use crate::{
     invariants::queue::{Action, Event, History, Policy, Span},
     world::pick,
@@ -184,7 +184,7 @@ impl Queue {
         me.stage.trace.line(&me.name, replies::describe(commands, &fate));
         let outcome = match fate {
             Fate::Done(Value::Array(mut replies)) if timed && replies.len() == commands.len() + 1 => {
-                match replies::id(&replies.remove(0)) {
+                match values::id(&replies.remove(0)) {
                     Some(tick) => {
                         span = Span::at(tick.ms);
                         self.observe_clock(started, tick.ms);

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use rand::Rng;
 use weir_resp::Value;
 
-use super::{Outcome, Queue, command, replies, unexpected};
+use super::{Outcome, Queue, command, unexpected};
 use crate::{
     invariants::queue::{Firing, Timer},
-    workload::{Worker, add_command, fields_of},
+    workload::{Worker, add_command, fields_of, values},
 };
 
 /// No jobs are added to a longer backlog, so that even a queue with MAXPENDING 1 drains soon after the faults.
@@ -56,7 +56,7 @@ async fn append(me: &mut Worker, queue: &Queue) {
     let commands: Vec<_> = tokens.iter().map(|token| add_command(&queue.key, *token)).collect();
     let Outcome::Applied(ids) = queue.send(me, &commands, false).await.outcome else { return };
     for (reply, token) in ids.iter().zip(tokens) {
-        match replies::id(reply) {
+        match values::id(reply) {
             Some(id) => _ = queue.history.borrow_mut().added.insert(id, token),
             None => _ = unexpected(me, "XADD", reply),
         }

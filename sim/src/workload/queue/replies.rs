@@ -1,39 +1,16 @@
 //! Parses the replies of a queue's commands. Each function returns `None` for a malformed reply or a damaged entry.
 
-use std::str::FromStr;
-
 use weir_checker::{history::Id, reply::Fate};
 use weir_resp::Value;
 
 use super::{AUDIT, Queue, WORK, command};
 use crate::{
     invariants::queue::{Group, Letter, State},
-    workload::fields_of,
+    workload::{
+        fields_of,
+        values::{count, field, id, parse, text},
+    },
 };
-
-fn text(value: &Value) -> Option<&str> {
-    std::str::from_utf8(value.bytes()?).ok()
-}
-
-fn parse<T: FromStr>(value: &Value) -> Option<T> {
-    text(value)?.parse().ok()
-}
-
-pub(super) fn id(value: &Value) -> Option<Id> {
-    parse(value)
-}
-
-pub(super) fn ids(value: &Value) -> Option<Vec<Id>> {
-    value.array()?.iter().map(id).collect()
-}
-
-fn count(value: &Value) -> Option<u64> {
-    if let Value::Int(count) = value { u64::try_from(*count).ok() } else { None }
-}
-
-fn field<'a>(pairs: &'a [Value], name: &str) -> Option<&'a Value> {
-    pairs.chunks_exact(2).find(|pair| text(&pair[0]) == Some(name)).map(|pair| &pair[1])
-}
 
 /// An entry's ID and token, and the fields after those of the job.
 fn entry(row: &Value) -> Option<(Id, u64, &[Value])> {

@@ -1,0 +1,70 @@
+//! A queue with keys, rates, pauses and recurring timers, while nodes fail, clocks step and its slot moves.
+//!
+//! A run has few faults and no other clients, so that thousands of seeds are affordable.
+
+use rand::{Rng, rngs::StdRng};
+
+use super::{builder::Builder, plan::Plan, reshard, retries};
+use crate::{
+    faults::{Fault, Who},
+    operator::script::Action,
+    workload::Crowd,
+    world::pick,
+};
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    let mut script = Builder::new(plan, rng, 3);
+    script.fault_ms_max = 600;
+    script.plan.shards = 1;
+    script.plan.crowd = Crowd {
+        producers: 0,
+        repeaters: 0,
+        consumers: 0,
+        readers: 0,
+        waiters: 0,
+        keyed_workers: 3,
+        plain: script.chance(0.15),
+        pause_ms_max: 160,
+        ..script.plan.crowd
+    };
+    // A minute ends during the run, for CRON.
+    script.plan.clock_offset_ms = script.rng.random_range(58_000..59_400);
+    script.plan.set("stream-node-max-entries", script.rng.random_range(2..=4));
+    script.plan.set("snapshot-log-bytes", pick(script.rng, &[2048, 4096, 8192]));
+    match script.rng.random_range(0..20u32) {
+        0..3 => reshard::move_slots(&mut script),
+        3..6 => {
+            script.plan.crowd.true_time_rates = true;
+            step_clocks(&mut script);
+            script.sleep(1800..2200);
+        }
+        // A node that restarts cannot tell the step from downtime, so rates hold only in cluster time.
+        6 | 7 => {
+            step_clocks(&mut script);
+            fail(&mut script, 2);
+        }
+        8..11 => fail(&mut script, 2),
+        _ => fail(&mut script, 1),
+    }
+    script.push(Action::Converge);
+}
+
+fn fail(script: &mut Builder, outages: u32) {
+    for _ in 0..outages {
+        let fault = retries::outage(script.rng, 1);
+        script.push(Action::Inject(fault));
+        script.sleep(200..600);
+    }
+}
+
+/// Steps all clocks forward by seconds or minutes. Cluster time takes up to 3 s to follow, so this comes first.
+fn step_clocks(script: &mut Builder) {
+    let step_ms = script.rng.random_range(2000..8000) * pick(script.rng, &[1, 25]);
+    let skew_ms = i64::from(script.plan.clock_offset_ms) + step_ms;
+    for node in 0..script.plan.nodes {
+        script
+            .script()
+            .actions
+            .insert(node, Action::Inject(Fault::ClockJump { who: Who::Node(node), skew_ms }));
+    }
+}

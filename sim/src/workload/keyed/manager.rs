@@ -1,0 +1,113 @@
+//! Adds jobs and recurring timers, turns keys on and off, pauses and resumes, and replays dead letters. After the faults,
+//! it waits for the queue to drain.
+
+use std::time::Duration;
+
+use rand::{Rng, rngs::StdRng};
+use tokio::time::{Instant, sleep};
+use weir_checker::history::Id;
+
+use super::{Queue, auditor::Audit};
+use crate::{
+    invariants::{
+        blocked_readers_wake,
+        keyed::{History, Key, Op},
+    },
+    workload::{Phase, Violation, Worker, named},
+    world::pick,
+};
+
+/// The keys of jobs, with a skew.
+const KEYS: [Option<Key>; 8] = [Some(0), Some(0), Some(0), Some(1), Some(1), Some(2), Some(3), None];
+/// No jobs are added beyond this many unfinished ones, so that the queue drains soon after the faults.
+const BACKLOG_MAX: usize = 12;
+/// After the cluster has recovered, all jobs must end within this time.
+const DRAIN_MAX: Duration = Duration::from_secs(20);
+const DRAIN_POLL: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Violation> {
+    let (mut audit, mut letters) = (Audit::default(), Vec::new());
+    loop {
+        let ops = choose(me.client.rng(), queue, &audit, &mut letters);
+        audit = audit.next(me, queue, &ops).await?;
+        letters.extend(audit.letters.iter().map(|(_, id)| *id));
+        if !me.again().await && me.stage.phase.get() >= Phase::Healed {
+            return drain(me, queue, audit).await?.check_end(me, queue);
+        }
+    }
+}
+
+/// The next writes. `letters` are the dead jobs that it has yet to deal with.
+fn choose(rng: &mut StdRng, queue: &Queue, audit: &Audit, letters: &mut Vec<Id>) -> Vec<Op> {
+    let history = queue.history.borrow();
+    let is_keyed = history.keyed_period(audit.sample.at_ms + 1).is_some();
+    let room = BACKLOG_MAX.saturating_sub(history.unfinished(u64::MAX).count());
+    let mut ops: Vec<Op> = (0..room).map(|_| Op::Add(*pick(rng, &KEYS))).collect();
+    for series in queue.series {
+        if !audit.timers.contains_key(&series) || rng.random_ratio(1, 12) {
+            ops.push(Op::Schedule { series, replace: rng.random() });
+        }
+    }
+    ops.extend(endless_pauses(&history).into_iter().filter(|_| rng.random_bool(0.4)).map(Op::Resume));
+    if let Some(id) = letters.pop_if(|_| rng.random_bool(0.6)) {
+        let key = history.key_of(id).filter(|_| is_keyed && rng.random_bool(0.4));
+        ops.push(if key.is_some() { Op::Resume(key) } else { Op::Replay(id) });
+    }
+    match rng.random_range(0..20u32) {
+        0..4 => {
+            let key = pick(rng, &KEYS).filter(|_| is_keyed);
+            ops.push(Op::Pause { key, for_ms: rng.random_bool(0.7).then(|| rng.random_range(40..300)) });
+        }
+        4 | 6 if is_keyed => ops.push(Op::KeysOff),
+        5 => ops.push(Op::KeysOn),
+        6..16 if !is_keyed => ops.push(Op::KeysOn),
+        _ => {}
+    }
+    ops
+}
+
+/// The pauses without FOR that are in force.
+fn endless_pauses(history: &History) -> Vec<Option<Key>> {
+    let mut paused: Vec<Option<Key>> = Vec::new();
+    for (_, op) in &history.ops {
+        match *op {
+            Op::Pause { key, for_ms: None } => paused.push(key),
+            Op::Pause { key, .. } | Op::Resume(key) => paused.retain(|other| *other != key),
+            Op::KeysOff => paused.retain(Option::is_none),
+            _ => {}
+        }
+    }
+    paused
+}
+
+/// Ends the series and the pauses that would not end by themselves. Returns the last audit.
+async fn drain(me: &mut Worker, queue: &Queue, mut audit: Audit) -> Result<Audit, Violation> {
+    let (since, healed_ms) = (Instant::now(), audit.sample.at_ms);
+    let mut watch = blocked_readers_wake::Watch::new(me.client.is_plain(), queue.received.get());
+    loop {
+        // An overdue occurrence has to fire first.
+        let on_time = audit.timers.iter().filter(|(_, due_ms)| **due_ms >= healed_ms);
+        let mut ops: Vec<Op> = on_time.map(|(series, _)| Op::Cancel(*series)).collect();
+        ops.extend(to_resume(&queue.history.borrow(), &audit).into_iter().map(Op::Resume));
+        audit = audit.next(me, queue, &ops).await?;
+        let is_finished = queue.history.borrow().unfinished(u64::MAX).next().is_none();
+        if is_finished && !audit.has_work() && audit.timers.is_empty() || since.elapsed() > DRAIN_MAX {
+            return Ok(audit);
+        }
+        let is_available = audit.has_work() && audit.flow.paused_keys == 0 && ops.is_empty();
+        named(
+            blocked_readers_wake::NAME,
+            watch.check_stall(since.elapsed(), is_available, queue.received.get()),
+        )?;
+        sleep(DRAIN_POLL).await;
+    }
+}
+
+fn to_resume(history: &History, audit: &Audit) -> Vec<Option<Key>> {
+    let may_be_dead = history.limits.pause_on_dead && audit.flow.paused_keys > 0;
+    let dead = history.letters.iter().filter(|_| may_be_dead).filter_map(|(_, id)| history.key_of(*id));
+    let mut keys: Vec<Option<Key>> = dead.map(Some).chain(endless_pauses(history)).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}

@@ -1,0 +1,124 @@
+//! The commands of a keyed queue and their replies. Each parser returns `None` for a malformed reply.
+
+use std::collections::BTreeMap;
+
+use weir_checker::history::Id;
+use weir_resp::Value;
+
+use super::{Queue, WORK};
+use crate::{
+    invariants::keyed::{Flow, Job, Op, Row, Sample, Series},
+    workload::{
+        command,
+        values::{count, field, id, parse, text},
+        words,
+    },
+};
+
+/// The reply to the pause of a key that arrives after keys were turned off.
+const NO_KEYS: &str = "the group has no keys";
+
+fn token(series: Series) -> &'static str {
+    if series == Series::Cron { "cron" } else { "every" }
+}
+
+fn option(name: &str, value: Option<impl std::fmt::Display>) -> String {
+    value.map(|value| format!(" {name} {value}")).unwrap_or_default()
+}
+
+pub(super) fn encode(queue: &Queue, op: Op) -> Vec<String> {
+    let (stream, limits) = (&queue.key, queue.limits);
+    command(&match op {
+        Op::Add(key) => format!("XADD {stream} * from client{}", option("customer", key)),
+        Op::Ack(id) => format!("XACK {stream} {WORK} {id}"),
+        Op::Fail(id) => format!("XNACK {stream} {WORK} FAIL IDS 1 {id}"),
+        Op::GiveUp(id) => format!("XNACK {stream} {WORK} FATAL IDS 1 {id}"),
+        Op::Replay(id) => format!("XNACK {stream} {WORK} SILENT IDS 1 {id} RETRYCOUNT 0 FORCE"),
+        Op::KeysOn => format!(
+            "XGROUP POLICY {stream} {WORK} KEYFIELD customer PERKEY {} ONDEAD {} KEYRATE {} {}",
+            limits.per_key,
+            if limits.pause_on_dead { "PAUSE" } else { "RELEASE" },
+            limits.key_rate.count,
+            limits.key_rate.window_ms
+        ),
+        Op::KeysOff => return words(&["XGROUP", "POLICY", stream, WORK, "KEYFIELD", ""]),
+        Op::Pause { key, for_ms } => {
+            format!("XGROUP PAUSE {stream} {WORK}{}{}", option("KEY", key), option("FOR", for_ms))
+        }
+        Op::Resume(key) => format!("XGROUP RESUME {stream} {WORK}{}", option("KEY", key)),
+        Op::Schedule { series, replace } => {
+            let mut add = words(&["XSCHEDULE", "ADD", stream, token(series)]);
+            add.extend(replace.then(|| "REPLACE".to_owned()));
+            add.extend(match series {
+                Series::Every(ms) => words(&["EVERY", &ms.to_string()]),
+                Series::Cron => words(&["CRON", "* * * * *", "TZ", "Europe/Berlin"]),
+            });
+            return [add, words(&["from", token(series), "customer", "3"])].concat();
+        }
+        Op::Cancel(series) => format!("XSCHEDULE CANCEL {stream} {}", token(series)),
+    })
+}
+
+/// Parses the first two replies of a transaction, if none of its commands failed.
+pub(super) fn sample(replies: &[Value]) -> Option<Sample> {
+    let failed = |reply: &Value| matches!(reply, Value::Error(_)) && !format!("{reply:?}").contains(NO_KEYS);
+    let [journal, pending] = replies.first_chunk().filter(|_| !replies.iter().any(failed))?;
+    let at_ms = id(journal)?.ms;
+    let row = |row: &Value| {
+        let [job, owner, idle_ms, attempt] = row.array()? else { return None };
+        let delivered_ms =
+            if text(owner)?.is_empty() { None } else { Some(at_ms.checked_sub(count(idle_ms)?)?) };
+        Some(Row { id: id(job)?, attempt: count(attempt)?, delivered_ms })
+    };
+    Some(Sample {
+        at_ms,
+        pending: pending.array()?.iter().map(row).collect::<Option<_>>()?,
+        ..Sample::default()
+    })
+}
+
+/// The ID of each entry, and what `read` finds in its fields.
+pub(super) fn entries<T>(rows: &Value, read: impl Fn(&[Value]) -> Option<T>) -> Option<Vec<(Id, T)>> {
+    let entry = |row: &Value| {
+        let [entry_id, fields] = row.array()? else { return None };
+        id(entry_id).zip(read(fields.array()?))
+    };
+    rows.array()?.iter().map(entry).collect()
+}
+
+fn series(queue: &Queue, name: &Value) -> Option<Series> {
+    queue.series.into_iter().find(|series| text(name) == Some(token(*series)))
+}
+
+pub(super) fn jobs(queue: &Queue, rows: &Value) -> Option<Vec<(Id, Job)>> {
+    entries(rows, |fields| {
+        Some(Job {
+            key: field(fields, "customer").and_then(parse),
+            series: series(queue, field(fields, "from")?),
+        })
+    })
+}
+
+/// The jobs in a reply of XREADGROUP.
+pub(super) fn delivered(queue: &Queue, reply: &Value) -> Option<Vec<Id>> {
+    if reply.is_nil() {
+        return Some(Vec::new());
+    }
+    Some(jobs(queue, reply.array()?.first()?.array()?.get(1)?)?.into_iter().map(|(id, _)| id).collect())
+}
+
+/// The due times in a reply of XSCHEDULE LIST.
+pub(super) fn timers(queue: &Queue, rows: &Value) -> Option<BTreeMap<Series, u64>> {
+    let timer = |row: &Value| series(queue, row.array()?.first()?).zip(count(row.array()?.get(1)?));
+    rows.array()?.iter().map(timer).collect()
+}
+
+pub(super) fn flow(reply: &Value) -> Option<Flow> {
+    let number = |name| count(field(reply.array()?, name)?);
+    Some(Flow {
+        is_blocked: number("paused")? + number("throttled")? + number("indexing")? > 0,
+        queued: number("queued")?,
+        paused_keys: number("paused-keys")?,
+        throttled_keys: number("throttled-keys")?,
+    })
+}
