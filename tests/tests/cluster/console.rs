@@ -4,6 +4,7 @@ mod access;
 mod actions;
 mod delivery;
 mod reading;
+mod repairs;
 mod system;
 
 use serde_json::Value;

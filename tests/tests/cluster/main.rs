@@ -51,6 +51,7 @@ mod readiness;
 mod receipts;
 mod recovery;
 mod reference;
+mod repair;
 mod replica_reads;
 mod replication;
 mod resharding;

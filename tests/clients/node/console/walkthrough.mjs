@@ -75,7 +75,7 @@ async function openStream(search, name) {
   await page.getByRole("link", { name: "Streams" }).click();
   await page.getByLabel("Search streams").fill(search);
   await card("Streams").getByText("1–1 of 1", { exact: true }).waitFor();
-  await page.getByRole("link", { name, exact: true }).click();
+  await card("Streams").getByRole("link", { name, exact: true }).click();
   assert.equal(await page.getByRole("heading", { level: 1 }).textContent(), name);
 }
 

@@ -91,7 +91,7 @@ fn exhausted_keys(group: &Group, _: &Context) -> Verdict {
         (
             Warning,
             format!(
-                "retry the entry with `weir give-back --id {id}`, or give it up with `XACK {} {id}`",
+                "retry the entry with `weir give-back STREAM GROUP --id {id}`, or give it up with `XACK {} {id}`",
                 group.arguments()
             ),
         )

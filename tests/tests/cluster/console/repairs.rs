@@ -1,0 +1,83 @@
+//! The repair actions, the search, doctor's findings and the history.
+
+use super::Http;
+use crate::listing::write;
+use crate::repair::received;
+use serde_json::json;
+use weir_harness::testing::{PLAIN, assert_has, column, plain, start, wait_for};
+
+#[tokio::test]
+async fn repairs_need_permission_and_a_confirmation() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    write(c, "SELECT 4; XGROUP CREATE s g 0 MKSTREAM; XADD s 1 k a; XADD s 2 k a; XADD s 3 k b; XREADGROUP GROUP g stuck COUNT 1 STREAMS s >").await;
+    write(c, "XSCHEDULE ADD s t EVERY 1d k c; ACL SETUSER viewer on >p +@read +select +xnack ~s; ACL SETUSER other on >p +@all ~t").await;
+    let (viewer, other) = (http.log_in("viewer", "p").await, http.log_in("other", "p").await);
+    let on_stream = |mut request: serde_json::Value| {
+        (request["key"], request["db"]) = (json!("s"), json!(4));
+        request
+    };
+    for (action, request, refusal) in [
+        ("give-back", json!({ "group": "g", "confirm": true }), "400 no-policy"),
+        ("policy", json!({ "group": "g", "settings": { "ackwait": "1s" } }), "400 invalid"),
+        ("pause", json!({ "group": "g", "token": "a" }), "400 invalid"),
+        ("pause", json!({ "group": "typo" }), "404 not-found"),
+        ("publish", json!({ "fields": ["k"] }), "400 invalid"),
+    ] {
+        assert_eq!(
+            http.post(&format!("actions/{action}"), &on_stream(request)).await.refusal(),
+            refusal,
+            "{action}"
+        );
+    }
+    for (action, request, view) in [
+        ("give-back", json!({ "group": "g", "ack_wait_ms": 3_600_000 }), "policy?group=g&"),
+        ("policy", json!({ "group": "g", "settings": { "key-field": "k" } }), "settings?group=g&"),
+        ("retention", json!({ "settings": { "max-length": 100 } }), "settings?"),
+        ("publish", json!({ "fields": ["k=a"] }), "entries?"),
+        ("cancel-timer", json!({ "token": "t" }), "timers?"),
+    ] {
+        let (route, request) = (format!("actions/{action}"), on_stream(request));
+        let state = async || viewer.get(&format!("{view}key=s&db=4")).await.ok();
+        let (before, preview) = (state().await, http.post(&route, &request).await.ok());
+        assert_eq!(viewer.post(&route, &preview["request"]).await.refusal(), "403 no-permission", "{action}");
+        assert_eq!(state().await, before, "{action}");
+        http.post(&route, &preview["request"]).await.ok();
+        assert_ne!(state().await, before, "{action}");
+    }
+    assert_eq!(received(c).await, ["1-0", "3-0"]);
+    write(c, "XACK s g 3-0; XGROUP PAUSE s g").await;
+    let moving =
+        http.post("actions/set-position", &on_stream(json!({ "group": "g", "id": "2-0" }))).await.ok();
+    assert_has(&moving["warnings"].to_string(), "skips up to 1 undelivered entry");
+    assert_has(&moving["warnings"].to_string(), "already finished are delivered again");
+
+    let part = viewer.get("search?key=s&db=4&find=k%3Da&count=1").await.ok();
+    assert_eq!((column(&part["entries"], "id"), &part["next"]), (json!(["1-0"]), &json!("2-0")));
+    assert_eq!(other.get("search?key=s&db=4&find=k%3Da").await.status, 403);
+
+    let doctor = cluster.weir(0, "doctor --json").await.unwrap().json().unwrap();
+    let paused = doctor["findings"].as_array().unwrap().iter().find(|found| found["code"] == "paused-group");
+    assert_eq!(viewer.get("findings?key=s&db=4").await.ok()["findings"], json!([paused.unwrap()]));
+    assert_eq!(http.get("findings").await.ok()["checked"], doctor["checked"]);
+    assert_eq!(other.get("findings?key=s&db=4").await.ok()["findings"], json!([]));
+}
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_node_keeps_the_history_of_other_nodes_streams_for_those_who_may_read_them() {
+    let cluster = start(2, &format!("{PLAIN} --replicas 1")).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "XADD s 1 k a; XGROUP CREATE s g 0; ACL SETUSER other on >p +@all ~t").await;
+    for http in [0, 1].map(|node| Http::new(&cluster, node)) {
+        for route in ["history?key=s&group=g", "history"] {
+            wait_for("a sample", async || {
+                (http.get(route).await.ok()["samples"].as_array()?.last()?["lag"] == 1).then_some(())
+            })
+            .await;
+        }
+        let other = http.log_in("other", "p").await;
+        assert_eq!(other.get("history?key=s&group=g").await.refusal(), "404 not-found");
+        assert_eq!(other.get("history").await.ok()["samples"], json!([]));
+    }
+}

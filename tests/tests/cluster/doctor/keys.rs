@@ -1,0 +1,47 @@
+//! Groups with keys, rates and pauses.
+
+use super::{cases, doctor, found_on, run_all};
+use weir_harness::testing::{PLAIN, ask_until, plain, start};
+
+#[tokio::test]
+async fn a_held_backlog_is_reported_by_its_cause_only() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    const READ: &str = "XREADGROUP GROUP g c COUNT 1 STREAMS $ >";
+    const FATAL: &str = "XNACK $ g FATAL IDS 1 1700000000001-0";
+    let groups: [(&str, &str, &[&str]); 10] = [
+        ("busy", "KEYFIELD k", &[READ]),
+        ("rate", "RATE 1 1h", &[READ]),
+        ("keyrate", "KEYFIELD k KEYRATE 1 1h", &[READ, "XACK $ g 1700000000001-0"]),
+        ("paused", "", &[READ, "XGROUP PAUSE $ g"]),
+        ("timed", "", &["XGROUP PAUSE $ g FOR 1h"]),
+        ("key", "KEYFIELD k", &["XGROUP PAUSE $ g KEY a"]),
+        ("dead", "KEYFIELD k ONDEAD PAUSE DEADLETTER {dead}:d", &[READ, FATAL]),
+        ("exhausted", "KEYFIELD k", &[READ, FATAL]),
+        ("unread", "KEYFIELD k", &[]),
+        ("slow", "KEYFIELD n", &[READ]),
+    ];
+    for (key, options, steps) in groups {
+        let policy = format!("XGROUP POLICY {key} g ACKWAIT 1h {options}");
+        run_all(c, [&format!("XGROUP CREATE {key} g 0 MKSTREAM"), policy.trim_end()]).await;
+        run_all(c, (1..=120).map(|n| format!("XADD {key} 1700000000{n:03} k a n {n}"))).await;
+        run_all(c, steps.iter().map(|step| step.replace('$', key))).await;
+    }
+    ask_until(c, "XLEN {dead}:d", |length| length == "1").await;
+    let causes = [
+        "dead-letter-keys dead",
+        "exhausted-entries exhausted",
+        "exhausted-keys exhausted",
+        "no-consumers unread",
+        "paused-group paused",
+        "paused-group timed",
+        "paused-keys key",
+    ];
+    // With the second threshold, all consumers are silent, as if they were blocked.
+    for (flags, slow) in [("", "growing-backlog slow"), ("--stale-after 1ms", "no-consumers slow")] {
+        let report = doctor(&cluster, flags).await;
+        assert_eq!(found_on(&report, "stream"), causes.into_iter().chain([slow]).map(String::from).collect());
+        let severities = Vec::from_iter(cases(&report, "paused-group").iter().map(|case| &case["severity"]));
+        assert_eq!(severities, ["warning", "note"]);
+    }
+}
