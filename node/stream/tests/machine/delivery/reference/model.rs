@@ -392,7 +392,13 @@ impl Model {
             Step::Create(name, _) if self.groups.contains_key(name) => return "!".into(),
             Step::Create(name, cursor) => _ = self.groups.insert(name, Group { cursor, ..Group::default() }),
             Step::Destroy(name) => return flag(self.groups.remove(name).is_some()),
-            Step::In(name, ref step) => return self.group_command(name, step),
+            Step::In(name, ref step) => {
+                let (dead, reply) = (self.groups[name].flow.dead.clone(), self.group_command(name, step));
+                for id in dead.into_iter().filter(|id| !self.groups[name].holds(*id)) {
+                    self.entries.entry(id).and_modify(|entry| entry.finished = true);
+                }
+                return reply;
+            }
             Step::AddOnce(name) => {
                 let next = self.added_once.len() + 1;
                 return text((u64::MAX, *self.added_once.entry(name).or_insert(next) as u64));
