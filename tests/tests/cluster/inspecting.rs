@@ -74,7 +74,7 @@ async fn streams_and_consumers_cover_all_databases() -> Result<()> {
     assert_eq!(client.exists(["a", "b"]).await?, 1);
     let refused = Client::connect_with(cluster.addresses(), Options::default().database(2)).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("cluster mode")));
-    assert_fails(&*start(1, "").await, "tail a --db 1", "--plain-port").await;
+    assert_fails(&*start(1, "").await, "tail a --db 1 --no-follow", "does not exist").await;
     Ok(())
 }
 

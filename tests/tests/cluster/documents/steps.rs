@@ -153,6 +153,8 @@ fn output_matches(shown: &str, actual: &str) -> bool {
 }
 
 fn mask_ids(text: &str) -> String {
+    let is_date = |word: &&str| word.starts_with("(2") && word.ends_with("Z) ");
+    let text: String = text.split_inclusive(' ').filter(|word| !is_date(word)).collect();
     let is_separator = |c: char| !c.is_ascii_digit() && c != '-';
     text.split_inclusive(is_separator)
         .flat_map(|piece| {
