@@ -58,6 +58,9 @@ async fn entries_that_are_given_back_reach_a_plain_worker() {
     says(&cluster, "give-back s g --id 2-0,1-0,9-0 --ack-wait 1ms --yes", 0, "Gave back 2 entries").await;
     assert_eq!(received(c).await, ["1-0", "2-0"]);
     assert_eq!(lines(&cluster, "policy s g").await[0]["settings"]["ack-wait"], "1h");
+    write(c, "XDEL s 1-0").await;
+    says(&cluster, "give-back s g --id 1-0 --yes", 0, "Gave back 0 entries to group g. Dropped 1 entry")
+        .await;
 }
 
 #[tokio::test]
@@ -105,7 +108,7 @@ async fn settings_pauses_and_timers_can_be_changed() {
     says(&cluster, "timers s", 0, "every 1d").await;
     says(&cluster, "timers s --cancel tick --yes", 0, "Cancelled").await;
     assert_eq!(ask(c, "XSCHEDULE LEN s").await, "0");
-    says(&cluster, "policy s g --key-field= --yes", 0, "lose their order").await;
+    says(&cluster, "policy s g --key-field off --yes", 0, "lose their order").await;
     says(&cluster, "policy s g --reset --yes", 0, "Removed").await;
     assert!(ask_value(c, "XINFO POLICY s g").await.is_nil());
 }

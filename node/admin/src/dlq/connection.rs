@@ -42,7 +42,7 @@ impl Command {
 
     /// Whether a second run is harmless. A second XNACK could end another worker's attempt.
     pub fn is_repeatable(&self) -> bool {
-        !matches!(self.name, "XADD" | "XNACK")
+        !matches!(self.name, "XADD" | "XNACK" | "XSCHEDULE CANCEL")
     }
 
     /// The name and all arguments, in order.

@@ -147,6 +147,7 @@ fn resume(stream: &Name, group: &Name, key: Option<&Name>, flow: Flow) -> Change
         (false, false, true) => return Change::none("The group is not paused, but some of its keys are."),
         (true, true, true) => "; the group itself stays paused",
         (false, true, true) => "; its paused keys stay paused",
+        (true, false, true) => ", if it was paused",
         _ => "",
     };
     let (after, subject) = group_or_key(group, key);

@@ -4,7 +4,7 @@ use super::flow::Flow;
 use super::pending::Pending;
 use super::settings::{Settings, duration_text};
 use crate::Name;
-use crate::dlq::connection::{number, text};
+use crate::dlq::connection::{number, number_in, text};
 use crate::dlq::{Command, Connection, UnexpectedReply};
 
 /// A group that can take entries back.
@@ -96,6 +96,15 @@ impl<'a> GiveBack<'a> {
             connection.call(command).await?;
         }
         Ok(count)
+    }
+
+    /// How many pending entries the group's policy has dropped because they had left the stream.
+    ///
+    /// # Errors
+    /// The policy cannot be read.
+    pub async fn dropped<C: Connection>(&self, connection: &mut C) -> Result<u64, C::Error> {
+        let policy = connection.call(Settings::command(self.key, Some(self.group))).await?;
+        Ok(number_in(&policy, "dropped").unwrap_or(0))
     }
 
     fn releases(&self, selected: &[Pending]) -> Vec<Command> {

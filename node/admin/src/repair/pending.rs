@@ -84,12 +84,13 @@ impl PendingFilter<'_> {
         connection: &mut C,
         first: EntryId,
         last: EntryId,
+        owned_only: bool,
     ) -> Result<Vec<Pending>, C::Error> {
         let (mut selected, mut next) = (Vec::new(), Some(first));
         while let Some(first) = next.filter(|_| selected.len() < Pending::SELECTED_MAX) {
             let rows = Pending::list(&connection.call(self.command(first, last, Pending::CHUNK)).await?)?;
             next = rows.last().filter(|_| rows.len() == Pending::CHUNK).and_then(|row| row.id.next());
-            selected.extend(rows);
+            selected.extend(rows.into_iter().filter(|row| row.idle_ms.is_some() || !owned_only));
         }
         Ok(selected)
     }

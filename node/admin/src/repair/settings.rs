@@ -99,6 +99,7 @@ impl Setting {
             Kind::Size => {
                 in_units(positive(value)?, &[(1 << 30, "gb"), (1 << 20, "mb"), (1 << 10, "kb")], "")
             }
+            Kind::Name if value.bytes()? == "off" => r"\x6fff".to_owned(),
             Kind::Name => Name::from(&value.bytes()?[..]).to_string(),
             Kind::Steps => {
                 let steps =
@@ -127,6 +128,7 @@ impl Setting {
             Kind::Seconds => text(ms(value)?.div_ceil(1000)),
             Kind::Count(default) => text(count(value)?.max(default)),
             Kind::Size => text(parse_size(value).map_err(|_| invalid("a size such as 50gb"))?),
+            Kind::Name if given == "off" => Bytes::new(),
             Kind::Name => {
                 let Ok(Name(name)) = given.parse();
                 name.into()

@@ -26,9 +26,6 @@ use std::time::Duration;
 use weir_admin::Status;
 use weir_env::time::Instant;
 
-/// Streams that have not been inspected after this long are reported as not checked.
-const INSPECTION_MAX: Duration = Duration::from_secs(60);
-
 /// The default of `--stale-after`.
 const STALE_AFTER: Duration = Duration::from_secs(300);
 
@@ -147,7 +144,7 @@ async fn examine_streams(
     }
     let started = Instant::now();
     for row in listing.worst {
-        if started.elapsed() > INSPECTION_MAX {
+        if started.elapsed() > inspector.time_limit() {
             let why = Gap::new("out of time: run it closer to the cluster, or lower --streams");
             return report.skip(checks::stream_codes(), "the remaining streams", &why);
         }

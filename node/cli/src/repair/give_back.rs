@@ -3,6 +3,7 @@
 use super::change::{report, review};
 use super::target::Target;
 use crate::link::Link;
+use crate::terminal::unless_interrupted;
 use crate::times;
 use anyhow::{Result, anyhow, bail};
 use clap::ArgMatches;
@@ -52,13 +53,19 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
         let before = shown.binary_search_by_key(&now.id, |row| row.id).map(|at| &shown[at]);
         before.is_ok_and(|before| (&before.consumer, before.deliveries) == (&now.consumer, now.deliveries))
     });
-    let count = give_back
-        .run(link, &selected)
+    let dropped_before = give_back.dropped(link).await?;
+    let count = unless_interrupted(give_back.run(link, &selected))
         .await
+        .ok_or_else(|| anyhow!("interrupted ({})", GiveBack::INTERRUPTED))?
         .map_err(|error| anyhow!("{error} ({})", GiveBack::INTERRUPTED))?;
+    let dropped = give_back.dropped(link).await?.saturating_sub(dropped_before).min(count);
+    let (count, mut outcome) = (count - dropped, String::new());
+    if dropped > 0 {
+        outcome = format!(" Dropped {} that had been trimmed or deleted.", entries(dropped));
+    }
     report(
         true,
-        &format!("Gave back {} to group {group}.", entries(count)),
+        &format!("Gave back {} to group {group}.{outcome}", entries(count)),
         &warnings,
         affected(count),
         matches,
@@ -67,17 +74,16 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
 
 /// In ID order.
 async fn select(link: &mut Link, filter: PendingFilter<'_>, matches: &ArgMatches) -> Result<Vec<Pending>> {
-    let mut selected = Vec::new();
+    // To XPENDING, an entry in back-off is idle for any time.
+    let (mut selected, owned_only) = (Vec::new(), filter.min_idle_ms > 0);
     match matches.get_many::<EntryId>("id") {
-        None => selected = filter.select(link, EntryId::MIN, EntryId::MAX).await?,
+        None => selected = filter.select(link, EntryId::MIN, EntryId::MAX, owned_only).await?,
         Some(ids) => {
             for id in ids.copied().collect::<BTreeSet<_>>() {
-                selected.extend(filter.select(link, id, id).await?);
+                selected.extend(filter.select(link, id, id, owned_only).await?);
             }
         }
     }
-    // To XPENDING, an entry in back-off is idle for any time.
-    selected.retain(|row| row.idle_ms.is_some() || filter.min_idle_ms == 0);
     Ok(selected)
 }
 

@@ -61,6 +61,12 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(wrong_arity("xschedule|add"));
     }
+    let option = ["IN", "AT", "EVERY", "CRON", "TZ", "TIMEZONE"].into_iter().find(|word| fields[0] == word);
+    if let (When::Series(_), Some(word)) = (&when, option) {
+        let remedy =
+            "a series takes only EVERY ms or CRON expression [TZ zone]. If it is a field, put another first";
+        return Err(format!("ERR {word} would become a field of the entry: {remedy}").into());
+    }
     let (key, token, fields) = (key.clone(), token.clone(), fields.to_vec());
     write(match when {
         When::Series(repeat) => {

@@ -77,7 +77,7 @@ impl Selection {
                 selected.extend(Pending::list(&link.receive().await?)?);
             }
         } else {
-            selected = filter.select(link, first, last).await?;
+            selected = filter.select(link, first, last, owned_only).await?;
         }
         selected.retain(|row| row.idle_ms.is_some() || !owned_only);
         match self.expect {

@@ -98,7 +98,7 @@ pub(crate) fn command() -> Command {
                         .long("check")
                         .value_name("FILE")
                         .conflicts_with("redis-conf")
-                        .help("Validate a settings file and the certificates that it names"),
+                        .help("Validate a settings file and the certificates that its ports use"),
                 )
                 .arg(
                     Arg::new("redis-conf").long("redis-conf").value_name("FILE").help(

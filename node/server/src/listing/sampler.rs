@@ -19,7 +19,7 @@ const STREAMS_MAX: usize = 100;
 impl Lister {
     /// Samples for as long as it is polled.
     pub(crate) async fn record_history(self: &Arc<Self>) {
-        let mut pause = INTERVAL;
+        let (mut pause, mut last_cost_us) = (INTERVAL, 0);
         loop {
             sleep(pause).await;
             let Some(mut list) = self.top(StreamOrder::Backlog).await else { continue };
@@ -30,7 +30,9 @@ impl Lister {
                 list.streams.extend(longest.streams);
             }
             self.history.lock().record(&list);
-            pause = INTERVAL.max(Duration::from_micros(list.cost_us) * PAUSE_PER_COST);
+            // One slow sample may be a stall, which is when the history matters most.
+            let cost_us = std::mem::replace(&mut last_cost_us, list.cost_us).min(list.cost_us);
+            pause = INTERVAL.max(Duration::from_micros(cost_us) * PAUSE_PER_COST);
         }
     }
 

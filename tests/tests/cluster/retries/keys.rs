@@ -146,6 +146,7 @@ async fn bad_options_are_refused_and_change_nothing() {
         ("XGROUP PAUSE plain g KEY a", "set KEYFIELD"),
         ("XGROUP PAUSE s g FOR 0", "at least 1"),
         ("XGROUP RESUME s none", "NOGROUP"),
+        ("XSCHEDULE ADD s t EVERY 1d TZ UTC n 1", "would become a field"),
         ("XSCHEDULE ADD s t EVERY 0 n 1", "at least 1"),
         ("XSCHEDULE ADD s t CRON * * * * * n 1", "as one argument"),
         ("XSCHEDULE ADD s t CRON @daily TZ Mars n 1", "unknown time zone"),

@@ -76,7 +76,9 @@ fn dead_letter_keys(group: &Group, _: &Context) -> Verdict {
     blocked(group, "dead-letter", &|_, resume| {
         (
             Warning,
-            format!("fix the cause and run `weir dlq replay`, or continue without the entry with {resume}"),
+            format!(
+                "fix the cause and replay the letter (see `weir dlq list`), or continue without the entry with {resume}"
+            ),
         )
     })
 }

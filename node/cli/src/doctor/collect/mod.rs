@@ -68,6 +68,11 @@ impl Inspector {
         }
     }
 
+    /// Streams that have not been inspected after this long are reported as not checked. A console request ends sooner.
+    pub(super) fn time_limit(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(if self.connector.is_some() { 60 } else { 15 })
+    }
+
     /// Those of all nodes, if the plain port has reported them.
     pub(super) fn blocked_clients(&self) -> u64 {
         lookup(&self.entry_info, "blocked_clients").unwrap_or(0)
