@@ -90,7 +90,8 @@ impl Client {
     /// [`deliveries_max`](WorkerBuilder::deliveries_max) and the dead-letter options, and
     /// [`WorkDone::dead_lettered`] and [`WorkDone::claimed`] do not grow.
     ///
-    /// With a [key field](crate::Policy::key_field), each key's entries are handled in order at any concurrency.
+    /// With a [key field](crate::Policy::key_field), each key's entries start in order at any concurrency, and by
+    /// default one at a time.
     ///
     /// The worker reads the policy every second. If the server has no policies, or the user may not read them, it
     /// uses its own options and asks again every minute.

@@ -93,6 +93,22 @@ async fn every_kind_of_claim_respects_pauses_and_rates() {
 }
 
 #[tokio::test]
+async fn without_a_policy_a_pause_stops_reads_but_not_claims() {
+    let cluster = start(1, "--shards 1").await;
+    let client = &mut connect(&cluster, 0).await;
+    script(client, "XADD s 1-1 k a => 1-1\nXADD s 2-1 k a => 2-1\nXGROUP CREATE s g 0 => OK").await;
+    assert_eq!(read(client, "COUNT 1").await, "1-1");
+    script(
+        client,
+        "XGROUP PAUSE s g => OK
+         XCLAIM s g ann 0 1-1 => [[1-1, [k, a]]]
+         XAUTOCLAIM s g bob 0 0 => [0-0, [[1-1, [k, a]]], []]",
+    )
+    .await;
+    assert_eq!(read(client, "CLAIM 0").await, "");
+}
+
+#[tokio::test]
 async fn long_values_stay_distinct_and_can_be_resumed_as_shown() {
     let cluster = start(1, "--shards 1").await;
     let (client, long) = (&mut connect(&cluster, 0).await, "x".repeat(1000));

@@ -71,7 +71,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             if group.drop_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;
-            } else if (!delivers || group.may_redeliver(id))
+            } else if (!delivers || group.may_claim(id))
                 && group.admit_claim((id, nack), now_ms, scan.min_idle_ms, kind)
             {
                 let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };

@@ -78,7 +78,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         }
         let delivers = is_delivery(pending, claim.justid);
         let before = match pending {
-            _ if delivers && !group.may_redeliver(id) => continue,
+            _ if delivers && !group.may_claim(id) => continue,
             Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
             Some(nack) => nack.deliveries,
             // A row made by FORCE starts as delivered once, and has no age to compare.

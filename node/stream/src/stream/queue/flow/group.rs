@@ -107,6 +107,12 @@ impl Group {
         flow.allowance() > 0 && flow.tag_of(id).is_none_or(allows)
     }
 
+    /// Whether XCLAIM and XAUTOCLAIM may deliver a pending entry. Without a policy, workers retry by claiming, and
+    /// cannot tell a refused claim from a deleted entry, so a pause does not apply.
+    pub(crate) fn may_claim(&self, id: EntryId) -> bool {
+        self.policy.is_none() || self.may_redeliver(id)
+    }
+
     /// Counts a delivery towards the rates and its key's turn.
     pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64) {
         if let Some(flow) = self.flow.as_deref_mut() {

@@ -468,13 +468,14 @@ impl Model {
                 group.seen.insert(consumer, now);
                 let row = group.pending.get(&id);
                 let is_heartbeat = row.is_some_and(|row| row.owner.is_some());
+                let is_allowed = group.policy.is_none() || group.flow.allowance() > 0;
                 let may_start = || match row {
                     Some(row) => !row.exhausted && group.may_retry(id),
                     None => !group.is_keyed() && !group.holds(id),
                 };
                 if !(stream.contains(&id) || is_heartbeat && group.is_keyed()) {
                     group.dropped += u64::from(group.pending.remove(&id).is_some());
-                } else if is_heartbeat || group.flow.allowance() > 0 && may_start() {
+                } else if is_heartbeat || is_allowed && may_start() {
                     if !is_heartbeat {
                         group.flow.count_delivery(id, now);
                     }
