@@ -45,8 +45,10 @@ fn measure(keys: u64) -> (f64, f64) {
     );
     for is_full in [true, false] {
         assert!(machine.needs_admission(), "admission waits at the memory limit");
-        while let Ok(Some((due, Reply::Entries(entries)))) = machine.due_admission(&key, &group, is_full) {
-            run(machine, due.into_command(&entries));
+        while let Ok(Some((due, Reply::Entries(entries)))) =
+            machine.due_admission(&key, &group, is_full, &mut Default::default())
+        {
+            due.into_commands(&entries).into_iter().for_each(|command| run(machine, command));
         }
     }
     let (queued, estimate) = (live() - before, (machine.stats().memory_bytes - estimated_before) as f64);

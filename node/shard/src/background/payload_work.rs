@@ -12,6 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant, sleep};
+use weir_stream::delivery::AdmissionPace;
 use weir_stream::{Command, Database, Entries, Key, Machine, Reply};
 
 /// The most groups whose entries are in flight at once.
@@ -29,8 +30,8 @@ const NAME_SHOWN_MAX: usize = 128;
 /// Database, stream and group.
 type Source = (Database, Key, Bytes);
 
-/// Makes the command to propose from the entries that were read.
-type Proposal = Box<dyn FnOnce(&Entries) -> Command + Send>;
+/// Makes the commands to propose from the entries that were read.
+type Proposal = Box<dyn FnOnce(&Entries) -> Vec<Command> + Send>;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum PayloadWork {
@@ -58,16 +59,26 @@ impl PayloadWork {
     pub(crate) async fn run(self, core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
         let mut failed: BTreeMap<Source, Instant> = BTreeMap::new();
         let mut warned: Option<Instant> = None;
+        let mut pass: Vec<(Source, AdmissionPace)> = Vec::new();
         while writes.upgrade().is_some() {
+            let mut paces = BTreeMap::from_iter(pass.drain(..));
             failed.retain(|_, at| at.elapsed() < RETRY_AFTER);
             let Some(sources) = core.serving().then(|| self.due_sources(&core, &failed)).flatten() else {
                 self.alarm(&core).wait(0).await;
                 continue;
             };
             let mut progressed = false;
-            for round in sources.chunks(GROUPS_MAX).take_while(|_| core.serving()) {
-                let results = join_all(round.iter().map(|source| self.propose(&core, &writes, source))).await;
-                for (source, result) in round.iter().zip(results) {
+            for source in sources {
+                let pace = paces.remove(&source).unwrap_or_default();
+                pass.push((source, pace));
+            }
+            for round in pass.chunks_mut(GROUPS_MAX).take_while(|_| core.serving()) {
+                let mut proposals = Vec::new();
+                for (source, pace) in round.iter_mut() {
+                    proposals.push(self.propose(&core, &writes, source, pace));
+                }
+                let results = join_all(proposals).await;
+                for ((source, _), result) in round.iter().zip(results) {
                     progressed |= result.is_ok();
                     let Err(cause) = result else { continue };
                     core.metrics.dead_letter_failures.add((self == Self::DeadLetters).into());
@@ -113,22 +124,25 @@ impl PayloadWork {
         self,
         core: &Core,
         (database, key, group): &Source,
+        pace: &mut AdmissionPace,
     ) -> Result<Option<(Proposal, Reply)>, &'static str> {
         // The leader's own proposals pass none of the checks that a client's writes do.
         let lacks_memory = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
-        let state = core.lock();
-        let machine = state.machine.in_database(*database);
+        // A large round of admission must not hold the lock.
+        let machine = core.lock().machine.in_database(*database).into_owned();
         match self {
             Self::DeadLetters if core.space_low() => Err("the disk is full"),
             Self::DeadLetters if lacks_memory => Err("the data exceeds maxmemory"),
             Self::DeadLetters => {
                 let Some((due, reply)) = machine.due_letters(key, group)? else { return Ok(None) };
-                Ok(Some((Box::new(|entries| due.into_command(entries)), reply)))
+                Ok(Some((Box::new(|entries| vec![due.into_command(entries)]), reply)))
             }
             Self::Admission => {
                 let is_full = lacks_memory || core.space_low();
-                let Some((due, reply)) = machine.due_admission(key, group, is_full)? else { return Ok(None) };
-                Ok(Some((Box::new(|entries| due.into_command(entries)), reply)))
+                let Some((due, reply)) = machine.due_admission(key, group, is_full, pace)? else {
+                    return Ok(None);
+                };
+                Ok(Some((Box::new(|entries| due.into_commands(entries)), reply)))
             }
         }
     }
@@ -139,16 +153,28 @@ impl PayloadWork {
         core: &Core,
         writes: &mpsc::WeakUnboundedSender<Submission>,
         source: &Source,
+        pace: &mut AdmissionPace,
     ) -> Result<(), String> {
-        let Some((proposal, reply)) = self.plan(core, source)? else { return Ok(()) };
+        let Some((proposal, reply)) = self.plan(core, source, pace)? else { return Ok(()) };
         let read = match payloads::complete(Answer::Reply { reply, index: 0 }) {
             Ok(answer) => Some(answer),
             Err(from_disk) => from_disk.await.ok(),
         };
-        let command = match read {
+        let commands = match read {
             Some(Answer::Reply { reply: Reply::Entries(entries), .. }) => proposal(&entries),
             _ => return Err("the entries cannot be read from disk".into()),
         };
+        join_all(commands.into_iter().map(|command| Self::log(core, writes, command)))
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    async fn log(
+        core: &Core,
+        writes: &mpsc::WeakUnboundedSender<Submission>,
+        command: Command,
+    ) -> Result<(), String> {
         match core.holds.unless_stopped(command, |command| submit(writes, command)).await.flatten() {
             Some(Answer::Reply { reply: Reply::Int(moved), .. }) => {
                 core.metrics.dead_letters.add(moved.unsigned_abs())

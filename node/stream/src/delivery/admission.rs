@@ -5,14 +5,34 @@ use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
 use crate::stream::key_of;
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
 use weir_types::{Database, EntryId};
 
-/// The bounds of one read, and so of one log entry. It has at least one entry.
+/// The most keys in one command.
 const ENTRIES_MAX: usize = 2048;
+/// The bytes of entries that are read for one command. It gets at least one entry.
 const BYTES_MAX: usize = 2 << 20;
+/// The bounds of one round, which reads for several commands while producers append quickly.
+const ROUND_COMMANDS_MAX: u64 = 128;
+const ROUND_BYTES_MAX: usize = 32 << 20;
+
+/// What a group's previous round of admission leaves for the next one.
+///
+/// A round waits in the same queue as the appends, so one of a fixed size would fall behind them without limit.
+#[derive(Debug, Default)]
+pub struct AdmissionPace {
+    entries_added: Option<u64>,
+}
+
+impl AdmissionPace {
+    /// The number of commands in this round: enough for twice the entries that were appended since the last one.
+    fn next_round(&mut self, entries_added: u64) -> usize {
+        let before = self.entries_added.replace(entries_added).unwrap_or(entries_added);
+        (1 + entries_added.saturating_sub(before) / (ENTRIES_MAX as u64 / 2)).min(ROUND_COMMANDS_MAX) as usize
+    }
+}
 
 /// The next entries of a group that need a key.
 #[derive(Debug)]
@@ -25,12 +45,18 @@ pub struct DueAdmission {
 }
 
 impl DueAdmission {
-    /// The command that admits them. `entries` is the reply that came with this value, after [`Reply::fill`].
-    pub fn into_command(self, entries: &Entries) -> Command {
+    /// The commands that admit them, in order. `entries` is the reply that came with this value, after [`Reply::fill`].
+    pub fn into_commands(self, entries: &Entries) -> Vec<Command> {
         let DueAdmission { database, key, group, field, epoch } = self;
         let name = |fields| key_of(&field, fields).map(|name| Bytes::copy_from_slice(&name));
-        let keys = entries.iter().map(|entry| (entry.id, entry.fields.and_then(name))).collect();
-        Command::Delivery(Box::new(DeliveryCommand::Admit { key, group, epoch, keys })).in_database(database)
+        let mut rows = entries.iter().map(|entry| (entry.id, entry.fields.and_then(name))).peekable();
+        let mut commands = Vec::new();
+        while rows.peek().is_some() {
+            let keys = rows.by_ref().take(ENTRIES_MAX).collect();
+            let admit = DeliveryCommand::Admit { key: key.clone(), group: group.clone(), epoch, keys };
+            commands.push(Command::Delivery(Box::new(admit)).in_database(database));
+        }
+        commands
     }
 }
 
@@ -59,18 +85,21 @@ impl Machine {
         key: &Key,
         name: &Bytes,
         is_full: bool,
+        pace: &mut AdmissionPace,
     ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
         let (Some(flow), Some(field)) = (&group.flow, group.key_field().cloned()) else { return Ok(None) };
         if is_full && !flow.has_unknown_keys() && group.queued() >= 8 * ENTRIES_MAX as u64 {
             return Err("the data exceeds maxmemory, or the disk is full");
         }
-        let mut ids = group.unadmitted(&stream.entries, ENTRIES_MAX).into_iter().peekable();
+        let commands = if is_full { 1 } else { pace.next_round(stream.entries.entries_added) };
+        let bytes_max = (commands * BYTES_MAX).min(ROUND_BYTES_MAX);
+        let mut ids = group.unadmitted(&stream.entries, commands * ENTRIES_MAX).into_iter().peekable();
         let (mut entries, mut bytes) = (Entries::new(), 0);
-        while let Some(&first) = ids.peek().filter(|_| bytes < BYTES_MAX) {
+        while let Some(&first) = ids.peek().filter(|_| bytes < bytes_max) {
             // Most are consecutive, and a walk is much cheaper than a lookup for each.
             stream.entries.walk(first, EntryId::MAX, |entry| {
-                if bytes >= BYTES_MAX || ids.next_if_eq(&entry.id()).is_none() {
+                if bytes >= bytes_max || ids.next_if_eq(&entry.id()).is_none() {
                     return ControlFlow::Break(());
                 }
                 bytes += entry.reply_bytes();

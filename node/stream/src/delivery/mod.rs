@@ -17,7 +17,7 @@ pub use crate::command::{
     TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
 };
 pub use crate::stream::{FlowStats, PolicyStats, Rules};
-pub use admission::DueAdmission;
+pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
 pub use sweep::DueSweep;

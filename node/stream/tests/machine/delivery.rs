@@ -72,15 +72,16 @@ impl Shard {
 
     /// The admissions that the leader would propose now.
     fn admissions(&self) -> Vec<Command> {
-        let command = |(database, key, group)| match self
-            .machine
-            .in_database(database)
-            .due_admission(key, group, false)
-        {
-            Ok(Some((due, Reply::Entries(entries)))) => due.into_command(&entries),
+        let command = |(database, key, group)| match self.machine.in_database(database).due_admission(
+            key,
+            group,
+            false,
+            &mut Default::default(),
+        ) {
+            Ok(Some((due, Reply::Entries(entries)))) => due.into_commands(&entries),
             other => panic!("{other:?}"),
         };
-        self.machine.groups_to_admit().map(command).collect()
+        self.machine.groups_to_admit().flat_map(command).collect()
     }
 
     /// The sweeps that are due. In these tests, a CRON expression is a number, and matches its multiples.

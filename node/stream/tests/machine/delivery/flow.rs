@@ -34,6 +34,28 @@ fn an_admission_for_an_earlier_field_or_a_repeated_one_changes_nothing() {
 }
 
 #[test]
+fn admission_catches_up_with_producers_that_append_more_than_one_command_admits() {
+    let mut shard = Shard::with_jobs(10_000);
+    shard.run(limit(LimitsChange { key_field: Some(key("n")), ..Default::default() }));
+    let (mut pace, mut added, mut sizes) = (Default::default(), 10_000, Vec::new());
+    while let Ok(Some((due, Reply::Entries(entries)))) =
+        shard.machine.due_admission(&key("s"), &key("g"), false, &mut pace)
+        && sizes.len() < 9
+    {
+        // These were queued before the round's commands.
+        for _ in 0..5000 {
+            added += 1;
+            shard.run(xadd("s", &format!("{added}-0"), "n 1"));
+        }
+        let commands = due.into_commands(&entries);
+        sizes.push(commands.len());
+        commands.into_iter().for_each(|command| _ = shard.run(command));
+    }
+    assert_eq!(sizes[..3], [1, 5, 4]);
+    assert!(added - shard.counters("g")("queued") <= 5000);
+}
+
+#[test]
 fn a_full_node_postpones_series_but_not_the_timers_behind_them() {
     let mut shard = Shard::with_jobs(1);
     let (fields, repeat) = (words("n 2"), Repeat::Every(5000));
