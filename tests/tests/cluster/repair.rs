@@ -136,6 +136,24 @@ async fn a_replay_resumes_its_key_and_a_purge_says_that_it_does_not() {
 }
 
 #[tokio::test]
+async fn a_replay_keeps_a_letter_that_would_lose_its_place_in_its_key() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let old = format!("{}-0", now_ms - 35 * 60_000);
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XCFGSET s RETAIN-DURATION 3600; XGROUP POLICY s g ACKWAIT 1h DEADLETTER {s}:d KEYFIELD k ONDEAD PAUSE").await;
+    write(c, &format!("XADD s {old} k a; XADD s * k a")).await;
+    assert_eq!(received(c).await, [&*old]);
+    write(c, &format!("XNACK s g FATAL IDS 1 {old}")).await;
+    ask_until(c, "XLEN {s}:d", |length| length == "1").await;
+    cluster.weir(0, "dlq replay {s}:d --yes").await.unwrap();
+    assert_eq!([ask(c, "XLEN {s}:d").await, ask(c, "XLEN s").await], ["1", "2"]);
+    write(c, "XCFGSET s RETAIN-DURATION 86400").await;
+    says(&cluster, "dlq replay {s}:d --yes", 0, "retried by this group only").await;
+    assert_eq!(received(c).await, [&*old]);
+}
+
+#[tokio::test]
 async fn dead_letters_and_entries_are_found() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;

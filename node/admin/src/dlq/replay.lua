@@ -14,11 +14,12 @@ local function fields_of(key, id)
     return entry and entry[2]
 end
 
-local function has_policy()
+-- The group's policy, or nil.
+local function read_policy()
     local reply = redis.pcall('XINFO', 'POLICY', source, group)
-    if not (reply and reply.err) then return reply and as_map(reply).ackwait ~= nil end
+    if not (reply and reply.err) then return reply and as_map(reply).ackwait and as_map(reply) end
     -- The cluster is not upgraded yet. Any other error, such as a missing permission, stops the replay.
-    if reply.err:find('^ERR [Uu]nknown') or reply.err:find(' needs format level ', 1, true) then return false end
+    if reply.err:find('^ERR [Uu]nknown') or reply.err:find(' needs format level ', 1, true) then return nil end
     error(reply)
 end
 
@@ -50,7 +51,7 @@ end
 local policy, retention, skips_appends
 if info then
     local stream, now_ms, cursor = as_map(redis.call('XINFO', 'STREAM', source)), read_now_ms(), info['last-delivered-id']
-    policy, retention = has_policy(), open_retention(source, stream, groups, now_ms, ARGV[4])
+    policy, retention = read_policy(), open_retention(source, stream, groups, now_ms, ARGV[4])
     skips_appends = is_before(stream['last-generated-id'], cursor) and ms_of(cursor) >= now_ms
     -- Letters are unfinished work too.
     if source == dead then retention.protect('0-1') end
@@ -77,6 +78,8 @@ local function decide(id)
         retention.protect(source_id)
         return 'retried', { 'XNACK', source, group, 'SILENT', 'IDS', 1, source_id, 'RETRYCOUNT', 0, 'FORCE' }
     end
+    -- A new entry would follow those that its key is paused for.
+    if has_original and policy.ondead == 'pause' and not all_groups then return 'entry-expiring' end
     if #groups > 1 and not all_groups then return has_original and 'entry-expiring' or may_retry and 'entry-gone' or 'no-policy' end
     if length > VALUES_MAX then return 'too-many-fields' end
     if skips_appends then return 'group-ahead' end

@@ -62,7 +62,7 @@ impl Outcome {
             }
             Outcome::EntryGone => "kept: the source entry is gone, so all groups would see it",
             Outcome::EntryExpiring => {
-                "kept: the source entry will soon be trimmed, and all groups would see a new one"
+                "kept: the source entry will soon be trimmed; a new one would go last, and to all groups"
             }
             Outcome::Pending => "kept: still pending in the group; repeat once it is acknowledged",
             Outcome::StreamFull => {
