@@ -64,6 +64,20 @@ async fn entries_that_are_given_back_reach_a_plain_worker() {
 }
 
 #[tokio::test]
+async fn giving_back_neither_strands_nor_exhausts_an_entry() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XADD s 1 k a; XREADGROUP GROUP g stuck STREAMS s >").await;
+    write(c, "ACL SETUSER operator on nopass +@read +xnack ~*; XCLAIM s g stuck 0 1-0 RETRYCOUNT 7 JUSTID")
+        .await;
+    says(&cluster, "give-back s g --ack-wait 1h --yes --user operator", 1, "NOPERM").await;
+    assert_has(&ask(c, "XPENDING s g - + 1").await, "stuck");
+    write(c, "XGROUP POLICY s g ACKWAIT 1h MAXDELIVER 5 DEADLETTER {s}:d").await;
+    says(&cluster, "give-back s g --yes", 0, "start over with all attempts").await;
+    assert_eq!(received(c).await, ["1-0"]);
+}
+
+#[tokio::test]
 async fn settings_pauses_and_timers_can_be_changed() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;

@@ -14,7 +14,29 @@ pub struct GiveBack<'a> {
     group: &'a Name,
     /// The ACKWAIT of the policy that the group still needs.
     new_ack_wait_ms: Option<u64>,
+    /// 0 if the attempts are unlimited.
+    max_deliver: u64,
     flow: Flow,
+}
+
+/// What [`GiveBack::run`] did with the entries that were still pending.
+#[derive(Debug, Clone, Copy)]
+pub struct GivenBack {
+    /// Any worker can now receive these.
+    pub returned: u64,
+    /// These had been trimmed or deleted, and have left the pending list.
+    pub dropped: u64,
+}
+
+impl GivenBack {
+    /// The result in words. `entries` formats a count with its noun.
+    pub fn summary(self, group: &Name, entries: impl Fn(u64) -> String) -> String {
+        let mut summary = format!("Gave back {} to group {group}.", entries(self.returned));
+        if self.dropped > 0 {
+            summary += &format!(" Dropped {} that had been trimmed or deleted.", entries(self.dropped));
+        }
+        summary
+    }
 }
 
 impl<'a> GiveBack<'a> {
@@ -23,7 +45,7 @@ impl<'a> GiveBack<'a> {
         "the group has no policy, so workers that read only `>` would never receive the entries";
 
     /// Follows an error of [`GiveBack::run`].
-    pub const INTERRUPTED: &'static str = "no entry is lost, but some may have no owner now: check the pending entries and that the group has a policy";
+    pub const INTERRUPTED: &'static str = "no entry is lost, but only some may have been given back: check the pending entries, and the ack-wait of `weir policy`";
 
     /// `None` if the group has no policy and `ack_wait_ms` does not offer one. An existing policy is never changed.
     ///
@@ -35,13 +57,15 @@ impl<'a> GiveBack<'a> {
         group: &'a Name,
         ack_wait_ms: Option<u64>,
     ) -> Result<Option<GiveBack<'a>>, C::Error> {
-        let has_policy = !connection.call(Settings::command(key, Some(group))).await?.is_nil();
+        let policy = connection.call(Settings::command(key, Some(group))).await?;
+        let has_policy = !policy.is_nil();
         let new_ack_wait_ms = ack_wait_ms.filter(|ms| *ms > 0 && !has_policy);
         let flow = Flow::or_default(connection, key, group).await;
         Ok((has_policy || new_ack_wait_ms.is_some()).then_some(GiveBack {
             key,
             group,
             new_ack_wait_ms,
+            max_deliver: number_in(&policy, "maxdeliver").unwrap_or(0),
             flow,
         }))
     }
@@ -55,13 +79,12 @@ impl<'a> GiveBack<'a> {
                 duration_text(ms)
             ));
         }
-        let released = selected.iter().filter(|row| row.idle_ms.is_none()).count();
-        if released < selected.len() {
+        if selected.iter().any(|row| row.idle_ms.is_some()) {
             warnings.push("If a consumer is still working on an entry, it is processed twice.".to_owned());
         }
-        if released > 0 {
+        if let count @ 1.. = selected.iter().filter(|row| self.starts_over(row)).count() {
             warnings.push(format!(
-                "Entries in back-off or without attempts left ({released}) start over with all attempts."
+                "Entries in back-off or without attempts left ({count}) start over with all attempts."
             ));
         }
         if self.flow.paused {
@@ -74,54 +97,64 @@ impl<'a> GiveBack<'a> {
 
     /// The command that creates the policy, if the group needs one.
     pub fn policy_command(&self) -> Option<Command> {
-        let after = vec![self.group.into(), "ACKWAIT".into(), text(self.new_ack_wait_ms?)];
-        Some(Command::write("XGROUP POLICY", self.key, after))
+        Some(self.set_ack_wait(self.new_ack_wait_ms?))
     }
 
-    /// Returns how many entries were still pending.
-    ///
     /// # Errors
-    /// A command failed. All entries are still pending, and some may have lost their owner.
+    /// A command failed. No entry has lost its owner unless the group has a policy, which delivers it.
     pub async fn run<C: Connection>(
         &self,
         connection: &mut C,
         selected: &[Pending],
-    ) -> Result<u64, C::Error> {
-        let mut count = 0;
-        for command in self.releases(selected) {
-            count += number(&connection.call(command).await?).ok_or(UnexpectedReply)?;
+    ) -> Result<GivenBack, C::Error> {
+        let dropped_before = self.dropped(connection).await?;
+        let mut count = self.release(connection, selected, true).await?;
+        // The real ACKWAIT comes last: it retries overdue entries at once, and XNACK would take them from their new owners.
+        if self.new_ack_wait_ms.is_some() {
+            connection.call(self.set_ack_wait(0)).await?;
         }
-        // A new ACKWAIT retries overdue entries at once, so a later XNACK would take them from their new owners.
+        count += self.release(connection, selected, false).await?;
         if let Some(command) = self.policy_command() {
             connection.call(command).await?;
         }
-        Ok(count)
+        let dropped = self.dropped(connection).await?.saturating_sub(dropped_before).min(count);
+        Ok(GivenBack { returned: count - dropped, dropped })
+    }
+
+    fn set_ack_wait(&self, ms: u64) -> Command {
+        Command::write("XGROUP POLICY", self.key, vec![self.group.into(), "ACKWAIT".into(), text(ms)])
     }
 
     /// How many pending entries the group's policy has dropped because they had left the stream.
-    ///
-    /// # Errors
-    /// The policy cannot be read.
-    pub async fn dropped<C: Connection>(&self, connection: &mut C) -> Result<u64, C::Error> {
+    async fn dropped<C: Connection>(&self, connection: &mut C) -> Result<u64, C::Error> {
         let policy = connection.call(Settings::command(self.key, Some(self.group))).await?;
         Ok(number_in(&policy, "dropped").unwrap_or(0))
     }
 
-    fn releases(&self, selected: &[Pending]) -> Vec<Command> {
-        let mut commands = Vec::new();
-        for chunk in selected.chunks(Pending::CHUNK) {
-            for is_released in [false, true] {
-                let rows = chunk.iter().filter(|row| row.idle_ms.is_none() == is_released);
-                let count @ 1.. = rows.clone().count() else { continue };
-                let mut after = vec![self.group.into(), "SILENT".into(), "IDS".into(), text(count)];
-                after.extend(rows.map(|row| text(row.id)));
-                // Without a count, XNACK ignores an entry that has no owner.
-                if is_released {
-                    after.extend(["RETRYCOUNT".into(), "0".into()]);
-                }
-                commands.push(Command::write("XNACK", self.key, after));
+    /// Whether an entry needs a new delivery count. Without one, XNACK ignores an entry that has no owner, and takes back
+    /// only one attempt.
+    fn starts_over(&self, row: &Pending) -> bool {
+        row.idle_ms.is_none() || self.max_deliver > 0 && row.deliveries > self.max_deliver
+    }
+
+    /// Releases the entries that start over, or the others. Returns how many were still pending.
+    async fn release<C: Connection>(
+        &self,
+        connection: &mut C,
+        selected: &[Pending],
+        start_over: bool,
+    ) -> Result<u64, C::Error> {
+        let rows = Vec::from_iter(selected.iter().filter(|row| self.starts_over(row) == start_over));
+        let mut count = 0;
+        for chunk in rows.chunks(Pending::CHUNK) {
+            let mut after = vec![self.group.into(), "SILENT".into(), "IDS".into(), text(chunk.len())];
+            after.extend(chunk.iter().map(|row| text(row.id)));
+            if start_over {
+                after.extend(["RETRYCOUNT".into(), "0".into()]);
             }
+            let reply = connection.call(Command::write("XNACK", self.key, after)).await?;
+            count += number(&reply).ok_or(UnexpectedReply)?;
         }
-        commands
+        Ok(count)
     }
 }

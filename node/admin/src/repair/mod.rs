@@ -12,7 +12,7 @@ mod timers;
 
 pub use change::{Change, Repair};
 pub use flow::{Flow, KeyState, Origins};
-pub use give_back::GiveBack;
+pub use give_back::{GiveBack, GivenBack};
 pub use pending::{Pending, PendingFilter};
 pub use search::{Pair, Search};
 pub use settings::{POLICY, RETENTION, Setting, Settings};

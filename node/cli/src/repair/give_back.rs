@@ -53,23 +53,11 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
         let before = shown.binary_search_by_key(&now.id, |row| row.id).map(|at| &shown[at]);
         before.is_ok_and(|before| (&before.consumer, before.deliveries) == (&now.consumer, now.deliveries))
     });
-    let dropped_before = give_back.dropped(link).await?;
-    let count = unless_interrupted(give_back.run(link, &selected))
+    let given = unless_interrupted(give_back.run(link, &selected))
         .await
         .ok_or_else(|| anyhow!("interrupted ({})", GiveBack::INTERRUPTED))?
         .map_err(|error| anyhow!("{error} ({})", GiveBack::INTERRUPTED))?;
-    let dropped = give_back.dropped(link).await?.saturating_sub(dropped_before).min(count);
-    let (count, mut outcome) = (count - dropped, String::new());
-    if dropped > 0 {
-        outcome = format!(" Dropped {} that had been trimmed or deleted.", entries(dropped));
-    }
-    report(
-        true,
-        &format!("Gave back {} to group {group}.{outcome}", entries(count)),
-        &warnings,
-        affected(count),
-        matches,
-    )
+    report(true, &given.summary(group, entries), &warnings, affected(given.returned), matches)
 }
 
 /// In ID order.

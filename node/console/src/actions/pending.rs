@@ -177,9 +177,9 @@ pub(crate) async fn give_back(
         let object = ", for any worker of the group";
         return request.preview(&selected, console.env.clock.wall_ms(), "Gives back", object, warnings);
     }
-    let count =
+    let given =
         give_back.run(&mut link, &selected).await.map_err(|error| error.with_note(GiveBack::INTERRUPTED))?;
-    done(&caller, (key, request.db), count, format!("Gave back {} to group {group}.", entries(count, "")))
+    done(&caller, (key, request.db), given.returned, given.summary(group, |count| entries(count, "")))
 }
 
 pub(crate) async fn claim(

@@ -33,7 +33,11 @@ impl Request {
     fn into_repair(mut self, action: &str) -> Result<Repair, String> {
         let mut group = || self.group.take().ok_or("`group` is missing");
         let mut values = || -> Vec<(String, String)> {
-            let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            let text = |value: Value| match value {
+                Value::Null => String::new(),
+                Value::String(text) => text,
+                other => other.to_string(),
+            };
             self.settings.take().into_iter().flatten().map(|(name, value)| (name, text(value))).collect()
         };
         let repair = match action {

@@ -4,7 +4,7 @@ use super::Http;
 use crate::listing::write;
 use crate::repair::received;
 use serde_json::json;
-use weir_harness::testing::{PLAIN, assert_has, column, plain, start, wait_for};
+use weir_harness::testing::{PLAIN, ask, assert_has, column, plain, start, wait_for};
 
 #[tokio::test]
 async fn repairs_need_permission_and_a_confirmation() {
@@ -61,6 +61,22 @@ async fn repairs_need_permission_and_a_confirmation() {
     assert_eq!(viewer.get("findings?key=s&db=4").await.ok()["findings"], json!([paused.unwrap()]));
     assert_eq!(http.get("findings").await.ok()["checked"], doctor["checked"]);
     assert_eq!(other.get("findings?key=s&db=4").await.ok()["findings"], json!([]));
+}
+
+#[tokio::test]
+async fn a_repair_reports_dropped_entries_and_takes_null_for_off() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h KEYFIELD k; XADD s 1 k a; XREADGROUP GROUP g stuck STREAMS s >; XDEL s 1-0").await;
+    let mut request = json!({ "key": "s", "group": "g", "confirm": true });
+    let given = http.post("actions/give-back", &request).await.ok();
+    assert_eq!(
+        given["summary"],
+        "Gave back 0 entries to group g. Dropped 1 entry that had been trimmed or deleted."
+    );
+    request["settings"] = json!({ "key-field": null });
+    http.post("actions/policy", &request).await.ok();
+    assert!(!ask(c, "XINFO POLICY s g").await.contains("keyfield"));
 }
 
 #[tokio::test]
