@@ -119,6 +119,7 @@ export function Timers({ at, nowMs, changes, act }) {
       <footer>
         <span class="hint">Earliest first. Each becomes an entry when it is due.</span>
         <span>${number(timers.length)} of ${number(total)}</span>
+        <button onClick=${() => act(cancelTimer(at))}>Cancel by token…</button>
         <button disabled=${timers.length >= total || count >= TIMERS_MAX} onClick=${() => setCount(Math.min(count * 5, TIMERS_MAX))}>More</button>
       </footer>
     <//>`;

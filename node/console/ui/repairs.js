@@ -99,4 +99,13 @@ export const publish = (target) => ({
   rest: ({ fields }) => ({ fields: fields.split(/\r?\n/).filter((line) => line.trim()) }),
 });
 
-export const cancelTimer = (target) => ({ path: "cancel-timer", title: "Cancel a timer", verb: "Cancel the timer", target });
+export const cancelTimer = (target) => ({
+  path: "cancel-timer",
+  title: "Cancel a timer",
+  verb: "Cancel the timer",
+  target,
+  ...(target.token === undefined && {
+    inputs: html`<label>Token <input name="token" required autocomplete="off" /></label>`,
+    rest: (form) => form,
+  }),
+});

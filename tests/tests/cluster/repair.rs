@@ -234,6 +234,7 @@ async fn tools_reach_every_database_without_a_plain_port() {
         "stream s in database 3, group g: the pause",
     )
     .await;
+    says(&cluster, "doctor --db 3 --fail-on critical", 0, "`--db 3` for weir").await;
     let url = format!("redis://127.0.0.1:{}/2", cluster.port(0));
     says(&cluster, &format!("doctor --url {url} --db 2 --fail-on critical"), 0, "inspected: 1 of 1.").await;
     write(c, "SELECT 0; SET kept v; SELECT 3; FLUSHDB; SELECT 0").await;
@@ -277,6 +278,7 @@ fn a_settings_file_is_checked_without_starting_a_node() {
         ("port = 7001\nplain-port = 7001", 1, "conflicts"),
         ("log = \"loud\"", 0, "unknown log level"),
         ("tls-port = 7002", 1, "TLS"),
+        ("name = \"a\"", 0, "a first start would fail"),
     ] {
         std::fs::write(&file, settings).unwrap();
         let output = Command::new(weir_binary().unwrap())

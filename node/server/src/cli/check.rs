@@ -23,7 +23,7 @@ pub(crate) fn run(file: &str) -> anyhow::Result<()> {
             config.dir = ".".into();
         }
         config.check_node()?;
-        if !config.cluster.is_empty() && config.join.is_empty() && !config.replace {
+        if config.join.is_empty() && !config.replace {
             warnings
                 .extend(config.check_bootstrap().err().map(|why| format!("a first start would fail: {why}")));
         }

@@ -288,6 +288,8 @@ const steps = {
     assert.equal(await page.getByTitle("In {parcels}:dead").textContent(), "1");
     await look("keys");
     assert.equal(await page.locator("main img, main script").count(), 0);
+    await redis.call("XSCHEDULE", "ADD", "parcels", "reminder-42", "IN", 3_600_000, "job", "remind");
+    await perform(card("Timers"), "Cancel by token…", "Cancel the timer", "Cancelled timer reminder-42", { token: "reminder-42" });
     await perform(row("Timers", "leap-day"), "Cancel…", "Cancel the timer", "Cancelled timer leap-day");
     assert.equal(await redis.call("XSCHEDULE", "LEN", "parcels"), 0);
     await perform(row("Keys", "bob"), "Retry now…", "Give back", "Gave back 1 entry");

@@ -184,7 +184,9 @@ fn dead_consumer(group: &Group, context: &Context) -> Verdict {
 /// Leaves out the entries that `dead_consumer` and `trimmed_pending` explain, and those that a policy will handle.
 fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     let oldest = Duration::from_millis(group.row.oldest_pending_ms.unwrap_or(0));
-    if oldest <= context.stale_after || group.in_policy(|policy| policy.ack_wait_ms)? > 0 {
+    // Entries without an owner do not count toward `oldest`.
+    let has_released = group.pending.as_ref().is_ok_and(|rows| rows.iter().any(is_released));
+    if oldest <= context.stale_after && !has_released || group.in_policy(|policy| policy.ack_wait_ms)? > 0 {
         return Ok(None);
     }
     let (retry, has_policy) = (group.retry_command(context)?, group.policy.as_ref()?.is_some());

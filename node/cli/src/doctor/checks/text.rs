@@ -32,5 +32,9 @@ pub(super) fn argument(name: &Name, placeholder: &str) -> String {
 
 /// Prefixes a remedy with the way to the stream's database.
 pub(super) fn in_database(db: u8, remedy: String) -> String {
-    if db == 0 { remedy } else { format!("after `SELECT {db}` on the plain port, {remedy}") }
+    if db == 0 {
+        remedy
+    } else {
+        format!("in database {db} (`--db {db}` for weir, `SELECT {db}` on a plain port), {remedy}")
+    }
 }
