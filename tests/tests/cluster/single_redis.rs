@@ -1,5 +1,6 @@
 //! What an application for a single Redis relies on: Sentinel discovery, the default database, and the replies of its library.
 
+use weir_harness::connection::Connection;
 use weir_harness::testing::*;
 
 /// These tests have no other use for the TLS port's number.
@@ -94,6 +95,24 @@ async fn the_plain_database_is_number_zero_for_applications_but_not_for_tools() 
         .unwrap();
     assert!(String::from_utf8_lossy(&listed.stdout).contains("ann "), "{listed:?}");
     script(&mut tool, "DBSIZE => 2\n SELECT 2 => OK\n DBSIZE => 3").await;
+}
+
+#[tokio::test]
+async fn a_restarted_node_serves_the_plain_database_that_was_set_while_it_was_down() {
+    let mut cluster = start(3, PLAIN).await;
+    cluster.kill(2).await.unwrap();
+    script_eventually(&mut connect(&cluster, 0).await, "CONFIG SET plain-database 2 => OK").await;
+    (0..2).for_each(|node| cluster.pause(node).unwrap());
+    cluster.spawn(2).unwrap();
+    let address = format!("127.0.0.1:{}", cluster.plain_port(2));
+    let mut app = wait_for("the plain port", async || Connection::open(&address, PATIENCE).await.ok()).await;
+    app.send(&["EXISTS", "a", "b"]).await.unwrap();
+    ask(&mut connect(&cluster, 2).await, "PING").await;
+    (0..2).for_each(|node| cluster.resume(node).unwrap());
+    // In the sharded database 0, this connection would be closed by now.
+    app.receive().await.unwrap();
+    script_eventually(&mut app, "MSET a 1 b 2 => OK").await;
+    script(&mut plain(&cluster, 1).await, "GET a => 1").await;
 }
 
 #[tokio::test]

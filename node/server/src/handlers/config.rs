@@ -111,7 +111,9 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         {
             return failed(&name, &why);
         }
-        let for_all = plain_port && Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster));
+        // With different values, the nodes would show different data under one Sentinel name.
+        let for_all = (plain_port || name == "plain-database")
+            && Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster));
         if for_all && value.eq_ignore_ascii_case("default") {
             if let Err(why) = node.topology.map().level().require(Feature::OneServer) {
                 return failed(&name, &why);

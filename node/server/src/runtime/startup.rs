@@ -21,9 +21,12 @@ use weir_cluster::key::Key;
 use weir_cluster::{Error, credentials};
 use weir_config::{Config, Durability};
 use weir_env::Env;
+use weir_env::time::{Duration, Instant, sleep};
 use weir_membership::join::{Candidate, ClientPort, Outcome, check_fence};
 use weir_raft::{Peers, serve_peers};
 use weir_store::{Owner, Wal, WalOptions};
+
+const SETTINGS_POLL: Duration = Duration::from_millis(10);
 
 /// An async body is compiled in each crate that awaits it. The box keeps the whole server in this one.
 #[inline(never)]
@@ -145,11 +148,30 @@ async fn attempt(
         stop.run(env, "listener", async move {
             tokio::select! {
                 () = closing => {}
-                () = listener::serve(node, listener, kind) => {}
+                () = async {
+                    if kind == Kind::Whole {
+                        wait_for_shared_settings(&node).await;
+                    }
+                    listener::serve(node, listener, kind).await;
+                } => {}
             }
         });
     }
     Ok(Some(node))
+}
+
+/// The cached map may have an older `plain-database`, and writes would then be acknowledged in the wrong database.
+/// The wait is limited, so that the port also works without a majority of the metadata group.
+async fn wait_for_shared_settings(node: &Node) {
+    let until = Instant::now() + node.router.hold_max();
+    loop {
+        let is_current = node.meta.is_caught_up() || Instant::now() >= until;
+        // Also lets the task that follows the map apply it.
+        sleep(SETTINGS_POLL).await;
+        if is_current {
+            return;
+        }
+    }
 }
 
 /// Also returns this node's public key.
