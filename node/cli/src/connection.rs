@@ -145,6 +145,9 @@ impl Connection {
             "TRYAGAIN" | "LOADING" => return Failure::Unavailable(text.to_owned()),
             "UNKNOWN" => return Failure::Unknown(text.to_owned()),
             _ if kind == ErrorKind::TooManyClients => return unreachable(address, text),
+            _ if text.contains("this is the Sentinel port") => {
+                format!("{address} is a Sentinel port: pass the --url of a client port or a plain port")
+            }
             // The reply repeats the arguments, which may include the password.
             _ if kind == ErrorKind::UnknownCommand => {
                 return Failure::Unsupported(format!(

@@ -32,6 +32,10 @@ async fn sentinels_agree_announce_a_switch_and_give_out_nothing_else() {
     for command in ["GET k", "CLIENT LIST", "CONFIG GET *", "PUBLISH +switch-master x", "SHUTDOWN"] {
         assert_has(&ask(sentinel, command).await, "-ERR unknown command");
     }
+    let url = format!("redis://127.0.0.1:{}", cluster.tls_port(other));
+    let status =
+        std::process::Command::new(cluster.binary()).args(["status", "--url", &url]).output().unwrap();
+    assert_has(&String::from_utf8_lossy(&status.stderr), "is a Sentinel port");
     let mut subscriber = connect_to(cluster.tls_port(other)).await;
     script(&mut subscriber, "PSUBSCRIBE * => [psubscribe, *, 1]").await;
     let mut survivor = plain(&cluster, other).await;

@@ -19,6 +19,8 @@ use weir_stream::Reply;
 const LOCAL_SYNC_POLL: Duration = Duration::from_millis(5);
 /// How often it asks the other voters, which sync at most once a second.
 const REMOTE_SYNC_POLL: Duration = Duration::from_millis(50);
+/// On the plain port every command takes a round trip, so a shorter timeout must not always yield 0.
+const FORWARDED_GRACE: Duration = Duration::from_millis(250);
 
 /// One WAIT or WAITAOF.
 pub(super) struct Wait<'a> {
@@ -108,8 +110,12 @@ impl<'a> Wait<'a> {
         let mut proven = tokio::select! {
             biased;
             count = ask(asked) => count,
-            // On the plain port every command takes a round trip, so a shorter timeout must not always yield 0.
-            () = self.timed_out(), if !self.is_plain_port => return 0,
+            () = async {
+                self.timed_out().await;
+                if self.is_plain_port {
+                    sleep(FORWARDED_GRACE + self.node.peers.extra_latency() * 2).await;
+                }
+            } => return 0,
         };
         while proven >= asked && proven < wanted {
             asked = proven + 1;

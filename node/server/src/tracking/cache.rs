@@ -183,6 +183,8 @@ impl Cache {
 
     fn forget_all(&mut self) {
         self.reading.clear();
+        // After a power loss with deferred syncing, a log can go back below this position.
+        self.last_write = None;
         let keys = std::mem::take(&mut self.keys);
         in_place_if_large(keys.len() * 256, || {
             keys.into_keys().for_each(|key| self.table.remove_key(self.mailbox.client.id, key));
