@@ -55,7 +55,10 @@ pub(super) async fn download(
         }
     }
     if info.get("weir_version").is_some() {
-        scanner.wire.call::<Value>(&["HELLO", "2", "SETNAME", weir_admin::TOOL_NAME]).await?;
+        // This name reveals the real database 0. On client ports it would make every primary serve the other databases.
+        if info.get("redis_mode") != Some("cluster") {
+            scanner.wire.call::<Value>(&["HELLO", "2", "SETNAME", weir_admin::TOOL_NAME]).await?;
+        }
         scanner.file.put(&Record::Aux(AUX_OMISSION.to_owned(), WEIR_OMISSION.to_owned()))?;
     }
     if functions && since_7 {
