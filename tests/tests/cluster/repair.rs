@@ -56,6 +56,7 @@ async fn entries_that_are_given_back_reach_a_plain_worker() {
     assert_eq!(column(&keys[0]["keys"], "reason"), json!(["backoff", "exhausted", "in-flight"]));
     says(&cluster, "give-back s g --idle 1h --yes", 0, "No pending entry").await;
     says(&cluster, "give-back s g --id 2-0,1-0,9-0 --ack-wait 1ms --yes", 0, "Gave back 2 entries").await;
+    ask_until(c, "XINFO KEYS s g", |keys| keys.matches("reason, ready").count() == 2).await;
     assert_eq!(received(c).await, ["1-0", "2-0"]);
     assert_eq!(lines(&cluster, "policy s g").await[0]["settings"]["ack-wait"], "1h");
     write(c, "XDEL s 1-0").await;

@@ -56,7 +56,7 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
     };
     let is_replace = |word: Option<&Bytes>| word.is_some_and(|word| is(word, "REPLACE"));
     if !fields.len().is_multiple_of(2) && (is_replace(fields.first()) || is_replace(fields.last())) {
-        return Err("ERR syntax error, REPLACE goes between the token and IN or AT".into());
+        return Err("ERR syntax error, REPLACE goes between the token and IN, AT, EVERY or CRON".into());
     }
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(wrong_arity("xschedule|add"));

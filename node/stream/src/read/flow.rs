@@ -33,7 +33,7 @@ impl Machine {
         meter: &ReplyMeter,
     ) -> Result<Reply, Refusal> {
         let (_, group) = self.group(key, group)?;
-        let keys = group.longest_waiting(usize::try_from(count).unwrap_or(usize::MAX));
+        let keys = group.longest_waiting(usize::try_from(count).unwrap_or(usize::MAX), now_ms);
         let rows = keys.into_iter().map_while(|key| {
             let owned = key.row.filter(|row| !row.is_released());
             let fields = vec![

@@ -65,23 +65,27 @@ impl Flow {
 
 impl Group {
     /// The `count` keys with the oldest unfinished entries, then paused keys without entries. Visits all keys.
-    pub(crate) fn longest_waiting(&self, count: usize) -> Vec<KeyReport<'_>> {
+    pub(crate) fn longest_waiting(&self, count: usize, now_ms: u64) -> Vec<KeyReport<'_>> {
         let (Some(flow), mut order) = (self.flow.as_deref(), TupleSet::default()) else { return Vec::new() };
         for (number, key) in flow.keys.iter() {
             let oldest = flow.oldest(*number).or_else(|| key.is_paused().then_some(EntryId::MAX));
             oldest.map(|id| order.insert([id.ms, id.seq, *number]));
         }
-        order.iter_from([0; 3]).take(count).filter_map(|row| self.report(flow, row[2])).collect()
+        order.iter_from([0; 3]).take(count).filter_map(|row| self.report(flow, row[2], now_ms)).collect()
     }
 
-    fn report<'a>(&self, flow: &'a Flow, number: u64) -> Option<KeyReport<'a>> {
+    fn report<'a>(&self, flow: &'a Flow, number: u64, now_ms: u64) -> Option<KeyReport<'a>> {
         let (key, oldest) = (flow.keys.get(&number)?, flow.oldest(number));
         let row = oldest.and_then(|id| self.pending.get(id));
         let retry_ms = row.and_then(|row| due_ms(row.delivered_ms));
         let (reason, until_ms) = match oldest.and_then(|id| flow.tag_of(id)).map(|tag| tag.stage) {
             Some(Stage::Dead) => ("dead-letter", None),
             _ if key.is_paused() => ("paused", Some(key.paused_until_ms).filter(|ms| *ms < u64::MAX)),
-            Some(Stage::Released) => (if retry_ms.is_some() { "backoff" } else { "exhausted" }, retry_ms),
+            Some(Stage::Released) => match retry_ms {
+                None => ("exhausted", None),
+                Some(ms) if ms > now_ms => ("backoff", retry_ms),
+                Some(_) => (if key.is_throttled { "rate" } else { "ready" }, None),
+            },
             Some(Stage::InFlight) => ("in-flight", None),
             _ if key.is_throttled => ("rate", None),
             _ if key.next.is_some() => ("ready", None),
