@@ -123,6 +123,9 @@ async fn settings_pauses_and_timers_can_be_changed() {
     says(&cluster, "timers s", 0, "every 1d").await;
     says(&cluster, "timers s --cancel tick --yes", 0, "Cancelled").await;
     assert_eq!(ask(c, "XSCHEDULE LEN s").await, "0");
+    write(c, "XGROUP POLICY s g KEYFIELD K").await;
+    ask_until(c, "XINFO FLOW s g", |flow| flow.contains("indexing, 0")).await;
+    says(&cluster, "keys s g", 0, "check its spelling").await;
     says(&cluster, "policy s g --key-field off --yes", 0, "lose their order").await;
     says(&cluster, "policy s g --reset --yes", 0, "Removed").await;
     assert!(ask_value(c, "XINFO POLICY s g").await.is_nil());

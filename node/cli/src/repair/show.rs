@@ -118,6 +118,9 @@ pub(super) async fn keys(target: &mut Target, matches: &ArgMatches) -> Result<()
     {
         text += &format!("\n{reason}: {remedy}");
     }
+    if all == 1 && keys.iter().all(|key| key.key.is_none()) {
+        text += "\nNo waiting entry has the key field: check its spelling and case with `weir policy STREAM GROUP`.";
+    }
     print(&text)
 }
 
