@@ -71,10 +71,10 @@ async fn giving_back_neither_strands_nor_exhausts_an_entry() {
     write(c, "XGROUP CREATE s g 0 MKSTREAM; XADD s 1 k a; XREADGROUP GROUP g stuck STREAMS s >").await;
     write(c, "ACL SETUSER operator on nopass +@read +xnack ~*; XCLAIM s g stuck 0 1-0 RETRYCOUNT 7 JUSTID")
         .await;
-    says(&cluster, "give-back s g --ack-wait 1h --yes --user operator", 1, "NOPERM").await;
+    says(&cluster, "give-back s g --all --ack-wait 1h --yes --user operator", 1, "NOPERM").await;
     assert_has(&ask(c, "XPENDING s g - + 1").await, "stuck");
     write(c, "XGROUP POLICY s g ACKWAIT 1h MAXDELIVER 5 DEADLETTER {s}:d").await;
-    says(&cluster, "give-back s g --yes", 0, "start over with all attempts").await;
+    says(&cluster, "give-back s g --all --yes", 0, "start over with all attempts").await;
     assert_eq!(received(c).await, ["1-0"]);
 }
 
