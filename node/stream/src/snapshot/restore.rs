@@ -12,7 +12,7 @@ use crate::containers::{Block, Run};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
 use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Rules, Stream};
-use crate::values::{Head, Item, Value};
+use crate::values::{Head, Item, VERSION_END, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
@@ -121,7 +121,8 @@ impl<'a> Payload<'a> {
 
     /// A version of a key; 1 where it is left out, as before version 4 of the format.
     fn version(&mut self) -> Result<u64, RestoreError> {
-        if self.0.is_empty() { Ok(1) } else { self.u64() }
+        let version = if self.0.is_empty() { 1 } else { self.u64()? };
+        if version < VERSION_END { Ok(version) } else { Err(self.damaged()) }
     }
 
     fn end(&self) -> Result<(), RestoreError> {
@@ -267,7 +268,7 @@ impl Restore {
 
     fn collection(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
         self.close_value();
-        let (key, deadline_ms, version) = (from.bytes()?, from.option()?, from.u64()?);
+        let (key, deadline_ms, version) = (from.bytes()?, from.option()?, from.version()?);
         let value = Value::empty_collection(from.number()?).ok_or_else(|| from.damaged())?;
         self.item = Some(Begun { key, deadline_ms, version, value });
         from.end()

@@ -8,14 +8,12 @@ use crate::command::fragment::{
 use crate::containers::{CowMap, Run};
 use crate::keyspace::Keyspace;
 use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
-use crate::values::{END_MS_MAX, Head, Item, Value};
+use crate::values::{END_MS_MAX, Head, Item, VERSION_END, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use weir_types::EntryId;
 
 type Applied = Result<(), &'static str>;
 
-/// Small items store their version in 48 bits.
-const VERSION_END: u64 = 1 << 48;
 const NO_KEY: &str = "a change precedes the creation of its key";
 const WRONG_TYPE: &str = "a change does not fit the type of its key";
 

@@ -66,6 +66,8 @@ const ENDS: u8 = 8;
 const MORE: u8 = 255;
 /// Where kind and [`ENDS`] are, and behind them the length of the key.
 const KIND_AT: usize = 6;
+/// A small item has room for the versions below this.
+pub(crate) const VERSION_END: u64 = 1 << (8 * KIND_AT);
 
 // Memory beside the items, as tests/estimates.rs counts it: their places in the maps, and what the nodes have to spare.
 const PLACE_BYTES: u64 = 24;
@@ -74,7 +76,7 @@ const END_BYTES: u64 = 64;
 impl Head<'_> {
     /// What stands in front of the value in a small item.
     fn write<R>(&self, kind: u8, count: Option<u32>, then: impl FnOnce([&[u8]; 3]) -> R) -> R {
-        debug_assert!(self.version < 1 << (8 * KIND_AT), "versions have 48 bits");
+        debug_assert!(self.version < VERSION_END, "versions have 48 bits");
         let (mut front, mut back) = ([0; KIND_AT + 6], [0; 13]);
         front[..KIND_AT].copy_from_slice(&self.version.to_le_bytes()[..KIND_AT]);
         front[KIND_AT] = kind | if self.deadline_ms.is_some() { ENDS } else { 0 };

@@ -16,7 +16,7 @@ pub use stats::Stats;
 
 pub(crate) use collection::{Collection, Typed};
 pub(crate) use hash::{END_MS_MAX, Field, Hash};
-pub(crate) use item::{Head, Item, Value};
+pub(crate) use item::{Head, Item, VERSION_END, Value};
 pub(crate) use list::List;
 pub(crate) use set::SetValue;
 pub(crate) use sorted_set::{Members, SortedSet};

@@ -184,6 +184,14 @@ fn a_damaged_snapshot_is_refused_or_harmless_but_never_a_panic() {
 }
 
 #[test]
+fn a_snapshot_with_a_key_version_above_48_bits_is_refused() {
+    let head = b"WEIRSHRD\x06\x01\x06\x00\x64\x80\x20\x00\x01\x02\x0b\x00\x00\x01v\xff\xff\xff\xff\xff\xff";
+    for (last, expected) in [(0x3f, Ok(())), (0x40, Err(RestoreError::Damaged("string")))] {
+        assert_eq!(Machine::restore().push(&[&head[..], &[last]].concat()), expected);
+    }
+}
+
+#[test]
 fn a_batch_comes_back_as_it_was_and_an_unknown_version_is_named() {
     let commands = vec![
         xadd_trimmed("s", "5-*", "f v", Some(maxlen(3))),
