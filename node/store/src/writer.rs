@@ -28,8 +28,8 @@ use crate::record::{
 use crate::segment::{SEAL_BYTES, Tail, capacity_for};
 
 /// An idle writer says this long after its last sync how far the log is synced, so that later damage to the last
-/// batch is told from a write that was cut off.
-const MARKER_DELAY: Duration = Duration::from_millis(10);
+/// batch is told from a write that was cut off. A shorter delay costs a queue with 100 jobs per second a write per job.
+pub(crate) const MARKER_DELAY: Duration = Duration::from_millis(30);
 /// The period of mode `everysec`.
 const EVERY_SEC: Duration = Duration::from_secs(1);
 /// Zero-filling the space of a larger batch costs more than it saves.

@@ -187,7 +187,7 @@ async fn run(disk: &FaultDisk, calls: &[Call], durability: Durability) -> Run {
         }
         if dice.below(4) == 0 {
             // Long enough for a marker.
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            tokio::time::sleep(crate::writer::MARKER_DELAY * 2).await;
         }
     }
     if run.acked == calls.len() {

@@ -24,7 +24,7 @@ async fn a_log() -> (FaultDisk, Model) {
     a.purge(LogPosition::new(1, 10)).await.unwrap();
     b.truncate_after(Some(8)).await.unwrap();
     b.save_vote("a vote".into()).await.unwrap();
-    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    tokio::time::sleep(crate::writer::MARKER_DELAY * 5).await;
     let model = observe(&wal, GROUPS.into_iter()).await;
     let disk = disk.copy();
     disk.restart_process();
