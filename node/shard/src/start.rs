@@ -176,8 +176,12 @@ pub async fn start_above(
         "shard-time",
         Box::pin(background::keep_time(core.clone(), group.clone(), progress, writes.downgrade())),
     );
-    spawn.spawn("shard-expiry", Box::pin(background::expire_keys(core.clone(), writes.downgrade())));
-    let records = crate::background::record_expiry::expire_records(core.clone(), writes.downgrade());
+    spawn.spawn(
+        "shard-expiry",
+        Box::pin(background::expire_keys(core.clone(), group.clone(), writes.downgrade())),
+    );
+    let records =
+        crate::background::record_expiry::expire_records(core.clone(), group.clone(), writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
     spawn.spawn("shard-sweeper", Box::pin(sweeper::run(core.clone(), writes.downgrade())));
     spawn.spawn(

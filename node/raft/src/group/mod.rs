@@ -274,6 +274,11 @@ impl Group {
         self.lease().quorum_round_trip()
     }
 
+    /// See [`Peers::next_tick`].
+    pub fn next_tick(&self, period: Duration) -> Instant {
+        self.0.peers.next_tick(period)
+    }
+
     /// How far the machine has applied the log.
     pub fn applied(&self) -> &Watermark {
         &self.0.applied

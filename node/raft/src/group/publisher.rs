@@ -12,7 +12,6 @@ use weir_store::GroupLog;
 
 use crate::election::lease::Lease;
 use crate::protocol::types::{TypeConfig, why};
-use crate::replication::heartbeat::next_tick;
 use crate::replication::pacing::Pacing;
 use crate::status::GroupStatus;
 use crate::transport::latency::RECHECK;
@@ -75,9 +74,7 @@ impl Publisher {
     ) -> bool {
         let hurried = seen.lacks_quorum || self.pacing.is_hurried(published);
         let interval = if hurried { HURRIED_INTERVAL } else { PUBLISH_INTERVAL };
-        // All groups of the node wake at the same instants.
-        let origin = self.lease.peers.made();
-        let until = origin + next_tick(published - origin, interval);
+        let until = self.lease.peers.tick_after(published, interval);
         let pause = weir_env::time::sleep_until(until);
         tokio::pin!(pause);
         while Instant::now() < until {

@@ -183,6 +183,7 @@ impl Group {
         });
         let compactor = Compactor {
             env: env.clone(),
+            peers: peers.clone(),
             blocks: snapshots.blocks().clone(),
             raft: raft.clone(),
             log: log.clone(),
@@ -193,6 +194,7 @@ impl Group {
         };
         let caught_up = Arc::new(AtomicBool::new(false));
         let catch_up = CatchUp {
+            peers: peers.clone(),
             caught_up: caught_up.clone(),
             contact: contact.clone(),
             applied: applied.clone(),
@@ -215,7 +217,8 @@ impl Group {
                 Box::pin(send_heartbeats(
                     raft.clone(),
                     status.clone(),
-                    peers.made(),
+                    peers.clone(),
+                    pacing.clone(),
                     Duration::from_millis(timings.heartbeat_ms),
                     last_tick.clone(),
                 )),

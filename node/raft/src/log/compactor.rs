@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use weir_env::Env;
 use weir_env::planted::{Bug, planted};
-use weir_env::time::{Instant, sleep, timeout};
+use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_store::{BlockFiles, GroupLog, Pressure};
 
-use crate::GroupStatus;
 use crate::apply::Raft;
 use crate::replication::pacing::Pacing;
 use crate::replication::pins::LogPins;
 use crate::snapshot::file::sweep;
 use crate::snapshot::policy::{Compaction, SnapshotStats};
+use crate::{GroupStatus, Peers};
 
 /// How often pins and deletions are checked.
 const TICK: Duration = Duration::from_millis(200);
@@ -49,6 +49,7 @@ struct Reasons {
 /// The task that triggers all of a group's snapshots and purges. Its methods return `None` when the group has stopped.
 pub(crate) struct Compactor {
     pub(crate) env: Env,
+    pub(crate) peers: Peers,
     pub(crate) blocks: BlockFiles,
     pub(crate) raft: Raft,
     pub(crate) log: GroupLog,
@@ -88,7 +89,7 @@ impl Compactor {
                 biased;
                 () = self.shared.wake.notified() => {}
                 () = self.shared.space.pressure_changed() => {}
-                () = sleep(TICK) => {}
+                () = sleep_until(self.peers.next_tick(TICK)) => {}
             }
         }
     }

@@ -208,7 +208,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let (mut encoded, began) = (Vec::new(), Instant::now());
-        let mut bytes = 0;
+        let (mut bytes, mut first_own) = (0, None);
         let mut sync = self.log.id() == META_LOG;
         for entry in entries {
             // A replica that forgot a membership could count an outdated quorum.
@@ -219,6 +219,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if let EntryPayload::Normal(proposal) = &entry.payload {
                 sync |= (self.always_synced)(&proposal.payload);
                 if let Some(nonce) = proposal.nonce {
+                    first_own.get_or_insert(entry.log_id.index);
                     self.waiting.appended(nonce, position(&entry.log_id));
                     self.pacing.appended(entry.log_id.index, proposal.payload.len(), began);
                 }
@@ -233,9 +234,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             encoded.push(entry);
         }
         let (local, began) = (self.lease.peers.local().clone(), Instant::now());
+        let pacing = self.pacing.clone();
         // A full disk holds this replica up, and it goes on when there is room: the library would stop for good.
         let done = Box::new(move |done: Result<(), weir_store::Error>| {
-            callback.io_completed(done.map_err(failed));
+            match first_own.filter(|_| done.is_ok() && pacing.awaits_follower(began)) {
+                Some(first) => pacing.own_sync.ended(first, callback),
+                None => callback.io_completed(done.map_err(failed)),
+            }
             local.wal_written(began);
         });
         if sync {

@@ -255,6 +255,7 @@ impl Answers {
                     Ok(answer) => {
                         if let Ok(Some(matched)) = &answer {
                             this.confirmed.acknowledged(matched);
+                            this.sent.pacing.own_sync.acknowledged(matched.index);
                         }
                         Some((Ok(answer), Some(this)))
                     }

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use weir_env::time::{Instant, sleep};
+use weir_env::time::{Instant, sleep_until};
 
 use crate::replication::contact::Contact;
 use crate::replication::snapshot_receiver::Receiver;
-use crate::{GroupStatus, Watermark};
+use crate::{GroupStatus, Peers, Watermark};
 
 /// A replica has caught up when its lag is below this.
 const CAUGHT_UP: Duration = Duration::from_secs(2);
@@ -42,6 +42,7 @@ impl Lag {
 
 /// The task that maintains [`crate::Group::is_caught_up`].
 pub(crate) struct CatchUp {
+    pub(crate) peers: Peers,
     pub(crate) caught_up: Arc<AtomicBool>,
     pub(crate) contact: Arc<Contact>,
     pub(crate) applied: Watermark,
@@ -65,7 +66,7 @@ impl CatchUp {
             if lag.caught_up {
                 self.receiver.discard_abandoned().await;
             }
-            sleep(if lag.caught_up { CHECK } else { CHECK_WHILE_BEHIND }).await;
+            sleep_until(self.peers.next_tick(if lag.caught_up { CHECK } else { CHECK_WHILE_BEHIND })).await;
         }
         self.caught_up.store(false, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! Copies the leader's log to its followers. openraft calls [`network`], which has one link per follower.
 //!
 //! - Entries go over an [`append_stream`], in larger batches to followers that a commit does not need ([`pacing`]).
-//!   [`heartbeat`] times the heartbeats.
+//!   [`own_sync`] holds the leader's own sync back until one of them replies, and [`heartbeat`] times the heartbeats.
 //! - [`pins`] retain the log that a follower still needs. One that is too far behind gets a snapshot:
 //!   [`snapshot_sender`], [`snapshot_receiver`] and [`linked_receiver`].
 //! - [`confirmed`] and [`reversion`] handle a follower that has lost entries after acknowledging them.
@@ -14,6 +14,7 @@ pub(crate) mod contact;
 pub(crate) mod heartbeat;
 mod linked_receiver;
 pub(crate) mod network;
+mod own_sync;
 pub(crate) mod pacing;
 pub(crate) mod pins;
 pub(crate) mod reversion;

@@ -20,6 +20,7 @@ use weir_store::GroupId;
 use crate::NodeId;
 use crate::election::elector::campaign_order;
 use crate::election::lease::Lease;
+use crate::replication::own_sync::OwnSync;
 
 /// The longest pause of a spare follower's stream.
 const PAUSE: Duration = Duration::from_millis(8);
@@ -54,6 +55,7 @@ pub(crate) struct Pacing {
     state: Mutex<State>,
     /// Asks for the group's status to be published now.
     pub(crate) hurried: Notify,
+    pub(crate) own_sync: OwnSync,
 }
 
 #[derive(Default)]
@@ -90,7 +92,14 @@ struct Pause {
 
 impl Pacing {
     pub(crate) fn new(group: GroupId, enabled: bool, lease: Arc<Lease>) -> Arc<Self> {
-        Arc::new(Self { group, enabled, lease, state: Mutex::default(), hurried: Notify::new() })
+        Arc::new(Self {
+            group,
+            enabled,
+            lease,
+            state: Mutex::default(),
+            hurried: Notify::new(),
+            own_sync: OwnSync::default(),
+        })
     }
 
     /// Whether a majority forms without `follower`. The needed followers are the live ones that campaign first when the leader
@@ -113,6 +122,12 @@ impl Pacing {
             state.followers.values_mut().for_each(Follower::resume);
             self.hurried.notify_one();
         }
+        self.own_sync.report();
+    }
+
+    /// Whether this node's proposals need a follower to commit, and nothing else waits for their sync.
+    pub(crate) fn awaits_follower(&self, now: Instant) -> bool {
+        self.enabled && !self.is_hurried(now) && self.lease.with_voters(|voters| voters.len() > 1)
     }
 
     pub(crate) fn is_hurried(&self, now: Instant) -> bool {

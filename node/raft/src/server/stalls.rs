@@ -8,7 +8,6 @@ use weir_env::Env;
 use weir_env::time::timeout_at;
 
 use crate::protocol::wire;
-use crate::replication::heartbeat::next_tick;
 use crate::transport::grpc::method;
 use crate::{Group, Peers, RaftTimings, Registry};
 
@@ -27,7 +26,7 @@ async fn cover_stalls(env: Env, peers: Peers, groups: Registry, mut ended: onesh
     let own = peers.detached();
     let mut every = Duration::from_millis(RaftTimings::default().heartbeat_ms);
     // Halfway between two regular heartbeats.
-    let due = |every| peers.made() + next_tick(peers.made().elapsed(), every) + every / 2;
+    let due = |every| peers.next_tick(every) + every / 2;
     while timeout_at(due(every), &mut ended).await.is_err() {
         for group in groups.all() {
             every = Duration::from_millis(group.lease().timings.heartbeat_ms);

@@ -114,3 +114,12 @@ async fn only_a_call_that_cannot_have_left_is_told_not_connected() {
         assert!(matches!(error, Error::NotConnected { .. }), "{error:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_started_at_any_time_tick_together() {
+    let peers = crate::Peers::new(weir_env::Env::system(), 1, crate::PeerIdentity::default());
+    let at = |ms| peers.made() + Duration::from_millis(ms);
+    for passed in [200, 201, 299] {
+        assert_eq!(peers.tick_after(at(passed), Duration::from_millis(100)), at(300));
+    }
+}

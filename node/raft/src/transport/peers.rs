@@ -132,9 +132,20 @@ impl Peers {
         excess(farthest.unwrap_or_default()) + self.0.local.disk()
     }
 
-    /// When this was created: a time origin that all groups of the node share.
+    /// When this was created.
     pub(crate) fn made(&self) -> Instant {
         self.0.made
+    }
+
+    /// The next multiple of `period` since this was created. Periodic tasks that sleep until then share their wake-ups
+    /// with each other and with the heartbeats.
+    pub fn next_tick(&self, period: Duration) -> Instant {
+        self.tick_after(Instant::now(), period)
+    }
+
+    pub(crate) fn tick_after(&self, after: Instant, period: Duration) -> Instant {
+        let (passed_ns, period_ns) = ((after - self.0.made).as_nanos(), period.as_nanos().max(1));
+        self.0.made + Duration::from_nanos_u128((passed_ns / period_ns + 1) * period_ns)
     }
 
     /// Replaces this node's number and identity, for when bootstrap has settled them.

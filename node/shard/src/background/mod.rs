@@ -76,11 +76,11 @@ pub(crate) async fn keep_time(
         let clients = core.in_flight.lock().expire(now);
         core.metrics.unknown.add(clients as u64);
         core.proposal_ended();
-        let until_entries = next_entries_ms.map_or(TICK, Duration::from_millis);
-        let until_end = next.map_or(TICK, |at| at.saturating_duration_since(now));
-        let sleep = until_end.min(until_entries).clamp(TICK_MIN, TICK);
+        let entries_due = next_entries_ms.map(|ms| now + Duration::from_millis(ms).min(TICK));
+        let due = next.into_iter().chain(entries_due).map(|at| at.max(now + TICK_MIN));
+        let wake = due.fold(group.next_tick(TICK), Instant::min);
         // A reader that parks with an earlier deadline ends the sleep.
-        let _ = time::timeout(sleep, core.earlier_deadline.notified()).await;
+        let _ = time::timeout_at(wake, core.earlier_deadline.notified()).await;
     }
 }
 
@@ -88,7 +88,11 @@ pub(crate) async fn keep_time(
 ///
 /// Expiry shares the queue with clients. While its backlog grows older, each round takes twice as many keys, so it
 /// keeps pace with any rate at which clients create them.
-pub(crate) async fn expire_keys(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
+pub(crate) async fn expire_keys(
+    core: Arc<Core>,
+    group: Group,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+) {
     let mut limit = EXPIRE_BATCH;
     while writes.upgrade().is_some() {
         let now_ms = core.clock.now_ms();
@@ -104,7 +108,7 @@ pub(crate) async fn expire_keys(core: Arc<Core>, writes: mpsc::WeakUnboundedSend
             time::sleep(TICK_MIN).await;
         } else {
             limit = (limit / 2).max(EXPIRE_BATCH);
-            time::sleep(TICK).await;
+            time::sleep_until(group.next_tick(TICK)).await;
         }
     }
 }

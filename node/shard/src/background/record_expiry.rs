@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use weir_cluster::level::Feature;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{self, Duration};
+use weir_raft::Group;
 use weir_stream::{Command, Reply};
 
 /// How often the leader checks for expired records.
@@ -14,7 +15,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Records freed by one log entry, which takes a few milliseconds to apply.
 const RECORDS_PER_ENTRY_MAX: u32 = 2000;
 
-pub(crate) async fn expire_records(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
+pub(crate) async fn expire_records(
+    core: Arc<Core>,
+    group: Group,
+    writes: mpsc::WeakUnboundedSender<Submission>,
+) {
     while writes.upgrade().is_some() {
         if is_due(&core) && !planted(Bug::KeepExpiredRecords) {
             let answer = submit(&writes, Command::ExpireRecords { limit: RECORDS_PER_ENTRY_MAX }).await;
@@ -24,7 +29,7 @@ pub(crate) async fn expire_records(core: Arc<Core>, writes: mpsc::WeakUnboundedS
                 continue;
             }
         }
-        time::sleep(CHECK_EVERY).await;
+        time::sleep_until(group.next_tick(CHECK_EVERY)).await;
     }
 }
 
