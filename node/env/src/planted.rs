@@ -113,6 +113,8 @@ bugs! {
     IgnoreOnDead, "ignore-ondead", "A dead letter releases its key despite ONDEAD PAUSE";
     SeriesBurst, "series-burst", "After downtime, EVERY appends an entry for each missed occurrence";
     RepeatOccurrence, "repeat-occurrence", "Each occurrence of a CRON series fires twice";
+    TwoPrimaries, "two-primaries", "A standby takes over before its primary has stopped taking writes";
+    HalfTransaction, "half-transaction", "A standby shows each changed key as soon as it arrives";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -55,6 +55,7 @@ impl Machine {
             Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. }) => {
                 Err(Refusal::NotOwned(slot))
             }
+            _ if self.refuses_as_read_only(command) => Err(Refusal::read_only()),
             _ => {
                 // A checked script expires its keys itself, as of its own time.
                 if !matches!(command, Command::Checked { command, .. } if command.is_script()) {

@@ -154,6 +154,15 @@ impl Extent {
         halves.into_iter().flatten().map(Extent::finished)
     }
 
+    /// The blocks whose first ID is `wanted`, if there are any.
+    pub(crate) fn filter(&self, wanted: impl Fn(EntryId) -> bool) -> Option<Arc<Extent>> {
+        let mut kept = None;
+        for outline in self.outlines().filter(|outline| wanted(outline.first)) {
+            kept.get_or_insert_with(|| Extent::new(outline.first, self.payload.clone())).push(&outline);
+        }
+        kept.map(Extent::finished)
+    }
+
     /// Changes the marks of the block that may hold `id`, and removes the block if no live entry remains.
     fn edit_block(&mut self, id: EntryId, edit: impl FnOnce(&Outline<'_>, &mut Vec<u8>)) {
         let start = self.position(id);

@@ -98,6 +98,13 @@ pub enum Change {
     Flow { group: Bytes, record: FlowRecord },
     /// Sets or clears how the timers with these tokens repeat.
     Series(Vec<(Bytes, Option<Repeat>)>),
+    /// Cuts a string, or pads it with zeros, to `len` bytes. Then overwrites it at each offset. Only a standby is sent
+    /// this and the next two variants.
+    Pages { len: u64, pages: Vec<(u64, Bytes)> },
+    /// Replaces the open block of a stream. Its bytes are those to append.
+    ExtendBlock(EntryBlock),
+    /// Empties a stream, but keeps the blocks whose first ID is in one of these ascending, inclusive ranges.
+    KeepBlocks(Vec<(EntryId, EntryId)>),
 }
 
 /// What every key has besides its value.
@@ -338,9 +345,19 @@ impl Fragment {
 
     /// Whether it needs format level 7.
     pub fn has_corrected_state(&self) -> bool {
-        use Change::{Finished, Flow, Ledger, Series, Skipped, TimedOut};
+        use Change::{ExtendBlock, Finished, Flow, KeepBlocks, Ledger, Pages, Series, Skipped, TimedOut};
         self.changes.iter().any(|change| {
             matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. } | Flow { .. } | Series(_))
+                || matches!(change, Pages { .. } | ExtendBlock(_) | KeepBlocks(_))
+        })
+    }
+
+    /// Whether it may add more than bookkeeping to its key.
+    pub(crate) fn grows(&self) -> bool {
+        use Change::{Block, Create, Elements, ExtendBlock, Fields, ListRun, Members, Pages, Scores, Timers};
+        self.changes.iter().any(|change| {
+            matches!(change, Create(..) | Pages { .. } | Fields(_) | Members(_) | Scores(_) | Elements(_))
+                || matches!(change, ListRun(_) | Block(_) | ExtendBlock(_) | Timers(_))
         })
     }
 
@@ -374,6 +391,7 @@ impl Change {
             Change::Create(_, Initial::String(bytes))
             | Change::ListRun(ListRun { bytes, .. })
             | Change::Block(EntryBlock { bytes, .. })
+            | Change::ExtendBlock(EntryBlock { bytes, .. })
             | Change::Group { name: bytes, .. }
             | Change::RemoveGroup(bytes) => (0, bytes.len()),
             Change::Create(..)
@@ -386,6 +404,8 @@ impl Change {
             | Change::Ledger(_)
             | Change::Deduplication(_) => (0, 0),
             Change::Finished(ranges) | Change::Skipped(ranges) => sum(ranges, |_| 0),
+            Change::KeepBlocks(ranges) => sum(ranges, |_| 0),
+            Change::Pages { pages, .. } => (0, pages.iter().map(|(_, page)| page.len() + 8).sum()),
             Change::TimedOut { group, rows } => (rows.len(), group.len()),
             Change::Policy { group, state } => {
                 let target = state.as_ref().and_then(|state| state.policy.dead_letter.as_ref());

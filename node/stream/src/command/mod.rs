@@ -36,6 +36,7 @@ mod sets;
 mod settings;
 mod sort;
 mod sorted_sets;
+mod standby;
 mod streams;
 mod strings;
 mod transfer;
@@ -67,6 +68,7 @@ pub use sorted_sets::{
     AddOnly, Aggregate, Combination, MemberBound, MemberRange, ScoreBound, ScoreEnd, SetOperation,
     SortedSetEdit, SortedSetQuery, Span,
 };
+pub use standby::{Arrival, Mode, ShardRole, StandbyStep};
 pub use streams::{
     AddId, ClaimTime, GroupChange, GroupReadId, GroupStart, Idempotent, NackMode, PendingRange, ReadId,
     ReadLimits, Refs, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup,

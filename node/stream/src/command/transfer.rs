@@ -2,12 +2,12 @@
 
 use super::format::newest;
 use super::fragment::Fragment;
-use super::{Command, Format};
+use super::{Command, Format, StandbyStep};
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use weir_types::{Database, SlotRange};
 
-/// A step of a slot migration or a load.
+/// A step of a slot migration, a load or standby replication.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum Transfer {
@@ -36,6 +36,8 @@ pub enum Transfer {
     Flush,
     /// Likewise for [`Command::FlushAll`]. Needs format level 4.
     FlushAll,
+    /// Changes the shard's role, or applies changes from the primary. Needs format level 7.
+    Standby(StandbyStep),
 }
 
 /// Identifies an attempt of a migration. Each source numbers its attempts in ascending order.
@@ -101,7 +103,7 @@ impl Transfer {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
                 newest(fragments.iter().map(Fragment::format))
             }
-            Self::Load { step: LoadStep::Follow(_), .. } => Format::Corrections,
+            Self::Load { step: LoadStep::Follow(_), .. } | Self::Standby(_) => Format::Corrections,
             Self::FlushAll => Format::Databases,
             Self::Found
             | Self::Offer { .. }
@@ -128,6 +130,9 @@ impl Command {
         match self {
             Command::Transfer(Transfer::Activate { handover, .. }) => handover.stamp_ms,
             Command::Transfer(Transfer::Close { activated_ms, .. }) => activated_ms.unwrap_or(0),
+            Command::Transfer(Transfer::Standby(
+                StandbyStep::SetRole(role) | StandbyStep::Inherit { role, .. },
+            )) => role.stamp_min_ms,
             _ => 0,
         }
     }

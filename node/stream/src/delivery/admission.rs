@@ -64,6 +64,7 @@ impl Machine {
     /// Whether any group has entries without a key.
     pub fn needs_admission(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Admissions).is_some())
+            && !self.is_read_only()
     }
 
     /// The database, stream and name of each such group.

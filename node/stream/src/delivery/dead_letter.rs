@@ -49,6 +49,7 @@ impl Machine {
     pub fn has_letters(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Letters).is_some())
             && !self.is_restoring()
+            && !self.is_read_only()
     }
 
     /// The database, stream and name of each group that has entries for its dead-letter stream.

@@ -23,7 +23,11 @@ pub struct DueSweep {
 impl Machine {
     /// When the first stream needs a sweep, in Unix milliseconds.
     pub fn next_sweep_ms(&self) -> Option<u64> {
-        self.keyspace.in_use().filter_map(|(_, keys)| keys.next_ms(Agenda::Sweeps)).min()
+        self.keyspace
+            .in_use()
+            .filter_map(|(_, keys)| keys.next_ms(Agenda::Sweeps))
+            .min()
+            .filter(|_| !self.is_read_only())
     }
 
     /// Up to `limit` streams of each database that need a sweep. A restore that is still running finds the streams that

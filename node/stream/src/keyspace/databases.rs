@@ -155,6 +155,14 @@ impl Databases {
         }
     }
 
+    /// Makes a slot of database 0, or a whole numbered database, the same as in `other`.
+    pub(crate) fn copy_section(&mut self, other: &Databases, database: Database, slot: Slot) {
+        match database {
+            Database::ZERO => self.current.copy_slot(&other.current, slot),
+            _ => self.put_database(database, other.database(database).unwrap_or_else(|| Keyspace::empty())),
+        }
+    }
+
     fn put_database(&mut self, database: Database, keys: &Keyspace) {
         let version = self.current.version();
         self.change(database, |keyspace| *keyspace = keys.clone());

@@ -347,7 +347,10 @@ impl Keyspace {
     }
 
     /// Everything behind `after` in order of slot and key.
-    pub(crate) fn items_after<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Item> {
+    pub(crate) fn items_after<'a>(
+        &'a self,
+        after: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = &'a Item> + Send {
         let slot = after.map_or(0, |key| key_slot(key).0);
         self.slots_from(slot)
             .flat_map(move |(at, keys)| match after {
@@ -419,6 +422,19 @@ impl Keyspace {
     /// What each slot with keys holds.
     pub(crate) fn slot_stats(&self) -> impl Iterator<Item = (Slot, Stats)> {
         self.slots.iter().map(|(slot, data)| (Slot(*slot), data.stats))
+    }
+
+    /// As [`Keyspace::fingerprint`], for each slot with keys.
+    pub(crate) fn slot_fingerprints(&self) -> impl Iterator<Item = (Slot, u64)> {
+        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.fingerprint))
+    }
+
+    /// Makes one slot the same as in `other`.
+    pub(crate) fn copy_slot(&mut self, other: &Keyspace, Slot(slot): Slot) {
+        match other.slots.get(&slot) {
+            Some(data) => self.put_slot(slot, data.clone()),
+            None => self.remove_slot(slot),
+        }
     }
 
     /// A copy with only these slots.

@@ -33,6 +33,9 @@ impl Machine {
         if !self.owned.contains(slot) {
             return Ready::Gone(Reply::Error(Refusal::NotOwned(slot)));
         }
+        if self.is_read_only() {
+            return Ready::Gone(Reply::Error(Refusal::read_only()));
+        }
         let count = match awaited {
             Awaited::Entries { group, claim_min_idle_ms } => {
                 match self.count_deliverable(now_ms, key, group, *claim_min_idle_ms) {

@@ -25,6 +25,7 @@ impl Machine {
             None => is_pop(command.inner()) && command.awaited_keys().all(is_absent),
         };
         finds_nothing
+            && !self.is_read_only()
             && !command.keys().any(|key| self.is_due_in(database, key, now_ms))
             && self.foreign_slot(|visit| command.visit(Database::ZERO, visit)).is_none()
     }

@@ -1,8 +1,8 @@
 //! Which commands take long to apply. The server moves other tasks off their thread.
 
 use crate::command::{
-    Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit, StringEdit,
-    Transfer, database_wide, divisible, simple,
+    Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit,
+    StandbyStep, StringEdit, Transfer, database_wide, divisible, simple,
 };
 use crate::machine::Machine;
 use crate::read::STEP_BYTES;
@@ -107,6 +107,9 @@ impl Machine {
                 command.keys().count() as u64
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
+            Command::Transfer(Transfer::Standby(StandbyStep::Apply { fragments, .. })) => {
+                fragments.iter().map(|fragment| fragment.weight() as u64 / (4 * MEMBER_BYTES)).sum()
+            }
             simple!()
             | divisible!()
             | database_wide!()

@@ -186,6 +186,10 @@ impl Trial {
         if self.declines_long && self.machine.is_long_write(&command) {
             return self.decline();
         }
+        if self.machine.refuses_as_read_only(&command) {
+            self.see(|visit| command.visit(Database::ZERO, visit));
+            return Reply::Error(Refusal::read_only());
+        }
         command.plan_series(&|cron| (self.calendar)(cron, self.now_ms));
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries

@@ -4,6 +4,7 @@
 
 mod offload;
 mod outcome;
+pub(crate) mod standby;
 pub(crate) mod transfers;
 mod unit;
 
@@ -85,6 +86,12 @@ impl Machine {
     /// The slots that this shard serves.
     pub fn owned_ranges(&self) -> Vec<SlotRange> {
         self.owned.ranges().to_vec()
+    }
+
+    /// Whether the shard refuses writes, and does no background work on its keys, because of its role in standby
+    /// replication.
+    pub fn is_read_only(&self) -> bool {
+        self.transfers.is_read_only()
     }
 
     /// The replicated settings.

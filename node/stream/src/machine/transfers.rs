@@ -1,6 +1,7 @@
 //! A shard's replicated state of migrations and loads. The order of fields and variants is part of format level 3.
 
-use crate::command::Following;
+use super::standby::Standby;
+use crate::command::{Following, Mode};
 use crate::keyspace::{Databases, Garbage};
 use crate::values::Stats;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -22,6 +23,12 @@ pub(crate) struct Transfers {
     pub(crate) loads: BTreeMap<u64, Load>,
     /// The latest loads that have ended, so that a late `Open` cannot revive them.
     pub(crate) ended_loads: Vec<u64>,
+    /// `None` until the shard gets its first role. It has its own snapshot record.
+    #[serde(skip)]
+    pub(crate) standby: Option<Standby>,
+    /// The sections that its feeds are changing.
+    #[serde(skip)]
+    pub(crate) staged: Slice,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -101,16 +108,22 @@ impl Transfers {
         (self.outgoing.iter().map(|outgoing| &outgoing.keys))
             .chain(self.incoming.values().map(|incoming| &incoming.keys))
             .chain(self.loads.values().map(|load| &load.keys))
+            .chain(self.standby.as_ref().map(|_| &self.staged))
     }
 
     pub(crate) fn slices_mut(&mut self) -> impl Iterator<Item = &mut Slice> {
         (self.outgoing.iter_mut().map(|outgoing| &mut outgoing.keys))
             .chain(self.incoming.values_mut().map(|incoming| &mut incoming.keys))
             .chain(self.loads.values_mut().map(|load| &mut load.keys))
+            .chain(self.standby.is_some().then_some(&mut self.staged))
     }
 
     pub(crate) fn pauses_expiry_in(&self, database: Database) -> bool {
-        self.loads.values().any(|load| load.pause.covers(database))
+        self.is_read_only() || self.loads.values().any(|load| load.pause.covers(database))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.standby.as_ref().is_some_and(|standby| standby.role.mode != Mode::Writable)
     }
 }
 

@@ -25,6 +25,10 @@ impl Refusal {
         Refusal::Known(Cause::WrongType)
     }
 
+    pub(crate) fn read_only() -> Refusal {
+        Refusal::Known(Cause::ReadOnly)
+    }
+
     pub(crate) fn unsortable() -> Refusal {
         Self::fixed("ERR One or more scores can't be converted into double")
     }
@@ -228,16 +232,19 @@ pub enum Cause {
     ReplyTooLarge,
     /// The reply to a write exceeds the limit.
     ReplyDropped,
+    /// The cluster is a standby, or has stopped taking writes for one.
+    ReadOnly,
 }
 
 impl Cause {
-    const ALL: [Cause; 6] = [
+    const ALL: [Cause; 7] = [
         Cause::WrongType,
         Cause::NoSuchKey,
         Cause::OutOfMemory,
         Cause::Unblocked,
         Cause::ReplyTooLarge,
         Cause::ReplyDropped,
+        Cause::ReadOnly,
     ];
 
     /// The error line. It is also the cause's encoding between nodes, and so must not change.
@@ -249,6 +256,10 @@ impl Cause {
             Cause::Unblocked => "UNBLOCKED client unblocked via CLIENT UNBLOCK",
             Cause::ReplyTooLarge => {
                 "ERR reply too large: request less data per command, or raise client-output-buffer-limit"
+            }
+            Cause::ReadOnly => {
+                "READONLY You can't write against a read only replica. This cluster is not the primary: see \
+                 `weir standby status`"
             }
             Cause::ReplyDropped => {
                 "UNKNOWN reply too large, but the command may have been applied: request less data per \

@@ -33,6 +33,7 @@
 //! | 22 | timed out | a list of IDs and consumer numbers in postcard; after its group's rows |
 //! | 23 | flow | a `FlowRecord` in postcard; last of its group's records |
 //! | 24 | series | a list of tokens with their `Repeat` in postcard; after the timers |
+//! | 25 | standby | the shard's role and feeds, in postcard (`machine/standby.rs`); before the first key. Its staged keys are the last section |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
@@ -41,7 +42,7 @@
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 //! Version 10 adds the records 17 to 19, likewise (format level 6).
-//! Version 11 adds the records 20 to 24. It is written exactly if the shard follows the corrected rules (format level 7).
+//! Version 11 adds the records 20 to 25. It is written exactly if the shard follows the corrected rules (format level 7).
 
 mod restore;
 
@@ -99,6 +100,7 @@ const SKIPPED: u8 = 21;
 const TIMED_OUT: u8 = 22;
 const FLOW: u8 = 23;
 const SERIES: u8 = 24;
+const STANDBY: u8 = 25;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -125,6 +127,7 @@ pub struct Snapshot {
 enum At {
     Head,
     Transfers,
+    Standby,
     Key {
         after: Option<Key>,
     },
@@ -249,9 +252,11 @@ impl Snapshot {
                 put_shard(payload, machine);
                 (Some(SHARD), At::Transfers)
             }
-            At::Transfers if machine.transfers.is_unused() => (None, At::Key { after: None }),
-            At::Transfers => {
-                (Some(put_postcard(payload, TRANSFERS, &*machine.transfers)), At::Key { after: None })
+            At::Transfers if machine.transfers.is_unused() => (None, At::Standby),
+            At::Transfers => (Some(put_postcard(payload, TRANSFERS, &*machine.transfers)), At::Standby),
+            At::Standby => {
+                let standby = machine.transfers.standby.as_ref();
+                (standby.map(|standby| put_postcard(payload, STANDBY, standby)), At::Key { after: None })
             }
             At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
                 None => (None, At::Database),

@@ -2,8 +2,8 @@
 
 use super::{
     BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, IDEMPOTENCE, IIDS, MAGIC,
-    POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS,
-    UNACKED, VERSION_CORRECTIONS, VERSION_MIN,
+    POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS,
+    TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
@@ -228,6 +228,11 @@ impl Restore {
                 let transfers =
                     postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("transfers"))?;
                 self.machine.transfers = Arc::new(transfers);
+                Ok(())
+            }
+            STANDBY => {
+                let standby = postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("standby"))?;
+                Arc::make_mut(&mut self.machine.transfers).standby = Some(standby);
                 Ok(())
             }
             COLLECTION => self.collection(Payload(payload, "collection")),

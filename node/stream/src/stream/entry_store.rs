@@ -63,6 +63,15 @@ impl Weight {
     }
 }
 
+/// Whether one of the ascending, inclusive `ranges` has `id`.
+pub(crate) fn is_within(ranges: &[(EntryId, EntryId)], id: EntryId) -> bool {
+    range_of(ranges, id).is_some()
+}
+
+fn range_of(ranges: &[(EntryId, EntryId)], id: EntryId) -> Option<(EntryId, EntryId)> {
+    ranges.get(ranges.partition_point(|(_, last)| *last < id)).copied().filter(|(first, _)| *first <= id)
+}
+
 /// Returns the weight before, the live entries after, and the weight after.
 fn change_block(block: &mut Arc<Block>, change: impl FnOnce(&mut Block)) -> (Weight, u32, Weight) {
     let before = Weight::of(PieceRef::Block(block));
@@ -167,6 +176,26 @@ impl EntryStore {
             self.edits = self.edits.wrapping_add(1);
             self.find_first();
         }
+    }
+
+    /// A store with only the sealed blocks whose first ID [`is_within`] the ranges.
+    pub(crate) fn only_blocks(&self, ranges: &[(EntryId, EntryId)]) -> EntryStore {
+        let mut kept = EntryStore::default();
+        for (first, piece) in self.sealed.iter() {
+            let piece = match piece {
+                Piece::Extent(extent)
+                    if range_of(ranges, *first).is_none_or(|(_, end)| end < extent.last) =>
+                {
+                    extent.filter(|first| is_within(ranges, first)).map(Piece::Extent)
+                }
+                whole => is_within(ranges, *first).then(|| whole.clone()),
+            };
+            if let Some(piece) = piece {
+                (kept.len, kept.last_id) = (kept.len + piece.view().live(), piece.view().last());
+                kept.insert_piece(piece);
+            }
+        }
+        kept
     }
 
     /// Adds a sealed piece that overlaps no other. Does not change `len`.

@@ -14,7 +14,7 @@ mod trim;
 
 pub use queue::{FlowStats, PolicyStats, Rules};
 
-pub(crate) use entry_store::{Blocks, EntryStore};
+pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
 pub(crate) use idempotence::{Idempotence, Producer, Producers, Record};
 pub(crate) use pending::{DELIVERIES_MAX, NOBODY, Nack, PendingDebris, one_more};

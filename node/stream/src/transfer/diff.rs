@@ -1,6 +1,6 @@
 //! Turns keys, or the difference between two versions of them, into [`Change`]s.
 
-use crate::cold::{BlockRef, Piece, Scanner};
+use crate::cold::{BlockRef, Piece, PieceRef, Scanner};
 use crate::command::TimerRecord;
 use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, ELEMENT_WEIGHT, EntryBlock, HashField, Header,
@@ -32,7 +32,7 @@ pub(super) fn keyspace<'a>(
     })
 }
 
-fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
+pub(super) fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
     let header = Header { deadline_ms: new.deadline_ms(), version: new.version() };
     let Some(value) = new.large_value() else {
         return Box::new(whole(header, &new.value()).collect::<Vec<_>>().into_iter());
@@ -122,6 +122,28 @@ fn list<'a>(old: Option<&'a List>, new: &'a List) -> Option<Changes<'a>> {
 }
 
 fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
+    let blocks = blocks(old.map(|old| &old.entries), &new.entries);
+    Box::new(blocks.chain(after_blocks(old, new)))
+}
+
+/// A whole stream, but only the blocks whose first ID is `wanted`.
+pub(super) fn stream_with_blocks<'a>(
+    stream: &'a Stream,
+    wanted: impl Fn(EntryId) -> bool + Send + 'a,
+) -> Changes<'a> {
+    let (mut scanner, open) = (Scanner::default(), stream.entries.open.as_ref().map(|open| open.first));
+    let blocks =
+        stream.entries.pieces().flat_map(PieceRef::blocks).filter(move |block| wanted(block.first()));
+    let blocks = blocks.map(move |block| put_block(block, Some(block.first()) == open, &mut scanner));
+    Box::new(blocks.chain(after_blocks(None, stream)))
+}
+
+fn put_block(block: BlockRef<'_>, open: bool, scanner: &mut Scanner) -> Change {
+    let block = block.load(&mut |extent| scanner.read(extent));
+    Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, open)))
+}
+
+fn after_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let info = StreamInfo {
         last_id: new.entries.last_id,
         max_deleted_id: new.entries.max_deleted_id,
@@ -136,9 +158,8 @@ fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     });
     let deduplication =
         deduplication(old.and_then(|old| old.idempotence.as_deref()), new.idempotence.as_deref());
-    let blocks = blocks(old.map(|old| &old.entries), &new.entries);
     let retain_bytes = (new.retention.bytes > 0).then_some(Change::RetainBytes(new.retention.bytes));
-    let changes = blocks.chain([Change::Stream(info)]).chain(retain_bytes).chain(deduplication).chain(groups);
+    let changes = once(Change::Stream(info)).chain(retain_bytes).chain(deduplication).chain(groups);
     Box::new(changes.chain(delivery(old, new)).chain(ledger(old.and_then(Stream::ledger), new.ledger())))
 }
 
@@ -194,10 +215,7 @@ fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator
     let gone =
         old.into_iter().flat_map(move |_| sealed()).filter_map(|(first, new)| new.is_none().then_some(first));
     let mut scanner = Scanner::default();
-    let put = move |(_, block): (EntryId, Option<BlockRef<'a>>)| {
-        let block = block?.load(&mut |extent| scanner.read(extent));
-        Some(Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, false))))
-    };
+    let put = move |(_, block): (EntryId, Option<BlockRef<'a>>)| Some(put_block(block?, false, &mut scanner));
     grouped(gone.chain(old_open.map(|block| block.first)), |_| 0, Change::RemoveBlocks)
         .chain(sealed().filter_map(put))
         .chain(new_open.into_iter().map(|block| Change::Block(EntryBlock::of(block, true))))
@@ -335,7 +353,7 @@ fn batched<'a, P, R>(
 }
 
 /// [`batched`] for one kind of change.
-fn grouped<'a, T>(
+pub(super) fn grouped<'a, T>(
     elements: impl Iterator<Item = T> + Send + 'a,
     bytes: impl Fn(&T) -> usize + Send + 'a,
     change: impl Fn(Vec<T>) -> Change + Send + Copy + 'a,

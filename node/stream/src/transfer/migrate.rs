@@ -112,6 +112,7 @@ impl Machine {
         let offered = self.offered().filter(|offered| offered.attempt == attempt);
         let Offered { slots, frozen, .. } = offered.ok_or_else(|| refused(SUPERSEDED))?;
         if !frozen {
+            self.drop_feeds(unit, &slots);
             let keys = Slice(self.keyspace.cut(&slots));
             self.owned = self.owned.without(&slots);
             if let Some(outgoing) = &mut self.transfers_mut().outgoing {

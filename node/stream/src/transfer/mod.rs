@@ -1,27 +1,35 @@
-//! Moves keys into and out of a shard: the mechanism behind slot migration, backup, restore and import.
+//! Moves keys into and out of a shard: the mechanism behind slot migration, backup, restore, import and
+//! standby replication.
 //!
 //! ```text
 //! Machine::slice -> Slice -> diff -> Fragments -> log entries -> patch -> staged Slice -> activate or merge
 //! ```
 //!
-//! `docs/adr/0029-slot-migration.md` explains the protocol.
+//! ADR 0029 explains slot migration, and ADR 0045 standby replication (`standby`, `updates` and `resync`).
 
 mod diff;
 mod load;
 mod migrate;
 mod patch;
 mod reset;
+mod resync;
 mod slice;
+mod standby;
+mod updates;
 
 pub use crate::base::SlotSet;
 pub use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, Fragment, HashField, Header, Initial,
     ListRun, PendingEntry, StreamInfo, decode, encode,
 };
-pub use crate::command::{Attempt, Following, Handover, LoadStep, Transfer};
+pub use crate::command::{
+    Arrival, Attempt, Following, Handover, LoadStep, Mode, ShardRole, StandbyStep, Transfer,
+};
+pub use crate::machine::standby::Section;
 pub use crate::machine::transfers::Slice;
 pub use load::{LOAD_IDLE_MS_MAX, LOADS_MAX, LoadState};
 pub use migrate::{Decision, Offered};
+pub use resync::{Inventory, InventoryPage, KeySummary};
 
 use crate::machine::transfers::Transfers;
 use crate::machine::{Machine, Unit};
@@ -57,6 +65,7 @@ impl Machine {
             Transfer::Flush => self.flush(unit).map(|_| self.owned.to_reply()),
             Transfer::FlushAll => self.flush_all(unit).map(|_| self.owned.to_reply()),
             Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
+            Transfer::Standby(step) => self.standby_step(unit, step),
         }
     }
 

@@ -9,7 +9,9 @@ use crate::containers::{CowMap, Run};
 use crate::keyspace::Keyspace;
 use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
 use crate::values::{END_MS_MAX, Head, Item, VERSION_END, Value};
+use crate::write::STRING_MAX;
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use bytes::Bytes;
 use weir_types::EntryId;
 
 type Applied = Result<(), &'static str>;
@@ -60,6 +62,7 @@ fn create(initial: &Initial) -> Value {
 fn edit(value: &mut Value, change: &Change) -> Applied {
     match (value, change) {
         (Value::Stream(stream), change) => return edit_stream(Arc::make_mut(stream), change),
+        (Value::String(string), Change::Pages { len, pages }) => return put_pages(string, *len, pages),
         (Value::Hash(hash), Change::Fields(fields)) => {
             let hash = Arc::make_mut(hash);
             for field in fields {
@@ -98,6 +101,18 @@ fn edit(value: &mut Value, change: &Change) -> Applied {
     Ok(())
 }
 
+fn put_pages(string: &mut Bytes, len: u64, pages: &[(u64, Bytes)]) -> Applied {
+    let fits = |(at, page): &(u64, Bytes)| at.saturating_add(page.len() as u64) <= len;
+    check(len <= STRING_MAX && pages.iter().all(fits), "a string is too long, or a page is outside it")?;
+    let mut bytes = Vec::from(core::mem::take(string));
+    bytes.reserve_exact((len as usize).saturating_sub(bytes.len()));
+    bytes.resize(len as usize, 0);
+    pages.iter().for_each(|(at, page)| bytes[*at as usize..][..page.len()].copy_from_slice(page));
+    bytes.shrink_to_fit();
+    *string = bytes.into();
+    Ok(())
+}
+
 fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
     let in_group = |stream: &mut Stream, name: &[u8], edit: &dyn Fn(&mut Group) -> Applied| {
         stream
@@ -106,7 +121,15 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
     };
     match change {
         Change::Block(block) => return put_block(&mut stream.entries, block),
-        Change::RemoveBlocks(ids) => ids.iter().for_each(|first| remove_block(&mut stream.entries, *first)),
+        Change::ExtendBlock(tail) => {
+            let open = stream.entries.open.as_ref().filter(|open| open.first == tail.first);
+            let bytes = [&open.ok_or("a block to extend is missing")?.bytes[..], &tail.bytes].concat().into();
+            return put_block(&mut stream.entries, &EntryBlock { bytes, ..tail.clone() });
+        }
+        Change::RemoveBlocks(ids) => remove_blocks(&mut stream.entries, ids),
+        Change::KeepBlocks(ranges) => {
+            *stream = Stream { entries: stream.entries.only_blocks(ranges), ..Stream::default() }
+        }
         Change::Stream(info) => return set_info(stream, info),
         Change::RetainBytes(bytes) => stream.retention.bytes = *bytes,
         Change::RetainUnacked(scan) => stream.delivery_mut().unacked = *scan,
@@ -241,6 +264,27 @@ fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Applied {
         entries.insert_piece(Piece::Block(Arc::new(block)));
     }
     Ok(())
+}
+
+/// Rebuilds each extent once, however many of its blocks go.
+fn remove_blocks(entries: &mut EntryStore, mut firsts: &[EntryId]) {
+    while let Some(&first) = firsts.first() {
+        let mut count = 1;
+        match entries.piece_of(first) {
+            Some(PieceRef::Extent(extent)) if first <= extent.last => {
+                let extent = extent.clone();
+                count = firsts.iter().take_while(|one| (first..=extent.last).contains(one)).count();
+                entries.remove_piece(extent.first);
+                entries.len -= u64::from(extent.live);
+                if let Some(left) = extent.filter(|block| !firsts[..count].contains(&block)) {
+                    entries.len += u64::from(left.live);
+                    entries.insert_piece(Piece::Extent(left));
+                }
+            }
+            _ => remove_block(entries, first),
+        }
+        firsts = &firsts[count..];
+    }
 }
 
 fn remove_block(entries: &mut EntryStore, first: EntryId) {

@@ -52,7 +52,7 @@ impl Slice {
 }
 
 /// A key and its database.
-type Name<'a> = (Database, &'a [u8]);
+pub(super) type Name<'a> = (Database, &'a [u8]);
 
 fn differences<'a>(
     old: Option<&'a Databases>,
@@ -65,7 +65,7 @@ fn differences<'a>(
     })
 }
 
-fn chunks<'a>(
+pub(super) fn chunks<'a>(
     mut keys: impl Iterator<Item = (Name<'a>, diff::Changes<'a>)> + Send + 'a,
     weight_max: usize,
 ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {

@@ -22,3 +22,5 @@ mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
+
+pub(crate) use strings::STRING_MAX;

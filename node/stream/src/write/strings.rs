@@ -10,7 +10,7 @@ use alloc::{format, vec::Vec};
 use bytes::Bytes;
 
 /// Longest string, as in Redis.
-pub(super) const STRING_MAX: u64 = 512 << 20;
+pub(crate) const STRING_MAX: u64 = 512 << 20;
 
 impl Machine {
     pub(crate) fn edit_string(

@@ -12,7 +12,7 @@ use weir_stream::*;
 
 /// Stores payloads by their position, and counts the reads.
 #[derive(Clone, Default)]
-struct Disk {
+pub(crate) struct Disk {
     records: Arc<Mutex<Vec<Arc<Record>>>>,
     reads: Arc<AtomicUsize>,
 }
@@ -54,7 +54,7 @@ impl Disk {
         records[position].clone()
     }
 
-    fn evict(&self, machine: &mut Machine, extent_bytes: u64) {
+    pub(crate) fn evict(&self, machine: &mut Machine, extent_bytes: u64) {
         machine.offload::<()>(extent_bytes, &mut |bytes| Ok(self.store(bytes))).unwrap();
     }
 

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, Repeat};
 use weir_stream::receipt::ReplySource;
-use weir_stream::transfer::{Change, Initial, LoadStep, Transfer};
+use weir_stream::transfer::{Change, Initial, LoadStep, Mode, StandbyStep, Transfer};
 use weir_stream::*;
 
 /// Matches exhaustively on every enum that can occur in a log entry.
@@ -78,12 +78,14 @@ frozen! {
     SetOperation: Union Intersection Difference;
     Aggregate: Sum Min Max Count;
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
-    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll;
+    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll Standby;
+    StandbyStep: SetRole Inherit Open Apply;
+    Mode: Writable Following Fenced;
     LoadStep: Open Stage Merge Run Follow;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
-        TimedOut Flow Series;
+        TimedOut Flow Series Pages ExtendBlock KeepBlocks;
     Initial: String Stream Hash Set SortedSet List;
 }
 

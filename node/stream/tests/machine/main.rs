@@ -30,6 +30,7 @@ mod sets;
 mod snapshots;
 mod sort;
 mod sorted_sets;
+mod standby;
 mod strings;
 mod support;
 mod transfer;

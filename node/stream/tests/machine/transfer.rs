@@ -17,7 +17,7 @@ impl Shard {
     }
 
     /// Applies a step as a follower would get it, and continues from a snapshot.
-    fn step(&mut self, step: Transfer) -> String {
+    pub(crate) fn step(&mut self, step: Transfer) -> String {
         let batch = Batch { stamp: Stamp { now_ms: 0 }, commands: vec![Command::Transfer(step)] };
         let reply = self.run(Batch::decode(&batch.encode()).unwrap().commands.remove(0));
         let restored = through_a_snapshot(&self.machine, 4096);
@@ -33,7 +33,7 @@ impl Shard {
         self.step(Transfer::Load { id: 7, sequence, step })
     }
 
-    fn keys(&self) -> Slice {
+    pub(crate) fn keys(&self) -> Slice {
         self.machine.slice(&SlotSet::all())
     }
 }
@@ -47,7 +47,7 @@ fn fragments(keys: &Slice) -> Vec<Fragment> {
 }
 
 /// Everything about the keys except how lists are cut into runs and the order in which a sorted set is sent.
-fn contents(keys: &Slice) -> Vec<String> {
+pub(crate) fn contents(keys: &Slice) -> Vec<String> {
     let lines = |change: Change| -> Vec<String> {
         match change {
             Change::ListRun(run) => run.elements().unwrap().iter().map(|one| format!("{one:?}")).collect(),
@@ -91,7 +91,7 @@ fn migrate(source: &mut Shard, rounds: Vec<Vec<Command>>, weight_max: usize) -> 
 }
 
 /// An edit of a value that spans many runs or blocks.
-fn large_edit() -> impl Strategy<Value = Command> {
+pub(crate) fn large_edit() -> impl Strategy<Value = Command> {
     (0..11u32, 0..600u32, 1..200u32).prop_map(|(kind, from, count)| {
         let names: Vec<Bytes> = (from..from + count).map(|n| format!("{:040}", n * 7 % 800).into()).collect();
         let (hash, list) = (key("hash"), vec![key("list")]);

@@ -2,7 +2,7 @@
 
 use super::Element;
 use crate::command::fragment::Fragment;
-use crate::command::{Command, LoadStep, ReadyAnswer, Transfer};
+use crate::command::{Command, LoadStep, ReadyAnswer, StandbyStep, Transfer};
 use postcard::ser_flavors::Size;
 
 /// The weight of a command apart from its arguments.
@@ -116,7 +116,14 @@ impl Transfer {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
                 Cost::new(fragments.iter().map(Fragment::bytes).sum(), !fragments.is_empty())
             }
-            Self::Load {
+            // Changes that only remove data must reach a standby whose disk is full.
+            Self::Standby(StandbyStep::Apply { fragments, .. }) => {
+                Cost::new(fragments.iter().map(Fragment::bytes).sum(), fragments.iter().any(Fragment::grows))
+            }
+            Self::Standby(
+                StandbyStep::SetRole(_) | StandbyStep::Inherit { .. } | StandbyStep::Open { .. },
+            )
+            | Self::Load {
                 step: LoadStep::Open { .. } | LoadStep::Follow(_) | LoadStep::Merge { .. } | LoadStep::Run(_),
                 ..
             }

@@ -1,0 +1,235 @@
+//! A standby's shard: it equals its primary after each round, through breaks, and changes nothing by itself.
+
+use crate::cold::Disk;
+use crate::random::any_command;
+use crate::support::*;
+use crate::transfer::{contents, large_edit};
+use proptest::prelude::*;
+use weir_stream::transfer::*;
+use weir_stream::*;
+
+const FOLLOWING: ShardRole = ShardRole { epoch: 1, mode: Mode::Following, version_min: 0, stamp_min_ms: 0 };
+
+struct Pair {
+    primary: Shard,
+    standby: Shard,
+    /// The open feed, the number of its next step, and the state that it has delivered.
+    feed: Option<(u64, u64, Slice)>,
+    weight_max: usize,
+    trusts_versions: bool,
+}
+
+impl Pair {
+    fn new(weight_max: usize) -> Pair {
+        let (primary, mut standby) = (Shard::new(), Shard::new());
+        assert_eq!(standby.step(Transfer::Standby(StandbyStep::SetRole(FOLLOWING))), "OK");
+        Pair { primary, standby, feed: None, weight_max, trusts_versions: true }
+    }
+
+    /// The chunks of the next round. Without a feed, it opens one and compares the two sides.
+    fn chunks(&mut self) -> Vec<Vec<Fragment>> {
+        let (all, now) = (SlotSet::all(), self.primary.machine.served());
+        if let Some((_, _, sent)) = &mut self.feed {
+            let chunks = now.updates_since(sent, &all, self.weight_max).map(Result::unwrap).collect();
+            *sent = now;
+            return chunks;
+        }
+        let open = StandbyStep::Open { epoch: FOLLOWING.epoch, ranges: all.ranges().to_vec() };
+        self.feed = Some((self.standby.step(Transfer::Standby(open)).parse().unwrap(), 0, now));
+        let (mut inventory, mut unequal) = (self.standby.machine.inventory(&all), self.primary.keys());
+        if self.trusts_versions {
+            inventory.skip(&unequal.skip_equal(&inventory.fingerprints()));
+        }
+        let changes = |page| {
+            Vec::from_iter(
+                unequal.changes_from(&page, self.trusts_versions, self.weight_max).map(Result::unwrap),
+            )
+        };
+        inventory.pages(self.weight_max).flat_map(changes).collect()
+    }
+
+    fn apply(&mut self, fragments: Vec<Fragment>, ends_round: bool) {
+        let (feed, next, _) = self.feed.as_mut().unwrap();
+        let source = Arrival { version: self.primary.machine.last_version(), ..Arrival::default() };
+        let step = StandbyStep::Apply { feed: *feed, sequence: *next, fragments, source, ends_round };
+        *next += 1;
+        for _ in 0..2 {
+            assert_eq!(self.standby.step(Transfer::Standby(step.clone())), "OK");
+        }
+    }
+
+    /// Delivers a whole round, and returns its size in bytes.
+    fn round(&mut self) -> usize {
+        let chunks = self.chunks();
+        let bytes = chunks.iter().map(|chunk| encode(chunk).len()).sum();
+        chunks.into_iter().for_each(|chunk| self.apply(chunk, false));
+        self.apply(Vec::new(), true);
+        assert_eq!(contents(&self.standby.keys()), contents(&self.primary.keys()));
+        bytes
+    }
+
+    /// Delivers some chunks of a round, and loses the feed. Each slot is then as it was, or as on the primary.
+    fn broken_round(&mut self, count: usize) {
+        let before = self.standby.machine.clone();
+        self.chunks().into_iter().take(count).for_each(|chunk| self.apply(chunk, false));
+        self.feed = None;
+        let fragments = self.primary.keys().chunks(usize::MAX).flat_map(Result::unwrap).collect::<Vec<_>>();
+        for slot in fragments.iter().map(|one| one.database().slot_of(&one.key)) {
+            let slots = SlotSet::new(vec![SlotRange { first: slot, last: slot }]);
+            let [old, new, shown] = [&before, &self.primary.machine, &self.standby.machine]
+                .map(|machine| contents(&machine.slice(&slots)));
+            assert!(shown == old || shown == new, "slot {slot:?} is half updated");
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Write(Command),
+    Round,
+    Break(usize),
+    Evict { on_standby: bool, extent_bytes: u64 },
+}
+
+fn any_step(command: impl Strategy<Value = Command>) -> impl Strategy<Value = Step> {
+    prop_oneof![
+        40 => command.prop_map(Step::Write),
+        2 => Just(Step::Round),
+        2 => (0..12usize).prop_map(Step::Break),
+        2 => (any::<bool>(), 0..600u64).prop_map(|(on_standby, extent_bytes)| Step::Evict { on_standby, extent_bytes }),
+    ]
+}
+
+fn play(pair: &mut Pair, steps: Vec<Step>) {
+    let disk = Disk::default();
+    for step in steps {
+        pair.primary.wait_ms(37);
+        match step {
+            Step::Write(command) => drop(pair.primary.run(command)),
+            Step::Round => drop(pair.round()),
+            Step::Break(count) => pair.broken_round(count),
+            Step::Evict { on_standby: true, extent_bytes } => {
+                disk.evict(&mut pair.standby.machine, extent_bytes)
+            }
+            Step::Evict { extent_bytes, .. } => disk.evict(&mut pair.primary.machine, extent_bytes),
+        }
+    }
+    pair.round();
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_standby_equals_its_primary_through_breaks_and_then_behaves_the_same(
+        steps in prop::collection::vec(any_step(any_command()), 1..250),
+        later in prop::collection::vec(any_command(), 0..30),
+        weight_max in 1..1000usize,
+        trusts_versions in any::<bool>(),
+    ) {
+        let mut pair = Pair { trusts_versions, ..Pair::new(weight_max) };
+        pair.primary.run(Command::Configure(Settings { stream_node_max_entries: 3, stream_node_max_bytes: 0 }));
+        play(&mut pair, steps);
+        let Pair { mut primary, mut standby, .. } = pair;
+        primary.machine = through_a_snapshot(&primary.machine, 4096);
+        standby.step(Transfer::Standby(StandbyStep::SetRole(ShardRole { epoch: 2, ..ShardRole::default() })));
+        standby.now_ms = primary.now_ms;
+        standby.run(Command::Configure(primary.machine.settings()));
+        if primary.machine.rules().is_corrected() {
+            standby.run(Command::correct_rules());
+        }
+        for command in later {
+            prop_assert_eq!(standby.run(command.clone()), primary.run(command));
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
+
+    #[test]
+    fn large_values_reach_a_standby_through_breaks(steps in prop::collection::vec(any_step(large_edit()), 1..60)) {
+        play(&mut Pair::new(40_000), steps);
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_command_changes_a_read_only_shard(
+        before in prop::collection::vec(any_command(), 0..40),
+        after in prop::collection::vec(any_command(), 1..40),
+        mode in prop_oneof![Just(Mode::Following), Just(Mode::Fenced(1))],
+    ) {
+        let mut shard = Shard::new();
+        before.into_iter().for_each(|command| drop(shard.run(command)));
+        shard.step(Transfer::Standby(StandbyStep::SetRole(ShardRole { mode, ..FOLLOWING })));
+        let expected = contents(&shard.keys());
+        for command in after {
+            shard.wait_ms(60_000);
+            shard.run(command);
+        }
+        prop_assert_eq!(contents(&shard.keys()), expected);
+        prop_assert_eq!(shard.machine.next_due_ms(), None);
+        prop_assert!(shard.run(set("k", "v")).starts_with("!READONLY"));
+    }
+}
+
+#[test]
+fn a_small_change_of_a_large_key_is_a_small_round() {
+    let mut pair = Pair::new(1 << 20);
+    let overwrite = |offset| Command::EditString {
+        key: key("big"),
+        edit: StringEdit::SetRange { offset, value: "y".into() },
+    };
+    pair.primary.run(set("big", &"x".repeat(1_000_000)));
+    pair.primary.run(xgroup_create("s", "g", "0-0"));
+    pair.primary.append("s", 1..20_050, "f v");
+    pair.primary.run(xreadgroup("g", "c", "s", ">"));
+    assert!(pair.round() > 1_200_000);
+    for command in [overwrite(500_000), xack("s", "g", "9000-1"), xadd("s", "*", "f v")] {
+        pair.primary.run(command);
+        let bytes = pair.round();
+        assert!((1..500).contains(&bytes), "{bytes}");
+    }
+    assert_eq!(pair.round(), 0);
+}
+
+#[test]
+fn after_a_break_only_changed_keys_and_blocks_are_sent() {
+    let mut pair = Pair::new(1 << 20);
+    (0..5000).for_each(|n| drop(pair.primary.run(set(&format!("k{n}"), &format!("{n:0100}")))));
+    pair.primary.append("s", 1..20_000, &format!("f {:0100}", 0));
+    let whole = pair.round();
+    pair.feed = None;
+    assert_eq!(pair.round(), 0);
+
+    pair.feed = None;
+    for command in [set("k7", "new"), del("k8"), xadd("s", "*", "f v"), xtrim("s", minid("50-1"))] {
+        pair.primary.run(command);
+    }
+    let bytes = pair.round();
+    assert!(bytes < whole / 10, "{bytes} of {whole}");
+}
+
+#[test]
+fn a_new_role_ends_the_feed_and_discards_its_unfinished_round() {
+    let mut pair = Pair::new(1);
+    pair.primary.run(exec(vec![set("{t}a", "1"), set("{t}b", "1")]));
+    let mut chunks = pair.chunks();
+    pair.apply(chunks.remove(0), false);
+    let promoted = ShardRole { epoch: 2, mode: Mode::Writable, version_min: 1 << 32, stamp_min_ms: 0 };
+    for role in [promoted, FOLLOWING] {
+        pair.standby.step(Transfer::Standby(StandbyStep::SetRole(role)));
+    }
+    let late = StandbyStep::Apply {
+        feed: 1,
+        sequence: 1,
+        fragments: chunks.remove(0),
+        source: Arrival::default(),
+        ends_round: true,
+    };
+    assert_eq!(pair.standby.step(Transfer::Standby(late)), "!ERR the feed has ended");
+    assert_eq!((pair.standby.machine.stats().memory_bytes, pair.standby.machine.role()), (0, promoted));
+    assert_eq!(pair.standby.run(set("k", "v")), "OK");
+    assert!(pair.standby.machine.last_version() > 1 << 32);
+}
