@@ -9,6 +9,7 @@ mod name;
 mod operation;
 pub mod repair;
 mod slots;
+mod standby;
 mod status;
 mod stream_query;
 mod streams;
@@ -20,6 +21,7 @@ pub use escape::{is_terminal_control, printable};
 pub use name::Name;
 pub use operation::{MoveOptions, NewShard, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};
+pub use standby::{ClusterAccess, StandbyRole, StandbyStart, StandbyStatus};
 pub use status::{
     GroupStatus, ImportStatus, NodeState, NodeStatus, Progress, ReplicaStatus, Resources, Status, Task,
     Warning, group_name,

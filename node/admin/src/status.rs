@@ -32,6 +32,9 @@ pub struct Status {
     /// The imports that are following a source.
     #[serde(default)]
     pub imports: Vec<ImportStatus>,
+    /// Standby replication, if the cluster is in a pair.
+    #[serde(default)]
+    pub standby: Option<crate::StandbyStatus>,
 }
 
 /// A running `weir import --follow`.

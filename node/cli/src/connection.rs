@@ -195,7 +195,10 @@ impl Connection {
 
 /// The ACL rules that would lift a refusal.
 fn missing_rules(refusal: &str) -> String {
-    if ["'weir|load'", "'weir|export'", "'weir|backup'"].iter().any(|command| refusal.contains(command)) {
+    if ["'weir|load'", "'weir|export'", "'weir|backup'", "'weir|standby'"]
+        .iter()
+        .any(|command| refusal.contains(command))
+    {
         return "+weir ~*".to_owned();
     }
     match refusal.rsplit_once("run the '").and_then(|(_, rest)| rest.split_once('\'')) {

@@ -11,9 +11,11 @@ use weir_tls::{Files, Trust};
 
 const URL: &str = "WEIR_URL";
 const PASSWORD: &str = "WEIR_PASSWORD";
+/// For `weir standby start`, if the primary's URL has no password.
+pub(crate) const PRIMARY_PASSWORD: &str = "WEIR_PRIMARY_PASSWORD";
 
 /// The environment variables that belong to the operator commands and are not settings.
-pub const VARIABLES: [&str; 2] = [URL, PASSWORD];
+pub const VARIABLES: [&str; 3] = [URL, PASSWORD, PRIMARY_PASSWORD];
 
 const DEFAULT_URL: &str = "redis://127.0.0.1:7001";
 const SYSTEM_CA_FILES: [&str; 3] =
@@ -151,7 +153,7 @@ pub(crate) fn bracket_ipv6(address: String) -> String {
 }
 
 /// An empty variable counts as unset.
-fn variable(name: &str) -> anyhow::Result<Option<String>> {
+pub(crate) fn variable(name: &str) -> anyhow::Result<Option<String>> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     let text = value.map(std::ffi::OsString::into_string).transpose();
     text.map_err(|_| anyhow!("{name} is not valid UTF-8: correct or unset it"))

@@ -24,6 +24,7 @@ use weir_stream::transfer::Fragment;
 const HELP: &str = "Examples:
   weir export out.rdb
   weir export out.rdb --rdb-version 10
+  weir export lost.rdb --unreplicated   # on a primary that `weir standby promote --force` has replaced
 
 Versions:
    9  Redis 5.0 and later, Valkey
@@ -61,6 +62,10 @@ pub(crate) fn command() -> Command {
         .args([
             file.help("The file to write"),
             flags::option("rdb-version", "N", "The version of the file [default: 11]").value_parser(version),
+            flags::switch(
+                "unreplicated",
+                "Only the keys with writes that a forced promotion has left behind",
+            ),
             flags::yes().help("Overwrite the file without asking"),
             flags::json(),
         ])
@@ -87,7 +92,8 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
         "An RDB file has no users, settings, cached scripts, retention, timers or group policies. The result lists the \
          affected keys.",
     );
-    let (written, cut) = target.guard(export(&target, path, &name, format)).await?;
+    let unreplicated = matches.get_flag("unreplicated");
+    let (written, cut) = target.guard(export(&target, path, &name, format, unreplicated)).await?;
     let omissions = omissions(&written, &cut);
     if matches.get_flag("json") {
         return print_json(&serde_json::json!({
@@ -114,7 +120,13 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
 }
 
 /// The file appears under its name only when it is complete and synced.
-async fn export(target: &Target, path: &Path, name: &str, format: Format) -> Result<(Written, Cut)> {
+async fn export(
+    target: &Target,
+    path: &Path,
+    name: &str,
+    format: Format,
+    unreplicated: bool,
+) -> Result<(Written, Cut)> {
     let failed = |error: io::Error| anyhow!("cannot write {name}: {error}");
     let directory =
         path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
@@ -124,7 +136,10 @@ async fn export(target: &Target, path: &Path, name: &str, format: Format) -> Res
         tempfile::Builder::new().prefix(".weir-export-").permissions(permissions).tempfile_in(directory);
     let (file, temporary) = temporary.map_err(failed)?.into_parts();
 
-    let exporter = Exporter::open(target).await?;
+    let exporter = match unreplicated {
+        true => Exporter::open_unreplicated(target).await?,
+        false => Exporter::open(target).await?,
+    };
     let cut = exporter.cut().clone();
     let (sender, chunks) = mpsc::channel(2);
     let writer = tokio::task::spawn_blocking({

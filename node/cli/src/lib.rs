@@ -27,6 +27,7 @@ mod repair;
 mod resharding;
 mod session;
 mod size;
+mod standby;
 mod status;
 mod streams;
 mod table;
@@ -54,6 +55,7 @@ pub fn commands() -> Vec<Command> {
         operations::slots(),
         operations::upgrade(),
         backup::command(),
+        standby::command(),
         import::command(),
         export::command(),
         verify::command(),
@@ -82,6 +84,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
     let result = match name {
         _ if outer == Some("backup") => block_on(backup::run(name, matches)),
         _ if outer == Some("dlq") => block_on(dlq::run(name, matches)),
+        _ if outer == Some("standby") => block_on(standby::run(name, matches)),
         "completions" => return generate::completions(matches, root),
         "man" => return generate::man(matches, root),
         "consumers" => return consumers::run(matches),

@@ -102,6 +102,13 @@ impl Functions {
         self.recent.has(id)
     }
 
+    /// Takes the libraries of a primary.
+    pub(crate) fn follow(&mut self, libraries: Libraries) {
+        if libraries != self.libraries {
+            (self.version, self.libraries, self.deleted) = (self.version + 1, libraries, None);
+        }
+    }
+
     /// Makes a change; false if it was made from an older version or was made before.
     pub fn change(&mut self, change: FunctionsChange) -> bool {
         if change.base != self.version || self.made(change.id) {

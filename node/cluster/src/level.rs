@@ -103,6 +103,8 @@ pub enum Feature {
     Delivery,
     /// The corrected rules for queues and loads, and the commands that came with them.
     Corrections,
+    /// Replication to a standby cluster.
+    Standby,
 }
 
 impl Feature {
@@ -117,7 +119,7 @@ impl Feature {
             Feature::Receipts | Feature::MixedCalls => Level(4),
             Feature::ColdStreams => Level(5),
             Feature::Delivery => Level(6),
-            Feature::Corrections => Level(7),
+            Feature::Corrections | Feature::Standby => Level(7),
         }
     }
 
@@ -137,6 +139,7 @@ impl Feature {
             Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
             Feature::Delivery => "a group policy, a timer or RETAIN-UNACKED",
             Feature::Corrections => "this command or option",
+            Feature::Standby => "standby replication",
             Feature::OneServer => "a command for all nodes",
         }
     }

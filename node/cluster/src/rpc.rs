@@ -66,6 +66,8 @@ calls! {
     Subscriptions = 21,
     /// Waits for keys of a shard to change, for client-side caching.
     Changes = 22,
+    /// Serves a feed for a standby cluster, or reports how far a standby's shards are.
+    Standby = 23,
 }
 
 impl Rpc {

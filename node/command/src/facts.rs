@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 const RECORDED: &str = include_str!("redis-8.10.tsv");
 
 /// Weir's own commands in `@admin`, `@slow` and `@dangerous`.
-pub const OPERATOR_COMMANDS: [&str; 12] = [
+pub const OPERATOR_COMMANDS: [&str; 13] = [
     "weir|backup",
     "weir|drain",
     "weir|export",
@@ -21,6 +21,7 @@ pub const OPERATOR_COMMANDS: [&str; 12] = [
     "weir|moveslots",
     "weir|rebalance",
     "weir|remove",
+    "weir|standby",
     "weir|status",
     "weir|undrain",
     "weir|verify",

@@ -10,7 +10,7 @@ use weir_env::in_place;
 use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::{GateControl, ShardHandle};
-use weir_stream::transfer::{Attempt, Decision, Fragment, Slice, SlotSet, Transfer};
+use weir_stream::transfer::{Attempt, Decision, Fragment, Slice, SlotSet, StandbyStep, Transfer};
 use weir_stream::{Machine, Reply};
 
 /// The weight of one log entry. The destination's clients wait behind it.
@@ -200,6 +200,7 @@ impl Run<'_> {
         };
         let keys = self.pin(keys);
         let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
+        self.pass_role_on().await?;
         let mut steps = Vec::new();
         while let Some(fragments) = in_place(|| chunks.next()).transpose()? {
             if in_place(|| chunks.peek().is_some()) {
@@ -212,6 +213,22 @@ impl Run<'_> {
         }
         steps.push(Transfer::Activate { attempt, sequence: staged.next, handover });
         self.decide(steps).await
+    }
+
+    /// The slots must not become writable by moving from a read-only shard to one that has not logged that role yet.
+    async fn pass_role_on(&self) -> Result<(), Failure> {
+        let (role, all) = self.source.machine(|machine| (machine.role(), machine.arrivals().to_vec()));
+        if role.epoch == 0 {
+            return Ok(());
+        }
+        let stay = SlotSet::all().without(&SlotSet::new(self.migration.ranges.clone()));
+        let moving = |(range, arrival)| {
+            let slots = SlotSet::new(vec![range]).without(&stay);
+            Vec::from_iter(slots.ranges().iter().map(|range| (*range, arrival)))
+        };
+        let step = StandbyStep::Inherit { role, arrivals: all.into_iter().flat_map(moving).collect() };
+        let answer = self.link.submit(self.migration.to, vec![Transfer::Standby(step)]).await.pop();
+        reply(self.migration.to, answer.ok_or("the destination did not reply")?).map(drop)
     }
 
     /// Brings the staging up to `keys`. Returns the weight sent.

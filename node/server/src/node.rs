@@ -65,6 +65,8 @@ pub struct Node {
     pub migrations: Arc<weir_migration::Migrations>,
     /// Uploads to the continuous archive.
     pub archiver: Arc<weir_archiver::Archiver>,
+    /// Replicates to or from another cluster.
+    pub standby: Arc<weir_standby::Standby>,
     /// Makes consistent cuts of all shards.
     pub exports: weir_migration::export::Exports,
     /// Its log.

@@ -16,6 +16,7 @@ pub(super) fn page(status: &Status) -> String {
         let lag_s = archive.lag_ms() as f64 / 1000.0;
         sections.push(format!("Archiving to {}, {lag_s:.1} s behind", printable(archive.url.as_bytes())));
     }
+    sections.extend(status.standby.as_ref().map(|standby| standby.summary()));
     for import in &status.imports {
         let source = printable(import.source.as_deref().unwrap_or("its source").as_bytes());
         sections.push(format!(

@@ -29,7 +29,16 @@ pub(crate) struct Chunks {
 
 impl Exporter {
     pub(crate) async fn open(target: &Target) -> Result<Exporter> {
-        let reply: Bytes = typed(target.ask(&Request::new("WEIR EXPORT OPEN", [])).await?)?;
+        Exporter::open_with(target, "WEIR EXPORT OPEN").await
+    }
+
+    /// Only the keys that a replaced primary has changed since its standby got them.
+    pub(crate) async fn open_unreplicated(target: &Target) -> Result<Exporter> {
+        Exporter::open_with(target, "WEIR EXPORT OPEN UNREPLICATED").await
+    }
+
+    async fn open_with(target: &Target, command: &str) -> Result<Exporter> {
+        let reply: Bytes = typed(target.ask(&Request::new(command, [])).await?)?;
         let opened: Opened = export::decode(&reply).map_err(anyhow::Error::msg)?;
         target.end_later(&end_command(opened.id));
         let mut link = target.link(Prefer::Any);

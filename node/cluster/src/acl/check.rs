@@ -170,10 +170,14 @@ impl Worked {
             return Err(Denied::Command);
         }
         // These read or write any key without naming it.
-        let starts_archive = || {
-            row.name == "weir|backup" && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"START"))
+        let has_action = |action: &[u8]| args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(action));
+        let copies_keys = || match row.name {
+            "weir|export" | "weir|load" => true,
+            "weir|backup" => has_action(b"START"),
+            "weir|standby" => !has_action(b"STATUS"),
+            _ => false,
         };
-        if !self.all_keys && (matches!(row.name, "weir|export" | "weir|load") || starts_archive()) {
+        if !self.all_keys && copies_keys() {
             return Err(Denied::Command);
         }
         if !self.all_keys && row.has_keys() {

@@ -60,6 +60,14 @@ impl Users {
         list
     }
 
+    /// Takes the users of a primary, except for the one named `keep`.
+    pub(crate) fn follow(&mut self, mut list: BTreeMap<Vec<u8>, User>, keep: &[u8]) {
+        list.remove(keep);
+        list.extend(self.list.get_key_value(keep).map(|(name, user)| (name.clone(), user.clone())));
+        self.version += u64::from(list != self.list);
+        self.list = list;
+    }
+
     /// Makes a change; false if it was made from an older version or was made before.
     pub fn change(&mut self, change: UserChange) -> bool {
         if change.base != self.version || self.made(change.id) {

@@ -7,6 +7,7 @@ pub mod archive;
 mod frozen;
 pub mod membership;
 pub mod migration;
+pub mod pairing;
 pub mod settings;
 
 use crate::acl::directory::{UserChange, Users};
@@ -17,6 +18,7 @@ use crate::scripts::{Library, LibraryChange};
 use archive::{Archive, ArchiveChange};
 use membership::{Change, Edit, Membership, NodeDetails};
 use migration::{End, Resharding};
+use pairing::{Pairing, PairingChange};
 use serde::{Deserialize, Serialize};
 use settings::{SettingsChange, SharedSettings};
 use std::any::Any;
@@ -41,6 +43,8 @@ const VERSION_MEMBERSHIP: u8 = 5;
 const VERSION_DATA_MOVEMENT: u8 = 6;
 /// Format level 4. Adds [`SharedSettings`].
 const VERSION_LEVEL_4: u8 = 7;
+/// Format level 7. Adds [`Pairing`], and is written only by a cluster that has been paired.
+const VERSION_PAIRING: u8 = 8;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +83,9 @@ pub struct ClusterMap {
     /// What CONFIG SET on a plain port has changed for all nodes.
     #[serde(skip)]
     pub shared_settings: SharedSettings,
+    /// Its standby or its primary.
+    #[serde(skip)]
+    pub pairing: Arc<Pairing>,
 }
 
 /// What version 2 added to the map. Fields are written in this order.
@@ -249,6 +256,8 @@ pub enum MetaCommand {
     ChangeArchive(ArchiveChange),
     /// Changes settings of all nodes.
     ChangeSettings(SettingsChange),
+    /// Changes the cluster's role in standby replication.
+    ChangePairing(Box<PairingChange>),
 }
 
 impl MetaCommand {
@@ -265,6 +274,7 @@ impl MetaCommand {
             MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
             MetaCommand::EndMigration(..) | MetaCommand::ChangeArchive(_) => VERSION_DATA_MOVEMENT,
             MetaCommand::ChangeSettings(_) => VERSION_LEVEL_4,
+            MetaCommand::ChangePairing(_) => VERSION_PAIRING,
         };
         encode(version, self)
     }
@@ -280,6 +290,7 @@ impl MetaCommand {
             VERSION_MEMBERSHIP => level.require(Feature::Membership)?,
             VERSION_DATA_MOVEMENT => level.require(Feature::DataMovement)?,
             VERSION_LEVEL_4 => level.require(Feature::OneServer)?,
+            VERSION_PAIRING => level.require(Feature::Standby)?,
             other => return Err(format!("no format level has version {other} of the cluster map")),
         }
         Ok(bytes)
@@ -302,6 +313,10 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
         let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
         let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
         let mut bytes = match map.level().has(Feature::DataMovement) {
+            true if map.pairing.version > 0 => {
+                let level_4 = (parts, &map.resharding, &map.archive, &map.shared_settings);
+                encode(VERSION_PAIRING, &(level_4, &*map.pairing))
+            }
             true if map.level().has(Feature::OneServer) => {
                 encode(VERSION_LEVEL_4, &(parts, &map.resharding, &map.archive, &map.shared_settings))
             }
@@ -363,6 +378,9 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
     if version >= VERSION_LEVEL_4 {
         map.shared_settings = take(&mut rest)?;
     }
+    if version >= VERSION_PAIRING {
+        map.pairing = Arc::new(take(&mut rest)?);
+    }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
     }
@@ -380,9 +398,9 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
     match bytes.split_first() {
-        Some((&version @ VERSION..=VERSION_LEVEL_4, body)) => Ok((version, body)),
+        Some((&version @ VERSION..=VERSION_PAIRING, body)) => Ok((version, body)),
         Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_LEVEL_4}: upgrade this node"
+            "cluster map has format version {other}, this build reads {VERSION_PAIRING}: upgrade this node"
         )),
         None => Err("cluster map is empty".to_owned()),
     }
@@ -440,6 +458,12 @@ impl MetaMachine {
                 }
                 map.epoch += 1;
             }
+            MetaCommand::ChangePairing(change) => {
+                if !map.change_pairing(*change) {
+                    return;
+                }
+                map.epoch += 1;
+            }
             MetaCommand::MoveNode { number, host, peer_host, port } => {
                 let Some(node) = map.nodes.iter_mut().find(|n| n.number == number) else { return };
                 (node.host, node.peer_host, node.port) = (host, peer_host, port);
@@ -453,7 +477,10 @@ impl MetaMachine {
                 map.epoch += 1;
             }
             MetaCommand::ChangeUsers(change) => {
-                if !Arc::make_mut(&mut map.users).change(change) {
+                let mut names = change.put.iter().map(|(name, _)| name).chain(&change.remove);
+                if !names.all(|name| map.pairing.may_change_user(name))
+                    || !Arc::make_mut(&mut map.users).change(change)
+                {
                     return;
                 }
                 map.epoch += 1;
@@ -465,7 +492,7 @@ impl MetaMachine {
                 map.epoch += 1;
             }
             MetaCommand::ChangeFunctions(change) => {
-                if !Arc::make_mut(&mut map.functions).change(change) {
+                if map.pairing.is_read_only() || !Arc::make_mut(&mut map.functions).change(change) {
                     return;
                 }
                 map.epoch += 1;

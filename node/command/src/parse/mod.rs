@@ -34,6 +34,7 @@ pub(crate) mod server;
 pub(crate) mod sets;
 pub(crate) mod sort;
 pub(crate) mod sorted_sets;
+pub(crate) mod standby;
 pub(crate) mod strings;
 pub(crate) mod timers;
 pub(crate) mod transaction;

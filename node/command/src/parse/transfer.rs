@@ -41,6 +41,7 @@ pub(crate) fn load(args: &[Bytes]) -> Parsed {
 pub(crate) fn export(args: &[Bytes]) -> Parsed {
     call(WeirCall::Export(match (&args[2].to_ascii_lowercase()[..], &args[3..]) {
         (b"open", []) => ExportCall::Open,
+        (b"open", [option]) if is(option, "UNREPLICATED") => ExportCall::OpenUnreplicated,
         (b"read", [id, shard, node, chunk]) => ExportCall::Read {
             id: number(id)?,
             shard: number(shard)?,

@@ -125,6 +125,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Create a cluster from nodes that were started with --replace.",
             "BACKUP START <url> [BASEINTERVAL <milliseconds>] | STOP | STATUS",
             "    Control the continuous archive, and return its state as JSON.",
+            "STANDBY STATUS | START <json> | STOP | PROMOTE [FORCE] | ABORT [FORCE]",
+            "    Control replication to a standby cluster, and return its state as JSON.",
             "LOAD <action> <shard> [<arg> ...]",
             "    Compare and write keys in bulk, for `weir import` and `weir backup restore`.",
             "EXPORT <action> [<arg> ...]",

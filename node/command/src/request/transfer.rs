@@ -54,4 +54,6 @@ pub enum ExportCall {
     End { id: u64 },
     /// SAVED: the caller has stored a complete backup of the cut made at this Unix time.
     Saved { time_ms: u64 },
+    /// OPEN UNREPLICATED: only the keys that a replaced primary changed after its standby got them.
+    OpenUnreplicated,
 }

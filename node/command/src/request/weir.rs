@@ -1,6 +1,7 @@
 //! Parsed `WEIR` commands.
 
 use super::transfer::{ExportCall, LoadCall};
+use bytes::Bytes;
 use weir_admin::{Operation, StreamQuery};
 
 /// A subcommand of `WEIR`.
@@ -34,6 +35,26 @@ pub enum WeirCall {
     PlainPorts,
     /// STREAMS.
     Streams(Box<StreamQuery>),
+    /// STANDBY.
+    Standby(StandbyCall),
+}
+
+/// A form of `WEIR STANDBY`.
+#[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the option of the command")]
+pub enum StandbyCall {
+    /// STATUS.
+    Status,
+    /// START, with a [`weir_admin::StandbyStart`] as JSON.
+    Start(Bytes),
+    /// STOP.
+    Stop,
+    /// PROMOTE.
+    Promote { force: bool },
+    /// ABORT.
+    Abort { force: bool },
+    /// CALL, with a message from the other cluster.
+    Call(Bytes),
 }
 
 /// A form of `WEIR BACKUP`.

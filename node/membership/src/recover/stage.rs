@@ -115,6 +115,8 @@ fn new_map(plan: &Plan, node: NodeEntry) -> ClusterMap {
             floors: ends.chain([(META, META_START)]).map(floor).collect(),
             ..Membership::default()
         },
+        // The shards forget their roles too.
+        pairing: Default::default(),
         ..plan.map.clone()
     };
     map.shards.iter_mut().for_each(|shard| shard.replicas = vec![ME]);

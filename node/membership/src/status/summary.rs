@@ -31,6 +31,7 @@ pub(super) fn summarize(survey: &Survey) -> Status {
         operations: operations::running(survey),
         warnings: Vec::new(),
         archive: None,
+        standby: None,
         imports: imports(survey),
     };
     let replicated = status.groups().all(|group| group.healthy);

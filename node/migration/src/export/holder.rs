@@ -10,6 +10,7 @@ use weir_cluster::ShardId;
 use weir_env::time::{Duration, Instant, sleep_until, timeout_at};
 use weir_env::{Env, in_place};
 use weir_shard::ShardHandle;
+use weir_stream::SlotRange;
 use weir_stream::transfer::{self, Slice};
 
 /// A clone keeps overwritten and deleted data in memory, so their number and idle time are bounded.
@@ -39,8 +40,14 @@ impl Holder {
         Arc::new(Holder { env, exports: Mutex::default() })
     }
 
-    /// Pauses the shard's writes, for at most [`PAUSE_MAX`], and clones it.
-    pub(super) async fn pause(self: &Arc<Self>, id: u64, shard: ShardHandle) -> Result<ShardCut, String> {
+    /// Pauses the shard's writes, for at most [`PAUSE_MAX`], and clones it. With `after`, only the keys with later
+    /// versions are read.
+    pub(super) async fn pause(
+        self: &Arc<Self>,
+        id: u64,
+        shard: ShardHandle,
+        after: Option<Vec<(SlotRange, u64)>>,
+    ) -> Result<ShardCut, String> {
         let (number, until) = (shard.id(), Instant::now() + PAUSE_MAX);
         let (sender, mut calls) = mpsc::channel(1);
         self.register(id, number, sender)?;
@@ -65,7 +72,8 @@ impl Holder {
                 reply.send(current).is_ok() && current
             };
             if timeout_at(until, resumed).await == Ok(true) {
-                serve_chunks(&slice, &mut calls).await;
+                let changed = after.map(|versions| in_place(|| slice.changed_after(&versions)));
+                serve_chunks(changed.as_ref().unwrap_or(&slice), &mut calls).await;
             }
             drop(calls);
             let mut garbage = slice.discard();

@@ -19,6 +19,7 @@ use weir_cluster::acl::directory::Directory;
 use weir_cluster::acl::user::User;
 use weir_cluster::functions::Libraries;
 use weir_cluster::level::Feature;
+use weir_cluster::map::pairing::Role;
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_env::time::Duration;
@@ -115,6 +116,12 @@ enum Request {
         horizon_ms: u64,
         keys: Vec<Bytes>,
     },
+    /// As `Pause`, for the keys with later versions than these. Needs format level 7.
+    PauseAfter {
+        id: u64,
+        shard: ShardId,
+        versions: Vec<(SlotRange, u64)>,
+    },
 }
 
 /// Coordinates exports, and keeps the clones of the shards that this node led at their cuts.
@@ -140,10 +147,26 @@ impl Exports {
     /// # Errors
     /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open.
     pub async fn open(&self) -> Result<Opened, String> {
+        self.open_after(None).await
+    }
+
+    /// On a primary that was replaced by force: a cut of the keys that it changed after the other cluster got them.
+    ///
+    /// # Errors
+    /// As [`Exports::open`], or the cluster was not replaced.
+    pub async fn open_unreplicated(&self) -> Result<Opened, String> {
+        let position = &self.topology.map().pairing.position;
+        let takeover = position.takeover.as_ref().filter(|_| position.role == Role::Replaced).ok_or(
+            "ERR only a primary that was replaced by force has unreplicated keys: see `weir standby status`",
+        )?;
+        self.open_after(Some(&takeover.versions)).await
+    }
+
+    async fn open_after(&self, versions: Option<&[(SlotRange, u64)]>) -> Result<Opened, String> {
         let (id, map) = (self.env.rng.u64() >> 1, self.topology.map());
         let leaders = map.shards.iter().map(|shard| Ok((shard.id, self.leader(shard.id)?)));
         let leaders: Vec<(ShardId, NodeId)> = leaders.collect::<Result<_, String>>()?;
-        match self.cut(id, &leaders).await {
+        match self.cut(id, &leaders, versions).await {
             Ok(cut) => {
                 let name = |node| map.node(node).map(|node| node.name.clone()).unwrap_or_default();
                 let holders = leaders.iter().map(|(shard, node)| (shard.0, (*node, name(*node)))).collect();
@@ -227,7 +250,10 @@ impl Exports {
                     .map(|digests| encode(&digests))
             };
             Ok(match decode(payload)? {
-                Request::Pause { id, shard } => encode(&self.holder.pause(id, replica(shard)?).await?),
+                Request::Pause { id, shard } => encode(&self.holder.pause(id, replica(shard)?, None).await?),
+                Request::PauseAfter { id, shard, versions } => {
+                    encode(&self.holder.pause(id, replica(shard)?, Some(versions)).await?)
+                }
                 Request::Resume { id, shard } => encode(&self.holder.resume(id, shard).await?),
                 Request::Read { id, shard, chunk } => encode(&self.holder.read(id, shard, chunk).await?),
                 Request::Touch { id } => encode(&self.holder.touch(id)),
@@ -242,8 +268,17 @@ impl Exports {
         })
     }
 
-    async fn cut(&self, id: u64, leaders: &[(ShardId, NodeId)]) -> Result<Cut, String> {
-        let pauses = leaders.iter().map(|&(shard, node)| self.call(node, Request::Pause { id, shard }));
+    async fn cut(
+        &self,
+        id: u64,
+        leaders: &[(ShardId, NodeId)],
+        after: Option<&[(SlotRange, u64)]>,
+    ) -> Result<Cut, String> {
+        let pause = |shard| match after {
+            None => Request::Pause { id, shard },
+            Some(versions) => Request::PauseAfter { id, shard, versions: versions.to_vec() },
+        };
+        let pauses = leaders.iter().map(|&(shard, node)| self.call(node, pause(shard)));
         let shards: Vec<ShardCut> = futures_util::future::try_join_all(pauses).await?;
         let map = self.topology.map();
         let resumes =

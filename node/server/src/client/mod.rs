@@ -182,6 +182,16 @@ impl Clients {
         all.iter().for_each(|client| client.kill());
     }
 
+    /// Closes the connections to the plain port, except those that are running an operator's command.
+    pub(crate) fn kill_plain_port_applications(&self) {
+        let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
+        let is_application = |client: &&Arc<Client>| !client.state.lock().command.starts_with("weir|");
+        all.iter()
+            .filter(|client| client.kind == Kind::Whole)
+            .filter(is_application)
+            .for_each(|client| client.kill());
+    }
+
     /// Closes those whose user is gone, and wakes the others so that those that wait look whether they still may.
     pub fn users_changed(&self, users: &Directory) {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();

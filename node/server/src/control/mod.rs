@@ -8,4 +8,5 @@ pub(crate) mod metadata;
 pub(crate) mod migration;
 pub(crate) mod scripts;
 pub(crate) mod settings;
+pub(crate) mod standby;
 pub mod users;

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use weir_cluster::acl::directory::{Directory, UserChange};
 use weir_cluster::acl::user::User;
-use weir_cluster::map::MetaCommand;
+use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_env::time::Instant;
+use weir_stream::Cause;
 
 /// Most users of a cluster.
 pub const USERS_MAX: usize = 10_000;
@@ -41,6 +42,11 @@ pub(crate) async fn change<T>(
             return Ok(answer);
         }
         bounded(&list, &edit)?;
+        let names: Vec<_> = edit.put.iter().map(|(name, _)| name).chain(&edit.remove).cloned().collect();
+        let is_allowed = |map: &ClusterMap| names.iter().all(|name| map.pairing.may_change_user(name));
+        if !is_allowed(&metadata.topology.map()) {
+            return Err(Cause::ReadOnly.text().to_owned());
+        }
         let change = UserChange {
             id: metadata.env.rng.u64(),
             base: users.version(),
@@ -50,7 +56,9 @@ pub(crate) async fn change<T>(
         let id = change.id;
         let (base, command) = (change.base, MetaCommand::ChangeUsers(change));
         // Once the users on this node are newer than what the change was made from.
-        metadata.propose_until_seen(&command, until, |map| map.users.version() != base).await?;
+        metadata
+            .propose_until_seen(&command, until, |map| map.users.version() != base || !is_allowed(map))
+            .await?;
         let map = metadata.topology.map();
         if map.users.made(id) {
             directory.set(&map.users);

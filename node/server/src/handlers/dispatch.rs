@@ -31,6 +31,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
     let is_whole = session.client.kind == Kind::Whole;
     Ok(match call {
         Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
+        Control::Role if is_whole && is_secondary(node) => info::secondary_role(),
         Control::Role if is_whole => info::whole_role(),
         Control::Ping(None) => Reply::Simple("PONG"),
         Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),
@@ -217,17 +218,26 @@ fn log_in(
     }
 }
 
+fn is_secondary(node: &Node) -> bool {
+    node.topology.map().pairing.is_secondary()
+}
+
 fn hello(node: &Node, session: &Session) -> Reply {
     let field = |name: &str, value: Reply| (bulk(name), value);
     let is_whole = session.client.kind == Kind::Whole;
     let caller = Caller::of(&node.config, &session.client);
+    let role = match is_whole {
+        true if is_secondary(node) => "replica",
+        true => "master",
+        false => info::role_name_for(node, caller),
+    };
     Reply::Map(vec![
         field("server", bulk("redis")),
         field("version", bulk(REDIS_VERSION)),
         field("proto", Reply::Int(session.proto.number())),
         field("id", Reply::Int(session.client.shown_id() as i64)),
         field("mode", bulk(if is_whole { "standalone" } else { "cluster" })),
-        field("role", bulk(if is_whole { "master" } else { info::role_name_for(node, caller) })),
+        field("role", bulk(role)),
         field("modules", Reply::Array(Vec::new())),
         field("weir_version", bulk(info::WEIR_VERSION)),
     ])

@@ -10,7 +10,7 @@ use weir_command::error;
 use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
 use weir_env::time::Instant;
 use weir_shard::{Answer, ShardHandle};
-use weir_stream::{Command, Reply};
+use weir_stream::{Cause, Command, Refusal, Reply};
 
 /// Not done: it would have to be done on the nodes that lead.
 pub(super) const LEADS_NOTHING: &str = "READONLY You can't write against a read only replica.";
@@ -79,6 +79,7 @@ async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> 
     let mut handover = false;
     loop {
         let answer = match shard.write(command.clone(), None, None).await {
+            answer if is_read_only(&answer) => answer,
             Answer::Reply { reply: Reply::Error(_), .. } => {
                 handover = true;
                 Answer::Moved
@@ -94,15 +95,21 @@ async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> 
     }
 }
 
+pub(super) fn is_read_only(answer: &Answer) -> bool {
+    matches!(answer, Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. })
+}
+
 /// What the shards' answers are together: a plain refusal means that no shard was touched. `Err(None)`: nothing was
 /// done for want of a leader here.
 pub(super) fn flush_end(answers: &[Answer]) -> Result<(), Option<&'static str>> {
     let any = |is: fn(&Answer) -> bool| answers.iter().any(is);
-    let all_done = answers.iter().all(|answer| matches!(answer, Answer::Reply { .. }));
-    if all_done {
+    let is_done = |answer: &Answer| matches!(answer, Answer::Reply { .. }) && !is_read_only(answer);
+    if answers.iter().all(is_done) {
         Ok(())
-    } else if any(|answer| matches!(answer, Answer::Reply { .. } | Answer::Unknown)) {
+    } else if any(is_done) || any(|answer| matches!(answer, Answer::Unknown)) {
         Err(Some(UNKNOWN))
+    } else if any(is_read_only) {
+        Err(Some(Cause::ReadOnly.text()))
     } else if any(|answer| matches!(answer, Answer::OutOfSpace)) {
         Err(Some(DISK_FULL))
     } else if any(|answer| matches!(answer, Answer::Busy)) {

@@ -8,7 +8,7 @@ use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::functions::{Declared, FunctionLibrary, Functions, FunctionsChange, Libraries, check};
-use weir_cluster::map::MetaCommand;
+use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_command::error;
 use weir_command::request::functions::{Change, FunctionCall, Policy};
 use weir_env::time::Instant;
@@ -16,7 +16,7 @@ use weir_script::progress::STEPS_PER_SECOND;
 use weir_script::source::library_name;
 use weir_script::{Invocation, Reach, Source};
 use weir_stream::glob::fits;
-use weir_stream::{Reply, dump_functions, load_functions};
+use weir_stream::{Cause, Reply, dump_functions, load_functions};
 
 /// Answers what needs no other node; hands back what does.
 pub(super) fn now(node: &Node, call: FunctionCall) -> Result<Reply, FunctionCall> {
@@ -113,6 +113,9 @@ async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply,
     let turn = node.metadata.function_change.lock().await;
     let until = node.metadata.deadline(queued_at);
     loop {
+        if node.topology.map().pairing.is_read_only() {
+            return Err(Cause::ReadOnly.text().to_owned());
+        }
         let functions = node.topology.map().functions.clone();
         let (libraries, deleted) = match &change {
             Change::Delete(name) => {
@@ -130,7 +133,8 @@ async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply,
             check(&libraries)?;
             let (id, base) = (node.env.rng.u64(), functions.version());
             let command = MetaCommand::ChangeFunctions(FunctionsChange { id, base, libraries, deleted });
-            node.metadata.propose_until_seen(&command, until, |map| map.functions.version() != base).await?;
+            let is_decided = |map: &ClusterMap| map.functions.version() != base || map.pairing.is_read_only();
+            node.metadata.propose_until_seen(&command, until, is_decided).await?;
             if !node.topology.map().functions.made(id) {
                 // Somebody else was faster: look again at what there is.
                 continue;

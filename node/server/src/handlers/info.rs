@@ -325,7 +325,15 @@ fn replication(node: &Node, out: &mut Fields) {
     let view = node.topology.view();
     let replication = Replication::new(node, &view, out.caller);
     let status = &replication.status;
-    if out.whole {
+    if out.whole && view.map.pairing.is_secondary() {
+        let is_up = node.standby.status().is_some_and(|status| status.peer_role.is_some());
+        out.put("role", "slave");
+        out.put("master_host", "?");
+        out.put("master_port", 0);
+        out.put("master_link_status", if is_up { "up" } else { "down" });
+        out.put("slave_read_only", 1);
+        out.put("connected_slaves", 0);
+    } else if out.whole {
         out.put("role", "master");
         replication.plain_replicas(|name, value| out.put(name, value));
     } else {
@@ -462,6 +470,12 @@ pub(crate) fn role_name_for(node: &Node, caller: Caller) -> &'static str {
 /// ROLE for a client that knows no cluster.
 pub fn whole_role() -> Reply {
     Reply::Array(vec![Reply::Bulk(Bytes::from_static(b"master")), Reply::Int(0), Reply::Array(Vec::new())])
+}
+
+/// ROLE on the plain port of a standby, which does not reveal its primary's address.
+pub(crate) fn secondary_role() -> Reply {
+    let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
+    Reply::Array(vec![text("slave"), text("?"), Reply::Int(0), text("connected"), Reply::Int(0)])
 }
 
 /// ROLE.

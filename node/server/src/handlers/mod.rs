@@ -17,6 +17,7 @@ pub(crate) mod plain_port;
 mod scan;
 mod scope;
 pub(crate) mod scripts;
+mod standby;
 mod statistics;
 mod tracking;
 mod transfer;

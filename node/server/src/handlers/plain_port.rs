@@ -1,6 +1,6 @@
 //! Commands without keys at the plain port, where the cluster is one server: over the shards of all nodes.
 
-use super::flush::{flush_end, no_leader};
+use super::flush::{flush_end, is_read_only, no_leader};
 use super::scope::{Scope, read_replica};
 use crate::node::Node;
 use crate::routing::forward::{Forwarded, Tried};
@@ -142,6 +142,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
         for (shard, answer) in join_all(flushed).await {
             let answer = answer.unwrap_or(Answer::Moved);
             match &answer {
+                answer if is_read_only(answer) => {}
                 // A migration is handing slots over.
                 Answer::Reply { reply: Reply::Error(_), .. } => continue,
                 Answer::Reply { reply, index } => {

@@ -54,6 +54,9 @@ pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, Strin
     let exports = &node.exports;
     match call {
         ExportCall::Open => return Ok(Reply::Bulk(export::encode(&exports.open().await?))),
+        ExportCall::OpenUnreplicated => {
+            return Ok(Reply::Bulk(export::encode(&exports.open_unreplicated().await?)));
+        }
         ExportCall::Read { id, shard, node, chunk } => {
             return Ok(exports
                 .read(id, ShardId(shard), node, chunk)

@@ -1,6 +1,6 @@
 //! The `WEIR` container, which the operator commands call.
 
-use super::{all_nodes, backup, bulk, host, info, transfer};
+use super::{all_nodes, backup, bulk, host, info, standby, transfer};
 use crate::node::Node;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,23 @@ use weir_admin::{Operation, Plan, Resources};
 use weir_cluster::admission::Refusal;
 use weir_cluster::credentials;
 use weir_command::error;
-use weir_command::request::weir::WeirCall;
+use weir_command::request::weir::{StandbyCall, WeirCall};
 use weir_membership::status::{self, MigrationProgress, Reporter, Vitals};
 use weir_migration::Phase;
 use weir_stream::Reply;
 
 pub(super) async fn execute(node: &Arc<Node>, call: WeirCall) -> Reply {
     match call {
-        WeirCall::Status => json(&backup::add_to_status(node, status::collect(reporter(node)).await)),
+        WeirCall::Status => {
+            let status = backup::add_to_status(node, status::collect(reporter(node)).await);
+            json(&standby::add_to_status(node, status))
+        }
+        WeirCall::Standby(StandbyCall::Call(message)) => {
+            node.standby.serve_call(&message).await.map_or_else(error, Reply::Bulk)
+        }
+        WeirCall::Standby(call) => {
+            standby::execute(node, call).await.map_or_else(error, |status| json(&status))
+        }
         WeirCall::Backup(call) => {
             backup::execute(node, call).await.map_or_else(error, |status| json(&status))
         }

@@ -117,6 +117,8 @@ pub(super) async fn start(mut member: Member, stop: &Arc<Stop>) -> Result<Arc<No
     let settings = node.settings.clone();
     credentials::follow_protected_mode(&node.peers, move || settings.protected_mode.on());
 
+    node.standby.check_at_start().await;
+
     // Open the shards, then start the tasks that need them.
     let mut replicas = Replicas::new(node.clone(), starter, registry, stop.clone());
     replicas.follow(&first_map).await?;
@@ -306,6 +308,8 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "checksums", node.checksums.clone().run());
     stop.run(env, "migrations", node.migrations.clone().run());
     stop.run(env, "archiver", node.archiver.clone().run());
+    stop.run(env, "standby", node.standby.clone().run());
+    stop.run(env, "demotion", watch::demotion(node.clone()));
     stop.run(env, "announce", wiring::announcer(node).run());
     stop.run(env, "subscriptions", node.publisher.clone().follow_map());
     stop.run(env, "subscriber counts", node.publisher.clone().follow_counts());

@@ -106,6 +106,10 @@ impl RpcHandler {
                 let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
                 node.exports.serve(&payload).await
             }
+            (Rpc::Standby, _) if from.verified => {
+                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
+                node.standby.serve_member(&payload).await
+            }
             (Rpc::Streams, _) if from.verified => {
                 let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
                 node.lister.serve(&payload).await

@@ -130,6 +130,18 @@ pub(super) async fn users(node: Arc<Node>) {
     }
 }
 
+/// Closes the applications' connections to the plain port when another cluster becomes the primary, as Sentinel does.
+/// They then look up the primary again.
+pub(super) async fn demotion(node: Arc<Node>) {
+    let mut changed = node.topology.changed();
+    let is_secondary = || node.topology.map().pairing.is_secondary();
+    while changed.wait_for(|_| !is_secondary()).await.is_ok()
+        && changed.wait_for(|_| is_secondary()).await.is_ok()
+    {
+        node.clients.kill_plain_port_applications();
+    }
+}
+
 /// Passes changes of the shared settings on to the services that do not read them on each use.
 pub(super) async fn settings(node: Arc<Node>) {
     let (mut changed, mut seen) = (node.topology.changed(), 0);

@@ -5,6 +5,8 @@ use crate::client::pause::Pause;
 use crate::control::announce::Announcer;
 use crate::control::metadata::MetadataClient;
 use crate::control::migration::MigrationLink;
+use crate::control::standby::StandbyHost;
+use crate::frontend::sentinel;
 use crate::listing::Lister;
 use crate::messaging::Publisher;
 use crate::messaging::hub::Hub;
@@ -112,6 +114,20 @@ pub(super) fn assemble(parts: Parts) -> Node {
             Box::pin(async move { _ = metadata.change_map(&command).await })
         }),
     });
+    let (view, plain) = (topology.clone(), settings.clone());
+    let plain_port = Box::new(move || sentinel::choose(&view.view(), plain.database_zero(), None));
+    let standby = weir_standby::Standby::new(weir_standby::Services {
+        env: env.clone(),
+        peers: peers.clone(),
+        topology: topology.clone(),
+        shards: shards.clone(),
+        clock: parts.stamp_clock.clone(),
+        users: acl.clone(),
+        settings: settings.clone(),
+        space_low: parts.wal.space_low(),
+        batch_bytes_max: config.batch_bytes_max,
+        host: Box::new(StandbyHost { metadata: metadata.clone(), tls: parts.tls.clone(), plain_port }),
+    });
     scripts.attach(&publisher);
     Node {
         identity: parts.identity,
@@ -145,6 +161,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         metadata,
         migrations,
         archiver,
+        standby,
         env,
         config,
         topology,

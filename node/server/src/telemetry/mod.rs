@@ -61,7 +61,7 @@ pub fn without_secrets(row: &Row, args: &[Bytes]) -> Vec<Bytes> {
                 }
             }
         }
-        "weir|backup" => shown.iter_mut().skip(3).for_each(|url| *url = REDACTED),
+        "weir|backup" | "weir|standby" => shown.iter_mut().skip(3).for_each(|url| *url = REDACTED),
         "migrate" => shown[1..].fill(REDACTED),
         _ => {}
     }

@@ -11,6 +11,7 @@ use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
 use weir_stream::delivery::DeliveryCommand;
 use weir_stream::receipt::Receipt;
+use weir_stream::transfer::{StandbyStep, Transfer};
 use weir_stream::{Batch, Command, Stamp};
 
 pub(crate) struct Draft {
@@ -38,8 +39,8 @@ impl Core {
 }
 
 impl Draft {
-    /// No submission is added once it holds `bytes_max`. It starts with the switch to the corrected rules, or with steps
-    /// of the clock, if the shard has not applied those.
+    /// No submission is added once it holds `bytes_max`. It starts with what the shard has yet to apply: the cluster's
+    /// standby role, and the switch to the corrected rules or steps of the clock.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
         let mut draft = Draft {
             nonce,
@@ -54,10 +55,14 @@ impl Draft {
             bytes: 0,
             bytes_max,
         };
-        let (rules, applied_ms) = {
+        let (rules, applied_ms, role) = {
             let state = core.lock();
-            (state.machine.rules(), state.machine.last_stamp_ms())
+            (state.machine.rules(), state.machine.last_stamp_ms(), state.machine.role())
         };
+        let wanted = core.services.get().map(|services| services.topology.map().pairing.shard_role);
+        if let Some(wanted) = wanted.filter(|wanted| wanted.epoch > role.epoch) {
+            draft.push_internal(Command::Transfer(Transfer::Standby(StandbyStep::SetRole(wanted))));
+        }
         if rules.is_corrected() {
             for (from_ms, to_ms) in core.clock.steps_between(applied_ms, draft.stamp.now_ms) {
                 draft.push_internal(Command::Delivery(Box::new(DeliveryCommand::ClockStepped {

@@ -356,6 +356,9 @@ fn failure(outcome: &Option<Answer>) -> Answer {
         Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index }) => {
             Answer::Reply { reply: Reply::Error(Refusal::NotOwned(*slot)), index: *index }
         }
+        Some(Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. }) => {
+            Answer::Reply { reply: Cause::ReadOnly.into(), index: 0 }
+        }
         // Nil: a version did not match, so nothing was written.
         Some(Answer::Moved | Answer::Reply { reply: Reply::NilArray, .. }) => Answer::Moved,
         Some(Answer::Busy | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) => Answer::Busy,

@@ -13,6 +13,7 @@ mod page;
 mod process;
 mod raft;
 mod shard;
+mod standby;
 mod streams;
 mod tls;
 mod wal;
@@ -32,6 +33,7 @@ pub(super) fn render(node: Option<&Node>) -> String {
         membership::metrics(node, &mut page);
         migration::metrics(node, &mut page);
         archive::metrics(node, &mut page);
+        standby::metrics(node, &mut page);
         wal::metrics(node, &mut page);
         disk::metrics(node, &mut page);
         blocks::metrics(node, &mut page);

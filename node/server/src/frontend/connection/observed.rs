@@ -59,7 +59,9 @@ impl Connection {
     /// Notes a call that took long. One that is meant to wait does not count, nor do the parts of a transaction.
     pub(super) fn note_slow(&self, about: &About, took: Duration) {
         // Bulk transfers are slow by design, and would push everything else out of the log.
-        let Some(row) = about.row.filter(|row| !matches!(row.name, "weir|export" | "weir|load")) else {
+        let Some(row) =
+            about.row.filter(|row| !matches!(row.name, "weir|export" | "weir|load" | "weir|standby"))
+        else {
             return;
         };
         let (settings, observe) = (&self.node.settings, &self.node.observe);

@@ -1,6 +1,5 @@
 //! One connection to the Sentinel port.
 
-use super::primary::Primary;
 use super::replies::Sentinel;
 use crate::client::inbox::Delivery;
 use crate::frontend::connection::subscriptions::{confirmation, pong};
@@ -21,6 +20,7 @@ use weir_command::{Control, Request, error, reply, table};
 use weir_env::BoxStream;
 use weir_env::time::{Duration, sleep};
 use weir_resp::{Decoder, Limits};
+use weir_standby::PlainPort;
 use weir_stream::{Reply, glob};
 
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -32,13 +32,17 @@ const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setn
 pub(super) struct Connection {
     node: Arc<Node>,
     session: Session,
-    primary: watch::Receiver<Option<Primary>>,
+    primary: watch::Receiver<Option<PlainPort>>,
     /// The old address in the next `+switch-master`.
-    previous: Option<Primary>,
+    previous: Option<PlainPort>,
 }
 
 impl Connection {
-    pub(super) fn new(node: Arc<Node>, session: Session, primary: watch::Receiver<Option<Primary>>) -> Self {
+    pub(super) fn new(
+        node: Arc<Node>,
+        session: Session,
+        primary: watch::Receiver<Option<PlainPort>>,
+    ) -> Self {
         node.metrics.connections_open.inc();
         let previous = primary.borrow().clone();
         Connection { node, session, primary, previous }

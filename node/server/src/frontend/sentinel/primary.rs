@@ -1,22 +1,18 @@
 //! Chooses the plain port that Sentinel clients are directed to.
 
 use weir_cluster::topology::View;
-use weir_raft::NodeId;
+use weir_standby::PlainPort;
 use weir_stream::Database;
-
-/// A plain port, which clients take for the master.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Primary {
-    pub(super) node: NodeId,
-    pub(super) host: String,
-    pub(super) port: u16,
-}
 
 /// Every plain port serves all data, so any live one is correct. The leader of `plain_database`, or else of database 1,
 /// saves a hop, and all nodes agree on it without storing anything.
 ///
 /// Returns `None` on a node that is cut off, so that its clients ask another sentinel.
-pub(super) fn choose(view: &View, plain_database: Database, current: Option<NodeId>) -> Option<Primary> {
+pub(crate) fn choose(
+    view: &View,
+    plain_database: Database,
+    current: Option<&PlainPort>,
+) -> Option<PlainPort> {
     let nodes = || view.map.nodes.iter().map(|node| node.number);
     let slot = plain_database.home_slot().or_else(|| Database::all().find_map(Database::home_slot))?;
     let shard = view.shard_of(slot)?.id;
@@ -24,10 +20,11 @@ pub(super) fn choose(view: &View, plain_database: Database, current: Option<Node
         Some(leader) => Some(leader.number),
         None if nodes().filter(|node| view.reachable(*node)).count() * 2 <= nodes().count() => return None,
         // Clients drop their connections at each change, so wait for the result of the election.
-        None => current,
+        None => current.and_then(|current| Some(view.map.node_by_id(current.id.as_bytes())?.number)),
     };
     preferred.into_iter().chain(nodes()).find_map(|node| {
-        Some(Primary { node, port: view.usable_plain_port(node)?, host: view.map.node(node)?.host.clone() })
+        let (port, node) = (view.usable_plain_port(node)?, view.map.node(node)?);
+        Some(PlainPort { id: node.id.clone(), host: node.host.clone(), port })
     })
 }
 
@@ -47,7 +44,10 @@ mod tests {
             (0..3)
                 .for_each(|id| topology.observe(ShardId(id), Leadership { term, leader, serving: None }, 1));
         };
-        let chosen = || choose(&topology.view(), Database::ZERO, Some(2)).map(|primary| primary.node);
+        let map = topology.map();
+        let current = PlainPort { id: map.node(2).unwrap().id.clone(), host: String::new(), port: 6379 };
+        let number = |port: PlainPort| map.node_by_id(port.id.as_bytes()).unwrap().number;
+        let chosen = || choose(&topology.view(), Database::ZERO, Some(&current)).map(number);
         elect(1, None);
         assert_eq!(chosen(), Some(2));
         elect(2, Some(3));

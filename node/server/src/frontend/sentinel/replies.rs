@@ -1,12 +1,12 @@
 //! SENTINEL and INFO, with the fields that client libraries read.
 
-use super::primary::Primary;
 use crate::handlers::bulk;
 use bytes::Bytes;
 use weir_cluster::map::NodeEntry;
 use weir_cluster::topology::View;
 use weir_command::error;
 use weir_command::facts::REDIS_VERSION;
+use weir_standby::PlainPort;
 use weir_stream::Reply;
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
@@ -17,7 +17,7 @@ const SUBCOMMANDS: &str =
 pub(super) struct Sentinel<'a> {
     pub(super) name: &'a str,
     pub(super) view: &'a View,
-    pub(super) primary: Option<Primary>,
+    pub(super) primary: Option<PlainPort>,
 }
 
 impl Sentinel<'_> {
@@ -60,7 +60,7 @@ impl Sentinel<'_> {
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\r\n# Sentinel\r\nsentinel_masters:{}\r\nsentinel_tilt:0\r\n",
             self.primary.iter().count()
         );
-        if let Some(Primary { host, port, .. }) = &self.primary {
+        if let Some(PlainPort { host, port, .. }) = &self.primary {
             let (name, sentinels) = (self.name, self.others().count() + 1);
             text += &format!(
                 "master0:name={name},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\r\n"
@@ -82,7 +82,7 @@ impl Sentinel<'_> {
 
     fn master(&self) -> Option<Reply> {
         let primary = self.primary.as_ref()?;
-        let mut fields = instance(self.name, self.view.map.node(primary.node)?, primary.port, "master");
+        let mut fields = instance(self.name, (&primary.id, &primary.host), primary.port, "master");
         let others = self.others().count();
         let epoch: u64 = self.view.map.shards.iter().map(|shard| self.view.leadership(shard.id).term).sum();
         fields.extend([
@@ -98,15 +98,15 @@ impl Sentinel<'_> {
     fn sentinel(&self, node: &NodeEntry, port: u16) -> Reply {
         let flags =
             if self.view.reachable(node.number) { "sentinel" } else { "s_down,sentinel,disconnected" };
-        let mut fields = instance(&node.id, node, port, flags);
+        let mut fields = instance(&node.id, (&node.id, &node.host), port, flags);
         // Vert.x needs an even number of fields.
         fields.push((bulk("voted-leader"), bulk("?")));
         Reply::Map(fields)
     }
 }
 
-fn instance(name: &str, node: &NodeEntry, port: u16, flags: &str) -> Vec<(Reply, Reply)> {
+fn instance(name: &str, (id, host): (&str, &str), port: u16, flags: &str) -> Vec<(Reply, Reply)> {
     let port = port.to_string();
-    let fields = [("name", name), ("ip", &node.host), ("port", &port), ("runid", &node.id), ("flags", flags)];
+    let fields = [("name", name), ("ip", host), ("port", &port), ("runid", id), ("flags", flags)];
     fields.into_iter().map(|(name, value)| (bulk(name), bulk(value))).collect()
 }

@@ -85,7 +85,8 @@ pub(super) fn slots_for(roles: &Roles<'_>) -> Reply {
         row.followers
             .retain(|follower| follower.is_replica_port || !in_both_roles.contains(&follower.node.number));
     }
-    Reply::Array(first.iter().chain(&rows).chain(&last).map(Row::reply).collect())
+    let is_read_only = view.map.pairing.is_read_only();
+    Reply::Array(first.iter().chain(&rows).chain(&last).map(|row| row.reply(is_read_only)).collect())
 }
 
 /// Moves each leader's first slot into a row without replicas.
@@ -125,10 +126,12 @@ impl<'v> Row<'v> {
         Row { range: SlotRange { first: slot, last: slot }, leader: self.leader, followers: Vec::new() }
     }
 
-    fn reply(&self) -> Reply {
+    /// A client with seeds of a primary and its standby tells them apart by the metadata of an address.
+    fn reply(&self, is_read_only: bool) -> Reply {
+        let metadata = if is_read_only { vec![bulk("weir-read-only"), bulk("yes")] } else { Vec::new() };
         let address = |endpoint: &Endpoint<'_>| {
             let (host, port) = (bulk(endpoint.node.host.clone()), Reply::Int(i64::from(endpoint.port)));
-            Reply::Array(vec![host, port, bulk(endpoint.id()), Reply::Array(Vec::new())])
+            Reply::Array(vec![host, port, bulk(endpoint.id()), Reply::Array(metadata.clone())])
         };
         let bounds = [self.range.first, self.range.last].map(|slot| Reply::Int(i64::from(slot.0)));
         let addresses = std::iter::once(&self.leader).chain(&self.followers).map(address);

@@ -1,0 +1,25 @@
+//! Metrics of standby replication.
+
+use super::page::Page;
+use crate::node::Node;
+use weir_admin::StandbyRole;
+
+pub(super) fn metrics(node: &Node, page: &mut Page) {
+    let status = node.standby.status();
+    let role = status.as_ref().map_or(StandbyRole::Detached, |status| status.role).name();
+    let help = "Always 1; the label holds the cluster's role in standby replication.";
+    page.gauge("weir_standby_role", help, &[("role", &role)], true);
+    let lag_ms = status.as_ref().map_or(0, |status| node.standby.lag_ms(status));
+    let help = "Age of the oldest write that the standby may lack, which is what would be lost now; 0 without a standby.";
+    page.gauge("weir_standby_lag_seconds", help, &[], lag_ms as f64 / 1000.0);
+    let help = "Whether the other cluster of the pair has replied to this node in the last few seconds.";
+    page.gauge("weir_standby_connected", help, &[], status.is_some_and(|status| status.peer_role.is_some()));
+
+    let counters = node.standby.metrics();
+    let help = "Changes that this node has sent to a standby.";
+    page.counter("weir_standby_sent_bytes_total", help, &[], counters.sent_bytes.get());
+    let help = "Changes that this node has received from a primary.";
+    page.counter("weir_standby_received_bytes_total", help, &[], counters.received_bytes.get());
+    let help = "Times that this node has compared slots with a primary, as after a failover or a long break.";
+    page.counter("weir_standby_resyncs_total", help, &[], counters.resyncs.get());
+}

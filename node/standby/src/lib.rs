@@ -1,0 +1,39 @@
+//! Replication from a primary cluster to its standby, and the switchover between them (`docs/adr/0045-standby.md`).
+//!
+//! ```text
+//! data:   primary's leader (source) <- link <- standby's leader (feed) -> the standby's log
+//! roles:  each node tells the other cluster its position (exchange) -> roles -> cluster map -> each shard's log
+//! ```
+//!
+//! All lasting state is in the two cluster maps and the shards' logs, so any node can continue the work.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `service` | the interface to the node, and the replies to the other cluster |
+//! | `operations`, `status` | `start`, `stop`, `promote` and `abort`; what an operator sees |
+//! | `exchange` | contacts the other cluster every second, and acts on its position |
+//! | `leader`, `feed` | a shard leader's duties; pulls the changes of some slots |
+//! | `source` | the primary's end of a feed |
+//! | `progress` | how far the data has arrived in all shards |
+//! | `link`, `context` | calls to the other cluster; the node's services |
+//! | `roles`, `protocol` | the changes of role, as pure functions; the messages |
+
+#![forbid(unsafe_code)]
+
+mod context;
+mod exchange;
+mod feed;
+mod leader;
+mod link;
+mod operations;
+mod progress;
+mod protocol;
+mod roles;
+mod service;
+mod source;
+mod status;
+
+pub use context::{Host, Metrics, Services};
+pub use operations::Operation;
+pub use protocol::PlainPort;
+pub use service::Standby;

@@ -1,0 +1,208 @@
+//! A connection to the other cluster, as one of its clients. No error names an address or a credential.
+
+use crate::context::Context;
+use crate::protocol::{Call, Request, decode, encode};
+use bytes::Bytes;
+use futures_util::future::select_ok;
+use serde::de::DeserializeOwned;
+use std::sync::atomic::Ordering;
+use weir_cluster::map::pairing::Remote;
+use weir_env::BoxStream;
+use weir_env::time::{Duration, timeout};
+use weir_resp::{Connection, ErrorKind, Value};
+use weir_tls::Reason;
+
+/// A node that sends nothing for this long has failed. It replies within half of that, even if it is busy.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A request is small, except for a page of an inventory.
+const SEND_MAX: Duration = Duration::from_secs(30);
+const REPLY_BYTES_MAX: usize = 1 << 30;
+
+const NO_ADDRESS: &str = "ERR no address of the other cluster is known: run `weir standby start`";
+
+pub(crate) struct Link<'a> {
+    context: &'a Context,
+    /// With the position of its address, and the settings that it was opened with.
+    open: Option<(Connection<BoxStream>, usize, Remote)>,
+}
+
+impl<'a> Link<'a> {
+    pub(crate) fn new(context: &'a Context) -> Link<'a> {
+        Link { context, open: None }
+    }
+
+    /// Calls one node. After a transient error, the node's next connection uses the next address.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &mut self,
+        remote: &Remote,
+        request: Request,
+    ) -> Result<T, String> {
+        let payload = encode(&Call { to: remote.cluster_id.clone(), request });
+        decode(&self.send(remote, &payload).await?)
+    }
+
+    /// As [`Link::call`], but tries each address until one does not fail transiently.
+    pub(crate) async fn call_any<T: DeserializeOwned>(
+        &mut self,
+        remote: &Remote,
+        request: Request,
+    ) -> Result<T, String> {
+        let payload = encode(&Call { to: remote.cluster_id.clone(), request });
+        let mut result = self.send(remote, &payload).await;
+        for _ in 1..remote.addresses().len() {
+            if result.as_ref().is_err_and(|error| is_transient(error)) {
+                result = self.send(remote, &payload).await;
+            }
+        }
+        decode(&result?)
+    }
+
+    /// Uses another node from now on.
+    pub(crate) fn move_on(&mut self) {
+        if let Some((_, at, _)) = self.open.take() {
+            self.skip_address(at);
+        }
+    }
+
+    /// Sends an encoded [`Call`].
+    pub(crate) async fn send(&mut self, remote: &Remote, payload: &[u8]) -> Result<Bytes, String> {
+        // Taken out, so that a cancelled call leaves no unread reply behind.
+        let open = self.open.take().filter(|(_, _, opened)| opened == remote);
+        let at = open.as_ref().map_or_else(|| self.context.address.load(Ordering::Relaxed), |(_, at, _)| *at);
+        let called = async {
+            let mut connection = match open {
+                Some((connection, ..)) => connection,
+                None => self.connect(remote, at).await?,
+            };
+            let reply = exchange(&mut connection, &[b"WEIR", b"STANDBY", b"CALL", payload]).await?;
+            Ok::<_, String>((connection, reply))
+        };
+        let (connection, reply) = called.await.inspect_err(|error| {
+            if is_transient(error) {
+                self.skip_address(at);
+            }
+        })?;
+        self.open = Some((connection, at, remote.clone()));
+        Ok(reply)
+    }
+
+    fn skip_address(&self, at: usize) {
+        // Another link may have moved on already.
+        let _ = self.context.address.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    async fn connect(&self, remote: &Remote, at: usize) -> Result<Connection<BoxStream>, String> {
+        let addresses = remote.addresses();
+        let address = *addresses.get(at % addresses.len().max(1)).ok_or(NO_ADDRESS)?;
+        connect(self.context, remote, address).await
+    }
+}
+
+/// Sends one encoded [`Call`] to `address`, on a connection of its own.
+pub(crate) async fn call_at(
+    context: &Context,
+    remote: &Remote,
+    address: &str,
+    payload: &[u8],
+) -> Result<Bytes, String> {
+    exchange(&mut connect(context, remote, address).await?, &[b"WEIR", b"STANDBY", b"CALL", payload]).await
+}
+
+/// Checks that some address replies to `request`. Tries all at once, to finish while its own caller still waits.
+pub(crate) async fn reach_any(context: &Context, remote: &Remote, request: Request) -> Result<(), String> {
+    let call = encode(&Call { to: remote.cluster_id.clone(), request });
+    let calls =
+        remote.addresses().into_iter().map(|address| Box::pin(call_at(context, remote, address, &call)));
+    let calls: Vec<_> = calls.collect();
+    if calls.is_empty() {
+        return Err(NO_ADDRESS.to_owned());
+    }
+    timeout(SILENCE_MAX * 2 / 3, select_ok(calls)).await.map_err(|_| unreachable("timed out"))?.map(drop)
+}
+
+pub(crate) fn is_transient(error: &str) -> bool {
+    error.starts_with("TRYAGAIN ")
+}
+
+async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Connection<BoxStream>, String> {
+    let dial = async {
+        let stream =
+            context.node.env.net.connect(address).await.map_err(|error| unreachable(error.kind()))?;
+        if !remote.tls {
+            return Ok(stream);
+        }
+        let dialer = context.node.host.dialer().ok_or(
+            "ERR a rediss:// link needs TLS on both clusters: set tls-port, and a tls-ca-cert-file that trusts the \
+             other cluster",
+        )?;
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        dialer.connect(stream, host).await.map_err(|error| tls_failure(error.reason))
+    };
+    let stream = timeout(SILENCE_MAX, dial).await.map_err(|_| unreachable("timed out"))??;
+    let mut connection = Connection::new(stream).read_bytes(256 << 10).reply_bytes_max(REPLY_BYTES_MAX);
+    if let Some((user, password)) = &remote.login {
+        exchange(&mut connection, &[b"AUTH", user.as_bytes(), password.as_bytes()]).await?;
+    }
+    Ok(connection)
+}
+
+async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> Result<Bytes, String> {
+    // If the write fails, the read reports why: the server may have sent its reason before it closed.
+    let _ = timeout(SEND_MAX, connection.send(command)).await.map_err(|_| unreachable("timed out"))?;
+    loop {
+        match connection.try_receive() {
+            Ok(Some(Value::Simple(bytes) | Value::Bulk(bytes))) => return Ok(bytes),
+            Ok(Some(Value::Error(text))) => return Err(error_reply(&String::from_utf8_lossy(&text))),
+            Ok(None) => {}
+            _ if weir_tls::is_alert(&connection.input) => {
+                return Err(unreachable("it expects TLS, so use rediss://"));
+            }
+            _ => return Err(unreachable("the port does not speak the Redis protocol")),
+        }
+        if let Err(error) =
+            timeout(SILENCE_MAX, connection.fill()).await.map_err(|_| unreachable("timed out"))?
+        {
+            let tls = weir_tls::Error::of_io(&error.into_io());
+            return Err(
+                tls.map_or_else(|| unreachable("the connection was closed"), |tls| tls_failure(tls.reason))
+            );
+        }
+    }
+}
+
+fn unreachable(why: impl std::fmt::Display) -> String {
+    format!("TRYAGAIN cannot reach the other cluster ({why}): check its nodes, the network and the addresses")
+}
+
+fn tls_failure(reason: Reason) -> String {
+    unreachable(match reason {
+        Reason::UntrustedCertificate => "tls-ca-cert-file does not trust its certificate",
+        Reason::WrongName => "its certificate does not have the name in the address",
+        Reason::Refused => "it does not trust this cluster's certificate",
+        Reason::Expired => "a certificate has expired",
+        _ => "the TLS handshake failed",
+    })
+}
+
+/// Replaces the errors that repeat a part of the request.
+fn error_reply(reply: &str) -> String {
+    let problem = match reply.split(' ').next().unwrap_or_default() {
+        "NOAUTH" | "WRONGPASS" => {
+            "the other cluster rejects the user or password: run `weir standby start` with the right ones"
+        }
+        "NOPERM" => "the link's user lacks permissions on the other cluster: grant it +weir|standby ~*",
+        "DENIED" => "the other cluster is in protected mode: set a password there",
+        _ if ErrorKind::of(reply) == ErrorKind::UnknownCommand
+            || reply.starts_with("ERR unknown subcommand") =>
+        {
+            "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
+             or use `weir import --follow` for Redis"
+        }
+        _ if ErrorKind::of(reply) == ErrorKind::TooManyClients => {
+            return unreachable("it has too many clients");
+        }
+        "ERR" | "TRYAGAIN" => return reply.to_owned(),
+        _ => return format!("TRYAGAIN the other cluster replied {reply}"),
+    };
+    format!("ERR {problem}")
+}
