@@ -10,6 +10,7 @@ use crate::topology::{Topology, is_standalone};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -24,6 +25,11 @@ const MAP_PAUSE: Duration = Duration::from_millis(100);
 /// How often to check for new nodes. An idle client must learn of them before the nodes that it knows are removed.
 const DISCOVER_EVERY: Duration = Duration::from_secs(1);
 
+/// How long to wait for the map of a primary once that of a standby has arrived.
+const PRIMARY_WAIT: Duration = Duration::from_secs(1);
+/// How long a server without a slot map counts as a standby after it has replied `READONLY`.
+const READ_ONLY_FOR: Duration = Duration::from_secs(2);
+
 /// The addresses that gave no slot map, with the reasons.
 type Failures = Vec<(Arc<str>, OpenError)>;
 
@@ -33,6 +39,8 @@ pub(crate) struct Router {
     pub(crate) topology: RwLock<Topology>,
     seeds: Vec<Arc<str>>,
     contacts: Mutex<Contacts>,
+    /// When each address last replied `READONLY`.
+    read_only: Mutex<BTreeMap<Arc<str>, Instant>>,
     map_wanted: Arc<Notify>,
 }
 
@@ -47,6 +55,7 @@ impl Router {
             topology: RwLock::new(Topology::empty()),
             contacts: Mutex::new(Contacts::new(&seeds)),
             seeds,
+            read_only: Mutex::default(),
             map_wanted: Arc::default(),
             options,
         });
@@ -88,6 +97,13 @@ impl Router {
         if owner.as_ref() != Some(addr) {
             self.topology.write().moved(slot, addr);
         }
+    }
+
+    /// Records that `addr` has refused a write with `READONLY`.
+    pub(crate) fn refused_write(&self, addr: &Arc<str>) {
+        let mut read_only = self.read_only.lock();
+        read_only.retain(|_, at| at.elapsed() < READ_ONLY_FOR);
+        read_only.insert(addr.clone(), Instant::now());
     }
 
     fn below(&self, end: usize) -> usize {
@@ -148,7 +164,7 @@ impl Router {
         Ok(())
     }
 
-    /// Refreshes the slot map only if a node has appeared or failed. Otherwise the reply, which may come from
+    /// Refreshes the slot map only if a node has appeared or failed, or after a switchover. Otherwise the reply, which may come from
     /// an isolated node, must not replace routes that work.
     async fn discover(&self) -> Result<(), Failures> {
         if self.topology.read().ids().is_empty() {
@@ -156,7 +172,14 @@ impl Router {
         }
         let (map, failures) = self.fetch_map().await?;
         let appeared = self.contacts.lock().update(&map);
-        if appeared || failures.iter().any(|(addr, _)| self.topology.read().nodes().contains(addr)) {
+        let switched = {
+            let current = self.topology.read();
+            current.is_read_only != map.is_read_only || current.is_of_other_cluster(&map)
+        };
+        if appeared
+            || switched
+            || failures.iter().any(|(addr, _)| self.topology.read().nodes().contains(addr))
+        {
             self.use_map(map);
         }
         Ok(())
@@ -188,23 +211,37 @@ impl Router {
     }
 
     /// Asks the candidates with staggered starts. Returns the first slot map and the failures before it. A map
-    /// that seems to be another cluster's is the last resort.
+    /// that seems to be another cluster's is the last resort, unless this cluster is read-only and the other is a seed.
+    /// The client never leaves a cluster for a standby, whose reads would be stale.
     async fn fetch_map(&self) -> Result<(Topology, Failures), Failures> {
         let addrs = self.candidates();
         self.nodes.retain(&addrs);
         let mut addrs = addrs.into_iter();
         let mut asked = FuturesUnordered::new();
-        let (mut failures, mut foreign) = (Vec::new(), None);
+        let (mut failures, mut foreign, mut read_only) = (Vec::new(), None, None::<(Topology, Instant)>);
         loop {
-            if let Some(addr) = addrs.next() {
+            if read_only.is_some()
+                && let Some((_, map)) = foreign.take_if(|(addr, _)| self.seeds.contains(addr))
+            {
+                return Ok((map, failures));
+            } else if let Some(addr) = addrs.next() {
                 asked.push(async move { self.ask_map(addr.clone()).await.map(|map| (addr, map)) });
-            } else if asked.is_empty() {
-                let Some(map) = foreign else { return Err(failures) };
+            } else if asked.is_empty()
+                || read_only.as_ref().is_some_and(|(_, at)| at.elapsed() > PRIMARY_WAIT)
+            {
+                let last_resort = read_only.map(|(map, _)| map).or_else(|| foreign.map(|(_, map)| map));
+                let Some(map) = last_resort else { return Err(failures) };
                 return Ok((map, failures));
             }
             match timeout(NEXT_NODE_AFTER, asked.next()).await {
+                Ok(Some(Ok((_, map)))) if map.is_read_only => {
+                    let current = self.topology.read();
+                    if current.is_read_only || !current.is_of_other_cluster(&map) {
+                        read_only.get_or_insert_with(|| (map, Instant::now()));
+                    }
+                }
                 Ok(Some(Ok((addr, map)))) if self.contacts.lock().is_foreign(&addr, &map) => {
-                    foreign = Some(map)
+                    foreign = Some((addr, map))
                 }
                 Ok(Some(Ok((_, map)))) => return Ok((map, failures)),
                 Ok(Some(Err(failure))) => failures.push(failure),
@@ -229,7 +266,12 @@ impl Router {
                 }
             };
             match replies.pop() {
-                Some(reply) if is_standalone(&reply) => Ok(Topology::single(&addr)),
+                Some(reply) if is_standalone(&reply) => {
+                    let mut map = Topology::single(&addr);
+                    map.is_read_only =
+                        self.read_only.lock().get(&addr).is_some_and(|at| at.elapsed() < READ_ONLY_FOR);
+                    Ok(map)
+                }
                 Some(Value::Error(text)) => {
                     Err(OpenError::Later(String::from_utf8_lossy(&text).into_owned()))
                 }

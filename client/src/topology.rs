@@ -18,6 +18,8 @@ pub(crate) struct Topology {
     ids: BTreeMap<Arc<str>, Bytes>,
     /// The first slot of each row of `CLUSTER SLOTS`, sorted.
     starts: Vec<u16>,
+    /// The cluster is a standby, or is handing over to one.
+    pub(crate) is_read_only: bool,
 }
 
 impl Topology {
@@ -28,6 +30,7 @@ impl Topology {
             nodes: Vec::new(),
             ids: BTreeMap::new(),
             starts: Vec::new(),
+            is_read_only: false,
         }
     }
 
@@ -74,6 +77,7 @@ impl Topology {
                 if let Some(id) = node.get(2).and_then(Value::bytes) {
                     map.ids.insert(addr.into(), Bytes::copy_from_slice(id));
                 }
+                map.is_read_only |= node.get(3).is_some_and(is_marked_read_only);
                 if at == 0 {
                     map.owners[usize::from(first)..=usize::from(last)].fill(index);
                 }
@@ -117,6 +121,12 @@ impl Topology {
         &self.ids
     }
 
+    /// Returns `true` if the two maps have no node in common, although both list IDs.
+    pub(crate) fn is_of_other_cluster(&self, other: &Topology) -> bool {
+        let is_shared = |id| other.ids.values().any(|theirs| theirs == id);
+        !self.ids.is_empty() && !other.ids.is_empty() && !self.ids.values().any(is_shared)
+    }
+
     /// Records a slot's leader after a redirect or a successful call.
     pub(crate) fn moved(&mut self, slot: u16, addr: &str) {
         let index = self.index_of(addr);
@@ -129,6 +139,11 @@ impl Topology {
     pub(crate) fn serves_nothing(&self) -> bool {
         self.owners.iter().all(|owner| *owner == NOBODY)
     }
+}
+
+/// The metadata of an address is a flat list of names and values.
+fn is_marked_read_only(metadata: &Value) -> bool {
+    metadata.items().iter().step_by(2).any(|name| name.bytes().is_some_and(|name| name == "weir-read-only"))
 }
 
 /// Returns `true` if this reply to `CLUSTER SLOTS` comes from a standalone server or a plain port.
