@@ -5,6 +5,7 @@ mod config;
 pub(crate) mod liveness;
 mod machine;
 pub(crate) mod membership;
+mod pair;
 mod transfers;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
@@ -57,6 +58,10 @@ pub(crate) struct Cluster {
     pub(crate) world: World,
     pub(crate) machines: Vec<Rc<Machine>>,
     pub(crate) config: ClusterConfig,
+    /// The cluster that [`Self::map`] and [`Self::leader_of`] refer to, if there are two.
+    pub(crate) active_side: usize,
+    /// The first machine of the second cluster.
+    second_from: usize,
     /// The `--cluster` list of the initial members.
     founders: String,
     election_timeout_max: Duration,
@@ -116,6 +121,8 @@ impl Cluster {
             world,
             machines,
             config: cluster.clone(),
+            active_side: 0,
+            second_from: usize::MAX,
             founders,
             election_timeout_max: Duration::from_millis(election_timeout_max),
             logs: BTreeMap::new(),
@@ -158,10 +165,7 @@ impl Cluster {
 
     /// The newest cluster map of the running nodes.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
-        self.running()
-            .map(|node| node.topology.view().map.clone())
-            .max_by_key(|map| map.epoch)
-            .unwrap_or_default()
+        self.map_of(self.active_side)
     }
 
     /// `host:port` of a node, for clients.
@@ -203,13 +207,7 @@ impl Cluster {
 
     /// The machine whose replica leads `shard`, in the highest term if several think so.
     pub(crate) fn leader_of(&self, shard: u32) -> Option<usize> {
-        let leads = (0..self.machines.len()).filter_map(|index| {
-            let replica = self.node(index)?.shards.get(ShardId(shard))?;
-            let status = replica.group().status();
-            let status = status.borrow();
-            status.is_leader.then_some((status.term, index))
-        });
-        leads.max().map(|(_, index)| index)
+        self.leader_in(self.active_side, shard)
     }
 
     /// A machine whose replica does not lead `shard`.
@@ -243,7 +241,7 @@ impl Cluster {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
-                let (group, status) = (replica.id().0, replica.group().status());
+                let (group, status) = (self.group_of(index, &replica), replica.group().status());
                 let status = status.borrow();
                 if !status.is_leader {
                     continue;
@@ -271,15 +269,15 @@ impl Cluster {
             let life = self.machines[index].starts.get();
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
-                let (shard, applied) = (replica.id().0, replica.applied());
+                let (shard, applied) = (self.group_of(index, &replica), replica.applied());
                 let group = replica.group();
                 let marks = {
                     let status = group.status();
                     let status = status.borrow();
                     Marks { term: status.term, snapshot: status.snapshot, applied }
                 };
-                let log =
-                    node.dir.read(|stored| stored.local.replicas.get(&shard).map(|replica| replica.log));
+                let id = replica.id().0;
+                let log = node.dir.read(|stored| stored.local.replicas.get(&id).map(|replica| replica.log));
                 if self.logs.insert((index, shard), log) != Some(log) {
                     self.watermarks.forget(index, shard);
                 }
@@ -388,7 +386,7 @@ impl Cluster {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
-                let shard = replica.id().0;
+                let shard = self.group_of(index, &replica);
                 if self.compared_at.get(&shard).is_none_or(|at| now >= *at + self.compare_every) {
                     places.entry((shard, replica.applied())).or_default().push((index, replica));
                 }
@@ -404,7 +402,7 @@ impl Cluster {
     }
 
     fn hash(&mut self, index: usize, replica: &ShardHandle) -> Result<(), String> {
-        let (shard, applied) = (replica.id().0, replica.applied());
+        let (shard, applied) = (self.group_of(index, replica), replica.applied());
         if self.hashed.insert((index, shard), applied) == Some(applied) {
             return Ok(());
         }
@@ -437,7 +435,7 @@ impl Cluster {
             for replica in node.shards.all() {
                 let last = replica.group().status().borrow().last_index;
                 let progress = Progress { last, applied: replica.applied() };
-                all.entry(replica.id().0).or_default().push((index, progress));
+                all.entry(self.group_of(index, &replica)).or_default().push((index, progress));
             }
         }
         all

@@ -33,11 +33,14 @@ pub(crate) mod one_identity_per_raft_id;
 pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
+pub(crate) mod one_primary_at_a_time;
+pub(crate) mod pair;
 pub(crate) mod pauses_hold;
 pub(crate) mod pending_is_bounded;
 pub(crate) mod pending_is_settled;
 pub(crate) mod polls_are_fresh;
 pub(crate) mod polls_are_seen;
+pub(crate) mod promotions_keep_writes;
 pub(crate) mod queue;
 pub(crate) mod rates_hold;
 pub(crate) mod ready_jobs_are_delivered;
@@ -53,7 +56,10 @@ pub(crate) mod settings_converge;
 pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
 pub(crate) mod stale_copies_are_fenced;
+pub(crate) mod standby_converges;
+pub(crate) mod standby_shows_whole_transactions;
 pub(crate) mod surface;
+pub(crate) mod switchovers_repeat_no_timer;
 pub(crate) mod time_follows_clocks;
 pub(crate) mod timers_fire_once;
 pub(crate) mod trims_are_exact;
@@ -68,7 +74,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 65] = [
+pub(crate) const WORDS: [(&str, &str); 70] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -192,6 +198,17 @@ pub(crate) const WORDS: [(&str, &str); 65] = [
         drills::EXPIRY_PAUSES_PER_DATABASE,
         "an import pauses expiry only in the databases that it follows, until it ends",
     ),
+    (
+        one_primary_at_a_time::NAME,
+        "a primary and its standby never both take writes, unless promoted by force",
+    ),
+    (
+        promotions_keep_writes::NAME,
+        "a switchover loses no write, and a forced promotion only those after its reported moment",
+    ),
+    (switchovers_repeat_no_timer::NAME, "a timer fires on one cluster of a pair only"),
+    (standby_shows_whole_transactions::NAME, "a reader of a standby never sees half of a transaction"),
+    (standby_converges::NAME, "every operation on a pair ends, and the standby then equals the primary"),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

@@ -11,6 +11,8 @@ pub(crate) enum Example {
     Variants,
     /// Three nodes on one machine whose leaders are killed in turn.
     OneMachine,
+    /// A cluster stretched over three regions, compared with a cluster and its standby.
+    Standby,
 }
 
 impl Example {
@@ -20,6 +22,7 @@ impl Example {
             Self::ThreeZones => include_str!("../../examples/three-zones.toml"),
             Self::Variants => include_str!("../../examples/variants.toml"),
             Self::OneMachine => include_str!("../../examples/one-machine.toml"),
+            Self::Standby => include_str!("../../examples/standby.toml"),
         }
     }
 }

@@ -120,6 +120,9 @@ pub(crate) struct Figures {
     pub(crate) all_appends: Spread,
     pub(crate) writes: Writes,
     pub(crate) runs_with_loss: usize,
+    /// Runs in which the standby was promoted by force.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) promotions: usize,
     /// Rejected appends by error code.
     pub(crate) rejections: BTreeMap<String, u64>,
     /// The released names of three fields of `writes`.
@@ -150,6 +153,7 @@ impl Figures {
         for run in runs {
             sums.writes += run.writes;
             sums.runs_with_loss += usize::from(run.writes.lost > 0);
+            sums.promotions += usize::from(run.promoted);
             sums.entries += run.handled;
             sums.unhandled += run.unhandled;
             sums.syncs_per_second += run.syncs / runs.len() as f64;

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 81] = [
+const TOPICS: [(&str, &str); 86] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -64,6 +64,11 @@ const TOPICS: [(&str, &str); 81] = [
     ("one_owner_per_slot", "sharding"),
     ("migrations_leave_nothing", "sharding"),
     ("restores_are_exact", "durability"),
+    ("one_primary_at_a_time", "standby"),
+    ("promotions_keep_writes", "standby"),
+    ("switchovers_repeat_no_timer", "standby"),
+    ("standby_shows_whole_transactions", "standby"),
+    ("standby_converges", "standby"),
     ("heals_in_time", "recovery"),
     ("shards_serve_soon", "recovery"),
     ("replicas_converge", "recovery"),
@@ -100,13 +105,13 @@ fn bugs(name: &str) -> Vec<&'static str> {
 
 /// The table, for people.
 pub(crate) fn table() -> String {
-    let mut out = format!("{:<28}{:<14}{}\n", "invariant", "topic", "description");
+    let mut out = format!("{:<34}{:<14}{}\n", "invariant", "topic", "description");
     for (name, topic) in TOPICS {
         let by = match bugs(name).as_slice() {
             [] => "no planted bug; covered by unit tests".to_owned(),
             some => format!("detects: {}", some.join(", ")),
         };
-        out.push_str(&format!("{name:<28}{topic:<14}{}\n{:42}{by}\n", in_words(name), ""));
+        out.push_str(&format!("{name:<34}{topic:<14}{}\n{:48}{by}\n", in_words(name), ""));
     }
     let shared = weir_checker::check::ALL.len();
     out.push_str(&format!(
@@ -131,7 +136,7 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "drills", "keyed", "queue", "search"].contains(&name.as_str()) {
+                if !["mod", "drills", "keyed", "pair", "queue", "search"].contains(&name.as_str()) {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }

@@ -1,6 +1,6 @@
 //! Executes scenarios and presents the results.
 //!
-//! [`full_cluster`], [`raft`] and [`wal`] run one seed on the calling thread and return a [`Verdict`].
+//! [`full_cluster`], [`standby`], [`raft`] and [`wal`] run one seed on the calling thread and return a [`Verdict`].
 //! [`single`] wraps that for the command line. [`explore`], [`shrink`], [`meta`] and [`planted`] need many runs
 //! and start one child process for each, through [`subprocess`].
 
@@ -15,6 +15,7 @@ pub(crate) mod planted;
 mod raft;
 pub(crate) mod shrink;
 pub(crate) mod single;
+mod standby;
 pub(crate) mod subprocess;
 mod verdict;
 mod wal;
@@ -44,6 +45,7 @@ pub(crate) fn run(scenario: Scenario, seed: u64, bug: Option<Bug>, options: Opti
             run_plan(&plan, options)
         }
         None => timed(|| match scenario {
+            Scenario::Standby => standby::run(seed, bug, options),
             Scenario::Wal => wal::run(seed, bug, options),
             _ => raft::run(seed, bug, options, scenario == Scenario::Power),
         }),

@@ -57,6 +57,7 @@ impl Bug {
             ServerBug::NoFence => Scenario::StaleCopy,
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Reshard,
             ServerBug::RepeatLoadStep => Scenario::Restore,
+            ServerBug::TwoPrimaries | ServerBug::HalfTransaction => Scenario::Standby,
             ServerBug::UnsyncedManifest | ServerBug::DeleteReferencedFile => Scenario::ColdStreams,
             ServerBug::IgnoreUnnamedKeys | ServerBug::ForgetDatabase => Scenario::Databases,
             ServerBug::LoseDeadLetter
@@ -154,6 +155,8 @@ impl Bug {
             ServerBug::ExpiryByClock => &["ends_in_time"],
             ServerBug::ForgetAGroup => &["surface"],
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
+            ServerBug::TwoPrimaries => &["one_primary_at_a_time"],
+            ServerBug::HalfTransaction => &["standby_shows_whole_transactions"],
             ServerBug::IgnoreUnnamedKeys => &["databases_act_as_servers"],
             ServerBug::ForgetDatabase => &["equal_state_at_equal_index", "databases_act_as_servers"],
             ServerBug::RepeatLoadStep => &["restores_are_exact"],

@@ -1,6 +1,6 @@
 //! Scenarios, one per file. Each generates a [`Plan`] of clients, settings and faults from a seed.
 //!
-//! Nothing runs here. `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
+//! Nothing runs here. `standby`, `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
 
 mod all_features;
 mod blocking;
@@ -147,6 +147,8 @@ pub(crate) enum Scenario {
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
+    /// Two clusters: switchovers, aborts, forced promotions and resharding, while nodes and the link fail.
+    Standby,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,
     /// Raft alone, with durability everysec or os, while nodes lose power.
@@ -235,7 +237,7 @@ impl Scenario {
             Self::Retries => retries::draw,
             Self::Keys => keys::draw,
             Self::AllFeatures => all_features::draw,
-            Self::Raft | Self::Power | Self::Wal => return None,
+            Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);
         Some(plan)

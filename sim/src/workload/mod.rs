@@ -15,6 +15,7 @@ mod false_waker;
 mod keyed;
 mod leaseholder;
 mod overwriter;
+pub(crate) mod pair;
 mod pipeliner;
 mod poller;
 mod prober;

@@ -55,6 +55,44 @@ fn variant(name: &str, rest: &str) -> String {
     format!("[[variant]]\nname = \"{name}\"\n{rest}\n")
 }
 
+#[test]
+fn a_standby_is_faster_than_a_stretched_cluster_and_loses_its_last_writes() {
+    let spec = r#"
+runs = 1
+seconds = 4
+[cluster]
+nodes = [{ name = "e", zone = "east" }, { name = "c", zone = "central" }, { name = "w", zone = "west" }]
+shards = 1
+[network]
+rtt-ms = 1
+between = [
+    { zones = ["east", "central"], rtt-ms = 40 },
+    { zones = ["west", "central"], rtt-ms = 40 },
+    { zones = ["east", "west"], rtt-ms = 80 },
+]
+[disk]
+p50-ms = 0.5
+[load]
+producers = 1
+rate = 100
+consumers = 1
+streams = 1
+zones = ["east"]
+"#;
+    let variants = variant("stretched", "")
+        + &variant("pair", "nodes = [\"e\"]\nstandby = [\"w\"]\npromote-after-s = 0.5");
+    let Report { text, json, .. } =
+        report(0, &format!("{spec}{}{variants}", fault(3.0, "power-off", "zone = \"east\"")), &[]);
+    let of = |variant: u32, field: &str| number(&json, &format!("/variants/{variant}/{field}"));
+    assert!(of(0, "appends/p50_ms") >= 40.0 && of(1, "appends/p50_ms") < 10.0, "{text}");
+    assert!(of(0, "writes/lost") == 0.0 && (1.0..=60.0).contains(&of(1, "writes/lost")), "{text}");
+    assert_eq!(
+        [of(1, "promotions"), of(1, "writes/unverified"), of(1, "writes/rejected")],
+        [1.0, 0.0, 0.0],
+        "{text}"
+    );
+}
+
 #[track_caller]
 fn number(json: &Value, pointer: &str) -> f64 {
     json.pointer(pointer).and_then(Value::as_f64).unwrap_or_else(|| panic!("no {pointer} in {json:#}"))

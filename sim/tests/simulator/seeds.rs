@@ -102,6 +102,14 @@ fn keys_rates_pauses_and_series_survive_faults() {
 }
 
 #[test]
+fn switchovers_and_forced_promotions_survive_faults() {
+    exercises(
+        "standby",
+        &["aborted switchovers", "forced promotions", "reshardings", "standby reads", "fired timers"],
+    );
+}
+
+#[test]
 fn membership_changes_survive_faults_at_their_steps() {
     for scenario in ["join", "remove", "replace", "stale_copy", "zone_loss"] {
         passes(scenario, "1..2");
@@ -205,6 +213,14 @@ mod system {
         {
             catches(bug);
         }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn standby_bugs_are_detected() {
+        catches("two-primaries");
+        catches("half-transaction");
     }
 
     #[test]

@@ -52,6 +52,8 @@ pub(crate) struct Clients {
     /// Active writers of the throughput test.
     pub(crate) writers: Rc<Cell<usize>>,
     pub(crate) streams: Rc<Vec<String>>,
+    /// The standby has become the primary.
+    pub(crate) is_promoted: Rc<Cell<bool>>,
     ledger: Arc<Mutex<Ledger>>,
     /// The address of every node, including those that join later.
     nodes: Rc<Vec<String>>,
@@ -69,6 +71,7 @@ impl Clients {
             ready: Rc::default(),
             writers: Rc::default(),
             streams: Rc::new(stream_keys(spec)),
+            is_promoted: Rc::default(),
             ledger: Arc::default(),
             nodes: Rc::new(nodes),
             grid,
@@ -104,7 +107,7 @@ impl Clients {
         }
         drop(first);
         let options = Options::default().env(env).timeout(RETRY_MAX).attempt_timeout(Duration::from_secs(1));
-        let seeds = self.nodes[..self.spec.initial_nodes].to_vec();
+        let seeds = [&self.nodes[..self.spec.initial_nodes], &self.nodes[self.spec.standby_nodes()]].concat();
         let library = weir_client::Client::connect_with(seeds, options).await.map_err(|e| e.to_string())?;
         let mut workers = Vec::new();
         for number in self.on_host(host, self.spec.consumers) {
@@ -133,8 +136,12 @@ impl Clients {
 
     /// A RESP client. `id` varies its random choices.
     fn client(&self, id: u64) -> Client {
+        self.client_of(&self.nodes, id)
+    }
+
+    fn client_of(&self, nodes: &[String], id: u64) -> Client {
         let seed = self.seed ^ id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut client = Client::new(self.nodes.to_vec(), self.grid.clone(), seed);
+        let mut client = Client::new(nodes.to_vec(), self.grid.clone(), seed);
         client.patience = self.spec.reply_timeout;
         client.never_stray();
         client.avoid_silent_nodes();
@@ -143,7 +150,15 @@ impl Clients {
 
     /// A client that is not part of the load, so that a short `answer-ms` must not stop it.
     pub(crate) fn patient_client(&self, id: u64) -> Client {
-        let mut client = self.client(id);
+        let (first, second) = self.nodes.split_at(self.spec.standby_nodes().start);
+        self.patient(self.client_of(if self.is_promoted.get() { second } else { first }, id))
+    }
+
+    pub(crate) fn standby_client(&self) -> Client {
+        self.patient(self.client_of(&self.nodes[self.spec.standby_nodes()], 0))
+    }
+
+    fn patient(&self, mut client: Client) -> Client {
         let slowest_ms = self.spec.links.rtt_ms_max() + self.spec.sync.at(1.0);
         client.patience = Duration::from_secs(2) + Duration::from_secs_f64(4.0 * slowest_ms / 1000.0);
         client
@@ -187,6 +202,11 @@ fn stream_keys(spec: &Spec) -> Vec<String> {
     keys.sort_by_key(|key| weir_client::key_slot(key));
     let per_shard = keys.len() / shards;
     (0..spec.streams).map(|stream| keys[stream % shards * per_shard + stream / shards].clone()).collect()
+}
+
+/// Whether a client tries another node after this error, which for `READONLY` may be in the other cluster.
+fn is_passing(error: &str) -> bool {
+    weir_checker::reply::is_passing(error) || error.starts_with("READONLY")
 }
 
 fn now() -> Duration {

@@ -7,10 +7,10 @@ use tokio::{
     task::spawn_local,
     time::{Instant, sleep, sleep_until},
 };
-use weir_checker::reply::{Fate, is_passing};
+use weir_checker::reply::Fate;
 use weir_resp::Value;
 
-use super::{Clients, Phase, now, words};
+use super::{Clients, Phase, is_passing, now, words};
 
 /// Writers per probed key.
 const GAP_WRITERS: usize = 2;

@@ -11,10 +11,10 @@ use tokio::{
     task::spawn_local,
     time::{Instant, sleep, sleep_until},
 };
-use weir_checker::reply::{Fate, is_passing, parse_moved};
+use weir_checker::reply::{Fate, parse_moved};
 use weir_resp::Value;
 
-use super::{Clients, Phase, RETRY_MAX, RETRY_PAUSE, ledger::Outcome, now, words};
+use super::{Clients, Phase, RETRY_MAX, RETRY_PAUSE, is_passing, ledger::Outcome, now, words};
 use crate::{
     report::spec::{ClientKind, Confirm},
     workload::client::Client,

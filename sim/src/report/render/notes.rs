@@ -12,7 +12,10 @@ pub(super) fn about(results: &Results<'_>) -> String {
     };
     format!(
         "{}, {cluster}; {} appends/s from {}, {}; {} of {} s",
-        counted(spec.initial_nodes, "node"),
+        counted(
+            if results.len() > 1 && spec.events.is_empty() { spec.nodes.len() } else { spec.initial_nodes },
+            "node"
+        ),
         spec.rate,
         counted(spec.producers, "producer"),
         counted(spec.consumers, "consumer"),
@@ -25,7 +28,13 @@ pub(super) fn configuration(spec: &Spec) -> String {
     let (shards, replicas) = (counted(spec.shards as usize, "shard"), counted(spec.replicas, "replica"));
     let confirm =
         spec.confirm.map(|confirm| format!(", {}", confirm.command().join(" "))).unwrap_or_default();
-    format!("{shards} of {replicas}, durability {}{confirm}", spec.durability.name())
+    let standby =
+        spec.standby.as_ref().map(|standby| format!(", a standby of {}", counted(standby.nodes, "node")));
+    format!(
+        "{shards} of {replicas}, durability {}{confirm}{}",
+        spec.durability.name(),
+        standby.unwrap_or_default()
+    )
 }
 
 /// The meaning of the numbered gap columns.
@@ -56,7 +65,13 @@ pub(super) fn warnings(results: &Results<'_>) -> Vec<String> {
 fn variant_warnings(spec: &Spec, figures: &Figures) -> Vec<String> {
     let (writes, mut warnings) = (&figures.writes, Vec::new());
     let in_runs = |count: usize| format!("in {count} of {}", counted(figures.runs, "run"));
-    if writes.lost > 0 && figures.violations.is_empty() {
+    if figures.promotions > 0 && figures.violations.is_empty() {
+        warnings.push(format!(
+            "The standby was promoted by force {}, which lost {} from after the moment that it reported.",
+            in_runs(figures.promotions),
+            counted(writes.lost as usize, "acknowledged append"),
+        ));
+    } else if writes.lost > 0 && figures.violations.is_empty() {
         warnings.push(format!(
             "{} lost {}; durability {} allows this when a majority loses power.",
             counted(writes.lost as usize, "acknowledged append"),

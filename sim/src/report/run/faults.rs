@@ -65,7 +65,7 @@ impl<'a> Faults<'a> {
             next: 0,
             injections: Vec::new(),
             skipped: Vec::new(),
-            out_of_service: (spec.initial_nodes..spec.nodes.len()).collect(),
+            out_of_service: (spec.initial_nodes..spec.standby_nodes().start).collect(),
             paused: BTreeMap::new(),
             stopped_since: BTreeMap::new(),
             losses: Vec::new(),

@@ -25,6 +25,8 @@ pub(crate) struct Measured {
     /// For the other appends, the time until the client gave up or the run ended.
     pub(crate) unacknowledged: Vec<f32>,
     pub(crate) writes: Writes,
+    /// The standby was promoted by force.
+    pub(crate) promoted: bool,
     pub(crate) rejections: BTreeMap<String, u64>,
     /// Appends that a consumer processed.
     pub(crate) handled: u64,

@@ -12,8 +12,9 @@ mod measured;
 mod page_cache;
 mod recovery;
 mod setup;
+mod standby;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use weir_cluster::map::ClusterMap;
 use weir_metrics::percentile;
@@ -24,7 +25,9 @@ pub(crate) use self::{
     gaps::Gap,
     measured::{CURVE_STEP, EventResult, Measured, Throughput},
 };
-use self::{events::Events, faults::Faults, gaps::Observation, page_cache::PageCaches};
+use self::{
+    events::Events, faults::Faults, gaps::Observation, page_cache::PageCaches, standby::StandbyOperator,
+};
 use super::{
     load::{Clients, Phase, ledger::Probe},
     spec::{ClientKind, Spec},
@@ -46,7 +49,7 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Runs one seed. With `break_fsync`, the disks ignore syncs once the load begins.
 pub(crate) fn run(spec: &Spec, seed: u64, break_fsync: bool) -> Measured {
-    let (cluster, clients, console) = setup::build(spec, seed);
+    let (cluster, clients, console, standby) = setup::build(spec, seed);
     let mut run = Run {
         spec,
         faults: Faults::new(spec),
@@ -54,6 +57,7 @@ pub(crate) fn run(spec: &Spec, seed: u64, break_fsync: bool) -> Measured {
         page_caches: PageCaches::new(spec, &cluster, seed),
         cluster,
         clients,
+        standby,
         map: Arc::default(),
         start: None,
         next_poll: Duration::ZERO,
@@ -82,6 +86,7 @@ struct Run<'a> {
     spec: &'a Spec,
     cluster: Cluster,
     clients: Clients,
+    standby: Rc<StandbyOperator>,
     faults: Faults<'a>,
     events: Events<'a>,
     page_caches: Option<PageCaches>,
@@ -101,7 +106,8 @@ impl Run<'_> {
         let sinks = self.spec.streams + self.spec.producers + self.spec.consumers + self.spec.shards as usize;
         let limit = FORMING_MAX + self.recovery_max() + self.write_time() * sinks as u32;
         let ready = self.until(limit, |run| {
-            run.clients.ready.get() == hosts || run.clients.ledger().setup_error.is_some()
+            let is_paired = run.spec.standby.is_none() || run.standby.is_following.get();
+            run.clients.ready.get() == hosts && is_paired || run.clients.ledger().setup_error.is_some()
         })?;
         match self.clients.ledger().setup_error.take() {
             Some(error) => Err(format!("the clients could not start: {error}")),
@@ -175,8 +181,10 @@ impl Run<'_> {
             self.measured.unhandled = left.len() as u64;
         }
         let ledger = self.clients.ledger();
-        let losses = self.page_caches.as_ref().map_or(&[][..], |caches| &caches.majority_losses);
-        let (writes, violations) = audit::audit(&ledger, losses, self.spec.client == ClientKind::AtLeastOnce);
+        let losses = self.page_caches.iter().flat_map(|caches| caches.majority_losses.clone());
+        let losses: Vec<_> = losses.chain(self.standby.loss(streams)).collect();
+        let (writes, violations) =
+            audit::audit(&ledger, &losses, self.spec.client == ClientKind::AtLeastOnce);
         self.measured.writes = writes;
         self.measured.handled = ledger.handled.len() as u64;
         self.measured.violations.extend(violations);
@@ -239,11 +247,26 @@ impl Run<'_> {
         }
         if now >= self.next_poll {
             self.next_poll = now + POLL_EVERY;
+            self.follow_standby();
             self.follow_map();
             self.events.poll(&self.cluster, &self.map);
             self.page_caches.iter_mut().for_each(|caches| caches.poll(&self.cluster));
         }
         Ok(())
+    }
+
+    /// Lets the operator decide on a promotion, and turns to the standby once that is the primary.
+    fn follow_standby(&mut self) {
+        let Some(standby) =
+            self.spec.standby.as_ref().filter(|_| self.start.is_some() && !self.measured.promoted)
+        else {
+            return;
+        };
+        self.standby.watch(&self.cluster, &self.map, standby.promote_after);
+        if self.standby.arrived.get().is_some() {
+            (self.cluster.active_side, self.map, self.measured.promoted) = (1, Arc::default(), true);
+            self.clients.is_promoted.set(true);
+        }
     }
 
     /// Adopts a newer map, and gives a probe to every shard that has slots or is receiving its first.
@@ -303,6 +326,7 @@ impl Run<'_> {
 
     fn recovery_max(&self) -> Duration {
         RECOVERY_MAX
+            + self.spec.standby.as_ref().map_or(Duration::ZERO, |standby| standby.promote_after)
             + self.spec.reply_timeout
             + (self.cluster.election_timeout_max() + self.write_time()) * 10
     }

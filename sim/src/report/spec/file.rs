@@ -165,4 +165,9 @@ pub(super) struct Variant {
     pub(super) settings: Settings,
     pub(super) client: Option<ClientKind>,
     pub(super) confirm: Option<Spanned<String>>,
+    /// The cluster's members, if they are not all nodes outside `standby`.
+    pub(super) nodes: Option<Vec<Spanned<String>>>,
+    /// The members of a standby cluster.
+    pub(super) standby: Option<Vec<Spanned<String>>>,
+    pub(super) promote_after_s: Option<Spanned<f64>>,
 }

@@ -3,6 +3,7 @@
 mod confirm;
 mod diagnostics;
 mod file;
+mod placement;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use weir_config::Durability;
 pub(crate) use self::{
     confirm::Confirm,
     file::{ClientKind, FaultKind, Node},
+    placement::Standby,
     timeline::{Change, Event, Fault, Target},
 };
 use self::{
@@ -38,9 +40,10 @@ pub(crate) struct Spec {
     pub(crate) variant: Option<String>,
     pub(crate) runs: u64,
     pub(crate) lasts: Duration,
-    /// The initial members, followed by the nodes that events add.
+    /// The initial members, then the nodes that events add or the variant leaves out, then the standby's.
     pub(crate) nodes: Vec<Node>,
     pub(crate) initial_nodes: usize,
+    pub(crate) standby: Option<Standby>,
     pub(crate) shards: u32,
     pub(crate) replicas: usize,
     pub(crate) durability: Durability,
@@ -70,6 +73,13 @@ pub(crate) struct Spec {
     pub(crate) events: Vec<Event>,
 }
 
+impl Spec {
+    /// The positions of the standby's nodes.
+    pub(crate) fn standby_nodes(&self) -> std::ops::Range<usize> {
+        self.nodes.len() - self.standby.as_ref().map_or(0, |standby| standby.nodes)..self.nodes.len()
+    }
+}
+
 /// Parses a file and returns its variants, of which there is at least one.
 pub(crate) fn read(text: &str) -> Result<Vec<Spec>, SpecError> {
     let source = Source(text);
@@ -97,8 +107,8 @@ pub(crate) fn read(text: &str) -> Result<Vec<Spec>, SpecError> {
 }
 
 fn check(file: &File, variant: Option<&Variant>, source: &Source<'_>) -> Result<Spec, SpecError> {
-    let nodes = topology::nodes(file, source)?;
-    let initial_nodes = file.cluster.nodes.get_ref().len();
+    let mut nodes = topology::nodes(file, source)?;
+    let (initial_nodes, standby) = placement::arrange(&mut nodes, file, variant, source)?;
     if let (Some(_), Some(twice)) = (&file.cluster.shards, file.cluster.settings.get("shards")) {
         return Err(
             source.error(&twice.span(), "`shards` is set in both [cluster] and its settings; remove one")
@@ -146,6 +156,7 @@ fn check(file: &File, variant: Option<&Variant>, source: &Source<'_>) -> Result<
         runs: source.optional(&file.runs, "runs", 1, 10_000)?.unwrap_or(10),
         lasts: Duration::from_secs(seconds),
         initial_nodes,
+        standby,
         shards,
         replicas: settings.replicas,
         durability: settings.durability,

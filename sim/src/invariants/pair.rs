@@ -1,0 +1,72 @@
+//! What the clients of a primary and its standby observed. Times are simulated time.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use weir_checker::history::Id;
+
+/// An append or a timer, which carries its position in [`History::writes`] as its token.
+#[derive(Debug, Clone)]
+pub(crate) struct Write {
+    /// The cluster that it was sent to.
+    pub(crate) side: usize,
+    pub(crate) began: Duration,
+    pub(crate) ended: Duration,
+    pub(crate) outcome: Outcome,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// With the entry's ID, unless it is a timer.
+    Acknowledged(Option<Id>),
+    Refused,
+    Unknown,
+}
+
+/// A forced promotion.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Takeover {
+    /// The cluster that was replaced.
+    pub(crate) lost_side: usize,
+    /// When the operator first asked for it.
+    pub(crate) asked: Duration,
+    /// The reported moment up to which data had arrived.
+    pub(crate) moment: Duration,
+    /// When the replaced cluster became the standby.
+    pub(crate) rejoined: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) writes: Vec<Write>,
+    pub(crate) takeover: Option<Takeover>,
+    /// The IDs under which workers received each timer's token, with the cluster and the time.
+    pub(crate) fired: BTreeMap<usize, Vec<(Id, usize, Duration)>>,
+    /// How often each token is in the streams of the last primary.
+    pub(crate) stored: BTreeMap<usize, usize>,
+}
+
+impl History {
+    /// Whether something that `side` did at `time` may have been left behind by the forced promotion.
+    pub(crate) fn may_be_lost(&self, side: usize, time: Duration) -> bool {
+        self.takeover.is_some_and(|one| side == one.lost_side && (one.moment..one.rejoined).contains(&time))
+    }
+}
+
+#[cfg(test)]
+impl History {
+    /// One acknowledged write to side 0 at each of the seconds, all of them stored.
+    pub(crate) fn of(seconds: &[u64]) -> History {
+        let write = |at: &u64| {
+            let (at, id) = (Duration::from_secs(*at), Id { ms: *at, seq: 0 });
+            Write { side: 0, began: at, ended: at, outcome: Outcome::Acknowledged(Some(id)) }
+        };
+        let stored = (0..seconds.len()).map(|token| (token, 1)).collect();
+        History { writes: seconds.iter().map(write).collect(), stored, ..History::default() }
+    }
+
+    /// Side 0 was replaced at second 20 with the data of second 10, and rejoined at second 30.
+    pub(crate) fn with_takeover(self) -> History {
+        let [moment, asked, rejoined] = [10, 20, 30].map(Duration::from_secs);
+        History { takeover: Some(Takeover { lost_side: 0, asked, moment, rejoined }), ..self }
+    }
+}
