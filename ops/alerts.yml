@@ -64,6 +64,9 @@ groups:
       # The age of the latest time that the archive can restore.
       - record: weir:threshold:archive_lag_seconds
         expr: 30
+      # The writes that would be lost with the primary's region.
+      - record: weir:threshold:standby_lag_seconds
+        expr: 10
       # The age of the newest `weir backup create`.
       - record: weir:threshold:backup_age_seconds
         expr: 26 * 3600
@@ -202,6 +205,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: data that cannot be evicted uses {{ $value | humanizePercentage }} of the memory limit; delete data or add memory"
           runbook_url: docs/runbooks.md#weirmemoryhigh
+
+      # --- Standby
+      - alert: WeirStandbyBehind
+        expr: min without (instance) (weir_standby_lag_seconds) > scalar(weir:threshold:standby_lag_seconds)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind, which would be lost with the primary; see weir standby status"
+          runbook_url: docs/runbooks.md#weirstandbybehind
+      - alert: WeirStandbyRoleUnfinished
+        expr: max without (instance) (weir_standby_role{role=~"joining|promoting|yielding|replaced"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster is {{ $labels.role }}, and so is neither a primary nor a standby; see weir standby status"
+          runbook_url: docs/runbooks.md#weirstandbyroleunfinished
 
       # --- Backups
       - alert: WeirArchiveBehind

@@ -718,3 +718,30 @@ tests:
       - eval_time: 25m
         alertname: WeirEntriesDropped
         exp_alerts: []
+
+  - interval: 1m
+    input_series:
+      - { series: 'weir_standby_lag_seconds{instance="n1"}', values: 10x9 11x30 }
+      - { series: 'weir_standby_role{instance="n1",role="primary"}', values: 1x9 stale }
+      - { series: 'weir_standby_role{instance="n1",role="yielding"}', values: _x10 1x30 }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WeirStandbyBehind
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: WeirStandbyBehind
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The standby is 11s behind, which would be lost with the primary; see weir standby status"
+              runbook_url: docs/runbooks.md#weirstandbybehind
+      - eval_time: 10m
+        alertname: WeirStandbyRoleUnfinished
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: WeirStandbyRoleUnfinished
+        exp_alerts:
+          - exp_labels: { severity: critical, role: yielding }
+            exp_annotations:
+              summary: "The cluster is yielding, and so is neither a primary nor a standby; see weir standby status"
+              runbook_url: docs/runbooks.md#weirstandbyroleunfinished

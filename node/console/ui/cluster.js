@@ -44,6 +44,10 @@ function* changes(before, after) {
   for (const task of old) if (!running.has(task)) yield { tone: "good", text: `Ended: ${task}` };
 }
 
+function standbyTiles({ role, lag_ms: lagMs }) {
+  return [["Role", role], ["Standby lag", lagMs == null ? "unknown" : `${(lagMs / 1000).toFixed(1)} s`]];
+}
+
 export async function loadCluster(previous) {
   const status = await get("cluster");
   const seen = previous ? [...changes(previous.status, status)].map((event) => ({ ...event, ms: Date.now() })) : [];
@@ -138,6 +142,7 @@ export function ClusterPage({ poll }) {
       ["Keys", number(total("keys"))],
       ["Data", bytes(total("data_bytes") + total("disk_bytes"))],
       ["Operations", number(status.operations.length)],
+      ...(status.standby ? standbyTiles(status.standby) : []),
     ]} />
     ${status.warnings.map((warning) => html`<${Notice} tone="warn">${warning.message}<//>`)}
     ${status.operations.length > 0 && html`
