@@ -62,6 +62,7 @@ mod settings;
 mod single_redis;
 mod slow;
 mod space;
+mod standby;
 mod stories;
 mod tls;
 mod tracking;

@@ -1,4 +1,4 @@
-//! Runs the programs and commands of the tutorial and the recipes, and compares their output with the page.
+//! Runs the programs and commands of the tutorial, the recipes and the standby runbook, and compares their output with the page.
 
 mod system {
     use crate::documents::{Tools, follow};
@@ -12,6 +12,13 @@ mod system {
         assert_eq!(replies, ["1", "0", "0"]);
         let (status, _) = http_get(terminal.admin_port(), "/console/").await;
         assert!(status.contains("200"), "{status}");
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_standby_runbook_ends_with_a_pair_that_has_every_write() {
+        let terminal = follow("docs/standby.md", Tools::Installed).await;
+        assert_eq!(terminal.call(&["XLEN orders"]).await, ["3"]);
     }
 
     #[tokio::test]

@@ -87,7 +87,10 @@ impl Terminal {
         let mut job = self.servers.remove(number - 1);
         job.signal(Signal::Kill).expect("a running job");
         job.wait_exit(TIMEOUT).await.expect("an exit");
-        ask_until(&mut self.connect().await, "DBSIZE", |reply| reply.parse::<u64>().is_ok()).await;
+        // The first job has the plain port.
+        if number > 1 {
+            ask_until(&mut self.connect().await, "DBSIZE", |reply| reply.parse::<u64>().is_ok()).await;
+        }
     }
 
     async fn start_server(&mut self, command: &Command) {
