@@ -278,6 +278,12 @@ key-drill *args: build
     ops/setup libraries >&2
     ops/drills/key-drill --weir {{target}}/weir {{args}}
 
+# Run a primary and its standby 80 ms apart: lag, switchovers, faults and bytes on the link (--only PART, --json)
+[private, group("drills")]
+standby-drill *args: build
+    ops/setup soak >&2
+    ops/drills/standby-drill --weir {{target}}/weir {{args}}
+
 # Move BullMQ and a consumer group from Redis with `weir import --follow`, and time the pause (--mb N, --json)
 [private, group("drills")]
 cutover *args: build

@@ -71,6 +71,8 @@ def steps(first_seed: int) -> list[Step]:
              "just replace-bench --mb 200", "just migrate-bench --mb 100", "just migrate-bench --mb 100 --one-stream"),
         step("transfer", 10, "restore from S3, cut-over from Redis, import and export",
              "just backup-drill", "just cutover --mb 50", "just transfer-bench --mb 20 200"),
+        step("standby", 15, "a standby follows, takes over and loses only what it reports",
+             "just standby-drill --break-seconds 40 --mb 200"),
         step("alerts", 20, "alerts fire and clear", "just monitoring-drill"),
         # A shorter run does not check growth.
         step("soak", 15, "disk and memory use stay flat", "just soak --minutes 9"),
