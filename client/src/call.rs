@@ -144,9 +144,6 @@ impl<'a> Call<'a> {
                         format!("{at} redirected to {addr}")
                     }
                     Verdict::Later(why) => {
-                        if why.starts_with("READONLY") {
-                            self.inner.refused_write(&at);
-                        }
                         self.inner.ask_for_map();
                         // Without a new slot map, nothing else leads away from an isolated node.
                         avoid = (!self.inner.options.discovers()).then(|| at.clone());

@@ -1,16 +1,15 @@
 //! The state that all calls share: the connections and the slot map, which a background task refreshes.
 
 use crate::command::{Cmd, Unit};
-use crate::connection::OpenError;
+use crate::connection::{Connection, OpenError};
 use crate::contacts::Contacts;
 use crate::error::Error;
 use crate::nodes::Nodes;
 use crate::options::Options;
-use crate::topology::{Topology, is_standalone};
+use crate::topology::{Topology, is_replica, is_standalone};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -27,11 +26,17 @@ const DISCOVER_EVERY: Duration = Duration::from_secs(1);
 
 /// How long to wait for the map of a primary once that of a standby has arrived.
 const PRIMARY_WAIT: Duration = Duration::from_secs(1);
-/// How long a server without a slot map counts as a standby after it has replied `READONLY`.
-const READ_ONLY_FOR: Duration = Duration::from_secs(2);
 
 /// The addresses that gave no slot map, with the reasons.
 type Failures = Vec<(Arc<str>, OpenError)>;
+
+struct Fetched {
+    map: Topology,
+    /// Those before the map arrived.
+    failures: Failures,
+    /// Whether a read-only cluster replied first.
+    met_standby: bool,
+}
 
 pub(crate) struct Router {
     pub(crate) options: Options,
@@ -39,8 +44,6 @@ pub(crate) struct Router {
     pub(crate) topology: RwLock<Topology>,
     seeds: Vec<Arc<str>>,
     contacts: Mutex<Contacts>,
-    /// When each address last replied `READONLY`.
-    read_only: Mutex<BTreeMap<Arc<str>, Instant>>,
     map_wanted: Arc<Notify>,
 }
 
@@ -55,7 +58,6 @@ impl Router {
             topology: RwLock::new(Topology::empty()),
             contacts: Mutex::new(Contacts::new(&seeds)),
             seeds,
-            read_only: Mutex::default(),
             map_wanted: Arc::default(),
             options,
         });
@@ -64,6 +66,13 @@ impl Router {
             let keeper =
                 keep_map(Arc::downgrade(&inner), inner.map_wanted.clone(), inner.options.refresh_every);
             inner.options.env.spawn.spawn("weir-client map", Box::pin(keeper));
+        } else if inner.seeds.len() > 1 {
+            let client = Arc::downgrade(&inner);
+            inner
+                .options
+                .env
+                .spawn
+                .spawn("weir-client map", Box::pin(async move { keep_discovering(&client).await }));
         }
         Ok(inner)
     }
@@ -97,13 +106,6 @@ impl Router {
         if owner.as_ref() != Some(addr) {
             self.topology.write().moved(slot, addr);
         }
-    }
-
-    /// Records that `addr` has refused a write with `READONLY`.
-    pub(crate) fn refused_write(&self, addr: &Arc<str>) {
-        let mut read_only = self.read_only.lock();
-        read_only.retain(|_, at| at.elapsed() < READ_ONLY_FOR);
-        read_only.insert(addr.clone(), Instant::now());
     }
 
     fn below(&self, end: usize) -> usize {
@@ -158,29 +160,39 @@ impl Router {
     }
 
     async fn refresh(&self) -> Result<(), Failures> {
-        let (map, _) = self.fetch_map().await?;
+        let map = self.fetch_map().await?.map;
         self.contacts.lock().update(&map);
         self.use_map(map);
         Ok(())
     }
 
-    /// Refreshes the slot map only if a node has appeared or failed, or after a switchover. Otherwise the reply, which may come from
-    /// an isolated node, must not replace routes that work.
+    /// Refreshes the slot map only if a node has appeared or failed, or after a switchover. Otherwise the reply, which
+    /// may come from an isolated node, must not replace routes that work.
     async fn discover(&self) -> Result<(), Failures> {
         if self.topology.read().ids().is_empty() {
-            return Ok(());
+            return self.leave_standby().await;
         }
-        let (map, failures) = self.fetch_map().await?;
+        let Fetched { map, failures, met_standby } = self.fetch_map().await?;
         let appeared = self.contacts.lock().update(&map);
         let switched = {
             let current = self.topology.read();
-            current.is_read_only != map.is_read_only || current.is_of_other_cluster(&map)
+            current.is_read_only != map.is_read_only || met_standby && current.is_of_other_cluster(&map)
         };
         if appeared
             || switched
             || failures.iter().any(|(addr, _)| self.topology.read().nodes().contains(addr))
         {
             self.use_map(map);
+        }
+        Ok(())
+    }
+
+    /// Without a slot map, changes servers only if the current one is a standby.
+    async fn leave_standby(&self) -> Result<(), Failures> {
+        if self.seeds.len() > 1
+            && self.ask_map(self.choose(Some(0), None)).await.map_err(|failure| vec![failure])?.is_read_only
+        {
+            self.use_map(self.fetch_map().await?.map);
         }
         Ok(())
     }
@@ -210,10 +222,10 @@ impl Router {
         addrs
     }
 
-    /// Asks the candidates with staggered starts. Returns the first slot map and the failures before it. A map
+    /// Asks the candidates with staggered starts. Returns the first slot map. A map
     /// that seems to be another cluster's is the last resort, unless this cluster is read-only and the other is a seed.
     /// The client never leaves a cluster for a standby, whose reads would be stale.
-    async fn fetch_map(&self) -> Result<(Topology, Failures), Failures> {
+    async fn fetch_map(&self) -> Result<Fetched, Failures> {
         let addrs = self.candidates();
         self.nodes.retain(&addrs);
         let mut addrs = addrs.into_iter();
@@ -223,15 +235,16 @@ impl Router {
             if read_only.is_some()
                 && let Some((_, map)) = foreign.take_if(|(addr, _)| self.seeds.contains(addr))
             {
-                return Ok((map, failures));
+                return Ok(Fetched { map, failures, met_standby: true });
             } else if let Some(addr) = addrs.next() {
                 asked.push(async move { self.ask_map(addr.clone()).await.map(|map| (addr, map)) });
             } else if asked.is_empty()
                 || read_only.as_ref().is_some_and(|(_, at)| at.elapsed() > PRIMARY_WAIT)
             {
+                let met_standby = read_only.is_some();
                 let last_resort = read_only.map(|(map, _)| map).or_else(|| foreign.map(|(_, map)| map));
                 let Some(map) = last_resort else { return Err(failures) };
-                return Ok((map, failures));
+                return Ok(Fetched { map, failures, met_standby });
             }
             match timeout(NEXT_NODE_AFTER, asked.next()).await {
                 Ok(Some(Ok((_, map)))) if map.is_read_only => {
@@ -243,7 +256,9 @@ impl Router {
                 Ok(Some(Ok((addr, map)))) if self.contacts.lock().is_foreign(&addr, &map) => {
                     foreign = Some((addr, map))
                 }
-                Ok(Some(Ok((_, map)))) => return Ok((map, failures)),
+                Ok(Some(Ok((_, map)))) => {
+                    return Ok(Fetched { map, failures, met_standby: read_only.is_some() });
+                }
                 Ok(Some(Err(failure))) => failures.push(failure),
                 Ok(None) | Err(_) => {}
             }
@@ -254,24 +269,10 @@ impl Router {
         let asked = async {
             let connection = self.nodes.shared(&addr).await?;
             if !self.options.discovers() {
-                return Ok(Topology::single(&addr).with_nodes(&self.seeds));
+                return Ok(self.standalone(&connection).await?.with_nodes(&self.seeds));
             }
-            let unit = Cmd::read("CLUSTER SLOTS").unit();
-            let until = Instant::now() + self.options.attempt_timeout;
-            let mut replies = match connection.call(unit.frame, unit.replies, None, until).await {
-                Ok(replies) => replies,
-                Err(broken) => {
-                    self.nodes.set_aside(&connection).await;
-                    return Err(OpenError::Later(broken.to_string()));
-                }
-            };
-            match replies.pop() {
-                Some(reply) if is_standalone(&reply) => {
-                    let mut map = Topology::single(&addr);
-                    map.is_read_only =
-                        self.read_only.lock().get(&addr).is_some_and(|at| at.elapsed() < READ_ONLY_FOR);
-                    Ok(map)
-                }
+            match self.ask(&connection, "CLUSTER SLOTS").await? {
+                Some(reply) if is_standalone(&reply) => self.standalone(&connection).await,
                 Some(Value::Error(text)) => {
                     Err(OpenError::Later(String::from_utf8_lossy(&text).into_owned()))
                 }
@@ -286,6 +287,26 @@ impl Router {
             }
         };
         asked.await.map_err(|error| (addr, error))
+    }
+
+    /// The map of a server that has none. Its role matters only if there is another seed to turn to.
+    async fn standalone(&self, connection: &Connection) -> Result<Topology, OpenError> {
+        let mut map = Topology::single(connection.addr());
+        if self.seeds.len() > 1 {
+            map.is_read_only = self.ask(connection, "HELLO").await?.is_some_and(|reply| is_replica(&reply));
+        }
+        Ok(map)
+    }
+
+    async fn ask(&self, connection: &Connection, command: &'static str) -> Result<Option<Value>, OpenError> {
+        let (unit, until) = (Cmd::read(command).unit(), Instant::now() + self.options.attempt_timeout);
+        match connection.call(unit.frame, unit.replies, None, until).await {
+            Ok(mut replies) => Ok(replies.pop()),
+            Err(broken) => {
+                self.nodes.set_aside(connection).await;
+                Err(OpenError::Later(broken.to_string()))
+            }
+        }
     }
 }
 

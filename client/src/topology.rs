@@ -146,6 +146,14 @@ fn is_marked_read_only(metadata: &Value) -> bool {
     metadata.items().iter().step_by(2).any(|name| name.bytes().is_some_and(|name| name == "weir-read-only"))
 }
 
+/// Returns `true` if this reply to `HELLO` comes from a standalone replica, such as the plain port of a standby.
+pub(crate) fn is_replica(hello: &Value) -> bool {
+    let Value::Map(fields) = hello else { return false };
+    let is = |value: &Value, text: &str| value.bytes().is_some_and(|bytes| bytes == text);
+    let has = |field, text| fields.iter().any(|(name, value)| is(name, field) && is(value, text));
+    has("mode", "standalone") && has("role", "replica")
+}
+
 /// Returns `true` if this reply to `CLUSTER SLOTS` comes from a standalone server or a plain port.
 pub(crate) fn is_standalone(reply: &Value) -> bool {
     let text = reply.error().map(|text| String::from_utf8_lossy(text));

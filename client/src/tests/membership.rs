@@ -69,6 +69,21 @@ async fn the_map_of_an_isolated_node_does_not_hide_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_map_of_an_isolated_node_does_not_replace_that_of_the_majority() {
+    let world = World::default();
+    let [a, b, c] = ["a", "b", "c"].map(|host| Node::start(&world, host, "b a c"));
+    let client = world.connect(&["a:1"]).await.unwrap();
+    a.list("b c");
+    [&b, &c].into_iter().for_each(|node| node.list("b c"));
+    sleep(Duration::from_secs(31)).await;
+    a.list("a");
+    for _ in 0..25 {
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(client.nodes(), ["b:1", "c:1"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_cluster_at_a_former_address_is_only_the_last_resort() {
     let world = World::default();
     let [a, b] = ["a", "b"].map(|host| Node::start(&world, host, "b a"));
