@@ -163,6 +163,15 @@ impl Databases {
         }
     }
 
+    /// The memory of a slot of database 0, or of a whole other database, that cannot be evicted.
+    pub(crate) fn pinned_bytes(&self, database: Database, slot: Slot) -> u64 {
+        let stats = self.database(database).and_then(|keys| match database {
+            Database::ZERO => keys.stats_of_slot(slot),
+            _ => Some(keys.stats()),
+        });
+        stats.map_or(0, |stats| stats.memory_bytes - stats.sealed_bytes)
+    }
+
     fn put_database(&mut self, database: Database, keys: &Keyspace) {
         let version = self.current.version();
         self.change(database, |keyspace| *keyspace = keys.clone());

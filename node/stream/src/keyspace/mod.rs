@@ -424,6 +424,10 @@ impl Keyspace {
         self.slots.iter().map(|(slot, data)| (Slot(*slot), data.stats))
     }
 
+    pub(crate) fn stats_of_slot(&self, Slot(slot): Slot) -> Option<Stats> {
+        self.slots.get(&slot).map(|data| data.stats)
+    }
+
     /// As [`Keyspace::fingerprint`], for each slot with keys.
     pub(crate) fn slot_fingerprints(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.slots.iter().map(|(slot, data)| (Slot(*slot), data.fingerprint))

@@ -1,5 +1,6 @@
 //! Which commands take long to apply. The server moves other tasks off their thread.
 
+use crate::command::fragment::Change;
 use crate::command::{
     Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit,
     StandbyStep, StringEdit, Transfer, database_wide, divisible, simple,
@@ -108,7 +109,13 @@ impl Machine {
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
             Command::Transfer(Transfer::Standby(StandbyStep::Apply { fragments, .. })) => {
-                fragments.iter().map(|fragment| fragment.weight() as u64 / (4 * MEMBER_BYTES)).sum()
+                let copied =
+                    fragments.iter().flat_map(|fragment| &fragment.changes).map(|change| match change {
+                        Change::Pages { len, .. } => len / STEP_BYTES,
+                        _ => 0,
+                    });
+                let sent = fragments.iter().map(|fragment| fragment.weight() as u64 / (4 * MEMBER_BYTES));
+                sent.chain(copied).fold(0, u64::saturating_add)
             }
             simple!()
             | divisible!()

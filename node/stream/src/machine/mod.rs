@@ -112,6 +112,11 @@ impl Machine {
             stats.sealed_bytes += moving.sealed_bytes;
             stats.cold_bytes += moving.cold_bytes;
         }
+        // A standby's staged section is a clone of the served one, and shares most of its memory.
+        for section in self.transfers.standby.iter().flat_map(|standby| standby.staging.keys()) {
+            let pinned = |keys: &Databases| keys.pinned_bytes(section.database, section.slot);
+            stats.memory_bytes -= pinned(&self.keyspace).min(pinned(&self.transfers.staged.0));
+        }
         stats
     }
 

@@ -21,9 +21,18 @@ struct Pair {
 
 impl Pair {
     fn new(weight_max: usize) -> Pair {
-        let (primary, mut standby) = (Shard::new(), Shard::new());
+        let (mut primary, mut standby) = (Shard::new(), Shard::new());
+        primary.run(Command::correct_rules());
         assert_eq!(standby.step(Transfer::Standby(StandbyStep::SetRole(FOLLOWING))), "OK");
         Pair { primary, standby, feed: None, weight_max, trusts_versions: true }
+    }
+
+    /// Continues from a snapshot, unless that would bring cold blocks back into memory.
+    fn log(&mut self, step: StandbyStep) -> String {
+        match self.standby.machine.stats().cold_bytes {
+            0 => self.standby.step(Transfer::Standby(step)),
+            _ => self.standby.run(Command::Transfer(Transfer::Standby(step))),
+        }
     }
 
     /// The chunks of the next round. Without a feed, it opens one and compares the two sides.
@@ -35,7 +44,7 @@ impl Pair {
             return chunks;
         }
         let open = StandbyStep::Open { epoch: FOLLOWING.epoch, ranges: all.ranges().to_vec() };
-        self.feed = Some((self.standby.step(Transfer::Standby(open)).parse().unwrap(), 0, now));
+        self.feed = Some((self.log(open).parse().unwrap(), 0, now));
         let (mut inventory, mut unequal) = (self.standby.machine.inventory(&all), self.primary.keys());
         if self.trusts_versions {
             inventory.skip(&unequal.skip_equal(&inventory.fingerprints()));
@@ -54,7 +63,7 @@ impl Pair {
         let step = StandbyStep::Apply { feed: *feed, sequence: *next, fragments, source, ends_round };
         *next += 1;
         for _ in 0..2 {
-            assert_eq!(self.standby.step(Transfer::Standby(step.clone())), "OK");
+            assert_eq!(self.log(step.clone()), "OK");
         }
     }
 
@@ -105,7 +114,10 @@ fn play(pair: &mut Pair, steps: Vec<Step>) {
     for step in steps {
         pair.primary.wait_ms(37);
         match step {
-            Step::Write(command) => drop(pair.primary.run(command)),
+            // The reply may refer to cold blocks, so it is not shown.
+            Step::Write(command) => {
+                drop(pair.primary.machine.apply(Stamp { now_ms: pair.primary.now_ms }, &command, true))
+            }
             Step::Round => drop(pair.round()),
             Step::Break(count) => pair.broken_round(count),
             Step::Evict { on_standby: true, extent_bytes } => {
@@ -131,13 +143,12 @@ proptest! {
         pair.primary.run(Command::Configure(Settings { stream_node_max_entries: 3, stream_node_max_bytes: 0 }));
         play(&mut pair, steps);
         let Pair { mut primary, mut standby, .. } = pair;
-        primary.machine = through_a_snapshot(&primary.machine, 4096);
+        for shard in [&mut primary, &mut standby] {
+            shard.machine = through_a_snapshot(&shard.machine, 4096);
+        }
         standby.step(Transfer::Standby(StandbyStep::SetRole(ShardRole { epoch: 2, ..ShardRole::default() })));
         standby.now_ms = primary.now_ms;
         standby.run(Command::Configure(primary.machine.settings()));
-        if primary.machine.rules().is_corrected() {
-            standby.run(Command::correct_rules());
-        }
         for command in later {
             prop_assert_eq!(standby.run(command.clone()), primary.run(command));
         }
@@ -232,4 +243,20 @@ fn a_new_role_ends_the_feed_and_discards_its_unfinished_round() {
     assert_eq!((pair.standby.machine.stats().memory_bytes, pair.standby.machine.role()), (0, promoted));
     assert_eq!(pair.standby.run(set("k", "v")), "OK");
     assert!(pair.standby.machine.last_version() > 1 << 32);
+}
+
+#[test]
+fn a_staged_database_does_not_count_twice() {
+    let mut pair = Pair::new(1000);
+    let write = |pair: &mut Pair, keys, value: &str| {
+        let sets = (0..keys)
+            .map(|n| set(&format!("k{n}"), &value.repeat(100)).in_database(Database::new(1).unwrap()));
+        sets.for_each(|command| drop(pair.primary.run(command)));
+    };
+    write(&mut pair, 200, "a");
+    pair.round();
+    let before = pair.standby.machine.stats().memory_bytes;
+    write(&mut pair, 50, "b");
+    pair.broken_round(1);
+    assert_eq!(pair.standby.machine.stats().memory_bytes, before);
 }
