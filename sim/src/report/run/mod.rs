@@ -106,8 +106,7 @@ impl Run<'_> {
         let sinks = self.spec.streams + self.spec.producers + self.spec.consumers + self.spec.shards as usize;
         let limit = FORMING_MAX + self.recovery_max() + self.write_time() * sinks as u32;
         let ready = self.until(limit, |run| {
-            let is_paired = run.spec.standby.is_none() || run.standby.is_following.get();
-            run.clients.ready.get() == hosts && is_paired || run.clients.ledger().setup_error.is_some()
+            run.clients.ready.get() == hosts || run.clients.ledger().setup_error.is_some()
         })?;
         match self.clients.ledger().setup_error.take() {
             Some(error) => Err(format!("the clients could not start: {error}")),

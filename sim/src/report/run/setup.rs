@@ -34,13 +34,19 @@ pub(super) fn build(spec: &Spec, seed: u64) -> (Cluster, Clients, Rc<Console>, R
     let primary = addresses[..spec.initial_nodes].to_vec();
     let world = &mut cluster.world;
     let clients = Clients::new(spec, addresses, world.grid.clone(), world.derived_seed());
+    let operator = Rc::new(StandbyOperator::default());
+    operator.is_following.set(spec.standby.is_none());
     for (host, (zone, env)) in spec.client_zones.iter().zip(envs).enumerate() {
-        world.add_client(&client_host(zone), clients.clone().run(env, host));
+        let (operator, load) = (operator.clone(), clients.clone().run(env, host));
+        world.add_client(&client_host(zone), async move {
+            // Until then, a client could write to the cluster that has to be empty.
+            operator.until_following().await;
+            load.await
+        });
     }
     let console = Rc::new(Console::default());
     let (commands, reader) =
         (console.clone().run(clients.patient_client(0), world.trace.clone()), clients.clone());
-    let operator = Rc::new(StandbyOperator::default());
     let pairing = spec.standby.as_ref().map(|_| operator.clone().run(clients.standby_client(), primary));
     world.add_client(OPERATOR_HOST, async move {
         pairing.map(tokio::task::spawn_local);

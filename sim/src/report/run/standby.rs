@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// What the run and the operator's task share.
 #[derive(Default)]
 pub(super) struct StandbyOperator {
-    /// The first copy is complete.
+    /// The first copy is complete, or there is no standby.
     pub(super) is_following: Cell<bool>,
     /// Since when a shard of the primary has had no leader.
     down_since: Cell<Option<Duration>>,
@@ -53,6 +53,12 @@ impl StandbyOperator {
         }
         let arrived_ms = insist(&["PROMOTE", "FORCE"]).await.lost_after_ms;
         self.arrived.set(arrived_ms.map(|ms| Duration::from_millis(ms.saturating_sub(EPOCH_MS))));
+    }
+
+    pub(super) async fn until_following(&self) {
+        while !self.is_following.get() {
+            sleep(POLL).await;
+        }
     }
 
     /// Starts the promotion once the primary with this `map` has been unavailable for `patience`.

@@ -12,6 +12,8 @@ use super::{Both, Pair};
 use crate::{invariants::pair::Takeover, workload::words, world::clock::EPOCH_MS};
 
 const POLL: Duration = Duration::from_millis(50);
+/// `standby start` takes several round trips between the regions.
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The cluster's clock is the median of estimates.
 const CLOCK_ERROR: Duration = Duration::from_millis(20);
 
@@ -22,6 +24,7 @@ struct Operator<'a> {
 
 pub(super) async fn run(pair: &Pair) {
     let mut operator = Operator { pair, both: pair.both(1, 0) };
+    operator.both.clients.iter_mut().for_each(|client| client.patience = TIMEOUT);
     operator.both.rest(1500).await;
     operator.start(1).await;
     for _ in 0..operator.both.rng.random_range(3..=4) {
