@@ -15,7 +15,7 @@ pub struct StandbyStart {
     pub standby: ClusterAccess,
     /// Use only the given addresses, and not those that the nodes advertise.
     pub no_discovery: bool,
-    /// Lets a replaced primary give up the writes that only it has.
+    /// Lets a new standby give up its users and functions, and a replaced primary the writes that only it has.
     pub discard: bool,
 }
 
@@ -76,6 +76,7 @@ pub struct StandbyStatus {
     /// The bytes that the standby's current leaders have received.
     pub received_bytes: u64,
     /// After a forced promotion: the old primary's writes from this time on may be missing on the new one.
+    /// It is reported until the pair has a standby again.
     pub lost_after_ms: Option<u64>,
     /// Why the link or the copy fails.
     pub error: Option<String>,
@@ -113,6 +114,9 @@ impl StandbyStatus {
             StandbyRole::Joining => "This cluster is read-only, and not yet accepted as a standby".to_owned(),
             StandbyRole::Standby => format!("This cluster is a standby, {lag}"),
             StandbyRole::Promoting => format!("This cluster is a standby that is taking over, {lag}"),
+            StandbyRole::Primary if self.peer_role == Some(StandbyRole::Replaced) => {
+                "This cluster is the primary, and has no standby".to_owned()
+            }
             StandbyRole::Primary => format!("This cluster is the primary, and its standby is {lag}"),
             StandbyRole::Yielding => "This cluster is read-only while its standby takes over".to_owned(),
             StandbyRole::Replaced => "This cluster is read-only, because it was replaced by force".to_owned(),

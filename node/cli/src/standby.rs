@@ -11,6 +11,7 @@ use crate::{endpoint, flags};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use indicatif::HumanBytes;
+use std::io::IsTerminal;
 use weir_admin::{ClusterAccess, StandbyRole, StandbyStart, StandbyStatus};
 use weir_backup::time;
 use weir_env::time::{Duration, Instant, sleep};
@@ -112,7 +113,9 @@ pub(crate) async fn run(name: &str, matches: &ArgMatches) -> Result<()> {
         "start" => pair.start(before).await?,
         "stop" => pair.stop(before).await?,
         "promote" => pair.promote(before).await?,
-        "abort" => pair.abort(before).await?,
+        "abort" => flags::within_timeout(matches, Box::pin(pair.abort(before)))
+            .await
+            .context("timed out; run the command again")??,
         _ => before,
     };
     show(matches, status.as_ref())?;
@@ -137,9 +140,12 @@ impl Pair<'_> {
                 )?;
                 request.discard = true;
             }
-            None => note(
-                "A standby gets all keys, users and functions, but no settings, cached scripts or Pub/Sub messages.",
-            ),
+            None => {
+                note(
+                    "A standby gets all keys, users and functions, but no settings, cached scripts or Pub/Sub messages.",
+                );
+                request.discard = self.matches.get_flag("yes");
+            }
             Some(_) => {}
         }
         let status = self.ask(&["START", &serde_json::to_string(&request)?]).await?;
@@ -158,7 +164,7 @@ impl Pair<'_> {
         match before.map(|status| status.role) {
             Some(StandbyRole::Primary) => self.confirm("Stop replicating to the standby?")?,
             Some(StandbyRole::Standby | StandbyRole::Joining | StandbyRole::Replaced) => self.confirm(
-                "Detach this cluster? It becomes a writable copy that fires its own timers and retries.",
+                "Detach this cluster? It becomes a writable copy that fires its own timers, so no application may list it.",
             )?,
             _ => {}
         }
@@ -170,8 +176,11 @@ impl Pair<'_> {
             |status: &&StandbyStatus| matches!(status.role, StandbyRole::Standby | StandbyRole::Promoting);
         let standby = before.as_ref().filter(is_standby);
         if self.matches.get_flag("force") {
-            if let Some((status, arrived_ms)) = standby.and_then(|status| Some((status, status.arrived_ms?)))
-            {
+            if let Some(status) = standby {
+                let arrived_ms = status.arrived_ms.context(
+                    "the first copy is not complete, or a shard has no leader: see `weir status`. `weir standby stop` \
+                     makes what has arrived writable",
+                )?;
                 note(&format!(
                     "The standby has every write up to {} ({} ago). Later writes of the primary are lost, and jobs \
                      that were finished since then are delivered again.",
@@ -179,7 +188,9 @@ impl Pair<'_> {
                     seconds(status.lag_ms),
                 ));
                 if status.peer_role.is_some() {
-                    note("warning: the primary still replies; without --force, nothing would be lost");
+                    note(
+                        "warning: the primary replied a moment ago; if it still runs, a promotion without --force loses nothing",
+                    );
                 }
                 self.confirm("Take over without the primary?")?;
             }
@@ -187,7 +198,9 @@ impl Pair<'_> {
             let expects_reply = standby.is_some_and(|status| status.peer_role.is_some());
             return self
                 .settle(|status| {
-                    !expects_reply || status.peer_role == Some(StandbyRole::Replaced) && status.peer_settled
+                    !expects_reply
+                        || status.error.is_some()
+                        || status.peer_role == Some(StandbyRole::Replaced) && status.peer_settled
                 })
                 .await;
         }
@@ -248,7 +261,11 @@ impl Pair<'_> {
     }
 
     fn confirm(&self, question: &str) -> Result<()> {
-        confirm(question, self.matches.get_flag("yes"))
+        let is_confirmed = self.matches.get_flag("yes");
+        if !is_confirmed && !std::io::stdin().is_terminal() {
+            note(question);
+        }
+        confirm(question, is_confirmed)
     }
 
     /// Polls until `done`. `next` tells the operator what an interruption leaves.
@@ -325,9 +342,12 @@ fn start_request(matches: &ArgMatches) -> Result<StandbyStart> {
         password: first.password.clone().or(endpoint::variable(endpoint::PRIMARY_PASSWORD)?),
     };
     let advertised = matches.get_many::<String>("advertise").into_iter().flatten();
-    let addresses = advertised.map(|text| Ok(parse("--advertise", text)?.address)).collect::<Result<_>>()?;
+    let advertised: Vec<Url> = advertised.map(|text| parse("--advertise", text)).collect::<Result<_>>()?;
     let Endpoint { user, password, tls, .. } = Endpoint::from_flags(matches)?;
-    let standby = ClusterAccess { addresses, tls: tls.is_some(), user, password };
+    // The operator's own connection may be local, and so plaintext although the link must not be.
+    let tls = tls.is_some() || first.tls || advertised.iter().any(|url| url.tls);
+    let addresses = advertised.into_iter().map(|url| url.address).collect();
+    let standby = ClusterAccess { addresses, tls, user, password };
     Ok(StandbyStart { primary, standby, no_discovery: matches.get_flag("no-discovery"), discard: false })
 }
 
@@ -353,7 +373,7 @@ fn show(matches: &ArgMatches, status: Option<&StandbyStatus>) -> Result<()> {
     if let Some(ms) = status.lost_after_ms {
         let whose = if status.role == StandbyRole::Replaced { "This" } else { "The other" };
         text += &format!(
-            "\n\n{whose} cluster's writes after {} were left behind by a forced takeover.",
+            "\n\n{whose} cluster's writes after {} are missing on the primary, if there were any.",
             time::format(ms)
         );
     }

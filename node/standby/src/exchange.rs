@@ -125,7 +125,9 @@ pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summa
         return Ok(theirs);
     }
     let known = context.heard();
-    if known.as_ref().is_none_or(|known| known.summary.map_epoch <= theirs.map_epoch) {
+    // A node that is cut off from its peers knows no leaders, and names no plain port.
+    let is_better = |known: &Heard| known.summary.is_current && !theirs.is_current && known.is_recent();
+    if known.as_ref().is_none_or(|known| known.summary.map_epoch <= theirs.map_epoch && !is_better(known)) {
         *context.heard.lock() = Some(Heard { summary: theirs.clone(), at: Instant::now() });
         let is_news = |known: Heard| {
             !known.is_recent()

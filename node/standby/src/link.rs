@@ -188,7 +188,7 @@ fn tls_failure(reason: Reason) -> String {
 fn error_reply(reply: &str) -> String {
     let problem = match reply.split(' ').next().unwrap_or_default() {
         "NOAUTH" | "WRONGPASS" => {
-            "the other cluster rejects the user or password: run `weir standby start` with the right ones"
+            "the other cluster rejects the user or password: run `weir standby start` on the standby, with the right ones"
         }
         "NOPERM" => "the link's user lacks permissions on the other cluster: grant it +weir|standby ~*",
         "DENIED" => "the other cluster is in protected mode: set a password there",

@@ -8,6 +8,7 @@ use crate::protocol::{Request, Summary, cause};
 use crate::roles::{above, take_over, with_role};
 use std::sync::atomic::Ordering;
 use weir_admin::{ClusterAccess, StandbyStart};
+use weir_cluster::acl::directory::Users;
 use weir_cluster::map::pairing::{Origin, Pairing, Position, Remote, Role, Takeover};
 use weir_env::time::{Duration, Instant, sleep};
 
@@ -18,7 +19,8 @@ const SETTLE_POLL: Duration = Duration::from_millis(25);
 const ADDRESSES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 1024;
 
-const NOT_EMPTY: &str = "ERR a new standby must be empty: check that this is the right cluster, then run FLUSHALL on its plain port";
+const NOT_EMPTY: &str = "ERR a new standby must be empty, and the cluster of --url has keys. --url names the standby, and \
+                         the argument the primary: are the two swapped? If not, delete the keys";
 
 /// A form of `WEIR STANDBY` that changes something.
 pub enum Operation {
@@ -72,7 +74,6 @@ async fn start(context: &Context, request: &StandbyStart) -> Result<(), String> 
     let mut reverse =
         Remote { cluster_id: mine.cluster_id.clone(), ..self::remote(&request.standby, request)? };
     reverse.learned = (mine.addresses[usize::from(reverse.tls)].clone(), mine.map_epoch);
-    let user = |access: &ClusterAccess| access.user.as_deref().unwrap_or("default").as_bytes().to_vec();
     let attach = |from: &Summary, check_only| Request::Attach {
         from: from.clone(),
         remote: reverse.clone(),
@@ -88,6 +89,10 @@ async fn start(context: &Context, request: &StandbyStart) -> Result<(), String> 
             "ERR this cluster is paired with another one: check the URL, or run `weir standby stop` first"
                 .into(),
         );
+    }
+    if role == Role::Detached && !request.discard && has_own_catalog(context, &user(&request.standby)) {
+        return Err("ERR the primary's users and functions would replace those of the standby at once, including the \
+                    password of `default`: add --yes to accept that".into());
     }
     remote.cluster_id.clone_from(&theirs.cluster_id);
     remote.learned = (theirs.addresses[usize::from(remote.tls)].clone(), theirs.map_epoch);
@@ -127,6 +132,18 @@ async fn start(context: &Context, request: &StandbyStart) -> Result<(), String> 
     }
     mine = summary(context);
     hear(context, link.call_any(&remote, attach(&mine, false)).await?).await.map(drop)
+}
+
+fn user(access: &ClusterAccess) -> Vec<u8> {
+    access.user.as_deref().unwrap_or("default").as_bytes().to_vec()
+}
+
+/// Whether following a primary would discard functions, or a user other than `admin`.
+fn has_own_catalog(context: &Context, admin: &[u8]) -> bool {
+    let (map, initial) = (context.node.topology.map(), Users::default().list(None));
+    let users = map.users.list(context.node.users.required());
+    !map.functions.libraries().is_empty()
+        || users.iter().any(|(name, user)| name != admin && initial.get(name) != Some(user))
 }
 
 /// The primary's side of `start`.
@@ -258,7 +275,11 @@ async fn abort(context: &Context, force: bool) -> Result<(), String> {
         _ => return Ok(()),
     }
     let request = Request::Abort(before.position.clone());
-    match Link::new(context).call_any(&before.remote, request).await {
+    let in_pair = |theirs: Summary| match theirs.position.pair == before.position.pair {
+        true => Ok(theirs),
+        false => Err("it is now in another pair".to_owned()),
+    };
+    match Link::new(context).call_any(&before.remote, request).await.and_then(in_pair) {
         Ok(theirs) => hear(context, theirs).await.map(drop),
         Err(error) if !force => Err(format!(
             "ERR the standby may have taken over, and only it can tell: {}. If it is lost, use --force",

@@ -22,7 +22,7 @@ use weir_stream::transfer::{self, Arrival, Fragment, InventoryPage, Mode, SlotSe
 
 /// A feed ends after this long without a call.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// A feed ends when its round has taken this long. The next one continues from what has arrived.
+/// A feed ends when a round after its first has taken this long. The next one continues from what has arrived.
 const ROUND_MAX: Duration = Duration::from_secs(600);
 /// The same on a full disk, where the clones may be what keeps deleted files.
 const ROUND_MAX_DISK_FULL: Duration = Duration::from_secs(5);
@@ -54,6 +54,8 @@ struct Source {
     /// The call for the next part.
     waiting: Option<oneshot::Sender<Result<Bytes, String>>>,
     round_began: Instant,
+    /// The first round has no time limit, because the next feed might have to repeat all of it.
+    is_first_round: bool,
 }
 
 impl Sources {
@@ -74,6 +76,7 @@ impl Sources {
             sent: (0, None),
             waiting: None,
             round_began: Instant::now(),
+            is_first_round: true,
         };
         let (machine, arrival) = source.clone_state().await?;
         // Without a sync before each reply, a power cut can take back versions that are then used again.
@@ -128,7 +131,7 @@ impl Source {
             drop(unequal);
             loop {
                 self.next_call().await?;
-                self.round_began = Instant::now();
+                (self.round_began, self.is_first_round) = (Instant::now(), false);
                 let (machine, arrival) = self.clone_state().await?;
                 let (keys, slots) = (self.pin(machine.served()), self.slots.clone());
                 drop(machine);
@@ -178,7 +181,11 @@ impl Source {
             let idle_max = if is_disk_full { ROUND_MAX_DISK_FULL } else { IDLE_MAX };
             let Asked { next, reply } =
                 timeout(idle_max, self.calls.recv()).await.ok().flatten().ok_or(ENDED)?;
-            if self.round_began.elapsed() > if is_disk_full { ROUND_MAX_DISK_FULL } else { ROUND_MAX } {
+            let elapsed = self.round_began.elapsed();
+            if is_disk_full && elapsed > ROUND_MAX_DISK_FULL {
+                self.waiting = Some(reply);
+                return Err("ERR a node of the primary has a full disk: enlarge its volume".to_owned());
+            } else if !self.is_first_round && elapsed > ROUND_MAX {
                 return Err(ENDED.to_owned());
             }
             match &self.sent {

@@ -13,7 +13,8 @@ pub(crate) fn status(context: &Context) -> Option<StandbyStatus> {
     let pairing = Some(context.pairing()).filter(|pairing| pairing.position.role != Role::Detached)?;
     let (at, now_ms, progress) = (&pairing.position, context.now_ms(), Progress::known(context));
     let heard = context.heard().filter(|heard| heard.summary.position.pair == at.pair);
-    let recent = heard.as_ref().filter(|heard| heard.is_recent());
+    let error = context.link_error.lock().clone();
+    let recent = heard.as_ref().filter(|heard| heard.is_recent() && error.is_none());
     let mut status = StandbyStatus {
         role: role(at.role),
         settled: progress.unsettled.is_none() && context.pairing().version == pairing.version,
@@ -29,7 +30,7 @@ pub(crate) fn status(context: &Context) -> Option<StandbyStatus> {
             .as_ref()
             .filter(|takeover| takeover.forced)
             .map(|takeover| takeover.moment_ms),
-        error: context.link_error.lock().clone(),
+        error,
         mismatches: Vec::new(),
     };
     let standby = heard.as_ref().map(|heard| &heard.summary).filter(|theirs| {
@@ -45,7 +46,7 @@ pub(crate) fn status(context: &Context) -> Option<StandbyStatus> {
         (Role::Primary | Role::Yielding, Some(theirs)) => {
             status.lag_ms = theirs.arrived_ms.map(|arrived_ms| now_ms.saturating_sub(arrived_ms));
             (status.arrived_ms, status.slots_copied) = (theirs.arrived_ms, theirs.slots_copied);
-            status.received_bytes = theirs.received_bytes;
+            (status.received_bytes, status.lost_after_ms) = (theirs.received_bytes, None);
             status.error = status.error.or_else(|| theirs.error.clone());
         }
         _ => {}

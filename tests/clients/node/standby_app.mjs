@@ -36,7 +36,8 @@ function produce(perSecond, send) {
   const done = (async () => {
     const inFlight = new Set();
     const began = Date.now();
-    for (let n = 0, last = began; state.producing; await sleep(TICK_MS)) {
+    let [n, last] = [0, began];
+    for (; state.producing; await sleep(TICK_MS)) {
       const due = Math.floor(((Date.now() - began) * perSecond) / 1000);
       if (inFlight.size >= TICKS_IN_FLIGHT_MAX) n = due;
       const record = (result) => {

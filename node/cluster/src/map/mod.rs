@@ -701,7 +701,7 @@ mod tests {
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
         bytes[0] = 9;
-        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 7"));
+        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 8"));
     }
 
     #[test]

@@ -28,7 +28,10 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
     let mapped =
         |shard: ShardId| SlotSet::new(plan.map.shard(shard).map(|s| s.slots.clone()).unwrap_or_default());
     let untouched = |(shard, state): (&ShardId, &Machine)| {
-        state.owned_slots() == mapped(*shard) && !state.is_migrating() && state.last_closed() == 0
+        state.owned_slots() == mapped(*shard)
+            && !state.is_migrating()
+            && state.last_closed() == 0
+            && state.role().epoch == 0
     };
     if plan.map.resharding.last_id == 0 && states.iter().all(untouched) {
         return Ok(());

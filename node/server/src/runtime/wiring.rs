@@ -115,7 +115,12 @@ pub(super) fn assemble(parts: Parts) -> Node {
         }),
     });
     let (view, plain) = (topology.clone(), settings.clone());
-    let plain_port = Box::new(move || sentinel::choose(&view.view(), plain.database_zero(), None));
+    let named = parking_lot::Mutex::new(None);
+    let plain_port = Box::new(move || {
+        let mut named = named.lock();
+        *named = sentinel::choose(&view.view(), plain.database_zero(), named.as_ref());
+        named.clone()
+    });
     let standby = weir_standby::Standby::new(weir_standby::Services {
         env: env.clone(),
         peers: peers.clone(),

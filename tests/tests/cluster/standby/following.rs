@@ -19,7 +19,7 @@ async fn a_standby_serves_reads_and_refuses_every_kind_of_write() {
 
     for write in [
         "SET k v",
-        "MSET a 1 b 2",
+        "MSET {a}1 1 {a}2 2",
         "BLPOP l 0",
         "BLPOP missing 0",
         "XREADGROUP GROUP g c STREAMS s >",
@@ -74,8 +74,8 @@ async fn following_survives_restarts_and_resharding_on_both_sides() {
             cluster.kill(0).await.unwrap();
             cluster.start_node(0).await.unwrap();
         }
-        script(&mut plain(&east, 0).await, &format!("MSET a {round} b {round} c {round} => OK")).await;
-        let expected = format!("MGET a b c => [{round}, {round}, {round}]");
+        script(&mut plain(&east, 0).await, &format!("SET a {round} => OK\n SET b {round} => OK")).await;
+        let expected = format!("GET a => {round}\n GET b => {round}");
         script_eventually(&mut plain(&west, 0).await, &expected).await;
         assert_read_only(&west, "SET a x").await;
     }
@@ -91,6 +91,17 @@ async fn stop_leaves_two_independent_clusters() {
     script(&mut plain(west, 0).await, "SET k own GET => v").await;
     wait_for_role(east, "detached").await;
     script(&mut plain(east, 0).await, "SET k other GET => v").await;
+}
+
+#[tokio::test]
+async fn a_recovered_standby_is_detached_and_writable() {
+    let Pair { east, mut west } = Pair::start("").await;
+    script(&mut plain(&east, 0).await, "SET k v => OK").await;
+    script_eventually(&mut plain(&west, 0).await, "GET k => v").await;
+    west.end_all();
+    west.operate(0, &format!("recover --dir {}", west.data(0).display())).await.unwrap();
+    west.start_node(0).await.unwrap();
+    script(&mut plain(&west, 0).await, "SET k own GET => v").await;
 }
 
 #[tokio::test]
@@ -116,9 +127,10 @@ async fn a_wrong_command_names_its_cause_and_changes_nothing() {
     assert_has(&refusal(west, &follow).await, "must be empty");
     assert_eq!([&status(east).await["role"], &status(west).await["role"]], ["detached"; 2]);
 
-    script(&mut connection, "FLUSHALL => OK").await;
+    script(&mut connection, "FLUSHALL => OK\n ACL SETUSER ann => OK").await;
+    assert_has(&refusal(west, &follow).await, "add --yes");
     for _ in 0..2 {
-        run_weir(west, 0, &follow, 0).await;
+        west.operate(0, &follow).await.unwrap();
     }
     let third = start(1, "").await;
     assert_has(&refusal(&third, &follow).await, "already has a standby");

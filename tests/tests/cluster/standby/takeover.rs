@@ -33,6 +33,39 @@ async fn a_rust_client_with_seeds_of_both_clusters_loses_no_write_in_switchovers
 }
 
 #[tokio::test]
+async fn a_rust_client_on_plain_ports_reads_from_the_primary() {
+    let Pair { east, west } = &Pair::start("").await;
+    let seeds = format!("127.0.0.1:{},127.0.0.1:{}", west.plain_port(0), east.plain_port(0));
+    for (database, primary, standby) in [(0, east, west), (1, west, east)] {
+        let client = Client::connect_url(&format!("redis://{seeds}/{database}")).await.unwrap();
+        let uses = async |cluster: &Cluster| {
+            let info: String = client.raw("INFO").arg("server").is_read().query().await.unwrap();
+            info.contains(&format!("tcp_port:{}", cluster.plain_port(0)))
+        };
+        assert!(uses(primary).await);
+        run_weir(standby, 0, "standby promote", 0).await;
+        wait_until("the client has left the old primary", async || uses(standby).await).await;
+        client.xadd("s").field("f", "v").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_primary_that_yields_to_a_cluster_of_another_pair_can_be_forced_back() {
+    let (pair, link) = Pair::behind_a_link("").await;
+    stalled_switchover(&pair, "1").await;
+    link.set_cut(true);
+    for command in ["standby promote --force", "standby stop"] {
+        pair.west.operate(0, command).await.unwrap();
+    }
+    let third = start(1, "").await;
+    run_weir(&third, 0, &format!("standby start {} --no-wait", pair.west.url(0)), 0).await;
+    link.set_cut(false);
+    assert_has(&refusal(&pair.east, "standby abort").await, "in another pair");
+    pair.east.operate(0, "standby abort --force").await.unwrap();
+    script(&mut plain(&pair.east, 0).await, "DEL last => 1").await;
+}
+
+#[tokio::test]
 async fn the_sentinels_of_both_clusters_name_the_primary() {
     let Pair { east, west } = &Pair::start("--sentinel-port {tls-port}").await;
     for (primary, standby) in [(east, west), (west, east)] {
@@ -128,6 +161,9 @@ async fn a_replaced_primary_takes_no_write_after_a_restart_exports_its_own_and_r
     link.set_cut(false);
     east.start_node(0).await.unwrap();
     assert_read_only(&east, "SET k v").await;
+    let reports_none =
+        async || west.weir(0, "standby status").await.unwrap().stdout.contains("has no standby");
+    wait_until("the new primary has heard from the old one", reports_none).await;
     let (file, scratch) = (east.dir.path().join("lost.rdb"), start(1, PLAIN).await);
     run_weir(&east, 0, &format!("export {} --unreplicated", file.display()), 0).await;
     scratch.operate(0, &format!("import {}", file.display())).await.unwrap();
@@ -137,6 +173,8 @@ async fn a_replaced_primary_takes_no_write_after_a_restart_exports_its_own_and_r
     run_weir(&east, 0, &link.start_command(1), 0).await;
     let entries = format!("GET {{s}}lost => nil\n XRANGE s - + => [[1-1, [f, v]], [{new_id}, [f, new]]]");
     script(&mut plain(&east, 0).await, &entries).await;
+    wait_until("the loss is no longer reported", async || status(&west).await["lost_after_ms"].is_null())
+        .await;
     run_weir(&east, 0, "standby promote", 0).await;
 }
 
