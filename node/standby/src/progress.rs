@@ -17,8 +17,8 @@ use weir_stream::transfer::{Arrival, Mode, SlotSet};
 pub(crate) struct Progress {
     /// The newest round of each slot that has had one.
     arrivals: Vec<(SlotRange, Arrival)>,
-    /// The time up to which the other slots are complete, if they are.
-    origin_ms: Option<u64>,
+    /// Stands in for a round of the other slots, if this cluster was the primary.
+    origin: Option<Arrival>,
     /// The slots whose final state for the current attempt has arrived.
     fenced: SlotSet,
     pub(crate) copied: SlotSet,
@@ -72,8 +72,13 @@ impl Progress {
 
     fn of(map: &ClusterMap, reports: &BTreeMap<ShardId, ShardReport>) -> Progress {
         let pairing = &map.pairing;
-        let origin_ms = (pairing.origin == Origin::Complete).then_some(pairing.since_ms);
-        let (mut progress, mut arrivals) = (Progress { origin_ms, ..Progress::default() }, Vec::new());
+        let switchover = pairing.position.takeover.as_ref().filter(|_| pairing.origin == Origin::Complete);
+        let origin = switchover.map(|takeover| Arrival {
+            as_of_ms: pairing.since_ms,
+            moment_ms: takeover.moment_ms,
+            ..Arrival::default()
+        });
+        let (mut progress, mut arrivals) = (Progress { origin, ..Progress::default() }, Vec::new());
         for shard in &map.shards {
             let report = reports.get(&shard.id);
             progress.keys += report.map_or(0, |report| report.keys);
@@ -113,7 +118,7 @@ impl Progress {
     }
 
     fn earliest(&self, time: fn(&Arrival) -> u64) -> Option<u64> {
-        let rest = if self.copied.is_all() { u64::MAX } else { self.origin_ms? };
+        let rest = if self.copied.is_all() { u64::MAX } else { time(&self.origin?) };
         Some(self.arrivals.iter().map(|(_, arrival)| time(arrival)).fold(rest, u64::min))
     }
 
@@ -129,12 +134,14 @@ impl Progress {
 
     /// With `now_ms`, the primary is assumed to have gone on writing until then.
     pub(crate) fn floors(&self, now_ms: Option<u64>) -> Floors {
-        let stamp_ms = self.arrivals.iter().map(|(_, arrival)| match now_ms {
-            Some(now_ms) => {
-                arrival.stamp_ms.max(arrival.moment_ms) + now_ms.saturating_sub(arrival.as_of_ms) + 1
-            }
-            None => arrival.stamp_ms,
-        });
+        let origin = self.origin.iter().filter(|_| !self.copied.is_all());
+        let stamp_ms =
+            self.arrivals.iter().map(|(_, arrival)| arrival).chain(origin).map(|arrival| match now_ms {
+                Some(now_ms) => {
+                    arrival.stamp_ms.max(arrival.moment_ms) + now_ms.saturating_sub(arrival.as_of_ms) + 1
+                }
+                None => arrival.stamp_ms,
+            });
         Floors { version: self.version, stamp_ms: stamp_ms.max().unwrap_or(0) }
     }
 }

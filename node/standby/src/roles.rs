@@ -56,7 +56,8 @@ pub(crate) fn take_over(pairing: Pairing, takeover: Takeover, floors: Floors, no
     let mut pairing = above(with_role(pairing, Role::Primary), floors, takeover.forced);
     let position = &mut pairing.position;
     position.term = if takeover.forced { now_ms.max(position.term + 2) } else { position.term + 1 };
-    position.takeover = Some(takeover);
+    let moment_ms = if takeover.forced { takeover.moment_ms } else { now_ms };
+    position.takeover = Some(Takeover { moment_ms, ..takeover });
     pairing
 }
 
@@ -74,6 +75,8 @@ pub(crate) fn react(mine: &Pairing, theirs: &Position, loses_ties: bool, now_ms:
         (Role::Replaced, _) => Role::Replaced,
         (Role::Yielding, _) if is_superseded && !is_forced => {
             (next.origin, next.catalog_versions) = (Origin::Complete, None);
+            let moment_ms = theirs.takeover.as_ref().map_or(0, |takeover| takeover.moment_ms);
+            next.position.takeover = Some(Takeover { moment_ms, ..Takeover::default() });
             Role::Standby
         }
         (Role::Primary | Role::Yielding, _) if is_superseded => {
@@ -94,9 +97,6 @@ pub(crate) fn react(mine: &Pairing, theirs: &Position, loses_ties: bool, now_ms:
         _ => return next,
     };
     (next.position.term, next.position.attempt) = (theirs.term, at.attempt.max(theirs.attempt));
-    if role == Role::Standby {
-        next.position.takeover = None;
-    }
     with_role(next, role)
 }
 
@@ -180,6 +180,17 @@ mod tests {
             }
         }
         assert_eq!(terms, 5);
+    }
+
+    #[test]
+    fn an_old_primary_learns_when_the_switchover_was_on_the_clock_of_the_new_one() {
+        let [primary, mut standby] = World::new().clusters;
+        standby.position.attempt = 1;
+        let standby = with_role(standby, Role::Promoting);
+        let yielding = react(&primary, &standby.position, true, 9000);
+        let promoted = take_over(standby, Takeover::default(), Floors::default(), 7500);
+        let demoted = react(&yielding, &promoted.position, true, 9100);
+        assert_eq!((demoted.since_ms, demoted.position.takeover.unwrap().moment_ms), (9000, 7500));
     }
 
     #[test]
