@@ -33,6 +33,8 @@ pub trait Host: Send + Sync {
     /// Proposes a change, and returns once this node's map has a later version than the one that it is based on.
     fn propose(&self, change: PairingChange) -> BoxFuture<'_, Result<(), String>>;
 
+    /// Waits until this node's map has every change that was made before the call. Returns `false` if it cannot tell.
+    fn catch_up(&self) -> BoxFuture<'_, bool>;
     /// Secures a connection with the node's TLS settings, if it has any.
     fn dialer(&self) -> Option<weir_tls::Dialer>;
 

@@ -17,7 +17,7 @@ use weir_env::BoxFuture;
 use weir_env::time::{Duration, timeout};
 use weir_raft::NodeId;
 
-/// How long a status waits for the other cluster, before it uses what was last heard.
+/// How long a status waits for the latest map, and for the other cluster, before it uses what was last heard.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A node's part in standby replication. All errors are complete error replies.
@@ -92,7 +92,16 @@ impl Standby {
                     .level()
                     .require(Feature::Standby)
                     .map_err(|why| format!("ERR {why}"))?;
+                // With an outdated map, an operation could seem to be done already.
+                if !context.node.host.catch_up().await {
+                    return Err(
+                        "TRYAGAIN this node cannot reach the metadata group's leader: see `weir status`"
+                            .into(),
+                    );
+                }
                 operations::execute(context, operation).await?;
+            } else {
+                let _ = timeout(STATUS_WAIT_MAX, context.node.host.catch_up()).await;
             }
             let role = context.pairing().position.role;
             if matches!(role, Role::Primary | Role::Yielding) && context.link_error.lock().is_none() {

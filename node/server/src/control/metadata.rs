@@ -106,6 +106,19 @@ impl MetadataClient {
         }
     }
 
+    /// Waits until this node's map has every change that was made before the call. Returns `false` if it cannot tell.
+    pub(crate) async fn catch_up(&self) -> bool {
+        let caught_up = async {
+            let index = match self.group.read_index().await {
+                Ok(index) => index,
+                Err(_) => self.group.leader_log_end().await?,
+            };
+            self.group.applied().reached(index).await;
+            Some(())
+        };
+        timeout(self.timeout(), caught_up).await.is_ok_and(|caught_up| caught_up.is_some())
+    }
+
     /// Returns once every node that can be reached has the map of this epoch, or a newer one. One that takes too long is
     /// not waited for.
     pub(crate) async fn wait_for_map(&self, epoch: u64) {

@@ -27,6 +27,10 @@ impl weir_standby::Host for StandbyHost {
         })
     }
 
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.metadata.catch_up())
+    }
+
     fn dialer(&self) -> Option<weir_tls::Dialer> {
         self.tls.as_ref()?.dialer()
     }
