@@ -166,7 +166,8 @@ pub(crate) async fn attach(
         let mut next = Pairing { remote: remote.clone(), admin: admin.clone(), ..mine.clone() };
         match at.role {
             Role::Primary | Role::Yielding if is_known && at.pair == from.position.pair => return Ok(next),
-            Role::Primary if is_known => {}
+            // A late call of an earlier `start` must not bring its pair back.
+            Role::Primary if is_known && from.map_epoch >= mine.remote.learned.1 => {}
             Role::Detached => {}
             Role::Primary | Role::Yielding => {
                 return Err(
@@ -182,6 +183,7 @@ pub(crate) async fn attach(
         }
         let attempt = at.attempt.max(from.position.attempt);
         next.position = Position { attempt, takeover: None, ..from.position.clone() };
+        next.remote.learned = (from.addresses[usize::from(next.remote.tls)].clone(), from.map_epoch);
         next.since_ms = now_ms;
         Ok(with_role(next, Role::Primary))
     };
