@@ -80,7 +80,9 @@ impl Arranger {
         if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
             drop(locked);
             self.futile_ends = 0;
-            return gathered.drain(..).filter(|one| !is_abandoned(one)).collect();
+            // Submissions are large, so hand over the buffer instead of copying them.
+            gathered.retain(|one| !is_abandoned(one));
+            return std::mem::replace(gathered, Vec::with_capacity(gathered.len()));
         }
         let State { machine, waiters, .. } = &mut *locked;
         let mut next: VecDeque<_> = gathered.drain(..).collect();
