@@ -206,6 +206,11 @@ impl<'a> Call<'a> {
                 Err(_) => return no_connection(),
             }
         };
+        if inner.must_avoid(&connection) {
+            // The next handshake tells whether it has been promoted.
+            inner.nodes.set_aside(&connection).await;
+            return Attempt::NotSent(format!("{at} is a standby"));
+        }
         let frame = self.by_source.as_ref().unwrap_or(&self.unit.frame);
         let frame = if ask { asking(frame) } else { frame.clone() };
         let replies = self.unit.replies + usize::from(ask);

@@ -8,6 +8,7 @@ use crate::command::Args;
 use crate::error::{Error, ServerError, shortened};
 use crate::options::Options;
 use crate::tls::Secure;
+use crate::topology::is_standby;
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -88,6 +89,7 @@ impl NotAfter {
 pub(crate) struct Connection {
     requests: mpsc::Sender<Request>,
     addr: Arc<str>,
+    was_standby: bool,
 }
 
 /// Request states, from which a caller that times out learns whether its request may have been sent.
@@ -112,7 +114,7 @@ impl Connection {
     ) -> Result<Connection, OpenError> {
         let opened = timeout(options.connect_timeout, greet(options, secure, addr)).await;
         let result = opened.unwrap_or_else(|_| Err(OpenError::Later("connection attempt timed out".into())));
-        let (stream, input) = match result {
+        let (stream, input, was_standby) = match result {
             Ok(opened) => opened,
             Err(error) => {
                 let why = match &error {
@@ -141,12 +143,17 @@ impl Connection {
             not_after: None,
         };
         options.env.spawn.spawn("weir-client connection", Box::pin(task.run(stream)));
-        Ok(Connection { requests, addr: addr.clone() })
+        Ok(Connection { requests, addr: addr.clone(), was_standby })
     }
 
     /// Returns the node's `host:port`.
     pub(crate) fn addr(&self) -> &Arc<str> {
         &self.addr
+    }
+
+    /// Returns `true` if the handshake reached the plain port of a standby.
+    pub(crate) fn was_standby(&self) -> bool {
+        self.was_standby
     }
 
     /// Returns `true` if the task has exited.
@@ -193,12 +200,13 @@ impl Connection {
     }
 }
 
-/// Connects and performs the handshake. Returns the stream and any bytes read past the reply (normally none).
+/// Connects and performs the handshake. Returns the stream, any bytes read past the reply (normally none), and whether
+/// the server is a standby.
 async fn greet(
     options: &Options,
     secure: Option<&Secure>,
     addr: &Arc<str>,
-) -> Result<(BoxStream, BytesMut), OpenError> {
+) -> Result<(BoxStream, BytesMut, bool), OpenError> {
     let mut stream = options.env.net.connect(addr).await.map_err(|e| OpenError::Later(e.to_string()))?;
     if let Some(secure) = secure {
         stream = secure.connect(stream, addr).await.map_err(|error| not_secured(addr, error))?;
@@ -213,6 +221,7 @@ async fn greet(
         hello.push("SETNAME").push(name);
     }
     let mut reply = exchange(&mut resp, &hello, addr).await?;
+    let was_standby = is_standby(&reply);
     let knows_no_hello = |reply: &Value| {
         let text = reply.error().map(|text| String::from_utf8_lossy(text).to_ascii_lowercase());
         text.is_some_and(|text| text.starts_with("err unknown command") || text.starts_with("noproto"))
@@ -241,7 +250,7 @@ async fn greet(
     }
     match reply {
         Value::Error(text) => Err(refused(&text, options.user.is_some())),
-        Value::Map(_) | Value::Array(_) | Value::Simple(_) => Ok((resp.stream, resp.input)),
+        Value::Map(_) | Value::Array(_) | Value::Simple(_) => Ok((resp.stream, resp.input, was_standby)),
         other => Err(OpenError::Never(Error::Protocol {
             addr: addr.to_string(),
             detail: format!("unexpected handshake reply: {}", shortened(&other)),

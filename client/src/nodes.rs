@@ -119,6 +119,8 @@ impl Nodes {
     /// Retires a shared connection. New calls open another one, while calls in flight keep using it.
     pub(crate) async fn set_aside(&self, connection: &Connection) {
         let node = self.node(connection.addr());
+        // After a promotion, each of these would cost a call one more attempt.
+        node.idle.lock().retain(|idle| !idle.was_standby());
         let mut shared = node.shared.lock().await;
         if shared.connection.as_ref().is_some_and(|current| current.is(connection)) {
             shared.connection = None;

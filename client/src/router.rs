@@ -6,7 +6,7 @@ use crate::contacts::Contacts;
 use crate::error::Error;
 use crate::nodes::Nodes;
 use crate::options::Options;
-use crate::topology::{Topology, is_replica, is_standalone};
+use crate::topology::{Topology, is_standalone, is_standby};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
@@ -108,6 +108,11 @@ impl Router {
         }
     }
 
+    /// Whether calls must avoid a connection, because it leads from the primary to a standby, whose reads are stale.
+    pub(crate) fn must_avoid(&self, connection: &Connection) -> bool {
+        connection.was_standby() && self.seeds.len() > 1 && !self.topology.read().is_read_only
+    }
+
     fn below(&self, end: usize) -> usize {
         usize::try_from(self.options.env.rng.u64() % (end.max(1) as u64)).unwrap_or(0)
     }
@@ -189,10 +194,12 @@ impl Router {
 
     /// Without a slot map, changes servers only if the current one is a standby.
     async fn leave_standby(&self) -> Result<(), Failures> {
-        if self.seeds.len() > 1
-            && self.ask_map(self.choose(Some(0), None)).await.map_err(|failure| vec![failure])?.is_read_only
-        {
-            self.use_map(self.fetch_map().await?.map);
+        if self.seeds.len() > 1 {
+            let current = self.ask_map(self.choose(Some(0), None)).await.map_err(|failure| vec![failure])?;
+            match current.is_read_only {
+                true => self.use_map(self.fetch_map().await?.map),
+                false => self.topology.write().is_read_only = false,
+            }
         }
         Ok(())
     }
@@ -249,7 +256,8 @@ impl Router {
             match timeout(NEXT_NODE_AFTER, asked.next()).await {
                 Ok(Some(Ok((_, map)))) if map.is_read_only => {
                     let current = self.topology.read();
-                    if current.is_read_only || !current.is_of_other_cluster(&map) {
+                    let is_other = current.is_of_other_cluster(&map) || current.is_of_other_server(&map);
+                    if current.is_read_only || !is_other {
                         read_only.get_or_insert_with(|| (map, Instant::now()));
                     }
                 }
@@ -293,7 +301,7 @@ impl Router {
     async fn standalone(&self, connection: &Connection) -> Result<Topology, OpenError> {
         let mut map = Topology::single(connection.addr());
         if self.seeds.len() > 1 {
-            map.is_read_only = self.ask(connection, "HELLO").await?.is_some_and(|reply| is_replica(&reply));
+            map.is_read_only = self.ask(connection, "HELLO").await?.is_some_and(|reply| is_standby(&reply));
         }
         Ok(map)
     }

@@ -127,6 +127,11 @@ impl Topology {
         !self.ids.is_empty() && !other.ids.is_empty() && !self.ids.values().any(is_shared)
     }
 
+    /// Returns `true` if the two maps are those of different standalone servers.
+    pub(crate) fn is_of_other_server(&self, other: &Topology) -> bool {
+        self.ids.is_empty() && self.owner(0).is_some_and(|addr| !other.leads(&addr, 0))
+    }
+
     /// Records a slot's leader after a redirect or a successful call.
     pub(crate) fn moved(&mut self, slot: u16, addr: &str) {
         let index = self.index_of(addr);
@@ -146,12 +151,14 @@ fn is_marked_read_only(metadata: &Value) -> bool {
     metadata.items().iter().step_by(2).any(|name| name.bytes().is_some_and(|name| name == "weir-read-only"))
 }
 
-/// Returns `true` if this reply to `HELLO` comes from a standalone replica, such as the plain port of a standby.
-pub(crate) fn is_replica(hello: &Value) -> bool {
+/// Returns `true` if this reply to `HELLO` comes from the plain port of a standby.
+pub(crate) fn is_standby(hello: &Value) -> bool {
     let Value::Map(fields) = hello else { return false };
     let is = |value: &Value, text: &str| value.bytes().is_some_and(|bytes| bytes == text);
     let has = |field, text| fields.iter().any(|(name, value)| is(name, field) && is(value, text));
-    has("mode", "standalone") && has("role", "replica")
+    has("mode", "standalone")
+        && has("role", "replica")
+        && fields.iter().any(|(name, _)| is(name, "weir_version"))
 }
 
 /// Returns `true` if this reply to `CLUSTER SLOTS` comes from a standalone server or a plain port.
