@@ -122,6 +122,12 @@ impl Drop for Pinned {
     }
 }
 
+/// The memory of `keys` that counts towards `maxmemory`.
+pub(crate) fn memory_bytes(keys: &Slice) -> u64 {
+    let stats = keys.stats();
+    stats.memory_bytes - stats.sealed_bytes
+}
+
 impl Context {
     pub(crate) fn new(node: Services) -> Context {
         Context {

@@ -1,6 +1,6 @@
 //! The standby's end of a feed: pulls the changes of some slots, and logs them in the shard that this node leads.
 
-use crate::context::{Context, FeedKey, FeedState, Pinned};
+use crate::context::{Context, FeedKey, FeedState, Pinned, memory_bytes};
 use crate::link::{Link, is_transient};
 use crate::protocol::{Call, FeedId, Next, Open, Opened, Part, Request, Then, cause, decode, encode};
 use crate::source::{CHUNK_WEIGHT_MAX, ENDED};
@@ -63,13 +63,14 @@ impl Feed {
             return Err(ENDED.to_owned());
         }
         let open = StandbyStep::Open { epoch: pairing.shard_role.epoch, ranges: ranges.clone() };
-        let Reply::Int(number) = self.commit(open).await? else { return Err(ENDED.to_owned()) };
+        let Reply::Int(number) = self.commit(open, false).await? else { return Err(ENDED.to_owned()) };
         let machine = self.shard.machine(Machine::clone);
         let copied = SlotSet::new(machine.arrivals().iter().map(|(range, _)| *range).collect());
-        let (mut inventory, fingerprints) = in_place(move || {
+        let (mut inventory, fingerprints, held_bytes) = in_place(move || {
             let inventory = machine.inventory(&slots);
             let fingerprints = inventory.fingerprints();
-            (inventory, fingerprints)
+            let held_bytes = memory_bytes(inventory.keys()).max(memory_bytes(&machine.slice(&slots)));
+            (inventory, fingerprints, held_bytes)
         });
         let weight = context.node.batch_bytes_max.min(CHUNK_WEIGHT_MAX);
         let open = Open {
@@ -82,14 +83,20 @@ impl Feed {
             chunk_weight: weight,
         };
         let mut began = (Instant::now(), context.now_ms());
-        let Opened { feed, equal } = link.call(&pairing.remote, Request::Open(open)).await?;
+        let Opened { feed, equal, memory_bytes } = link.call(&pairing.remote, Request::Open(open)).await?;
         context.metrics.resyncs.inc();
         inventory.skip(&equal);
 
-        let mut log = Log { feed: self, number: number.unsigned_abs(), sequence: 0 };
+        let mut log = Log {
+            feed: self,
+            number: number.unsigned_abs(),
+            sequence: 0,
+            frees_memory: memory_bytes < held_bytes,
+        };
         let mut source = Puller { link, health, feed, sequence: 0 };
         let mut pages = inventory.pages(weight.min(PAGE_BYTES_MAX));
         let mut round = self.round(&mut source, &mut log, began.1, &mut pages).await?;
+        log.frees_memory = false;
         drop(pages);
         drop(Pinned(inventory.into_keys(), self.shard.clone()));
         loop {
@@ -141,10 +148,14 @@ impl Feed {
     }
 
     /// Submits a step at once, and returns its reply.
-    fn commit(&self, step: StandbyStep) -> impl Future<Output = Result<Reply, String>> + use<> {
+    fn commit(
+        &self,
+        step: StandbyStep,
+        frees_memory: bool,
+    ) -> impl Future<Output = Result<Reply, String>> + use<> {
         let (node, shard) = (&self.context.node, self.shard.id().0);
         let command = Command::Transfer(Transfer::Standby(step));
-        let fits = !(command.cost().grows() && node.shards.out_of_memory(&node.settings));
+        let fits = frees_memory || !(command.cost().grows() && node.shards.out_of_memory(&node.settings));
         let pending = fits.then(|| self.shard.write(command, None, None));
         async move {
             let problem = match pending {
@@ -209,6 +220,9 @@ struct Log<'a> {
     feed: &'a Feed,
     number: u64,
     sequence: u64,
+    /// The round ends with less data than the shard holds. It is exempt from `maxmemory`, because nothing else can
+    /// delete from a standby.
+    frees_memory: bool,
 }
 
 impl Log<'_> {
@@ -237,7 +251,7 @@ impl Log<'_> {
         let step =
             StandbyStep::Apply { feed: self.number, sequence: self.sequence, fragments, source, ends_round };
         self.sequence += 1;
-        self.feed.commit(step).await.map(drop)
+        self.feed.commit(step, self.frees_memory).await.map(drop)
     }
 }
 

@@ -109,6 +109,8 @@ pub(crate) struct Opened {
     pub(crate) feed: FeedId,
     /// The sections that the inventory can leave out.
     pub(crate) equal: Vec<Section>,
+    /// The [memory](crate::context::memory_bytes) of the slots after the first round.
+    pub(crate) memory_bytes: u64,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]

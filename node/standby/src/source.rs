@@ -3,7 +3,7 @@
 //! A task holds two clones of the shard: the state that the standby has, and the one that it is being sent. A clone pins
 //! memory and block files, so the task ends if the standby is silent or slow. Nothing here holds up a write.
 
-use crate::context::{Context, Pinned};
+use crate::context::{Context, Pinned, memory_bytes};
 use crate::link::SILENCE_MAX;
 use crate::protocol::{FeedId, Next, Open, Opened, Part, Then, encode};
 use bytes::Bytes;
@@ -82,10 +82,11 @@ impl Sources {
         // Without a sync before each reply, a power cut can take back versions that are then used again.
         let is_durable = context.node.topology.map().settings.durability == Durability::Always;
         let trusts_versions = open.trusts_versions && is_durable;
-        let (unequal, equal) = in_place(|| {
+        let (unequal, equal, memory_bytes) = in_place(|| {
             let mut keys = machine.slice(&slots);
+            let bytes = memory_bytes(&keys);
             let equal = keys.skip_equal(if trusts_versions { &open.fingerprints } else { &[] });
-            (source.pin(keys), equal)
+            (source.pin(keys), equal, bytes)
         });
         let (sent, number) = (source.pin(machine.served()), context.node.env.rng.u64());
         {
@@ -96,7 +97,7 @@ impl Sources {
         let weight = open.chunk_weight.min(CHUNK_WEIGHT_MAX);
         let task = source.run(unequal, trusts_versions, (sent, arrival), weight);
         context.node.env.spawn.spawn("standby-source", Box::pin(task));
-        Ok(Opened { feed: FeedId { node: context.node.topology.view().me, number }, equal })
+        Ok(Opened { feed: FeedId { node: context.node.topology.view().me, number }, equal, memory_bytes })
     }
 
     /// Returns an encoded `Option<Part>`.

@@ -102,6 +102,11 @@ impl Inventory {
         })
     }
 
+    /// Its keys.
+    pub fn keys(&self) -> &Slice {
+        &self.keys
+    }
+
     /// Its keys, to be freed where nobody waits.
     pub fn into_keys(self) -> Slice {
         self.keys

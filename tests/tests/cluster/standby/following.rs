@@ -82,6 +82,22 @@ async fn following_survives_restarts_and_resharding_on_both_sides() {
 }
 
 #[tokio::test]
+async fn a_standby_at_maxmemory_catches_up_once_the_primary_has_less_data() {
+    let Pair { east, west } = &Pair::start("").await;
+    let (mut primary, mut standby) = (plain(east, 0).await, plain(west, 0).await);
+    script(&mut primary, "SETRANGE {q}backlog 1999999 x => 2000000").await;
+    script_eventually(&mut standby, "STRLEN {q}backlog => 2000000").await;
+    script(&mut standby, "CONFIG SET maxmemory 1mb => OK").await;
+    script(&mut primary, "SET {q}next v => OK").await;
+    let is_full = async || status(west).await["error"].to_string().contains("maxmemory");
+    wait_until("the standby reports its limit", is_full).await;
+    script(&mut standby, "GET {q}next => nil").await;
+
+    script(&mut primary, "DEL {q}backlog => 1").await;
+    script_eventually(&mut standby, "GET {q}next => v\n EXISTS {q}backlog => 0").await;
+}
+
+#[tokio::test]
 async fn stop_leaves_two_independent_clusters() {
     let Pair { east, west } = &Pair::start("").await;
     script(&mut plain(east, 0).await, "SET k v => OK").await;
