@@ -75,7 +75,11 @@ async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), String> 
         && theirs.is_current
         && (at.pair != there.pair || there.role == Role::Detached)
     {
-        return Err("the other cluster has left the pair: run `weir standby stop` here".to_owned());
+        let remedy = match context.pairing().position.role {
+            Role::Replaced => "save this one's last writes with `weir export --unreplicated`, then retire it",
+            _ => "run `weir standby stop` here",
+        };
+        return Err(format!("the other cluster has left the pair: {remedy}"));
     }
     let is_final = (at.role, there.role, there.attempt) == (Role::Promoting, Role::Yielding, at.attempt)
         && Progress::collect(context).await.is_final();

@@ -168,6 +168,9 @@ pub(crate) async fn attach(
             Role::Primary | Role::Yielding if is_known && at.pair == from.position.pair => return Ok(next),
             // A late call of an earlier `start` must not bring its pair back.
             Role::Primary if is_known && from.map_epoch >= mine.remote.learned.1 => {}
+            Role::Detached if at.takeover.as_ref().is_some_and(|takeover| takeover.forced) => {
+                next.forced_earlier = Some(at.clone());
+            }
             Role::Detached => {}
             Role::Primary | Role::Yielding => {
                 return Err(

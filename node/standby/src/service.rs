@@ -5,7 +5,7 @@ use crate::exchange::{self, hear, summary};
 use crate::link::{Link, SILENCE_MAX};
 use crate::operations::{self, Operation};
 use crate::progress::{self, Progress};
-use crate::protocol::{Call, CatalogReply, MemberRequest, PlainPort, Request, decode, encode};
+use crate::protocol::{Call, CatalogReply, MemberRequest, PlainPort, Request, Summary, decode, encode};
 use crate::source::{ENDED, Sources, no_leader};
 use crate::{leader, status};
 use bytes::Bytes;
@@ -138,6 +138,13 @@ impl Standby {
         let (map, in_time) = (&view.map, SILENCE_MAX / 2);
         let busy = |_| "TRYAGAIN the other cluster's metadata group is slow or has no leader".to_owned();
         match request {
+            Request::Hello(theirs)
+                if let Some(earlier) = &map.pairing.forced_earlier
+                    && earlier.pair == theirs.position.pair
+                    && earlier.term > theirs.position.term =>
+            {
+                return Ok(encode(&Summary { position: earlier.clone(), ..summary(context) }));
+            }
             // The sender repeats it every second, so a change that is not logged in time is only late.
             Request::Hello(theirs) => drop(timeout(in_time, hear(context, theirs)).await),
             Request::Attach { from, remote, admin, check_only } => {

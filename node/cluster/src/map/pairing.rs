@@ -31,6 +31,8 @@ pub struct Pairing {
     pub origin: Origin,
     /// The primary's versions of the users and functions that a standby has.
     pub catalog_versions: Option<(u64, u64)>,
+    /// The final position in the last earlier pair that had a forced takeover. It fences that pair's old primary.
+    pub forced_earlier: Option<Position>,
 }
 
 /// A cluster's place in a pair. Every decision of one cluster follows from its own position and an earlier one of the
