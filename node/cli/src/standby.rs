@@ -136,7 +136,8 @@ impl Pair<'_> {
         match before.map(|status| status.role) {
             Some(StandbyRole::Replaced) => {
                 self.confirm(
-                    "Discard the writes that only this cluster has? `weir export --unreplicated` saves them.",
+                    "Discard the writes that only this cluster has? `weir export --unreplicated` saves their keys, and \
+                     `weir backup create` also timers and policies.",
                 )?;
                 request.discard = true;
             }
@@ -163,7 +164,11 @@ impl Pair<'_> {
     async fn stop(&mut self, before: Option<StandbyStatus>) -> Result<Option<StandbyStatus>> {
         match before.map(|status| status.role) {
             Some(StandbyRole::Primary) => self.confirm("Stop replicating to the standby?")?,
-            Some(StandbyRole::Standby | StandbyRole::Joining | StandbyRole::Replaced) => self.confirm(
+            Some(StandbyRole::Replaced) => self.confirm(
+                "Detach this replaced cluster? It takes writes and fires timers again, and `weir export --unreplicated` \
+                 no longer works.",
+            )?,
+            Some(StandbyRole::Standby | StandbyRole::Joining) => self.confirm(
                 "Detach this cluster? It becomes a writable copy that fires its own timers, so no application may list it.",
             )?,
             _ => {}
@@ -175,6 +180,9 @@ impl Pair<'_> {
         let is_standby =
             |status: &&StandbyStatus| matches!(status.role, StandbyRole::Standby | StandbyRole::Promoting);
         let standby = before.as_ref().filter(is_standby);
+        if before.as_ref().is_some_and(|status| status.role == StandbyRole::Primary) {
+            note("This cluster is already the primary. To switch over, pass the standby's --url.");
+        }
         if self.matches.get_flag("force") {
             if let Some(status) = standby {
                 let arrived_ms = status.arrived_ms.context(

@@ -107,7 +107,7 @@ fn session(text: &str) -> Result<Vec<Command>> {
             ["weir", "start", .., "&"] => Kind::Job,
             _ if line.contains([';', '&', '|']) => bail!("more than one command in: {line}"),
             ["weir", "dev", ..] => Kind::Server,
-            ["weir", "status" | "tail" | "dlq" | "standby" | "export", ..] => Kind::Operator,
+            ["weir", "status" | "tail" | "dlq" | "standby" | "export" | "backup", ..] => Kind::Operator,
             ["redis-cli" | "curl" | "python3", ..] => Kind::Tool,
             _ if line.strip_prefix(RUN_SERVER) == Some(" dev") => Kind::Server,
             _ if line.starts_with(KILL_JOB) => Kind::Kill,

@@ -15,9 +15,8 @@ async fn a_rust_client_with_seeds_of_both_clusters_loses_no_write_in_switchovers
     };
     let switch = async {
         for (new, old) in [(west, east), (east, west), (west, east)] {
-            for _ in 0..2 {
-                run_weir(new, 0, "standby promote", 0).await;
-            }
+            run_weir(new, 0, "standby promote", 0).await;
+            assert_has(&run_weir(new, 0, "standby promote", 0).await.stderr, "already the primary");
             assert_read_only(old, "SET k v").await;
             let connection = &mut plain(new, 0).await;
             let before = ask(connection, "XLEN s").await;
@@ -50,13 +49,29 @@ async fn a_rust_client_on_plain_ports_reads_from_the_primary() {
 }
 
 #[tokio::test]
+async fn a_rust_client_on_plain_ports_does_not_fall_back_to_the_standby_until_it_is_promoted() {
+    let Pair { mut east, west } = Pair::start("").await;
+    let seeds = format!("127.0.0.1:{},127.0.0.1:{}", west.plain_port(0), east.plain_port(0));
+    let open = async |database| Client::connect_url(&format!("redis://{seeds}/{database}")).await.unwrap();
+    let clients = [open(0).await, open(1).await];
+    east.kill(0).await.unwrap();
+    for client in &clients {
+        let read = tokio::time::timeout(std::time::Duration::from_secs(2), client.xlen("s")).await;
+        assert!(!matches!(read, Ok(Ok(_))), "the standby served a read");
+    }
+    west.operate(0, "standby promote --force").await.unwrap();
+    for client in &clients {
+        assert_eq!(client.xlen("s").await.unwrap(), 0);
+    }
+}
+
+#[tokio::test]
 async fn a_primary_that_yields_to_a_cluster_of_another_pair_can_be_forced_back() {
     let (pair, link) = Pair::behind_a_link("").await;
     stalled_switchover(&pair, "1").await;
     link.set_cut(true);
-    for command in ["standby promote --force", "standby stop"] {
-        pair.west.operate(0, command).await.unwrap();
-    }
+    ask(&mut plain(&pair.west, 0).await, "WEIR STANDBY ABORT").await;
+    pair.west.operate(0, "standby stop").await.unwrap();
     let third = start(1, "").await;
     run_weir(&third, 0, &format!("standby start {} --no-wait", pair.west.url(0)), 0).await;
     link.set_cut(false);
@@ -194,4 +209,21 @@ async fn a_running_primary_is_fenced_when_the_link_returns_and_starts_without_it
     script(&mut plain(&west, 0).await, "INCR n => 2").await;
     run_weir(&east, 0, &link.start_command(1), 0).await;
     script(&mut plain(&east, 0).await, "GET n => 2").await;
+}
+
+#[tokio::test]
+async fn an_old_primary_is_fenced_although_its_successor_has_a_new_standby() {
+    let Pair { mut east, west } = Pair::start("").await;
+    east.kill(0).await.unwrap();
+    for command in ["standby promote --force", "standby stop"] {
+        west.operate(0, command).await.unwrap();
+    }
+    let north = start(1, PLAIN).await;
+    run_weir(&north, 0, &format!("standby start {}", west.url(0)), 0).await;
+
+    east.start_node(0).await.unwrap();
+    assert_read_only(&east, "SET k east").await;
+    run_weir(&east, 0, &format!("export {}/lost.rdb --unreplicated", east.dir.path().display()), 0).await;
+    script(&mut plain(&west, 0).await, "SET k west => OK").await;
+    script_eventually(&mut plain(&north, 0).await, "GET k => west").await;
 }
