@@ -21,7 +21,7 @@ use weir_env::time::{Instant, sleep_until};
 use weir_raft::{Group, Nonce, ProposeError};
 
 /// So many commands are worth a log entry of their own while another is in flight.
-const WORTH_AN_ENTRY_COMMANDS: usize = 64;
+const WORTH_AN_ENTRY_COMMANDS: usize = 256;
 /// So many bytes are.
 const WORTH_AN_ENTRY_BYTES: usize = 64 << 10;
 /// On a fast network, more batches in flight than this only make them smaller.
@@ -251,7 +251,8 @@ impl Batcher {
         let scripts = self.scripts.queue.ready();
         // Scripts replay what is in flight.
         let bytes_max = limits.batch_bytes_max.saturating_mul(if scripts > 0 { 1 } else { DEPTH_MAX });
-        let worth_it = gathered.len() + scripts >= WORTH_AN_ENTRY_COMMANDS || *bytes >= WORTH_AN_ENTRY_BYTES;
+        let worth_it = gathered.len() + scripts >= WORTH_AN_ENTRY_COMMANDS.min(limits.batch_commands_max)
+            || *bytes >= WORTH_AN_ENTRY_BYTES;
         match *next_due {
             _ if *must_drain || in_flight >= limits.batches_in_flight_max => Leave::AfterACommit,
             _ if worth_it && in_flight < DEPTH_MAX && (scripts == 0 || bytes_in_flight < bytes_max) => {
