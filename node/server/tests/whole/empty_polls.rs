@@ -81,3 +81,18 @@ async fn the_idle_time_is_exact_alone_in_a_transaction_and_in_a_script() {
     assert_eq!(client.ask(POLL).await, "nil");
     client.ask_until("BLPOP {s}list 0.05", |_| entries(&server) > before).await;
 }
+
+#[tokio::test]
+async fn a_script_that_deletes_the_stream_ends_a_blocked_read_in_its_own_entry() {
+    let (server, mut worker) = with_consumer().await;
+    let mut other = server.connect().await;
+    let (before, started) = (entries(&server), Instant::now());
+    worker.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >").await;
+    server.parked(1).await;
+    assert_eq!(other.ask("EVAL return(redis.call('DEL','s')) 1 s").await, "1");
+    let reply = worker.answer().await;
+    assert!(reply.contains("NOGROUP"), "{reply}");
+    // A second entry would repeat the read, which could by then find a new stream.
+    let logged = entries(&server) - before;
+    assert!(logged <= 1 + started.elapsed().as_secs(), "{logged}");
+}

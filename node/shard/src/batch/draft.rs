@@ -139,6 +139,8 @@ impl Draft {
         core.metrics.batch_commands.record(clients as u64);
         core.metrics.batch_bytes.record(payload.len() as u64);
         let (bytes, deadline) = (payload.len(), started + write_timeout);
-        Some((Proposal { batch, term, bytes, clients, waiting, started, deadline }, payload.into()))
+        let newest = core.lock().waiters.newest_unconfirmed();
+        let confirms = waiting.iter().map(|client| client.ticket).fold(newest, u64::max);
+        Some((Proposal { batch, term, bytes, clients, waiting, confirms, started, deadline }, payload.into()))
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks which blocked clients may be told that there is nothing.
 //!
 //! A client that blocked without a log entry may have seen the state of a deposed leader. It is *confirmed* once a later
-//! command is applied, or a later quorum round succeeds. Tickets give the order. See ADR 0004.
+//! log entry is applied, or a later quorum round succeeds. Tickets give the order. See ADR 0004.
 
 use super::{Waiter, WaiterKind, Waiters, end};
 use weir_env::planted::{Bug, planted};
@@ -57,6 +57,11 @@ impl Waiters {
 
     fn take_overdue(&mut self, ticket: u64) -> Vec<u64> {
         self.confirmation.overdue.extract_if(.., |overdue| *overdue <= ticket).collect()
+    }
+
+    /// The ticket that a log entry which is proposed now confirms, even if it has no command with a ticket.
+    pub(crate) fn newest_unconfirmed(&self) -> u64 {
+        self.confirmation.newest
     }
 
     /// When a quorum round has to be complete.

@@ -24,6 +24,8 @@ pub(crate) struct Proposal {
     pub(crate) clients: usize,
     /// One a command, in the batch's order, and then its observers.
     pub(crate) waiting: Vec<Waiting>,
+    /// Applying it confirms the blocked clients up to this ticket.
+    pub(crate) confirms: u64,
     /// When it was proposed.
     pub(crate) started: Instant,
     /// After this moment the clients are answered unknown.

@@ -145,6 +145,7 @@ impl Applier {
         let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
         // Only the proposer publishes keyspace events, so each is published at most once.
         let events = proposal.as_ref().and_then(|_| self.core.event_sink());
+        let confirms = proposal.as_ref().map_or(0, |proposal| proposal.confirms);
         let (batch, waiting) = match proposal {
             Some(proposal) => {
                 self.core.metrics.commit_time.time(proposal.started.elapsed());
@@ -165,7 +166,7 @@ impl Applier {
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
             state.seen.applied(nonce);
-            state.waiters.confirm(waiting.as_slice().iter().map(|client| client.ticket).max().unwrap_or(0));
+            state.waiters.confirm(confirms);
         }
         let mut wakeups = Wakeups::default();
         let mut changes = Changes::if_wanted(&self.core);
