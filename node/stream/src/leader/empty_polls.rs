@@ -4,10 +4,6 @@ use crate::command::{Command, Key, ListEdit, SortedSetEdit, Xreadgroup};
 use crate::machine::Machine;
 use weir_types::Database;
 
-/// A poll is logged once the consumer's replicated seen time is older than CONSUMERTTL divided by this. A failover can
-/// therefore lose no more than that.
-const LOGGED_POLLS_PER_TTL: u64 = 16;
-
 impl Machine {
     /// Whether applying `command` at `now_ms` would reply nil, and change nothing but its consumer's seen time.
     pub fn is_empty_poll(&self, now_ms: u64, command: &Command) -> bool {
@@ -46,7 +42,7 @@ impl Machine {
         group.deliverable(&stream.entries, now_ms, claim, 1) == 0
             && group.next_timeout_ms().is_none_or(|at_ms| at_ms > now_ms)
             && group.flow.as_ref().and_then(|flow| flow.next_sweep_ms()).is_none_or(|at_ms| at_ms > now_ms)
-            && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < ttl_ms / LOGGED_POLLS_PER_TTL)
+            && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < self.rules.unlogged_polls_ms(ttl_ms))
             && !stream.needs_conversion()
             && !self.awaits_restore(stream)
     }

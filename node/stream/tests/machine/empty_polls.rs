@@ -15,6 +15,17 @@ fn with_consumer() -> Shard {
     shard
 }
 
+fn with_consumer_ttl(ms: u64) -> Shard {
+    let mut shard = with_consumer();
+    let change = PolicyChange { consumer_ttl_ms: Some(ms), ..PolicyChange::default() };
+    shard.run(Command::Delivery(Box::new(DeliveryCommand::SetPolicy {
+        key: key("s"),
+        group: key("g"),
+        change,
+    })));
+    shard
+}
+
 fn seen(key: Key, read: &Xreadgroup, at_ms: u64) -> Command {
     let (group, consumer) = (read.group.clone(), read.consumer.clone());
     Command::Delivery(Box::new(DeliveryCommand::Seen { key, group, consumer, at_ms }))
@@ -51,14 +62,21 @@ proptest! {
 
 #[test]
 fn a_poll_is_logged_for_a_new_consumer_and_sixteen_times_per_consumer_ttl() {
-    let mut shard = with_consumer();
-    let change = PolicyChange { consumer_ttl_ms: Some(1600), ..PolicyChange::default() };
-    shard.run(Command::Delivery(Box::new(DeliveryCommand::SetPolicy {
-        key: key("s"),
-        group: key("g"),
-        change,
-    })));
+    let shard = with_consumer_ttl(1600);
     let is_empty =
         |consumer, ms| shard.machine.is_empty_poll(shard.now_ms + ms, &xreadgroup("g", consumer, "s", ">"));
     assert_eq!([is_empty("c", 99), is_empty("c", 100), is_empty("new", 0)], [true, false, false]);
+}
+
+#[test]
+fn a_consumer_keeps_its_whole_ttl_after_a_poll_that_never_reaches_the_log() {
+    let mut shard = with_consumer_ttl(1600);
+    let polled_ms = shard.now_ms + 99;
+    assert!(shard.machine.is_empty_poll(polled_ms, &xreadgroup("g", "c", "s", ">")));
+    let consumers_after = |ms: u64| {
+        let sweep = DeliveryCommand::Sweep { key: key("s"), limit: 9, blocked: Some(Vec::new()) };
+        shard.machine.apply(Stamp { now_ms: polled_ms + ms }, &Command::Delivery(Box::new(sweep)), false);
+        shard.machine.stats().consumers
+    };
+    assert_eq!([1600, 1700].map(consumers_after), [1, 0]);
 }

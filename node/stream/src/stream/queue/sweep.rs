@@ -8,6 +8,14 @@ use bytes::Bytes;
 /// The shortest time between two checks of a group's consumers.
 const CHECK_EVERY_MS_MIN: u64 = 10;
 
+impl Rules {
+    /// For how long after a consumer's stored seen time its empty polls need no log entry. A failover can lose those
+    /// polls, so the consumer is removed that much later than its TTL.
+    pub(crate) fn unlogged_polls_ms(self, ttl_ms: u64) -> u64 {
+        if self.is_corrected() { ttl_ms / 16 } else { 0 }
+    }
+}
+
 impl Stream {
     /// When a sweep will next find work.
     pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
@@ -43,7 +51,7 @@ impl Stream {
                 group.advance_flow(now_ms, limit);
                 limit -= group.release_overdue(entries, now_ms, limit, rules);
                 if blocked.is_some() && group.checks_consumers(now_ms) {
-                    group.remove_idle_consumers(entries, now_ms, &mut limit);
+                    group.remove_idle_consumers(entries, now_ms, &mut limit, rules);
                 }
             });
         }
@@ -62,9 +70,10 @@ impl Group {
     }
 
     /// If `limit` runs out, the check stays due.
-    fn remove_idle_consumers(&mut self, entries: &EntryStore, now_ms: u64, limit: &mut usize) {
+    fn remove_idle_consumers(&mut self, entries: &EntryStore, now_ms: u64, limit: &mut usize, rules: Rules) {
         let Some(ttl_ms) = self.policy().map(|policy| policy.consumer_ttl_ms) else { return };
-        let idle = self.consumers.iter().filter(|(_, one)| now_ms.saturating_sub(one.seen_ms) > ttl_ms);
+        let idle_ms_max = ttl_ms.saturating_add(rules.unlogged_polls_ms(ttl_ms));
+        let idle = self.consumers.iter().filter(|(_, one)| now_ms.saturating_sub(one.seen_ms) > idle_ms_max);
         let idle: Vec<_> = idle.map(|(name, one)| (name.clone(), one.number)).take(*limit + 1).collect();
         for (name, number) in idle {
             *limit -= self.release_owned(entries, number, now_ms, *limit);
@@ -75,7 +84,7 @@ impl Group {
         // Also at half the TTL: a reader that is between two blocking reads at one check is blocked at the other.
         let next_check = |seen_ms: u64| match seen_ms.saturating_add(ttl_ms / 2) {
             half_ms if half_ms > now_ms => half_ms,
-            _ => seen_ms.saturating_add(ttl_ms).saturating_add(1),
+            _ => seen_ms.saturating_add(idle_ms_max).saturating_add(1),
         };
         let next_ms = self.consumers.iter().map(|(_, one)| next_check(one.seen_ms)).min().unwrap_or(0);
         if let Some(state) = self.policy.as_deref_mut() {

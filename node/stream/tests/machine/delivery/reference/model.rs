@@ -329,7 +329,7 @@ impl Group {
             self.fail(id, "ack-timeout", row.at + ack_wait).timed_out_at = row.owner;
         }
         for (name, seen) in self.seen.clone() {
-            if consumer_ttl > 0 && now > seen + consumer_ttl {
+            if consumer_ttl > 0 && now > seen + consumer_ttl + consumer_ttl / 16 {
                 self.remove_consumer(name, now);
             }
         }
