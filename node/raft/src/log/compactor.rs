@@ -141,7 +141,8 @@ impl Compactor {
             || self.pin().is_some_and(|pin| pin <= self.snapshot_index() && self.snapshot_index() > 0);
         let mut taken = false;
         if urgent || forced || (due && !pinned()) {
-            taken = self.take_snapshot(damaged || frees_files || reasons.obsolete || retries).await?;
+            let rewrite = damaged || frees_files || reasons.obsolete || retries;
+            taken = self.take_snapshot(rewrite, !requests.is_empty()).await?;
             if shrunk {
                 self.shared.sizes.lock().shrink_failed = !taken;
             }
@@ -226,14 +227,16 @@ impl Compactor {
 
     /// Returns whether a snapshot covers everything that was applied before the call. With `rewrite`, it takes one even
     /// if the current one does.
-    async fn take_snapshot(&self, rewrite: bool) -> Option<bool> {
+    async fn take_snapshot(&self, rewrite: bool, requested: bool) -> Option<bool> {
         let wanted = self.shared.sizes.lock().index;
-        if self.snapshot_index() >= wanted && !rewrite {
-            return Some(true);
-        }
-        if let Some(offload) = &self.shared.offload {
+        let is_current = self.snapshot_index() >= wanted && !rewrite;
+        // A current snapshot can hold blocks that arrived after its flush.
+        if let Some(offload) = self.shared.offload.as_ref().filter(|_| requested || !is_current) {
             offload.flush().await;
             self.account_for_files().await;
+        }
+        if is_current {
+            return Some(true);
         }
         let _permit = match self.shared.space.begin_snapshot().await {
             Ok(permit) => permit,

@@ -4,7 +4,7 @@ use super::{MIB, append, assert_entries, block_file_bytes, block_files, number, 
 use super::{start_uncached, wait_metric};
 use anyhow::Result;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, plain, script, wait_until};
+use weir_harness::testing::{ask, plain, script, start, wait_until};
 
 /// Takes snapshots, which release obsolete files, until the files are that small.
 async fn wait_files_within(cluster: &Cluster, bytes: u64) {
@@ -14,6 +14,17 @@ async fn wait_files_within(cluster: &Cluster, bytes: u64) {
         block_file_bytes(cluster, 0) <= bytes
     })
     .await;
+}
+
+#[tokio::test]
+async fn save_writes_sealed_blocks_even_if_the_snapshot_is_current() {
+    let cluster = start(1, "--shards 1 --plain-port {plain-port}").await;
+    let mut client = plain(&cluster, 0).await;
+    append(&mut client, &["s"], 1..=600).await;
+    script(&mut client, "SAVE => OK\n MEMORY USAGE s DISK => 0").await;
+    // At this limit, a flush starts at 256 KiB of sealed blocks, and background eviction at 1 MiB.
+    script(&mut client, "CONFIG SET maxmemory 4mb => OK\n SAVE => OK").await;
+    assert!(number(&mut client, "MEMORY USAGE s DISK").await > 500_000);
 }
 
 #[tokio::test]
