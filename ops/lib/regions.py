@@ -1,9 +1,13 @@
-"""A primary and its standby, with a slow link between them that counts its bytes and can be cut."""
+"""A primary and its standby, with a slow link between them that counts its bytes and can be cut or held."""
 
 import asyncio
 import contextlib
+import dataclasses
 import json
+import math
 import os
+import random
+import signal
 import threading
 import time
 from pathlib import Path
@@ -22,6 +26,19 @@ CHUNK_BYTES = 1 << 20
 CHUNKS_IN_FLIGHT_MAX = 64
 
 
+@dataclasses.dataclass(eq=False)
+class Gate:
+    """Limits the bytes that pass in one direction of one connection."""
+
+    allowed_bytes: float = math.inf
+
+    async def take(self, bytes_max: int) -> int:
+        while not (count := int(min(self.allowed_bytes, bytes_max))):
+            await asyncio.sleep(0.002)
+        self.allowed_bytes -= count
+        return count
+
+
 class Link:
     """TCP proxies that delay each direction by half the round trip. While the link is cut, they are silent."""
 
@@ -29,6 +46,7 @@ class Link:
         self.delay = round_trip_ms / 2000
         self.bytes = 0
         self.is_cut = False
+        self.gates: list[Gate] = []
         self.loop = asyncio.new_event_loop()
         self.servers: list[asyncio.Server] = []
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
@@ -45,15 +63,37 @@ class Link:
         self.servers.append(asyncio.run_coroutine_threadsafe(listen, self.loop).result())
         return f"127.0.0.1:{self.servers[-1].sockets[0].getsockname()[1]}"
 
+    def hold_and_release(self, hold_seconds: float, release_seconds: float) -> None:
+        """Holds a random half of the directions of all connections, and then releases their bytes in random parts."""
+
+        async def run() -> None:
+            held = random.sample(self.gates, (len(self.gates) + 1) // 2)
+            for gate in held:
+                gate.allowed_bytes = 0
+            await asyncio.sleep(hold_seconds)
+            end = time.monotonic() + release_seconds
+            while held and time.monotonic() < end:
+                random.choice(held).allowed_bytes += 1 << random.randrange(17)
+                await asyncio.sleep(random.uniform(0, 0.015))
+            for gate in held:
+                gate.allowed_bytes = math.inf
+
+        asyncio.run_coroutine_threadsafe(run(), self.loop).result()
+
     async def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_IN_FLIGHT_MAX)
+        gate = Gate()
+        self.gates.append(gate)
 
         async def deliver() -> None:
             while (chunk := await chunks.get())[1]:
                 await asyncio.sleep(chunk[0] - time.monotonic())
-                if not writer.is_closing():
-                    self.bytes += len(chunk[1])
-                    writer.write(chunk[1])
+                rest = chunk[1]
+                while rest and not writer.is_closing():
+                    count = await gate.take(len(rest))
+                    self.bytes += count
+                    writer.write(rest[:count])
+                    rest = rest[count:]
 
         delivery, is_broken = asyncio.create_task(deliver()), False
         with contextlib.closing(writer):
@@ -64,6 +104,7 @@ class Link:
                         await chunks.put((time.monotonic() + self.delay, data))
             await chunks.put((0, b""))
             await delivery
+        self.gates.remove(gate)
 
 
 class Region(Cluster):
@@ -109,6 +150,19 @@ class Region(Cluster):
         time.sleep(down_seconds)
         self.spawn(number)
         self.wait_healthy()
+
+    def pause(self, number: int, after_seconds: float, seconds: float) -> threading.Thread:
+        """Stops a node for a while, in a thread that the caller joins."""
+
+        def run() -> None:
+            process = self.running[number].process
+            process.send_signal(signal.SIGSTOP)
+            time.sleep(seconds)
+            process.send_signal(signal.SIGCONT)
+
+        timer = threading.Timer(after_seconds, run)
+        timer.start()
+        return timer
 
     def cpu_seconds(self) -> float:
         stats = (Path(f"/proc/{node.process.pid}/stat").read_text() for node in self.running.values())
