@@ -128,7 +128,8 @@ sim scenario="smoke" *args="--seed 1":
 # Inject faults into real nodes
 [group("faults")]
 chaos *args: build-hooks
-    {{with_hooks}}/chaos {{args}}
+    ops/setup go >&2
+    porcupine=$(ops/porcupine); {{with_hooks}}/chaos --porcupine "$porcupine" {{args}}
 
 # Simulate a range of seeds and stop at the first failure: just sim-seeds all 1..11
 [private, group("faults")]

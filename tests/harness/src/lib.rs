@@ -2,6 +2,7 @@
 //!
 //! [`process`] starts, pauses and kills nodes on [`ports`] reserved for them. [`connection`] and [`client`] talk to
 //! them, [`operator`] runs commands such as `weir status`, and [`disk`] wipes and restores their data.
+//! A [`proxy`] delays or loses their traffic, and a [`gate`] holds it.
 //! [`testing`] wraps these in short calls that panic on failure; start there to write a test.
 
 #![forbid(unsafe_code)]
@@ -11,6 +12,7 @@ pub mod certificates;
 pub mod client;
 pub mod connection;
 pub mod disk;
+pub mod gate;
 pub mod operator;
 pub mod ports;
 pub mod process;

@@ -1,5 +1,6 @@
-//! A TCP proxy that delays, discards or interrupts traffic. It never reorders the bytes of a connection.
+//! A TCP proxy that delays, holds, discards or interrupts traffic. It never reorders the bytes of a connection.
 
+use crate::gate::{Gate, Gates};
 use std::{io, net::SocketAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -26,20 +27,34 @@ pub async fn serve<R: FnMut(usize) -> Action + Send + 'static>(
     listener: &TcpListener,
     server: SocketAddr,
     chunks_max: usize,
+    rules: impl FnMut() -> [R; 2],
+) {
+    serve_gated(listener, server, chunks_max, &Gates::default(), (0, 1), rules).await;
+}
+
+/// As [`serve`], with the connections under the control of `gates`, to which they lead from the first of `nodes` to the
+/// second.
+pub async fn serve_gated<R: FnMut(usize) -> Action + Send + 'static>(
+    listener: &TcpListener,
+    server: SocketAddr,
+    chunks_max: usize,
+    gates: &Gates,
+    nodes: (usize, usize),
     mut rules: impl FnMut() -> [R; 2],
 ) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
         let [there, back] = rules();
+        let [there_gate, back_gate] = gates.connect(nodes.0, nodes.1);
         connections.spawn(async move {
             let far = TcpStream::connect(server).await?;
             near.set_nodelay(true)?;
             far.set_nodelay(true)?;
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
             tokio::select! {
-                closed = forward(near_in, far_out, chunks_max, there) => closed,
-                closed = forward(far_in, near_out, chunks_max, back) => closed,
+                closed = forward(near_in, far_out, chunks_max, &there_gate, there) => closed,
+                closed = forward(far_in, near_out, chunks_max, &back_gate, back) => closed,
             }
         });
     }
@@ -49,9 +64,10 @@ async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     chunks_max: usize,
+    gate: &Gate,
     mut rule: impl FnMut(usize) -> Action,
 ) -> io::Result<()> {
-    let (queue, mut chunks) = mpsc::channel(chunks_max);
+    let (queue, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(chunks_max);
     let read = async move {
         let mut buffer = vec![0; 16 << 10];
         loop {
@@ -62,14 +78,21 @@ async fn forward(
                 Action::Discard => continue,
                 Action::DeliverAt(due) => due,
             };
+            gate.arrive(count);
             queue.send((due, buffer[..count].to_vec())).await.map_err(io::Error::other)?;
         }
     };
     let write = async {
         while let Some((due, chunk)) = chunks.recv().await {
             sleep_until(due).await;
-            to.write_all(&chunk).await?;
+            let mut rest = chunk.as_slice();
+            while !rest.is_empty() {
+                let (part, later) = rest.split_at(gate.pass(rest.len()).await);
+                to.write_all(part).await?;
+                rest = later;
+            }
         }
+        gate.pass_end().await;
         Ok(())
     };
     tokio::try_join!(read, write).map(drop)

@@ -20,6 +20,7 @@ use weir_tests::chaos::round::{self, Setting};
 use weir_tests::chaos::sandbox;
 use weir_tests::chaos::table::{self, Run};
 use weir_tests::chaos::world::{Plan, World};
+use weir_tests::linearizability::porcupine::{self, LINEARIZABLE};
 use weir_tests::report::print_violations;
 
 #[derive(Parser)]
@@ -44,7 +45,7 @@ struct Arguments {
     /// Inject only these faults (comma-separated)
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// Change the membership in every round, interrupted by kills and partitions
+    /// Change the membership in every round, interrupted by kills, partitions and held traffic
     #[arg(long, conflicts_with_all = ["faults", "planted"])]
     membership: bool,
     /// Maximum XADDs per second, over all producers
@@ -62,6 +63,9 @@ struct Arguments {
     /// The weir binary to test [default: $WEIR_BIN, or built from this workspace]
     #[arg(long)]
     weir: Option<PathBuf>,
+    /// Also check each round with this Porcupine program, which ops/porcupine builds
+    #[arg(long)]
+    porcupine: Option<PathBuf>,
     /// Directory for data, logs and the history of a failure [default: temporary, removed on success]
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -151,6 +155,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
         ),
         None => None,
     };
+    let porcupine = porcupine_program(arguments, planted)?;
     let kinds = kinds(arguments, hooks, planted)?;
     let (mut log, file) = open_log(arguments, &weir)?;
     let first = arguments.from.max(log.rows.last().map_or(0, |row| row.round + 1));
@@ -185,6 +190,15 @@ async fn run(arguments: &Arguments) -> Result<()> {
     for number in first..end {
         let fault = of_round(seed, number, &kinds);
         let played = round::play(&mut world, number, fault, setting, &mut past).await;
+        let played = played.and_then(|mut played| {
+            if let Some(program) = porcupine {
+                let checked = porcupine::check(program, &world.calls, &dir)?;
+                played.violations.extend(checked.violations);
+                played.row.violations = played.violations.len();
+                played.row.porcupine_operations = checked.operations;
+            }
+            Ok(played)
+        });
         let mut names: Vec<&str> = Vec::new();
         let failed = match played {
             Ok(played) => {
@@ -250,6 +264,28 @@ async fn stop(world: &mut World) -> Result<()> {
         ensure!(took < Duration::from_secs(5), "n{} took {took:?} to exit on SIGTERM", node + 1);
     }
     Ok(())
+}
+
+/// The Porcupine program, if this run uses it. A planted bug that our own checks must catch is left to them.
+fn porcupine_program<'a>(arguments: &'a Arguments, planted: Option<&Planted>) -> Result<Option<&'a Path>> {
+    match (arguments.porcupine.as_deref(), planted) {
+        (_, Some(planted)) if !planted.caught_by.contains(&LINEARIZABLE) => Ok(None),
+        (None, Some(planted)) => {
+            bail!("only Porcupine catches {}: add --porcupine, or use `just chaos`", planted.bug)
+        }
+        (None, None) => {
+            println!("chaos: no check by Porcupine: add --porcupine, or use `just chaos`");
+            Ok(None)
+        }
+        (Some(program), _) => {
+            ensure!(
+                program.is_file(),
+                "--porcupine {}: no such file; ops/porcupine builds it",
+                program.display()
+            );
+            Ok(Some(program))
+        }
+    }
 }
 
 /// The faults that can be drawn.

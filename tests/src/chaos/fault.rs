@@ -1,5 +1,6 @@
 //! What goes wrong in a round, and how it is done.
 
+use super::holds;
 use super::membership::Change;
 use super::network::Link;
 use super::proxy::Weather;
@@ -89,6 +90,10 @@ pub enum Fault {
     Drain,
     /// Change the number of replicas and change it back, with interruptions.
     Rebalance,
+    /// Hold single directions of connections between nodes, pause leaders, and release the bytes in parts.
+    HoldLinks,
+    /// Pause a leader of an idle shard until it is deposed, then give it reads and only its old replies.
+    LateReplies,
 }
 
 /// What a fault needs that not every machine or program has.
@@ -111,6 +116,11 @@ impl Fault {
     /// Whether it needs more nodes than a shard has replicas.
     pub fn needs_spare_node(self) -> bool {
         matches!(self, Fault::Join | Fault::Remove | Fault::RemoveDead | Fault::Drain)
+    }
+
+    /// Whether the clients of the round start only after it.
+    pub fn needs_idle_cluster(self) -> bool {
+        self == Fault::LateReplies
     }
 
     /// What it needs.
@@ -337,6 +347,8 @@ pub async fn strike(
             sleep(long).await;
             String::new()
         }
+        Fault::HoldLinks => holds::hold_links(world, recorder, rng).await?,
+        Fault::LateReplies => holds::late_replies(world, rng).await?,
         Fault::DiskFull => {
             let leader = world.leader(shard).await?;
             world.fill_disk(leader, rng.random_range(0..2 << 20))?;

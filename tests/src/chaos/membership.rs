@@ -1,7 +1,8 @@
-//! Membership changes that kills and partitions interrupt.
+//! Membership changes that kills, partitions and held traffic interrupt.
 //!
 //! Every change ends with all nodes as members and three replicas per shard, so that any other round can follow.
 
+use super::holds;
 use super::world::World;
 use anyhow::{Context, Result, ensure};
 use rand::{Rng, rngs::StdRng, seq::SliceRandom};
@@ -166,7 +167,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// After a short delay, kills or partitions some running nodes for a moment.
+    /// After a short delay, kills or partitions some running nodes for a moment, or holds the traffic of one.
     async fn interrupt(&mut self) -> Result<()> {
         sleep(Duration::from_millis(self.rng.random_range(0..300))).await;
         let duration = Duration::from_millis(self.rng.random_range(200..1_200));
@@ -174,6 +175,9 @@ impl<'a> Change<'a> {
         let mut victims = self.world.others(&[]);
         victims.retain(|&node| self.world.cluster.runs(node));
         victims.shuffle(self.rng);
+        if partition && self.rng.random_bool(0.5) {
+            return self.hold(victims[0]).await;
+        }
         let all = self.rng.random_bool(0.2) && !partition;
         if !all {
             victims.truncate(self.rng.random_range(1..=2));
@@ -189,6 +193,15 @@ impl<'a> Change<'a> {
             self.interruptions.push(format!("kill {names}"));
             self.restart(&victims, duration).await
         }
+    }
+
+    async fn hold(&mut self, victim: usize) -> Result<()> {
+        // The subject may have left the cluster and exited.
+        let pauses = victim != self.subject && self.rng.random_bool(0.7);
+        self.interruptions.push(format!("hold {}", name(victim)));
+        let gates = self.world.gate_links().await?;
+        holds::hold_around(victim, pauses, &gates, self.world, self.recorder, self.rng).await?;
+        self.world.heal_links()
     }
 
     /// Does not wait for readiness, which a node that is being removed may never reach.

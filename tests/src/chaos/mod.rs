@@ -5,6 +5,7 @@
 //! [`table`] (what is printed), [`planted`] (what has to be caught).
 
 pub mod fault;
+mod holds;
 mod membership;
 pub mod network;
 pub mod planted;

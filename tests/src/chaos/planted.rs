@@ -2,6 +2,7 @@
 //! out, and which invariants may say so. Those that only a look into the nodes reveals are the simulator's.
 
 use super::fault::Fault;
+use crate::linearizability::porcupine::LINEARIZABLE;
 
 /// A bug that a run has to catch.
 #[derive(Debug)]
@@ -56,6 +57,7 @@ pub const ALL: &[Planted] = &[
         faults: &[Fault::PowerLoss, Fault::IsolateLeader],
         caught_by: &["nodes_come_back", "adds_are_kept", "nothing_invented"],
     },
+    Planted { bug: "late-ack-confirms-leader", faults: &[Fault::LateReplies], caught_by: &[LINEARIZABLE] },
 ];
 
 /// The bug of this name.

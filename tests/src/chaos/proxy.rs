@@ -1,4 +1,4 @@
-//! Proxies between nodes that add random delays and break connections. A stall stands in for a lost packet.
+//! Proxies between nodes that delay, hold and break connections. A stall stands in for a lost packet.
 
 use super::network::{PORT, pair};
 use anyhow::{Context, Result};
@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{net::IpAddr, ops::Range};
 use tokio::{net::TcpListener, sync::watch, time::Instant};
-use weir_harness::proxy::{Action, serve};
+use weir_harness::gate::Gates;
+use weir_harness::proxy::{Action, serve_gated};
 
 const PEER_PORT: u16 = PORT + 10_000;
 /// Chunks in flight per connection and direction.
@@ -26,8 +27,14 @@ pub struct Weather {
     pub breaks: f64,
 }
 
+impl Weather {
+    /// No fault.
+    pub const CALM: Weather = Weather { late_ms: 0..1, stalls: 0.0, stall_ms: 0..1, breaks: 0.0 };
+}
+
 #[derive(Debug)]
 struct Shared {
+    gates: Gates,
     weather: Mutex<Weather>,
     /// Changes to close every connection.
     epoch: watch::Sender<u64>,
@@ -43,15 +50,19 @@ impl Proxies {
     /// # Errors
     /// An address cannot be bound.
     pub async fn start(nodes: usize, seed: u64) -> Result<Proxies> {
-        let calm = Weather { late_ms: 0..1, stalls: 0.0, stall_ms: 0..1, breaks: 0.0 };
-        let shared = Arc::new(Shared { weather: Mutex::new(calm), epoch: watch::channel(0).0 });
+        let shared = Arc::new(Shared {
+            gates: Gates::default(),
+            weather: Mutex::new(Weather::CALM),
+            epoch: watch::channel(0).0,
+        });
         for from in 0..nodes {
             for to in (0..nodes).filter(|&to| to != from) {
                 let at = pair(from, to);
                 let listener =
                     TcpListener::bind((at.as_str(), PEER_PORT)).await.with_context(|| at.clone())?;
                 let rng = StdRng::seed_from_u64(seed ^ ((from as u64) << 8 | to as u64));
-                tokio::spawn(accept(listener, super::network::address(to).parse()?, shared.clone(), rng));
+                let server = super::network::address(to).parse()?;
+                tokio::spawn(accept(listener, server, (from, to), shared.clone(), rng));
             }
         }
         Ok(Proxies(shared))
@@ -62,18 +73,30 @@ impl Proxies {
         *self.0.weather.lock().expect("weather") = weather;
     }
 
-    /// Breaks every connection.
+    /// The gates of all connections.
+    pub fn gates(&self) -> &Gates {
+        &self.0.gates
+    }
+
+    /// Breaks every connection, and holds no later one.
     pub fn break_all(&self) {
+        self.0.gates.open();
         self.0.epoch.send_modify(|epoch| *epoch += 1);
     }
 }
 
-async fn accept(listener: TcpListener, to: IpAddr, shared: Arc<Shared>, mut rng: StdRng) {
+async fn accept(
+    listener: TcpListener,
+    to: IpAddr,
+    nodes: (usize, usize),
+    shared: Arc<Shared>,
+    mut rng: StdRng,
+) {
     let mut epoch = shared.epoch.subscribe();
     let mut rules = || [(); 2].map(|()| rule(shared.clone(), StdRng::seed_from_u64(rng.random())));
     loop {
         tokio::select! {
-            () = serve(&listener, (to, PEER_PORT).into(), CHUNKS_MAX, &mut rules) => return,
+            () = serve_gated(&listener, (to, PEER_PORT).into(), CHUNKS_MAX, &shared.gates, nodes, &mut rules) => return,
             _ = epoch.changed() => {}
         }
     }

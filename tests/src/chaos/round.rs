@@ -8,10 +8,11 @@
 use super::fault::{self, Fault};
 use super::table::Row;
 use super::world::World;
+use crate::linearizability::{log::Log, workload::Workload};
 use crate::report::longest_gap;
 use crate::workload::{self, Clients, Crowd, Stage};
 use anyhow::{Context, Result, anyhow, bail};
-use rand::Rng;
+use rand::{Rng, rngs::StdRng};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -53,7 +54,24 @@ pub struct Played {
     pub history: History,
 }
 
-/// Plays a round. `past` is the round before, and becomes this one.
+/// The clients of a round.
+struct Running {
+    from: u64,
+    clients: Clients,
+    workload: Workload,
+}
+
+impl Running {
+    fn start(stage: &Arc<Stage>, crowd: &Crowd, calls: &Log, rng: &mut StdRng) -> Running {
+        let first_key =
+            |shard| stage.shards.iter().position(|&of| of == shard).map(|at| stage.keys[at].clone());
+        let tags: Vec<String> = (0..stage.shard_count).filter_map(first_key).collect();
+        let workload = Workload::start(calls, &stage.seeds, &tags, rng);
+        Running { from: stage.recorder.now(), clients: Clients::start(stage, crowd), workload }
+    }
+}
+
+/// Plays a round. `past` is the round before, and becomes this one. Leaves the calls for Porcupine in [`World::calls`].
 ///
 /// # Errors
 /// The cluster does not serve any more, so that nothing can be checked.
@@ -81,8 +99,9 @@ pub async fn play(
         .await
         .context("the workload cannot begin")?;
     world.choose_disks(&mut rng);
-    let clients = Clients::start(&stage, &crowd);
-    let from = stage.recorder.now();
+    world.calls = Log::default();
+    let running =
+        (!fault.needs_idle_cluster()).then(|| Running::start(&stage, &crowd, &world.calls, &mut rng));
     sleep(Duration::from_millis(rng.random_range(300..900))).await;
 
     let struck = stage.recorder.now();
@@ -103,9 +122,11 @@ pub async fn play(
         troubles.push(format!("all slots took writes only {heal:?} after the end of the fault"));
     }
     let healed = stage.recorder.now();
+    let Running { from, clients, workload } =
+        running.unwrap_or_else(|| Running::start(&stage, &crowd, &world.calls, &mut rng));
     sleep(Duration::from_millis(rng.random_range(500..1_000))).await;
     let to = stage.recorder.now();
-    clients.stop().await?;
+    tokio::try_join!(clients.stop(), workload.finish())?;
     let last = workload::read_back(&stage).await.context("reading everything back")?;
 
     let (ops, outages, _) = stage.recorder.take();
@@ -142,6 +163,7 @@ pub async fn play(
         heal_ms: u64::try_from(heal.as_millis())?,
         redeliveries: history.ops.iter().map(claimed).sum(),
         violations: violations.len(),
+        porcupine_operations: 0,
     };
     let shown = broken.unwrap_or_else(|| history.clone());
     *past = Some(Past { number, stage, history });

@@ -27,13 +27,26 @@ pub struct Row {
     pub redeliveries: usize,
     /// What was violated.
     pub violations: usize,
+    /// Operations on strings and streams that Porcupine checked.
+    #[serde(default)]
+    pub porcupine_operations: usize,
 }
 
 /// The line above the rows.
 pub fn head() -> String {
     format!(
-        "{:>5} {:<24}{:<28}{:>6}{:>10}{:>9}{:>10}{:>10}{:>13}{:>12}",
-        "round", "fault", "where", "s", "answered", "unknown", "gap", "healed", "redelivered", "violations"
+        "{:>5} {:<24}{:<28}{:>6}{:>10}{:>9}{:>10}{:>10}{:>13}{:>11}{:>12}",
+        "round",
+        "fault",
+        "where",
+        "s",
+        "answered",
+        "unknown",
+        "gap",
+        "healed",
+        "redelivered",
+        "porcupine",
+        "violations"
     )
 }
 
@@ -41,7 +54,7 @@ impl Row {
     /// The line of the round.
     pub fn line(&self) -> String {
         format!(
-            "{:>5} {:<24}{:<28}{:>6.1}{:>10}{:>9}{:>8.2} s{:>8.2} s{:>13}{:>12}",
+            "{:>5} {:<24}{:<28}{:>6.1}{:>10}{:>9}{:>8.2} s{:>8.2} s{:>13}{:>11}{:>12}",
             self.round,
             self.fault,
             self.what,
@@ -51,6 +64,7 @@ impl Row {
             self.gap_ms as f64 / 1e3,
             self.heal_ms as f64 / 1e3,
             self.redeliveries,
+            self.porcupine_operations,
             self.violations
         )
     }
@@ -96,11 +110,12 @@ impl Run {
         let sum = |of: fn(&Row) -> usize| self.rows.iter().map(of).sum::<usize>();
         let _ = writeln!(
             out,
-            "\n{} rounds: {} writes answered, {} of unknown end, {} redeliveries, {} violations",
+            "\n{} rounds: {} writes answered, {} of unknown end, {} redeliveries, {} operations checked by Porcupine, {} violations",
             self.rows.len(),
             sum(|row| row.answered),
             sum(|row| row.unknown),
             sum(|row| row.redeliveries),
+            sum(|row| row.porcupine_operations),
             sum(|row| row.violations)
         );
         let _ = write!(

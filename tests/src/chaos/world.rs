@@ -3,16 +3,20 @@
 use super::network::{Link, Network};
 use super::proxy::{Proxies, Weather};
 use super::sandbox;
+use crate::linearizability::log::Log;
 use anyhow::{Context, Result, anyhow, ensure};
 use rand::{Rng, rngs::StdRng};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use weir_harness::client::slot_map;
+use weir_harness::gate::Gates;
 use weir_harness::process::{Cluster, ClusterOptions, name};
 
 /// Bytes of a node's disk, where it has one of its own.
 const DISK_BYTES: u64 = 256 << 20;
+/// Time for the nodes to notice that their direct connections are gone, and to dial the proxies.
+const RECONNECT_TIME: Duration = Duration::from_millis(400);
 
 /// What a run is made of.
 #[derive(Debug, Clone)]
@@ -50,6 +54,8 @@ pub struct World {
     torn: bool,
     /// Who led which slots when the cluster was new.
     pub shards: Vec<(u16, u16, String)>,
+    /// The calls of the current round that Porcupine checks.
+    pub calls: Log,
 }
 
 impl Drop for World {
@@ -110,7 +116,16 @@ impl World {
             }
         }
         let torn = plan.planted.as_deref() != Some("fsync");
-        let mut world = World { cluster, network, proxies, clocks, disks, torn, shards: Vec::new() };
+        let mut world = World {
+            cluster,
+            network,
+            proxies,
+            clocks,
+            disks,
+            torn,
+            shards: Vec::new(),
+            calls: Log::default(),
+        };
         world.choose_disks(&mut super::fault::rng_of(plan.seed, u64::MAX));
         world.cluster.start_all().await?;
         world.shards = world.balanced().await?;
@@ -167,6 +182,28 @@ impl World {
     pub fn set_weather(&self, weather: Weather) -> Result<()> {
         self.proxies.as_ref().context("this needs a network of our own")?.set(weather);
         self.network()?.all(Link::Proxied)
+    }
+
+    /// Moves all traffic between nodes to the proxies, and returns their gates.
+    ///
+    /// # Errors
+    /// There are none.
+    pub async fn gate_links(&self) -> Result<Gates> {
+        self.set_weather(Weather::CALM)?;
+        sleep(RECONNECT_TIME).await;
+        Ok(self.proxies.as_ref().context("this needs a network of our own")?.gates().clone())
+    }
+
+    /// Makes all links between nodes direct again, and closes the connections through the proxies.
+    ///
+    /// # Errors
+    /// There is no network.
+    pub fn heal_links(&self) -> Result<()> {
+        self.network()?.heal()?;
+        if let Some(proxies) = &self.proxies {
+            proxies.break_all();
+        }
+        Ok(())
     }
 
     /// Sets a node's wall clock this far off.
@@ -229,10 +266,7 @@ impl World {
     /// A node does not come back.
     pub async fn heal(&mut self) -> Result<Vec<String>> {
         if let Some(network) = &self.network {
-            network.heal()?;
-            if let Some(proxies) = &self.proxies {
-                proxies.break_all();
-            }
+            self.heal_links()?;
             for node in 0..self.nodes() {
                 network.clients_reach(node, true)?;
             }

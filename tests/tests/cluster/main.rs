@@ -33,6 +33,7 @@ mod imports;
 mod inspecting;
 mod integrity;
 mod joining;
+mod late_replies;
 mod life;
 mod listing;
 mod live_import;

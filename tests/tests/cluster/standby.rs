@@ -2,6 +2,7 @@
 
 mod access;
 mod following;
+mod late;
 mod takeover;
 
 use serde_json::Value as Json;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use weir_harness::gate::Gates;
 use weir_harness::process::Cluster;
 use weir_harness::proxy::{self, Action};
 use weir_harness::testing::*;
@@ -32,10 +34,10 @@ impl Pair {
         Pair { east, west: start(1, &format!("{PLAIN} --shards 3 {arguments}")).await }
     }
 
-    /// As [`Pair::start`], with a link that can be cut.
+    /// As [`Pair::start`], with a link that can be cut or held.
     async fn behind_a_link(arguments: &str) -> (Pair, Link) {
         let (pair, mut link) = (Pair::unpaired(arguments).await, Link::default());
-        link.addresses = [link.listen(&pair.east).await, link.listen(&pair.west).await];
+        link.addresses = [link.listen(&pair.east, 0).await, link.listen(&pair.west, 1).await];
         run_weir(&pair.west, 0, &link.start_command(0), 0).await;
         (pair, link)
     }
@@ -46,18 +48,22 @@ impl Pair {
 struct Link {
     addresses: [String; 2],
     is_cut: Arc<AtomicBool>,
+    /// East is node 0, and west node 1.
+    gates: Gates,
     proxies: JoinSet<()>,
 }
 
 impl Link {
-    async fn listen(&mut self, cluster: &Cluster) -> String {
+    async fn listen(&mut self, cluster: &Cluster, side: usize) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, server) = (listener.local_addr().unwrap(), cluster.address(0).parse().unwrap());
-        let is_cut = self.is_cut.clone();
+        let (is_cut, gates) = (self.is_cut.clone(), self.gates.clone());
         let rule =
             move |_| if is_cut.load(Relaxed) { Action::Close } else { Action::DeliverAt(Instant::now()) };
-        self.proxies
-            .spawn(async move { proxy::serve(&listener, server, 64, || [rule.clone(), rule.clone()]).await });
+        let rules = move || [rule.clone(), rule.clone()];
+        self.proxies.spawn(async move {
+            proxy::serve_gated(&listener, server, 64, &gates, (1 - side, side), rules).await
+        });
         address.to_string()
     }
 

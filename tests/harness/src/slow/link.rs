@@ -1,6 +1,7 @@
 //! A TCP proxy with a delay, and a bandwidth that all connections between two nodes share.
 
-use crate::proxy::{Action, serve};
+use crate::gate::Gates;
+use crate::proxy::{Action, serve_gated};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::{net::TcpListener, time::Instant};
@@ -38,8 +39,14 @@ impl Link {
     }
 }
 
-pub(super) async fn proxy(listener: TcpListener, port: u16, there: Arc<Link>, back: Arc<Link>) {
+pub(super) async fn proxy(
+    listener: TcpListener,
+    port: u16,
+    [there, back]: [Arc<Link>; 2],
+    gates: Gates,
+    nodes: (usize, usize),
+) {
     let rule = |link: Arc<Link>| move |bytes| link.arrival(bytes).map_or(Action::Discard, Action::DeliverAt);
     let rules = || [rule(there.clone()), rule(back.clone())];
-    serve(&listener, ([127, 0, 0, 1], port).into(), QUEUED_PIECES_MAX, rules).await;
+    serve_gated(&listener, ([127, 0, 0, 1], port).into(), QUEUED_PIECES_MAX, &gates, nodes, rules).await;
 }

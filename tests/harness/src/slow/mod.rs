@@ -2,6 +2,7 @@
 
 mod link;
 
+use crate::gate::Gates;
 use crate::process::name;
 use crate::testing::TestCluster;
 use anyhow::{Result, ensure};
@@ -19,6 +20,7 @@ pub struct Conditions {
     /// Each node's directory of settings for `preload.c`.
     dirs: Vec<PathBuf>,
     links: BTreeMap<(usize, usize), Arc<Link>>,
+    gates: Gates,
 }
 
 impl Conditions {
@@ -45,6 +47,7 @@ impl Conditions {
         let pairs = nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to)));
         let links: BTreeMap<_, Arc<Link>> =
             pairs.filter(|(from, to)| from != to).map(|pair| (pair, Arc::default())).collect();
+        let gates = Gates::default();
         for (&(from, to), there) in &links {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
             let peer_port = cluster.port(to) + 10_000;
@@ -52,9 +55,15 @@ impl Conditions {
                 dirs[from].join(format!("proxy-{peer_port}")),
                 listener.local_addr()?.port().to_string(),
             )?;
-            tokio::spawn(link::proxy(listener, peer_port, there.clone(), links[&(to, from)].clone()));
+            let both = [there.clone(), links[&(to, from)].clone()];
+            tokio::spawn(link::proxy(listener, peer_port, both, gates.clone(), (from, to)));
         }
-        Ok(Self { dirs, links })
+        Ok(Self { dirs, links, gates })
+    }
+
+    /// The gates of all connections between the nodes.
+    pub fn gates(&self) -> &Gates {
+        &self.gates
     }
 
     /// Delays every sync of every node.
