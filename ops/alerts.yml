@@ -1,5 +1,7 @@
 # Prometheus alerting rules for Weir. Each alert has a section in docs/runbooks.md.
 # Rules use the `_ms` metrics where both units exist, so that they also cover nodes that run release 0.1.0.
+# Rules that combine the nodes of a cluster identify it by the target labels job, cluster, namespace and service, of which
+# any may be missing. All other target labels, such as pod, may differ between its nodes.
 groups:
   - name: weir
     rules:
@@ -79,7 +81,7 @@ groups:
       - alert: WeirNodeDown
         expr: |
           up{job=~".*weir.*"} == 0
-          or (up == 0 and on (job, instance) last_over_time(weir_build_info[1d]))
+          or (up == 0 and on (job, cluster, namespace, instance) last_over_time(weir_build_info[1d]))
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -208,14 +210,14 @@ groups:
 
       # --- Standby
       - alert: WeirStandbyBehind
-        expr: min without (instance) (weir_standby_lag_seconds) > scalar(weir:threshold:standby_lag_seconds)
+        expr: min by (job, cluster, namespace, service) (weir_standby_lag_seconds) > scalar(weir:threshold:standby_lag_seconds)
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind, which would be lost with the primary; see weir standby status"
           runbook_url: docs/runbooks.md#weirstandbybehind
       - alert: WeirStandbyRoleUnfinished
-        expr: max without (instance) (weir_standby_role{role=~"joining|promoting|yielding|replaced"}) == 1
+        expr: max by (job, cluster, namespace, service, role) (weir_standby_role{role=~"joining|promoting|yielding|replaced"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -239,9 +241,9 @@ groups:
       # Only the node that `weir backup create` used knows the time, and only until it restarts.
       - alert: WeirBackupOld
         expr: |
-          time() - (max by (job, cluster) (max_over_time(weir_backup_timestamp_seconds[7d])) > 0)
+          time() - (max by (job, cluster, namespace, service) (max_over_time(weir_backup_timestamp_seconds[7d])) > 0)
             > scalar(weir:threshold:backup_age_seconds)
-          unless on (job, cluster) weir_archive_enabled == 1
+          unless on (job, cluster, namespace, service) weir_archive_enabled == 1
         labels: { severity: warning }
         annotations:
           summary: "The newest backup is {{ $value | humanizeDuration }} old, and the cluster has no archive"
@@ -335,7 +337,7 @@ groups:
           summary: "Shard {{ $labels.shard }}: entries without attempts left cannot be moved to their dead-letter stream; find them with weir doctor"
           runbook_url: docs/runbooks.md#weirdeadletterfailing
       - alert: WeirEntriesExhausted
-        expr: weir_exhausted_entries > scalar(weir:threshold:exhausted_entries) and on (instance, shard) weir_raft_serving == 1
+        expr: weir_exhausted_entries > scalar(weir:threshold:exhausted_entries) and weir_raft_serving == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -344,8 +346,9 @@ groups:
       # The counter is replicated, so it is compared across a change of leader.
       - alert: WeirEntriesDropped
         expr: |
-          max without (instance, shard) (weir_group_dropped_total)
-            - min without (instance, shard) (min_over_time(weir_group_dropped_total[15m])) > 0
+          max by (job, cluster, namespace, service, db, stream, stream_hash, group, group_hash) (weir_group_dropped_total)
+            - min by (job, cluster, namespace, service, db, stream, stream_hash, group, group_hash)
+              (min_over_time(weir_group_dropped_total[15m])) > 0
         labels: { severity: critical }
         annotations:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} pending entries were trimmed or deleted before their retry or dead letter. Retain more entries"

@@ -55,3 +55,19 @@ tests:
             exp_annotations:
               summary: "The newest backup is 1d 3h 0m 0s old, and the cluster has no archive"
               runbook_url: docs/runbooks.md#weirbackupold
+
+  # The archive of a cluster in another namespace does not replace a backup.
+  - interval: 1h
+    input_series:
+      - series: 'weir_backup_timestamp_seconds{job="weir-nodes",namespace="a",service="weir-nodes",endpoint="admin",container="weir",pod="weir-0",node="host-0",instance="weir-0"}'
+        values: 3600x60
+      - series: 'weir_archive_enabled{job="weir-nodes",namespace="b",service="weir-nodes",endpoint="admin",container="weir",pod="weir-0",node="host-0",instance="weir-0"}'
+        values: 1x60
+    alert_rule_test:
+      - eval_time: 28h
+        alertname: WeirBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: weir-nodes, namespace: a, service: weir-nodes }
+            exp_annotations:
+              summary: "The newest backup is 1d 3h 0m 0s old, and the cluster has no archive"
+              runbook_url: docs/runbooks.md#weirbackupold
