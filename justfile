@@ -110,10 +110,10 @@ lint-docs:
 check-targets:
     ops/release/check-targets
 
-# Check dependency licences, bans and sources
+# Check dependency licences, bans and sources, and advisories if their database is reachable (--require-advisories)
 [private, group("check")]
-deny:
-    "$(ops/conda-install cargo-deny)/cargo-deny" check --hide-inclusion-graph bans licenses sources
+deny *args:
+    ops/deny {{args}}
 
 # Fuzz one target, or all if none is named: just fuzz resp --seconds 60
 [private, group("check")]
@@ -221,6 +221,12 @@ replica-reads *args: build
 libraries *args: build
     ops/setup libraries >&2
     ops/drills/libraries --weir {{target}}/weir {{args}}
+
+# Run Sentinel clients against a dead, a frozen and an isolated node: just sentinels --fault freeze node-redis (--json)
+[private, group("compatibility")]
+sentinels *args: build
+    ops/setup libraries >&2
+    ops/drills/sentinels --weir {{target}}/weir {{args}}
 
 # Run BullMQ, Celery, Sidekiq and others on database 1 through a kill -9: just frameworks --jobs 1000 celery (--json)
 [private, group("compatibility")]

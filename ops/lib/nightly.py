@@ -27,7 +27,7 @@ def step(name: str, minutes_max: int, purpose: str, *commands: str) -> Step:
 def steps(first_seed: int) -> list[Step]:
     """The time limits assume that `build` has run."""
     return [
-        step("deny", 5, "licences, bans and sources of dependencies", "just deny"),
+        step("deny", 5, "licences, bans, sources and advisories of dependencies", "just deny"),
         step("docs", 10, "rustdoc gives no warnings", f"{UNLINKED} just lint-docs"),
         step("targets", 10, "type checks for macOS and Windows", "just check-targets"),
         step("api", 20, "code written against each release compiles", f"{UNLINKED} just released-api"),
@@ -56,6 +56,7 @@ def steps(first_seed: int) -> list[Step]:
         step("clients", 25, "the corpus and all client libraries through failovers",
              "just compat-failovers", "just client-lives", "just replica-reads"),
         step("libraries", 30, "Java and Go libraries through failovers, on Weir and on Redis", "just libraries"),
+        step("sentinels", 30, "Sentinel clients leave a dead, a frozen and an isolated node", "just sentinels"),
         step("frameworks", 20, "job frameworks through failovers", "just frameworks --jobs 1000", "just bullmq-drain"),
         step("chaos", 25, "real processes under network, disk and clock faults",
              "just chaos --rounds 30 --seed $RANDOM --json target/chaos.json",
