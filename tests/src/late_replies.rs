@@ -2,11 +2,11 @@
 //!
 //! 1. Everything that goes to the leader is held, while what it sends arrives. It gets one write, and is paused.
 //! 2. The others elect a new leader, which changes a string and a stream.
-//! 3. The old leader gets reads of both, and resumes. Then the followers' replies to the write arrive, one by one.
+//! 3. The old leader gets a read of one of them, and resumes. Then the followers' replies to the write arrive, one by one.
 //!
 //! The first reply commits the write, so the leader sends an empty request with the new commit index. The second reply
 //! ends at the same log entry as that request. A leader that credits it to the request believes that a quorum has
-//! followed it since the reads arrived.
+//! followed it since the read arrived.
 
 use crate::linearizability::log::{Client, Log};
 use anyhow::{Context, Result};
@@ -26,9 +26,39 @@ const REPLY_TIME: Duration = Duration::from_millis(150);
 const PROBE_TIME: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The timing of a trial.
+/// A command that needs a quorum round. A trial has one, because its replies can confirm only one round.
+#[derive(Debug, Clone, Copy)]
+pub enum Read {
+    /// GET.
+    Get,
+    /// XLEN.
+    Length,
+    /// XREAD.
+    Entries,
+    /// A blocking XREADGROUP that finds nothing. One without BLOCK goes through the log while a write is in flight.
+    EmptyPoll,
+}
+
+impl Read {
+    /// All of them.
+    pub const ALL: [Read; 4] = [Read::Get, Read::Length, Read::Entries, Read::EmptyPoll];
+
+    /// The command, and its reply on the state before the new leader's writes.
+    fn with_stale_reply(self, string: &str, stream: &str) -> (String, &'static str) {
+        match self {
+            Read::Get => (format!("GET {string}"), "old"),
+            Read::Length => (format!("XLEN {stream}"), "0"),
+            Read::Entries => (format!("XREAD COUNT 1 STREAMS {stream} 0-0"), "nil"),
+            Read::EmptyPoll => (format!("XREADGROUP GROUP g c COUNT 1 BLOCK 1 STREAMS {stream} >"), "nil"),
+        }
+    }
+}
+
+/// The parameters of a trial.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
+    /// The command that the deposed leader gets.
+    pub read: Read,
     /// From the write to the pause.
     pub pause_after: Duration,
     /// Between two late replies.
@@ -41,8 +71,8 @@ pub struct Trial {
     /// The old leader still accepted reads when it resumed, and then counted the late replies of two followers.
     /// An unrelated election or a stall of the machine can prevent that.
     pub is_conclusive: bool,
-    /// The reads that missed an acknowledged write, with their replies.
-    pub stale: Vec<String>,
+    /// The read and its reply, if it missed an acknowledged write.
+    pub stale: Option<String>,
 }
 
 /// A command on a connection of its own, whose reply is read later.
@@ -71,10 +101,8 @@ impl Schedule {
 
         let mut observer = Connection::open(&address, PATIENCE).await?;
         let mut write = Request::prepare(&address, 1, format!("SET {other} v")).await?;
-        let mut reads = Vec::new();
-        for (number, (command, stale_reply)) in (2..).zip(reads_with_stale_replies(string, stream)) {
-            reads.push((Request::prepare(&address, number, command).await?, stale_reply));
-        }
+        let (command, stale_reply) = self.read.with_stale_reply(string, stream);
+        let mut read = Request::prepare(&address, 2, command).await?;
         let is_reply = move |direction: Direction| direction.to == leader && direction.is_reply;
         let fast = followers[0];
         slow_down(gates, move |direction| is_reply(direction) && direction.from != fast).await;
@@ -90,35 +118,19 @@ impl Schedule {
         write_at_any(&mut client, &seeds, &format!("SET {string} new")).await?;
         write_at_any(&mut client, &seeds, &format!("XADD {stream} * v new")).await?;
 
-        for (read, _) in &mut reads {
-            read.send(log).await?;
-        }
+        read.send(log).await?;
         cluster.resume(leader)?;
         let was_serving = show(&observer.call(&["INFO", "weir"], PATIENCE).await?).contains("serving=1");
         late_replies.release_by_chunk(self.gap).await;
         let is_conclusive = was_serving && write.is_replicated_twice(log).await;
         gates.open();
 
-        let mut stale = Vec::new();
-        for (read, stale_reply) in &mut reads {
-            if matches!(read.receive(log, PATIENCE).await, Fate::Done(reply) if show(&reply) == *stale_reply)
-            {
-                stale.push(format!("{} => {stale_reply}", read.command));
-            }
-        }
+        let is_stale =
+            matches!(read.receive(log, PATIENCE).await, Fate::Done(reply) if show(&reply) == stale_reply);
+        let stale = is_stale.then(|| format!("{} => {stale_reply}", read.command));
         client.clean_up(&keys).await?;
         Ok(Trial { is_conclusive, stale })
     }
-}
-
-/// A plain XREADGROUP is missing because it goes through the log while a write is in flight.
-fn reads_with_stale_replies(string: &str, stream: &str) -> [(String, &'static str); 4] {
-    [
-        (format!("GET {string}"), "old"),
-        (format!("XLEN {stream}"), "0"),
-        (format!("XREAD COUNT 1 STREAMS {stream} 0-0"), "nil"),
-        (format!("XREADGROUP GROUP g c COUNT 1 BLOCK 1 STREAMS {stream} >"), "nil"),
-    ]
 }
 
 /// Makes the leader measure a slow link, so that it waits longer for a quorum than its followers wait for it. Otherwise

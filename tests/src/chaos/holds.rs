@@ -1,7 +1,7 @@
 //! Faults that make peer traffic late instead of losing it.
 
 use super::world::World;
-use crate::late_replies::Schedule;
+use crate::late_replies::{Read, Schedule};
 use anyhow::Result;
 use rand::{Rng, rngs::StdRng};
 use std::ops::Range;
@@ -74,7 +74,8 @@ pub(super) async fn late_replies(world: &mut World, rng: &mut StdRng) -> Result<
     let gates = world.gate_links().await?;
     let mut conclusive = 0;
     for _ in 0..TRIALS {
-        let schedule = Schedule { pause_after: millis(60..120, rng), gap: millis(5..20, rng) };
+        let read = Read::ALL[rng.random_range(0..Read::ALL.len())];
+        let schedule = Schedule { read, pause_after: millis(60..120, rng), gap: millis(5..20, rng) };
         let tag = format!("late:{}", rng.random::<u32>());
         let trial = schedule.run(&mut world.cluster, &gates, &world.calls, &tag).await?;
         conclusive += usize::from(trial.is_conclusive);

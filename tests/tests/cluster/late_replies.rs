@@ -5,17 +5,14 @@
 use std::time::Duration;
 use weir_harness::slow::Conditions;
 use weir_harness::testing::prepare_with_defaults;
-use weir_tests::late_replies::Schedule;
+use weir_tests::late_replies::{Read, Schedule};
 use weir_tests::linearizability::log::Log;
-
-const SCHEDULE: Schedule =
-    Schedule { pause_after: Duration::from_millis(90), gap: Duration::from_millis(12) };
 
 /// `WEIR_LATE_REPLY_TRIALS` sets the number of conclusive trials. A stale read fails the test in any trial.
 #[tokio::test]
 async fn late_replies_do_not_let_a_deposed_leader_serve_reads() {
-    let wanted: usize =
-        std::env::var("WEIR_LATE_REPLY_TRIALS").map_or(2, |text| text.parse().expect("a number"));
+    let wanted: usize = std::env::var("WEIR_LATE_REPLY_TRIALS")
+        .map_or(Read::ALL.len(), |text| text.parse().expect("a number"));
     let mut cluster = prepare_with_defaults(3, "--shards 1");
     let conditions = Conditions::attach(&mut cluster).await.unwrap();
     cluster.start_all().await.unwrap();
@@ -23,12 +20,13 @@ async fn late_replies_do_not_let_a_deposed_leader_serve_reads() {
     let (mut trials, mut conclusive, mut stale) = (0, 0, Vec::new());
     while conclusive < wanted && trials < 3 * wanted + 40 {
         let tag = format!("trial{trials}");
-        let trial = SCHEDULE.run(&mut cluster, conditions.gates(), &Log::default(), &tag).await.unwrap();
+        let read = Read::ALL[conclusive % Read::ALL.len()];
+        let schedule =
+            Schedule { read, pause_after: Duration::from_millis(90), gap: Duration::from_millis(12) };
+        let trial = schedule.run(&mut cluster, conditions.gates(), &Log::default(), &tag).await.unwrap();
         trials += 1;
         conclusive += usize::from(trial.is_conclusive);
-        if !trial.stale.is_empty() {
-            stale.push(trial.stale.join("; "));
-        }
+        stale.extend(trial.stale);
     }
 
     let summary = format!("{trials} trials, {conclusive} conclusive, {} with stale reads", stale.len());
