@@ -199,6 +199,8 @@ struct Inner {
 struct Soft {
     /// The number of consecutive failed calls to a peer, and the time of the first.
     misses: BTreeMap<NodeId, (u32, Instant)>,
+    /// When each peer last replied or called.
+    heard: BTreeMap<NodeId, Instant>,
 }
 
 /// Calls in a row that must fail before a peer counts as out of reach; one may be bad luck.
@@ -236,6 +238,7 @@ impl Topology {
         }
         let mut soft = self.0.soft.lock();
         soft.misses.retain(|node, _| !map.is_removed(*node));
+        soft.heard.retain(|node, _| !map.is_removed(*node));
         self.update(|view| {
             view.unreachable.retain(|node| !map.is_removed(*node));
             view.space_low.retain(|node| !map.is_removed(*node));
@@ -270,6 +273,7 @@ impl Topology {
     /// A peer answered (or called).
     pub fn heard_from(&self, node: NodeId) {
         let mut soft = self.0.soft.lock();
+        soft.heard.insert(node, Instant::now());
         if soft.misses.remove(&node).is_some_and(|(count, _)| count >= MISSES_MAX) {
             tracing::info!(peer = self.name_of(node), "peer is reachable again");
             self.update(|view| {
@@ -317,6 +321,11 @@ impl Topology {
         if self.0.view.read().plain_ports(node) != ports {
             self.update(|view| _ = view.plain_ports.insert(node, ports));
         }
+    }
+
+    /// When a peer last replied or called.
+    pub fn heard_at(&self, node: NodeId) -> Option<Instant> {
+        self.0.soft.lock().heard.get(&node).copied()
     }
 
     /// The time since calls to a member began to fail, with no call from it either. `None` while it is reachable.

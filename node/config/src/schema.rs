@@ -120,6 +120,7 @@ pub struct Config {
     pub plain_database: u32,
     pub sentinel_port: u16,
     pub sentinel_name: String,
+    pub sentinel_replicas: bool,
     pub replica_port: u16,
     #[serde(deserialize_with = "crate::members::member_list")]
     pub cluster: Vec<Member>,
@@ -306,6 +307,7 @@ impl Config {
             "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port,
             "plain-database" => self.plain_database,
             "sentinel-port" => self.sentinel_port, "sentinel-name" => self.sentinel_name,
+            "sentinel-replicas" => self.sentinel_replicas,
             "replica-port" => self.replica_port, "cluster" => list,
             "join" => seeds, "replace" => self.replace, "zone" => self.zone,
             "bind" => self.bind, "advertise" => self.advertise, "advertise-port" => self.effective_advertise_port(),

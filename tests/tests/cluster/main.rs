@@ -59,6 +59,7 @@ mod resharding;
 mod retries;
 mod scan;
 mod script_limits;
+mod sentinel;
 mod settings;
 mod single_redis;
 mod slow;

@@ -37,7 +37,8 @@ async fn sentinels_agree_announce_a_switch_and_give_out_nothing_else() {
         std::process::Command::new(cluster.binary()).args(["status", "--url", &url]).output().unwrap();
     assert_has(&String::from_utf8_lossy(&status.stderr), "is a Sentinel port");
     let mut subscriber = connect_to(cluster.tls_port(other)).await;
-    script(&mut subscriber, "PSUBSCRIBE * => [psubscribe, *, 1]").await;
+    // The pattern matches `secret` and `+switch-master`, and no other event.
+    script(&mut subscriber, "PSUBSCRIBE *s[ew][ci]* => [psubscribe, *s[ew][ci]*, 1]").await;
     let mut survivor = plain(&cluster, other).await;
     script(&mut survivor, "SET k kept => OK\n PUBLISH secret x => 0").await;
     assert_has(
@@ -47,15 +48,17 @@ async fn sentinels_agree_announce_a_switch_and_give_out_nothing_else() {
 
     cluster.kill(named).await.unwrap();
     let switch = receive(&mut subscriber).await;
-    let from =
-        format!("[pmessage, *, +switch-master, mymaster 127.0.0.1 {} 127.0.0.1 ", cluster.plain_port(named));
+    let from = format!(
+        "[pmessage, *s[ew][ci]*, +switch-master, mymaster 127.0.0.1 {} 127.0.0.1 ",
+        cluster.plain_port(named)
+    );
     let port = switch.strip_prefix(&from).expect(&switch).trim_end_matches(']').parse().unwrap();
     script_eventually(&mut connect_to(port).await, "GET k => kept").await;
     for connection in [&mut survivor, &mut connect(&cluster, other).await] {
         ask_until(connection, "INFO replication", |info| info.contains("connected_slaves:1")).await;
     }
     cluster.kill(third).await.unwrap();
-    ask_until(sentinel, ADDRESS, |reply| reply == "nil").await;
+    ask_until(sentinel, "SENTINEL CKQUORUM mymaster", |reply| reply.starts_with("-NOQUORUM")).await;
 }
 
 #[tokio::test]

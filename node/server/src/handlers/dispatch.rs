@@ -32,7 +32,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
     Ok(match call {
         Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
         Control::Role if is_whole && is_secondary(node) => info::secondary_role(),
-        Control::Role if is_whole => info::whole_role(),
+        Control::Role if is_whole => info::plain_role(node),
         Control::Ping(None) => Reply::Simple("PONG"),
         Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),
         Control::Quit => {
@@ -227,7 +227,7 @@ fn hello(node: &Node, session: &Session) -> Reply {
     let is_whole = session.client.kind == Kind::Whole;
     let caller = Caller::of(&node.config, &session.client);
     let role = match is_whole {
-        true if is_secondary(node) => "replica",
+        true if is_secondary(node) || super::primary::followed(node).is_some() => "replica",
         true => "master",
         false => info::role_name_for(node, caller),
     };

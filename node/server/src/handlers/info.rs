@@ -333,6 +333,18 @@ fn replication(node: &Node, out: &mut Fields) {
         out.put("master_link_status", if is_up { "up" } else { "down" });
         out.put("slave_read_only", 1);
         out.put("connected_slaves", 0);
+    } else if out.whole
+        && let Some(master) = super::primary::followed(node)
+    {
+        out.put("role", "slave");
+        out.put("master_host", master.host);
+        out.put("master_port", master.port);
+        out.put("master_link_status", "up");
+        out.put("master_sync_in_progress", 0);
+        out.put("slave_repl_offset", status.committed);
+        out.put("slave_read_only", 0);
+        // Writes are still replicated, and Redisson waits for this many acknowledgements.
+        replication.plain_replicas(|name, value| out.put(name, value));
     } else if out.whole {
         out.put("role", "master");
         replication.plain_replicas(|name, value| out.put(name, value));
@@ -470,6 +482,13 @@ pub(crate) fn role_name_for(node: &Node, caller: Caller) -> &'static str {
 /// ROLE for a client that knows no cluster.
 pub fn whole_role() -> Reply {
     Reply::Array(vec![Reply::Bulk(Bytes::from_static(b"master")), Reply::Int(0), Reply::Array(Vec::new())])
+}
+
+/// ROLE on the plain port of a cluster that accepts writes.
+pub(crate) fn plain_role(node: &Node) -> Reply {
+    let Some(master) = super::primary::followed(node) else { return whole_role() };
+    let (host, port) = (super::bulk(master.host), Reply::Int(master.port.into()));
+    Reply::Array(vec![super::bulk("slave"), host, port, super::bulk("connected"), Reply::Int(0)])
 }
 
 /// ROLE on the plain port of a standby, which does not reveal its primary's address.

@@ -14,6 +14,7 @@ mod functions;
 pub(crate) mod host;
 pub mod info;
 pub(crate) mod plain_port;
+pub(crate) mod primary;
 mod scan;
 mod scope;
 pub(crate) mod scripts;

@@ -6,7 +6,7 @@ use crate::control::announce::Announcer;
 use crate::control::metadata::MetadataClient;
 use crate::control::migration::MigrationLink;
 use crate::control::standby::StandbyHost;
-use crate::frontend::sentinel;
+use crate::handlers::primary;
 use crate::listing::Lister;
 use crate::messaging::Publisher;
 use crate::messaging::hub::Hub;
@@ -118,7 +118,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
     let named = parking_lot::Mutex::new(None);
     let plain_port = Box::new(move || {
         let mut named = named.lock();
-        *named = sentinel::choose(&view.view(), plain.database_zero(), named.as_ref());
+        *named = primary::choose(&view.view(), plain.database_zero(), named.as_ref());
         named.clone()
     });
     let standby = weir_standby::Standby::new(weir_standby::Services {

@@ -1,6 +1,8 @@
 //! One connection to the Sentinel port.
 
+use super::events;
 use super::replies::Sentinel;
+use super::state::State;
 use crate::client::inbox::Delivery;
 use crate::frontend::connection::subscriptions::{confirmation, pong};
 use crate::handlers::{bulk, client};
@@ -20,7 +22,6 @@ use weir_command::{Control, Request, error, reply, table};
 use weir_env::BoxStream;
 use weir_env::time::{Duration, sleep};
 use weir_resp::{Decoder, Limits};
-use weir_standby::PlainPort;
 use weir_stream::{Reply, glob};
 
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -32,20 +33,16 @@ const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setn
 pub(super) struct Connection {
     node: Arc<Node>,
     session: Session,
-    primary: watch::Receiver<Option<PlainPort>>,
-    /// The old address in the next `+switch-master`.
-    previous: Option<PlainPort>,
+    state: watch::Receiver<Arc<State>>,
+    /// The state up to which this connection has been sent its events.
+    published: Arc<State>,
 }
 
 impl Connection {
-    pub(super) fn new(
-        node: Arc<Node>,
-        session: Session,
-        primary: watch::Receiver<Option<PlainPort>>,
-    ) -> Self {
+    pub(super) fn new(node: Arc<Node>, session: Session, state: watch::Receiver<Arc<State>>) -> Self {
         node.metrics.connections_open.inc();
-        let previous = primary.borrow().clone();
-        Connection { node, session, primary, previous }
+        let published = state.borrow().clone();
+        Connection { node, session, state, published }
     }
 
     pub(super) async fn serve(mut self, stream: BoxStream) {
@@ -64,10 +61,13 @@ impl Connection {
             let idle_max = Duration::from_secs(self.node.settings.timeout.size() as u64);
             let may_idle = idle_max.is_zero() || self.session.subscriptions.count(None) > 0;
             let reply = match decoder.next(&mut input) {
-                Ok(Some(args)) => self.execute(&args),
+                Ok(Some(args)) => match self.execute(&args) {
+                    Some(reply) => reply,
+                    None => break,
+                },
                 Ok(None) => tokio::select! {
                     biased;
-                    Ok(()) = self.primary.changed() => self.switch(),
+                    Ok(()) = self.state.changed() => self.publish(),
                     read = stream.read_buf(&mut input) => {
                         self.session.closing = read? == 0;
                         continue;
@@ -87,11 +87,14 @@ impl Connection {
         stream.shutdown().await
     }
 
-    fn execute(&mut self, args: &[Bytes]) -> Reply {
+    /// Returns `None` to close the connection, as a sentinel without a master does on a handshake, a health check or a
+    /// lookup. Only a connection error makes every client try its next sentinel: a nil means that the name is unknown,
+    /// several clients give up on an error reply, and Lettuce stays with the first sentinel that completes a handshake.
+    fn execute(&mut self, args: &[Bytes]) -> Option<Reply> {
         let (node, session) = (&self.node, &mut self.session);
         session.client.update(|state| (state.command, state.active) = ("sentinel", node.env.clock.mono()));
-        let primary = self.primary.borrow().clone();
-        let sentinel = Sentinel { name: &node.config.sentinel_name, view: &node.topology.view(), primary };
+        let state = self.state.borrow().clone();
+        let sentinel = Sentinel { node, state: &state };
         if args[0].eq_ignore_ascii_case(b"sentinel") {
             return sentinel.command(&args[1..]);
         }
@@ -102,16 +105,17 @@ impl Connection {
         };
         let row = match table::resolve(args) {
             Ok(row) if COMMANDS.split(' ').any(|name| name == row.name) => row,
-            Ok(row) => return unknown(row.name),
-            Err(refused) => return refused.into(),
+            Ok(row) => return Some(unknown(row.name)),
+            Err(refused) => return Some(refused.into()),
         };
         let call = match table::parse_as(row, args) {
             Ok(Request::Control(call)) => call,
-            Ok(Request::Ready(reply)) => return reply,
-            Ok(_) => return unknown(row.name),
-            Err(refused) => return refused.into(),
+            Ok(Request::Ready(reply)) => return Some(reply),
+            Ok(_) => return Some(unknown(row.name)),
+            Err(refused) => return Some(refused.into()),
         };
-        match call {
+        Some(match call {
+            Control::Ping(_) | Control::Hello { .. } if state.live_master().is_none() => return None,
             Control::Ping(text) => pong(session, text.as_ref())
                 .unwrap_or_else(|| text.map_or(Reply::Simple("PONG"), Reply::Bulk)),
             // Credentials are not checked, so the port cannot be used to guess them.
@@ -134,7 +138,7 @@ impl Connection {
             Control::Client(ClientCall::Tracking(_)) => Reply::Ok,
             Control::Client(call) => client::execute(node, session, call),
             Control::Info(_) => sentinel.info(),
-            Control::Role => Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(sentinel.name)])]),
+            Control::Role => Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(sentinel.name())])]),
             Control::PubSub(PubSubCall::Subscribe(kind, names)) => subscribe(session, kind, names),
             Control::PubSub(PubSubCall::Unsubscribe(kind, names)) => unsubscribe(session, kind, names),
             Control::Quit => {
@@ -142,24 +146,26 @@ impl Connection {
                 Reply::Ok
             }
             _ => unknown(row.name),
-        }
+        })
     }
 
-    /// One message for each matching subscription.
-    fn switch(&mut self) -> Reply {
-        let new = self.primary.borrow_and_update().clone().filter(|new| Some(new) != self.previous.as_ref());
-        let Some(new) = new else { return Reply::Many(Vec::new()) };
-        let old = self.previous.replace(new.clone()).unwrap_or_else(|| new.clone());
-        let name = &self.node.config.sentinel_name;
-        let payload = format!("{name} {} {} {} {}", old.host, old.port, new.host, new.port).into();
-        let message = Message { scope: Scope::Cluster, channel: "+switch-master".into(), payload };
+    /// The events since the last call, with one message for each matching subscription.
+    fn publish(&mut self) -> Reply {
+        let new = self.state.borrow_and_update().clone();
+        let old = std::mem::replace(&mut self.published, new.clone());
         let subscriptions = &self.session.subscriptions;
-        let exact = subscriptions.of(SubscriptionKind::Channel).contains(&message.channel).then_some(None);
-        let patterns = subscriptions.of(SubscriptionKind::Pattern).iter();
-        let patterns =
-            patterns.filter(|pattern| glob::fits_key(pattern, &message.channel)).cloned().map(Some);
-        let deliver = |pattern| Delivery::Message { message: message.clone(), pattern }.reply();
-        Reply::Many(exact.into_iter().chain(patterns).map(deliver).collect())
+        let mut messages = Vec::new();
+        for (channel, payload) in events::between(&self.node.config.sentinel_name, &old, &new) {
+            let message = Message { scope: Scope::Cluster, channel: channel.into(), payload: payload.into() };
+            let exact =
+                subscriptions.of(SubscriptionKind::Channel).contains(&message.channel).then_some(None);
+            let patterns = subscriptions.of(SubscriptionKind::Pattern).iter();
+            let patterns =
+                patterns.filter(|pattern| glob::fits_key(pattern, &message.channel)).cloned().map(Some);
+            let deliver = |pattern| Delivery::Message { message: message.clone(), pattern }.reply();
+            messages.extend(exact.into_iter().chain(patterns).map(deliver));
+        }
+        Reply::Many(messages)
     }
 }
 

@@ -4,10 +4,10 @@
 //! and nothing else.
 
 mod connection;
-mod primary;
+mod events;
+mod monitor;
 mod replies;
-
-pub(crate) use primary::choose;
+mod state;
 
 use super::listener::accept;
 use crate::client::Kind;
@@ -16,42 +16,17 @@ use connection::Connection;
 use std::sync::Arc;
 use tokio::sync::watch;
 use weir_env::{BoxFuture, Listener};
-use weir_standby::PlainPort;
 
 /// Accepts connections for as long as it is polled.
 pub(crate) async fn serve(node: Arc<Node>, listener: Box<dyn Listener>) {
-    let primary = watch::Sender::new(None);
+    let state = watch::Sender::default();
     let start = |stream, session| -> BoxFuture<'static, ()> {
-        Box::pin(Connection::new(node.clone(), session, primary.subscribe()).serve(stream))
+        Box::pin(Connection::new(node.clone(), session, state.subscribe()).serve(stream))
     };
     let kind = if node.config.plain_port_tls { Kind::Tls } else { Kind::Plain };
-    futures_util::join!(follow_topology(&node, &primary), accept(&node, listener, kind, &start));
-}
-
-async fn follow_topology(node: &Node, primary: &watch::Sender<Option<PlainPort>>) {
-    let mut changed = node.topology.changed();
-    loop {
-        let current = primary.borrow().clone();
-        let view = node.topology.view();
-        let is_secondary = view.map.pairing.is_secondary();
-        let next = match is_secondary {
-            true => node.standby.primary_plain_port(),
-            false => choose(&view, node.plain_database(), current.as_ref()),
-        };
-        if next != current {
-            match &next {
-                Some(_) if is_secondary => {
-                    tracing::info!("directing Sentinel clients to the primary cluster")
-                }
-                Some(PlainPort { host, port, .. }) => {
-                    tracing::info!(?host, port, "directing Sentinel clients to a plain port")
-                }
-                None => tracing::warn!("no usable plain port for Sentinel clients"),
-            }
-            primary.send_replace(next);
-        }
-        if changed.changed().await.is_err() {
-            return;
-        }
-    }
+    futures_util::join!(
+        monitor::follow_topology(&node, &state),
+        monitor::disconnect_when_cut_off(&node, state.subscribe()),
+        accept(&node, listener, kind, &start)
+    );
 }

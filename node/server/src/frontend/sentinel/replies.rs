@@ -1,9 +1,9 @@
 //! SENTINEL and INFO, with the fields that client libraries read.
 
+use super::state::{Instance, State};
 use crate::handlers::bulk;
+use crate::node::Node;
 use bytes::Bytes;
-use weir_cluster::map::NodeEntry;
-use weir_cluster::topology::View;
 use weir_command::error;
 use weir_command::facts::REDIS_VERSION;
 use weir_standby::PlainPort;
@@ -13,98 +13,122 @@ const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const SUBCOMMANDS: &str =
     "MASTERS, MYID, and with a name GET-MASTER-ADDR-BY-NAME, MASTER, SENTINELS, REPLICAS and CKQUORUM";
 
-/// What this node's sentinel knows at one moment.
+/// This node's sentinel at one moment.
 pub(super) struct Sentinel<'a> {
-    pub(super) name: &'a str,
-    pub(super) view: &'a View,
-    pub(super) primary: Option<PlainPort>,
+    pub(super) node: &'a Node,
+    pub(super) state: &'a State,
 }
 
 impl Sentinel<'_> {
-    /// `args` follow the word SENTINEL.
-    pub(super) fn command(&self, args: &[Bytes]) -> Reply {
+    /// `args` follow the word SENTINEL. Returns `None` if the reply needs a master and there is none.
+    pub(super) fn command(&self, args: &[Bytes]) -> Option<Reply> {
         let Some((subcommand, rest)) = args.split_first() else {
-            return error("ERR wrong number of arguments for 'sentinel' command");
+            return Some(error("ERR wrong number of arguments for 'sentinel' command"));
         };
-        match (&subcommand.to_ascii_lowercase()[..], rest) {
-            (b"masters", []) => Reply::Array(Vec::from_iter(self.master())),
-            (b"myid", []) => self.view.map.node(self.view.me).map_or(Reply::NilBulk, |me| bulk(&me.id)),
-            (b"get-master-addr-by-name", [name]) => match self.primary.as_ref().filter(|_| name == self.name)
-            {
-                Some(primary) => Reply::Array(vec![bulk(&primary.host), bulk(primary.port.to_string())]),
-                None => Reply::NilArray,
-            },
+        let (own_name, master) = (self.name(), self.state.live_master());
+        Some(match (&subcommand.to_ascii_lowercase()[..], rest) {
+            (b"masters", []) => Reply::Array(vec![self.master(master?)]),
+            (b"myid", []) => {
+                self.node.topology.map().node(self.node.number()).map_or(Reply::NilBulk, |me| bulk(&me.id))
+            }
+            (b"get-master-addr-by-name", [name]) if name != own_name => Reply::NilArray,
+            (b"get-master-addr-by-name", [_]) => {
+                Reply::Array(vec![bulk(&master?.host), bulk(master?.port.to_string())])
+            }
             (b"master" | b"sentinels" | b"replicas" | b"slaves" | b"ckquorum", [name])
-                if name != self.name =>
+                if name != own_name =>
             {
                 error(NO_SUCH_MASTER)
             }
-            (b"master", [_]) => self.master().unwrap_or_else(|| error(NO_SUCH_MASTER)),
-            (b"sentinels", [_]) => {
-                Reply::Array(self.others().map(|(node, port)| self.sentinel(node, port)).collect())
+            (b"master", [_]) => self.master(master?),
+            (b"sentinels", [_]) => Reply::Array(self.state.sentinels.iter().map(sentinel).collect()),
+            (b"replicas" | b"slaves", [_]) => {
+                let master = master?;
+                Reply::Array(self.replicas().iter().map(|replica| self.replica(replica, master)).collect())
             }
-            // The other plain ports report the role of master, and would forward reads to the same leader.
-            (b"replicas" | b"slaves", [_]) => Reply::Array(Vec::new()),
-            (b"ckquorum", [_]) if self.primary.is_some() => Reply::Ok,
+            (b"ckquorum", [_]) if master.is_some() => Reply::Ok,
             (b"ckquorum", [_]) => {
                 error("NOQUORUM this node reaches no majority or no plain port; see `weir status`")
             }
             _ => error(format!(
                 "ERR unknown subcommand or wrong number of arguments. Weir fails over by itself, and supports {SUBCOMMANDS}"
             )),
-        }
+        })
     }
 
     pub(super) fn info(&self) -> Reply {
+        let master = self.state.live_master();
         let mut text = format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\r\n# Sentinel\r\nsentinel_masters:{}\r\nsentinel_tilt:0\r\n",
-            self.primary.iter().count()
+            master.iter().count()
         );
-        if let Some(PlainPort { host, port, .. }) = &self.primary {
-            let (name, sentinels) = (self.name, self.others().count() + 1);
+        if let Some(PlainPort { host, port, .. }) = master {
+            let (name, replicas, sentinels) =
+                (self.name(), self.replicas().len(), self.state.sentinels.len() + 1);
             text += &format!(
-                "master0:name={name},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\r\n"
+                "master0:name={name},status=ok,address={host}:{port},slaves={replicas},sentinels={sentinels}\r\n"
             );
         }
         Reply::text(text)
     }
 
-    /// The other nodes that have a Sentinel port of the same kind.
-    fn others(&self) -> impl Iterator<Item = (&NodeEntry, u16)> {
-        let view = self.view;
-        view.map.nodes.iter().filter_map(|node| {
-            let ports = view.plain_ports(node.number);
-            let is_listed =
-                node.number != view.me && ports.sentinel != 0 && ports.tls == view.plain_ports(view.me).tls;
-            is_listed.then_some((node, ports.sentinel))
-        })
+    pub(super) fn name(&self) -> &str {
+        &self.node.config.sentinel_name
     }
 
-    fn master(&self) -> Option<Reply> {
-        let primary = self.primary.as_ref()?;
-        let mut fields = instance(self.name, (&primary.id, &primary.host), primary.port, "master");
-        let others = self.others().count();
-        let epoch: u64 = self.view.map.shards.iter().map(|shard| self.view.leadership(shard.id).term).sum();
+    /// Without `sentinel-replicas` every plain port reports the role of master, and clients would reject it as a replica.
+    fn replicas(&self) -> &[Instance] {
+        if self.node.config.sentinel_replicas { &self.state.replicas } else { &[] }
+    }
+
+    fn master(&self, master: &PlainPort) -> Reply {
+        let mut fields = instance(self.name(), (&master.id, &master.host), master.port, "master");
         fields.extend([
             (bulk("role-reported"), bulk("master")),
-            (bulk("config-epoch"), bulk(epoch.to_string())),
-            (bulk("num-slaves"), bulk("0")),
-            (bulk("num-other-sentinels"), bulk(others.to_string())),
-            (bulk("quorum"), bulk((others.div_ceil(2) + 1).to_string())),
+            (bulk("config-epoch"), bulk(self.state.epoch.to_string())),
+            (bulk("num-slaves"), bulk(self.replicas().len().to_string())),
+            (bulk("num-other-sentinels"), bulk(self.state.sentinels.len().to_string())),
+            (bulk("quorum"), bulk(self.state.quorum().to_string())),
         ]);
-        Some(Reply::Map(fields))
+        Reply::Map(fields)
     }
 
-    fn sentinel(&self, node: &NodeEntry, port: u16) -> Reply {
-        let flags =
-            if self.view.reachable(node.number) { "sentinel" } else { "s_down,sentinel,disconnected" };
-        let mut fields = instance(&node.id, (&node.id, &node.host), port, flags);
-        // Vert.x needs an even number of fields.
-        fields.push((bulk("voted-leader"), bulk("?")));
+    fn replica(&self, replica: &Instance, master: &PlainPort) -> Reply {
+        let Instance { node, id, host, port, is_down } = replica;
+        let flags = if *is_down { "s_down,slave,disconnected" } else { "slave" };
+        let mut fields = instance(&replica_name(host, *port), (id, host), *port, flags);
+        if *is_down {
+            // rueidis looks for the first of these, and not at the flags.
+            let millis =
+                self.node.topology.unreachable_for(*node).unwrap_or_default().as_millis().to_string();
+            fields.extend(["s-down-time", "last-ok-ping-reply"].map(|name| (bulk(name), bulk(&millis))));
+        }
+        fields.extend([
+            (bulk("role-reported"), bulk("slave")),
+            (bulk("master-link-down-time"), bulk("0")),
+            (bulk("master-link-status"), bulk(if *is_down { "err" } else { "ok" })),
+            (bulk("master-host"), bulk(&master.host)),
+            (bulk("master-port"), bulk(master.port.to_string())),
+            (bulk("slave-priority"), bulk("100")),
+            (bulk("replica-announced"), bulk("1")),
+        ]);
         Reply::Map(fields)
     }
 }
 
+/// Sentinel names a replica by its address.
+pub(super) fn replica_name(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn sentinel(Instance { id, host, port, is_down, .. }: &Instance) -> Reply {
+    let flags = if *is_down { "s_down,sentinel,disconnected" } else { "sentinel" };
+    let mut fields = instance(id, (id, host), *port, flags);
+    fields.push((bulk("voted-leader"), bulk("?")));
+    Reply::Map(fields)
+}
+
+/// The first fields of an instance, which Predis reads by position. Vert.x needs an even number of fields in total.
 fn instance(name: &str, (id, host): (&str, &str), port: u16, flags: &str) -> Vec<(Reply, Reply)> {
     let port = port.to_string();
     let fields = [("name", name), ("ip", host), ("port", &port), ("runid", id), ("flags", flags)];

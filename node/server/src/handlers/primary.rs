@@ -1,5 +1,7 @@
 //! Chooses the plain port that Sentinel clients are directed to.
 
+use crate::node::Node;
+use weir_cluster::ShardId;
 use weir_cluster::topology::View;
 use weir_standby::PlainPort;
 use weir_stream::Database;
@@ -14,9 +16,7 @@ pub(crate) fn choose(
     current: Option<&PlainPort>,
 ) -> Option<PlainPort> {
     let nodes = || view.map.nodes.iter().map(|node| node.number);
-    let slot = plain_database.home_slot().or_else(|| Database::all().find_map(Database::home_slot))?;
-    let shard = view.shard_of(slot)?.id;
-    let preferred = match view.live_leader(shard) {
+    let preferred = match view.live_leader(preferred_shard(view, plain_database)?) {
         Some(leader) => Some(leader.number),
         None if nodes().filter(|node| view.reachable(*node)).count() * 2 <= nodes().count() => return None,
         // Clients drop their connections at each change, so wait for the result of the election.
@@ -28,11 +28,28 @@ pub(crate) fn choose(
     })
 }
 
+/// The master that this node's plain port reports to be a replica of, under `sentinel-replicas`.
+///
+/// Returns `None` during an election, when the sentinels may name any node.
+pub(super) fn followed(node: &Node) -> Option<PlainPort> {
+    if !node.config.sentinel_replicas {
+        return None;
+    }
+    let (view, database) = (node.topology.view(), node.plain_database());
+    view.live_leader(preferred_shard(&view, database)?)?;
+    let own_id = &view.map.node(view.me)?.id;
+    choose(&view, database, None).filter(|master| master.id != *own_id)
+}
+
+fn preferred_shard(view: &View, plain_database: Database) -> Option<ShardId> {
+    let slot = plain_database.home_slot().or_else(|| Database::all().find_map(Database::home_slot))?;
+    Some(view.shard_of(slot)?.id)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::handlers::cluster::tests::topology;
-    use weir_cluster::ShardId;
     use weir_cluster::topology::{Leadership, PlainPorts};
 
     #[test]

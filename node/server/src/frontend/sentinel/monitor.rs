@@ -1,0 +1,94 @@
+//! The tasks that keep the sentinel's state current, and act on it.
+
+use super::state::State;
+use crate::handlers::primary::choose;
+use crate::node::Node;
+use std::sync::Arc;
+use tokio::sync::watch;
+use weir_env::time::{Duration, Instant, sleep, timeout};
+use weir_standby::PlainPort;
+
+/// How long a replaced master has to show that it is alive. Nodes exchange announcements at each leader change.
+const SIGN_OF_LIFE_WAIT: Duration = Duration::from_millis(250);
+const SIGN_OF_LIFE_POLL: Duration = Duration::from_millis(5);
+/// How long a node that is cut off keeps its clients. By then the majority has named another master.
+const CUT_OFF_GRACE: Duration = Duration::from_secs(3);
+
+/// Publishes a new state after each change of the topology.
+pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State>>) {
+    let mut changed = node.topology.changed();
+    loop {
+        let current = state.borrow().clone();
+        let master = current.live_master();
+        let has_failed = match master {
+            Some(old) if select_master(node, master).is_some_and(|new| new != *old) => {
+                is_silent(node, old).await
+            }
+            _ => false,
+        };
+        let next = current.next(&node.topology.view(), select_master(node, master), has_failed);
+        if next.live_master() != master {
+            log_master(node, next.live_master());
+        }
+        if next != *current {
+            state.send_replace(Arc::new(next));
+        }
+        if changed.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Closes the applications' connections to the plain port once per loss of the majority. Their commands could only fail
+/// here, and most clients ask the sentinels again only when a connection breaks.
+pub(super) async fn disconnect_when_cut_off(node: &Node, mut state: watch::Receiver<Arc<State>>) {
+    while state.wait_for(|state| state.is_master_down).await.is_ok() {
+        let has_recovered = timeout(CUT_OFF_GRACE, recovery(&mut state)).await.is_ok();
+        // A standby that has lost its primary still serves reads.
+        if !has_recovered && !node.topology.map().pairing.is_secondary() {
+            tracing::warn!(
+                "cut off from the majority; closing plain-port connections so that Sentinel clients move"
+            );
+            node.clients.kill_plain_port_applications();
+        }
+        recovery(&mut state).await;
+    }
+}
+
+async fn recovery(state: &mut watch::Receiver<Arc<State>>) {
+    _ = state.wait_for(|state| !state.is_master_down).await;
+}
+
+fn select_master(node: &Node, current: Option<&PlainPort>) -> Option<PlainPort> {
+    let view = node.topology.view();
+    match view.map.pairing.is_secondary() {
+        true => node.standby.primary_plain_port(),
+        false => choose(&view, node.plain_database(), current),
+    }
+}
+
+/// Tells a failover from a leadership transfer. A frozen node is often replaced before it counts as unreachable.
+async fn is_silent(node: &Node, master: &PlainPort) -> bool {
+    let number = node.topology.map().node_by_id(master.id.as_bytes()).map(|entry| entry.number);
+    let Some(peer) = number.filter(|number| *number != node.number()) else { return false };
+    let began = Instant::now();
+    while node.topology.view().reachable(peer) && began.elapsed() < SIGN_OF_LIFE_WAIT {
+        if node.topology.heard_at(peer).is_some_and(|at| at >= began) {
+            return false;
+        }
+        sleep(SIGN_OF_LIFE_POLL).await;
+    }
+    true
+}
+
+fn log_master(node: &Node, master: Option<&PlainPort>) {
+    match master {
+        Some(_) if node.topology.map().pairing.is_secondary() => {
+            tracing::info!("directing Sentinel clients to the primary cluster")
+        }
+        Some(PlainPort { host, port, .. }) => {
+            tracing::info!(?host, port, "directing Sentinel clients to a plain port")
+        }
+        None => tracing::warn!("no usable plain port for Sentinel clients"),
+    }
+}
