@@ -115,6 +115,8 @@ bugs! {
     RepeatOccurrence, "repeat-occurrence", "Each occurrence of a CRON series fires twice";
     TwoPrimaries, "two-primaries", "A standby takes over before its primary has stopped taking writes";
     HalfTransaction, "half-transaction", "A standby shows each changed key as soon as it arrives";
+    LateAckConfirmsLeader, "late-ack-confirms-leader", "A delayed acknowledgement counts as a fresh proof of leadership";
+    SkipMemberRange, "skip-member-range", "ZREMRANGEBYLEX finds no member, as below level 8 in a set with different scores";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -21,12 +21,11 @@ use weir_store::GroupId;
 use crate::apply::{Raft, inspect};
 use crate::election::lease::{ELECTION_STEP, Lease};
 use crate::election::lost_tail::LostTail;
-use crate::protocol::types::{LogId, TypeConfig, Vote};
+use crate::protocol::types::{LogId, TypeConfig, Vote, VoteRequest};
 use crate::protocol::wire::mirror;
 use crate::transport::grpc::method;
 use crate::{Error, GroupStatus, NodeId};
 
-type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 
 /// The other followers' leases may end a moment later than this one's.
@@ -166,8 +165,7 @@ impl Elector {
             // Adopt the term, as openraft does. Otherwise the longest log could be refused for its term forever.
             // This grants nothing: a real vote request still has its log compared.
             let vote = Vote::new(newer.term, newer.voted_for);
-            let adopt = VoteRequest { vote, last_log_id: ballot.last, leadership_transfer: true };
-            self.raft.vote(adopt).await.map_err(stopped)?;
+            self.submit_vote(VoteRequest::new(vote, ballot.last), Some(ballot.vote)).await?;
         } else if won && !self.rivals.lock().outranked {
             tracing::info!(
                 group = self.group.0,
@@ -251,11 +249,22 @@ impl Elector {
     }
 
     /// Handles a vote request.
-    pub(crate) async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Status> {
+    pub(crate) async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Status> {
         self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(Status::unavailable)?;
-        // openraft's own lease never expires, and this flag is what makes it ignore that lease.
-        request.leadership_transfer |= !self.leads() && self.lease.leader_until() < Some(Instant::now());
-        self.raft.vote(request).await.map_err(unavailable)
+        let current = self.ballot().await.map_err(unavailable)?.vote;
+        let has_expired = !self.leads() && self.lease.leader_until() < Some(Instant::now());
+        let released = (request.is_transfer || has_expired).then_some(current);
+        self.submit_vote(request, released).await.map_err(unavailable)
+    }
+
+    /// Passes a vote request to openraft, which ignores the lease of the leader with the vote `released`.
+    ///
+    /// openraft's own lease never expires. It makes an exception only for a leadership transfer that the current leader
+    /// has authorized, so the request is presented as one.
+    async fn submit_vote(&self, request: VoteRequest, released: Option<Vote>) -> Result<VoteResponse, Error> {
+        let VoteRequest { vote, last_log_id, .. } = request;
+        let request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from: released };
+        self.raft.vote(request).await.map_err(stopped)
     }
 
     /// Asks `to` whether it reaches a quorum, before leadership is handed to it. The question is a transfer

@@ -2,7 +2,7 @@
 //!
 //! Leases here only keep elections from disturbing a working leader. Neither reads nor commits rely on them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -44,6 +44,8 @@ struct State {
     voters: Vec<NodeId>,
     /// On a leader: the followers whose last heartbeat failed.
     unreachable: BTreeSet<NodeId>,
+    /// On a leader: when it sent the last heartbeat that each follower accepted.
+    accepted: BTreeMap<NodeId, Instant>,
 }
 
 impl Lease {
@@ -70,6 +72,7 @@ impl Lease {
         let mut state = self.state.lock();
         (state.vote, state.saving_vote) = (Some(vote), true);
         state.unreachable.clear();
+        state.accepted.clear();
     }
 
     /// The next step of the election needs a sync on another node. This node's own sync is the freshest
@@ -180,6 +183,20 @@ impl Lease {
             true => state.unreachable.remove(&to),
             false => state.unreachable.insert(to),
         };
+    }
+
+    pub(crate) fn heartbeat_accepted(&self, by: NodeId, sent_at: Instant) {
+        self.state.lock().accepted.insert(by, sent_at);
+    }
+
+    /// Whether this leader, `follower` and the voters that accepted a recent heartbeat make a majority.
+    pub(crate) fn has_recent_quorum_with(&self, follower: NodeId) -> bool {
+        let (me, timeout) = (self.peers.me(), self.quorum_timeout());
+        let state = self.state.lock();
+        let is_recent = |voter| state.accepted.get(&voter).is_some_and(|at| at.elapsed() < timeout);
+        let agreeing =
+            state.voters.iter().filter(|voter| [me, follower].contains(voter) || is_recent(**voter));
+        agreeing.count() * 2 > state.voters.len()
     }
 
     /// A leader that reaches only a minority stops renewing that minority's leases, so that it can help to elect

@@ -1,7 +1,6 @@
 //! The configuration of openraft.
 
 use openraft::{Config, SnapshotPolicy};
-use weir_env::planted::{Bug, planted};
 use weir_store::GroupId;
 
 use crate::{Error, RaftTimings};
@@ -28,9 +27,8 @@ pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> 
         // Snapshots and purging go by bytes, see `log/compactor.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // A leader that crashed after replicating and before its own sync would come back in the same
-        // term without those entries, and reuse their positions for others.
-        enable_leader_restore: Some(planted(Bug::LeaderRestore)),
+        // A restarted leader would campaign at once and without a pre-vote, which can depose its successor.
+        enable_leader_restore: Some(false),
         // A replica that lost its log's tail in a power loss (possible in the modes that do not sync every
         // batch) is sent that tail again; otherwise the leader would take it for replicated for ever. Who may
         // claim that is decided in `replication/reversion.rs`.

@@ -35,14 +35,14 @@ use weir_env::time::Instant;
 use weir_env::{BoxFuture, TaskHandle};
 use weir_store::{GroupId, GroupLog, SnapshotStore};
 
+use crate::apply::Raft;
 use crate::apply::machine::SharedMachine;
-use crate::apply::{Raft, inspect};
 use crate::election::elector::Elector;
 use crate::election::lease::Lease;
 use crate::election::lost_tail::{LostTail, Question, Standing};
 use crate::group::read_index::ReadIndex;
 use crate::proposal::{PROPOSAL_BYTES_MAX, Waiting};
-use crate::protocol::types::{AppendAnswer, AppendRequest, LogId, TypeConfig};
+use crate::protocol::types::TypeConfig;
 use crate::protocol::wire;
 use crate::replication::contact::Contact;
 use crate::replication::heartbeat::LastTick;
@@ -400,31 +400,6 @@ impl Group {
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.0.raft
-    }
-
-    /// Answers a leader's heartbeat.
-    ///
-    /// openraft replies only after all earlier entries are synced, which would make reads wait for this node's
-    /// disk. A heartbeat has no entries, so it is acknowledged as soon as openraft has processed it, provided that
-    /// its vote is on disk and the log matches. Otherwise openraft's reply is used.
-    pub(crate) async fn beat(&self, request: AppendRequest) -> Result<AppendAnswer, RaftError<TypeConfig>> {
-        let (vote, prev, empty) = (request.vote, request.prev_log_id, request.entries.is_empty());
-        let answer = self.0.raft.append_entries(request);
-        let known = inspect(&self.0.raft, move |state| {
-            let matches = |prev: LogId| state.log_ids.get(prev.index) == Some(prev);
-            *state.vote_ref() == vote && prev.is_none_or(matches)
-        });
-        tokio::pin!(answer);
-        // The request is handed over first, so the state is looked at after it took effect.
-        let known = tokio::select! {
-            biased;
-            answer = &mut answer => return Ok(answer?.into_stream_result(prev, prev)),
-            known = known => known.map_err(RaftError::Fatal)?,
-        };
-        if known && empty && self.lease().durable_vote() == Some(vote) {
-            return Ok(Ok(prev));
-        }
-        Ok(answer.await?.into_stream_result(prev, prev))
     }
 
     pub(crate) async fn receive_snapshot(&self, message: Bytes) -> Result<Bytes, Status> {

@@ -118,7 +118,7 @@ impl Publisher {
         let mut voters: Vec<NodeId> = membership.voter_ids().collect();
         voters.sort_unstable();
         voters.dedup();
-        let mut learners: Vec<NodeId> = membership.learner_ids().collect();
+        let mut learners: Vec<NodeId> = membership.non_write_voter_ids().collect();
         learners.sort_unstable();
         self.lease.set_voters(&voters);
         let alone = voters == [self.me];

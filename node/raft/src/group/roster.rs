@@ -37,7 +37,7 @@ impl Group {
             Roster {
                 term: state.vote_ref().leader_id.term,
                 configs: effective.membership().get_joint_config().clone(),
-                learners: effective.membership().learner_ids().collect(),
+                learners: effective.membership().non_write_voter_ids().collect(),
                 at: effective.log_id().as_ref().map(position),
                 committed: effective.log_id() == state.membership_state.committed().log_id(),
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
+use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, Env};
 use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
@@ -29,6 +30,7 @@ use crate::protocol::{runtime, wire};
 use crate::replication::catch_up::CatchUp;
 use crate::replication::contact::Contact;
 use crate::replication::heartbeat::send_heartbeats;
+use crate::replication::late_acks::LateAcks;
 use crate::replication::network::Network;
 use crate::replication::pacing::Pacing;
 use crate::replication::pins::LogPins;
@@ -141,7 +143,9 @@ impl Group {
         let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
         let pins = Arc::new(LogPins::default());
+        let late_acks = Arc::new(LateAcks::default());
         let network = Network {
+            late_acks: late_acks.clone(),
             pins: pins.clone(),
             peers: peers.clone(),
             group: id,
@@ -153,6 +157,9 @@ impl Group {
         let raft = Raft::new(me, Arc::new(config), network, log_store, applier)
             .await
             .map_err(|error| Error::Storage(why(&error)))?;
+        if planted(Bug::LeaderRestore) {
+            resume_old_term(&raft, me, &lease, &log).await;
+        }
 
         let (status_sender, status) = watch::channel(GroupStatus::default());
         let (matched_sender, matched_version) = watch::channel(0);
@@ -202,7 +209,7 @@ impl Group {
             status: status.clone(),
         };
         let tasks = vec![
-            spawn("raft reads", Box::pin(reads.clone().run(raft.clone(), lease))),
+            spawn("raft reads", Box::pin(reads.clone().run(raft.clone(), lease, late_acks))),
             spawn(
                 "raft lost tail",
                 Box::pin(lost_tail.clone().restore(
@@ -263,6 +270,14 @@ impl Group {
             resigned_term: AtomicU64::new(0),
             tasks: Mutex::new(tasks),
         })))
+    }
+}
+
+/// The planted bug `leader-restore`. A leader that crashed after replicating and before its own sync comes back without
+/// those entries, and reuses their positions.
+async fn resume_old_term(raft: &Raft, me: NodeId, lease: &Lease, log: &GroupLog) {
+    if let Some(vote) = lease.vote().filter(|vote| vote.committed && vote.leader_id.voted_for == me) {
+        let _ = raft.vote(openraft::raft::VoteRequest::new(vote, log.state().last.map(log_id))).await;
     }
 }
 

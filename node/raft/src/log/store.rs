@@ -138,17 +138,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(all)
     }
 
-    /// Replication reads here, and a stream of a leader that is no more, or of a follower that has lost what it
-    /// had, may ask for what is purged by now. The library would send what is left behind the old position, so such
-    /// a read has to come back empty: it is then a heartbeat.
+    /// Replication reads here.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         // A new leader finds the end of a follower's log by binary search. One entry is enough for a step of it.
         let is_probe =
             self.read_end != Some(start) && self.log.state().last.is_some_and(|last| end <= last.index);
-        let mut entries = self.read(start, if is_probe { end.min(start + 1) } else { end }).await?;
-        if entries.first().is_some_and(|first| first.log_id.index != start) {
-            entries.clear();
-        }
+        let entries = self.read(start, if is_probe { end.min(start + 1) } else { end }).await?;
         self.read_end = Some(start + entries.len() as u64);
         Ok(entries)
     }
@@ -273,7 +268,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn replication_finds_nothing_where_the_log_is_purged() {
+    async fn reads_are_bounded_by_the_log_and_a_probe_gets_one_entry() {
         let dir = tempfile::tempdir().unwrap();
         let wal = Wal::open(&Env::system(), dir.path(), WalOptions::default()).await.unwrap();
         let peers = crate::Peers::new(Env::system(), 1, crate::PeerIdentity::default());
@@ -287,7 +282,6 @@ mod tests {
 
         let indexes =
             |entries: Vec<Entry>| entries.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>();
-        assert_eq!(indexes(store.limited_get_log_entries(4, 10).await.unwrap()), []);
         assert_eq!(indexes(store.limited_get_log_entries(5, 10).await.unwrap()), [5, 6, 7, 8, 9]);
         assert_eq!(indexes(store.try_get_log_entries(0..10).await.unwrap()), [5, 6, 7, 8, 9]);
 

@@ -27,7 +27,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, NodeId, BasicNode>;
+    type Membership = openraft::Membership<NodeId, BasicNode>;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, BasicNode>;
+    type Payload = openraft::EntryPayload<Proposal, Self::Membership>;
     type Entry = openraft::Entry<CommittedLeaderId, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -96,11 +98,34 @@ pub(crate) type CommittedLeaderId = <LeaderId<u64, NodeId> as openraft::vote::Ra
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
+pub(crate) type Payload = <TypeConfig as openraft::RaftTypeConfig>::Payload;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub(crate) type AppendAnswer = openraft::raft::StreamAppendResult<TypeConfig>;
+pub(crate) type AppendAnswer = openraft::raft::AppendResult<TypeConfig>;
 pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
+
+/// A request for a vote or a pre-vote, as nodes send it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct VoteRequest {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// The leader asked this candidate to take over, so voters do not wait for its lease to expire.
+    pub(crate) is_transfer: bool,
+}
+
+impl VoteRequest {
+    pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
+        Self { vote, last_log_id, is_transfer: false }
+    }
+}
+
+impl From<openraft::raft::VoteRequest<TypeConfig>> for VoteRequest {
+    fn from(request: openraft::raft::VoteRequest<TypeConfig>) -> Self {
+        let is_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, is_transfer }
+    }
+}
 
 pub(crate) fn position(id: &LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }

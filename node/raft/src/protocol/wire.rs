@@ -17,14 +17,16 @@ pub(crate) mod mirror;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use weir_env::{LARGE_BYTES, in_place_if_large};
 use weir_store::{LogEntry, LogPosition};
 
 use crate::Nonce;
-use crate::protocol::types::{Entry, LogId, Proposal, TypeConfig, Vote, log_id, position};
+use crate::protocol::types::{
+    AppendAnswer, Entry, LogId, Payload, Proposal, TypeConfig, Vote, log_id, position,
+};
 
 const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = 1;
@@ -63,7 +65,7 @@ pub(crate) fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) 
     postcard::from_bytes(bytes).map_err(|error| DecodeError::Malformed(what, error.to_string()))
 }
 
-fn put_entry(payload: &EntryPayload<Proposal, u64, openraft::BasicNode>, out: &mut BytesMut) {
+fn put_entry(payload: &Payload, out: &mut BytesMut) {
     match payload {
         EntryPayload::Blank => out.put_u8(KIND_BLANK),
         EntryPayload::Normal(proposal) => {
@@ -77,7 +79,7 @@ fn put_entry(payload: &EntryPayload<Proposal, u64, openraft::BasicNode>, out: &m
     }
 }
 
-fn body_len(payload: &EntryPayload<Proposal, u64, openraft::BasicNode>) -> usize {
+fn body_len(payload: &Payload) -> usize {
     match payload {
         EntryPayload::Normal(proposal) => proposal.payload.len() + 1,
         _ => 64,
@@ -194,10 +196,7 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes
     out.put_u8(APPEND_VERSION);
     put_vote(&request.vote, &mut out);
     put_position(request.prev_log_id.as_ref(), &mut out);
-    // openraft 0.10.0-alpha.37 can give an outdated stream the commit index of this node's next term as leader. The
-    // follower would commit entries of the earlier term that have been replaced since.
-    let commit = request.leader_commit.filter(|id| id.leader_id.term <= request.vote.leader_id.term);
-    put_position(commit.as_ref(), &mut out);
+    put_position(request.leader_commit.as_ref(), &mut out);
     out.put_u64_le(request.entries.first().map_or(0, |entry| entry.log_id.index));
     out.put_u32_le(request.entries.len() as u32);
     for entry in &request.entries {
@@ -234,18 +233,19 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> Result<AppendEntriesRequest<Typ
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn encode_append_answer(answer: &StreamAppendResult<TypeConfig>) -> Bytes {
+pub(crate) fn encode_append_answer(answer: &AppendAnswer) -> Bytes {
     let mut out = BytesMut::with_capacity(20);
     match answer {
         Ok(matched) => {
             out.put_u8(ANSWER_MATCHED);
             put_position(matched.as_ref(), &mut out);
         }
-        Err(StreamAppendError::Conflict(at)) => {
+        // The format has no room for openraft's optional hint.
+        Err(AppendError::Conflict { log_id: at, .. }) => {
             out.put_u8(ANSWER_CONFLICT);
             put_position(Some(at), &mut out);
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(ANSWER_HIGHER_VOTE);
             put_vote(vote, &mut out);
         }
@@ -254,7 +254,7 @@ pub(crate) fn encode_append_answer(answer: &StreamAppendResult<TypeConfig>) -> B
 }
 
 /// The reply to a heartbeat. A follower without readers adds a byte, which older leaders ignore.
-pub(crate) fn encode_beat_answer(answer: &StreamAppendResult<TypeConfig>, may_lag: bool) -> Bytes {
+pub(crate) fn encode_beat_answer(answer: &AppendAnswer, may_lag: bool) -> Bytes {
     let mut out = BytesMut::from(encode_append_answer(answer));
     if may_lag && answer.is_ok() {
         out.put_u8(MAY_LAG);
@@ -269,15 +269,15 @@ pub(crate) fn may_lag(mut answer: Bytes) -> bool {
         && answer.first() == Some(&MAY_LAG)
 }
 
-pub(crate) fn decode_append_answer(mut bytes: Bytes) -> Result<StreamAppendResult<TypeConfig>, DecodeError> {
+pub(crate) fn decode_append_answer(mut bytes: Bytes) -> Result<AppendAnswer, DecodeError> {
     need(&bytes, 1)?;
     match bytes.get_u8() {
         ANSWER_MATCHED => Ok(Ok(take_position(&mut bytes)?)),
         ANSWER_CONFLICT => {
             let at = take_position(&mut bytes)?.ok_or(DecodeError::Short)?;
-            Ok(Err(StreamAppendError::Conflict(at)))
+            Ok(Err(AppendError::Conflict { log_id: at, hint: None }))
         }
-        ANSWER_HIGHER_VOTE => Ok(Err(StreamAppendError::HigherVote(take_vote(&mut bytes)?))),
+        ANSWER_HIGHER_VOTE => Ok(Err(AppendError::HigherVote(take_vote(&mut bytes)?))),
         other => Err(DecodeError::Unknown("append reply", other)),
     }
 }
@@ -351,9 +351,9 @@ mod tests {
 
     #[test]
     fn openraft_types_keep_the_bytes_of_format_level_1() {
-        use crate::protocol::types::{SnapshotMeta, StoredMembership};
+        use crate::protocol::types::{SnapshotMeta, StoredMembership, VoteRequest};
+        use openraft::raft::VoteResponse;
         use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
-        use openraft::raft::{VoteRequest, VoteResponse};
 
         #[track_caller]
         fn frozen<T: mirror::Mirror>(value: T, bytes: &[u8]) {
@@ -362,7 +362,13 @@ mod tests {
         }
         let (vote, last) = (Vote::new(5, 2), Some(id(4, 9)));
         assert_eq!(encode_vote(&vote)[..], [5, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
-        frozen(VoteRequest::<TypeConfig>::new(vote, last), &[5, 1, 2, 0, 1, 4, 9, 0]);
+        frozen(VoteRequest::new(vote, last), &[5, 1, 2, 0, 1, 4, 9, 0]);
+        let transfer = openraft::raft::VoteRequest {
+            vote,
+            last_log_id: last,
+            leadership_transfer_from: Some(Vote::new_committed(4, 1)),
+        };
+        frozen(VoteRequest::from(transfer), &[5, 1, 2, 0, 1, 4, 9, 1]);
         frozen(VoteResponse::<TypeConfig>::new(vote, last, true), &[5, 1, 2, 0, 1, 1, 4, 9]);
         frozen(TransferLeaderRequest::<TypeConfig>::new(vote, 3, last), &[5, 1, 2, 0, 3, 1, 4, 9]);
         let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
@@ -392,23 +398,10 @@ mod tests {
         for answer in [
             Ok(None),
             Ok(Some(id(3, 9))),
-            Err(StreamAppendError::Conflict(id(1, 2))),
-            Err(StreamAppendError::HigherVote(Vote::new(5, 2))),
+            Err(AppendError::Conflict { log_id: id(1, 2), hint: None }),
+            Err(AppendError::HigherVote(Vote::new(5, 2))),
         ] {
             assert_eq!(decode_append_answer(encode_append_answer(&answer)).unwrap(), answer);
-        }
-    }
-
-    #[test]
-    fn the_commit_index_of_a_later_term_is_not_sent() {
-        for (commit, sent) in [(id(2, 6), Some(id(2, 6))), (id(4, 7), None)] {
-            let request = AppendEntriesRequest {
-                vote: Vote::new_committed(2, 1),
-                prev_log_id: Some(id(1, 3)),
-                entries: entries(),
-                leader_commit: Some(commit),
-            };
-            assert_eq!(decode_append(encode_append(&request)).unwrap().leader_commit, sent);
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::NodeId;
 use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError};
 use crate::protocol::wire;
 use crate::replication::confirmed::Confirmed;
+use crate::replication::late_acks::LateAcks;
 use crate::replication::pacing::{Pacing, weight};
 use crate::transport::latency::{Path, Sending, within};
 use crate::transport::peers::{self, rpc_error};
@@ -66,6 +67,7 @@ pub(crate) struct Unanswered {
     to: NodeId,
     path: Arc<Path>,
     pacing: Arc<Pacing>,
+    late_acks: Arc<LateAcks>,
     requests: Mutex<VecDeque<(Sending, Option<SentEntries>)>>,
 }
 
@@ -75,20 +77,22 @@ struct SentEntries {
 }
 
 impl Unanswered {
-    pub(crate) fn new(to: NodeId, path: Arc<Path>, pacing: Arc<Pacing>) -> Self {
-        Self { to, path, pacing, requests: Mutex::default() }
+    pub(crate) fn new(to: NodeId, path: Arc<Path>, pacing: Arc<Pacing>, late_acks: Arc<LateAcks>) -> Self {
+        Self { to, path, pacing, late_acks, requests: Mutex::default() }
     }
 }
 
 /// The requests of one append stream, encoded on the way out.
 ///
-/// It ends as soon as the answers are no longer read. openraft keeps a lock inside the stream while it
-/// waits for the next request, so a stream left behind by a broken connection would block its successor.
+/// It ends as soon as the replies are no longer read. While openraft reads the log for the next request, it holds a
+/// lock inside the stream, so a stream left behind by a broken connection would block its successor.
 ///
-/// After each commit openraft has news for the followers and no entries: a message a write, and an answer to
-/// each, that nobody waits for. Such a request is held for [`COMMIT_HOLD`], and dropped when a later one, which
-/// says the same and more, comes in that time. To openraft both were sent when they were made, before they
-/// really were: its proof of leadership gets no younger by it.
+/// After each commit, openraft produces an empty request with the new commit index, which nobody waits for. Such a
+/// request is held for [`COMMIT_HOLD`], and dropped if a later one supersedes it.
+///
+/// Holding, dropping and adding empty requests cannot make a proof of leadership look newer than it is. openraft dates
+/// an acknowledgement by the creation of the first request that ended at the acknowledged entry, and no request for
+/// that entry is sent before then.
 struct Requests<S> {
     first: Option<AppendRequest>,
     rest: Option<S>,
@@ -189,12 +193,15 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
         ready!(this.poll_pause(cx));
         loop {
             let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
-            // The first may be a probe. openraft sends the next one only after this stream has ended.
+            // The first may be a probe, whose reply openraft needs before it sends anything else.
             if let Some(first) = this.first.take() {
                 return this.send(&first);
             }
             match rest.poll_next_unpin(cx) {
-                Poll::Ready(Some(request)) if request.entries.is_empty() => this.hold(request),
+                Poll::Ready(Some(request)) if request.entries.is_empty() => {
+                    this.sent.late_acks.empty_request(this.sent.to, &request);
+                    this.hold(request);
+                }
                 Poll::Ready(Some(mut request)) => {
                     this.held = None;
                     if may_lag {
@@ -255,6 +262,7 @@ impl Answers {
                     Ok(answer) => {
                         if let Ok(Some(matched)) = &answer {
                             this.confirmed.acknowledged(matched);
+                            this.sent.late_acks.acknowledged(this.sent.to, matched);
                             this.sent.pacing.own_sync.acknowledged(matched.index);
                         }
                         Some((Ok(answer), Some(this)))
@@ -302,7 +310,7 @@ mod tests {
         lease.set_voters(&[1, 2, 3]);
         let pacing = Pacing::new(weir_store::GroupId(1), paced, lease);
         pacing.acknowledged(true, Duration::from_micros(300));
-        Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing))
+        Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing, Arc::default()))
     }
 
     /// (prev, commit, entries) of each message that goes out.

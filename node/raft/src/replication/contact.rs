@@ -1,4 +1,8 @@
 //! When this replica last heard a leader that it follows: the age bound of follower reads.
+//!
+//! The arrival of a message says nothing about its age: it may have waited in the network, or in a socket while this
+//! process was paused. But a leader sends a heartbeat only after it has the reply to the previous one, so a heartbeat is
+//! newer than that reply, which this replica dates by its own clock. Entries are pipelined, and prove no time.
 
 use parking_lot::Mutex;
 use weir_env::time::{Duration, Instant};
@@ -8,50 +12,53 @@ use crate::protocol::types::{LogId, Vote};
 /// How long a replica counts as having readers after the last one.
 const READERS_FOR: Duration = Duration::from_secs(60);
 
-/// A leader's word, accepted by this replica.
+/// What this replica knows of its leader's progress.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderContact {
-    /// When it arrived, which may be long before it was accepted: accepting entries takes a sync.
+    /// A leader sent an accepted heartbeat at this time or later. On an idle shard it is one or two heartbeats ago.
     pub at: Instant,
-    /// What leaders had said was committed by then, or more: state applied up to here is no older than `at`.
+    /// The highest commit index that a leader has announced. State applied up to here is no older than `at`.
     pub commit: u64,
 }
 
-/// What a request says, from when it arrived. Nothing is known yet about its sender's right to lead.
+/// What a request says. Nothing is known yet about its sender's right to lead.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
-    at: Instant,
+    /// The request was sent after this time, if that is known.
+    sent_after: Option<Instant>,
     /// `None` while the sender has committed nothing of its own term: before that it may not know all that is
     /// committed.
     commit: Option<u64>,
 }
 
 impl Claim {
-    /// A request has arrived now.
-    pub(crate) fn arrived(vote: &Vote, commit: Option<&LogId>) -> Self {
+    pub(crate) fn new(vote: &Vote, commit: Option<&LogId>, sent_after: Option<Instant>) -> Self {
         let own = commit.filter(|id| id.leader_id.term == vote.leader_id.term);
-        Self { at: Instant::now(), commit: own.map(|id| id.index) }
+        Self { sent_after, commit: own.map(|id| id.index) }
     }
 }
 
 /// Notes which claims this replica accepts.
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
-    last: Mutex<Option<LeaderContact>>,
+    /// The highest values of all accepted claims.
+    newest: Mutex<Option<Claim>>,
     readers_until: Mutex<Option<Instant>>,
 }
 
 impl Contact {
-    /// The request was accepted: its sender led when it arrived.
+    /// The request was accepted: this replica knows no later leader than its sender.
     pub(crate) fn accepted(&self, claim: Claim) {
-        let Some(commit) = claim.commit else { return };
-        let mut heard = self.last.lock();
-        let now = LeaderContact { at: claim.at, commit };
+        if claim.commit.is_none() {
+            return;
+        }
+        let mut newest = self.newest.lock();
         // Heartbeats overtake entries that wait for a sync.
-        *heard = Some(heard.map_or(now, |before| LeaderContact {
-            at: before.at.max(now.at),
-            commit: before.commit.max(now.commit),
-        }));
+        let before = newest.unwrap_or(claim);
+        *newest = Some(Claim {
+            sent_after: before.sent_after.max(claim.sent_after),
+            commit: before.commit.max(claim.commit),
+        });
     }
 
     /// Returns whether there were readers already.
@@ -65,7 +72,8 @@ impl Contact {
     }
 
     pub(crate) fn last(&self) -> Option<LeaderContact> {
-        *self.last.lock()
+        let newest = (*self.newest.lock())?;
+        Some(LeaderContact { at: newest.sent_after?, commit: newest.commit? })
     }
 }
 
@@ -77,24 +85,19 @@ mod tests {
     use crate::protocol::types::log_id;
 
     #[test]
-    fn age_counts_from_arrival_and_only_what_the_leader_surely_knows_counts() {
-        let contact = Contact::default();
-        let of_term_2 = Vote::new_committed(2, 1);
-        let before = log_id(LogPosition::new(1, 7));
-        contact.accepted(Claim::arrived(&of_term_2, Some(&before)));
-        contact.accepted(Claim::arrived(&of_term_2, None));
-        assert!(contact.last().is_none(), "a leader that committed nothing yet knows too little");
-
-        let claim = Claim::arrived(&of_term_2, Some(&log_id(LogPosition::new(2, 8))));
-        let later = Claim { at: claim.at + Duration::from_secs(1), commit: Some(9) };
-        contact.accepted(claim);
-        let heard = contact.last().expect("it was accepted");
-        assert_eq!((heard.at, heard.commit), (claim.at, 8));
-
-        // A heartbeat that came later is answered before the entries.
-        contact.accepted(later);
-        contact.accepted(claim);
-        let heard = contact.last().expect("it was accepted");
-        assert_eq!((heard.at, heard.commit), (later.at, 9));
+    fn only_a_dated_claim_with_a_commit_of_its_own_term_is_a_contact() {
+        let (contact, of_term_2, start) = (Contact::default(), Vote::new_committed(2, 1), Instant::now());
+        let accept = |commit: Option<(u64, u64)>, sent_after| {
+            let commit = commit.map(|(term, index)| log_id(LogPosition::new(term, index)));
+            contact.accepted(Claim::new(&of_term_2, commit.as_ref(), sent_after));
+            contact.last().map(|last| (last.at, last.commit))
+        };
+        let later = start + Duration::from_secs(1);
+        assert_eq!(accept(Some((1, 7)), Some(later)), None);
+        assert_eq!(accept(None, Some(later)), None);
+        assert_eq!(accept(Some((2, 9)), None), None, "entries prove no time");
+        assert_eq!(accept(Some((2, 8)), Some(start)), Some((start, 9)));
+        assert_eq!(accept(Some((2, 12)), None), Some((start, 12)));
+        assert_eq!(accept(Some((2, 10)), Some(later)), Some((later, 12)));
     }
 }

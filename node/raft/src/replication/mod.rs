@@ -6,12 +6,14 @@
 //!   [`snapshot_sender`], [`snapshot_receiver`] and [`linked_receiver`].
 //! - [`confirmed`] and [`reversion`] handle a follower that has lost entries after acknowledging them.
 //! - On a follower, [`contact`] and [`catch_up`] track how current it is.
+//! - [`late_acks`] is a planted bug.
 
 mod append_stream;
 pub(crate) mod catch_up;
 mod confirmed;
 pub(crate) mod contact;
 pub(crate) mod heartbeat;
+pub(crate) mod late_acks;
 mod linked_receiver;
 pub(crate) mod network;
 mod own_sync;

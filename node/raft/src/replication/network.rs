@@ -12,7 +12,7 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use tokio::sync::mpsc;
@@ -23,11 +23,12 @@ use weir_store::GroupId;
 
 use crate::election::lease::Lease;
 use crate::election::lost_tail::LostTail;
-use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError, TypeConfig, Vote};
+use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError, TypeConfig, Vote, VoteRequest};
 use crate::protocol::wire::mirror::{self, Mirror};
 use crate::protocol::wire::{self};
 use crate::replication::append_stream::{self, Unanswered};
 use crate::replication::confirmed::Confirmed;
+use crate::replication::late_acks::LateAcks;
 use crate::replication::pacing::Pacing;
 use crate::replication::pins::{LogPin, LogPins, Replies};
 use crate::replication::reversion::Reversions;
@@ -55,6 +56,7 @@ pub(crate) struct Network {
     pub(crate) reversions: Arc<Reversions>,
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) pins: Arc<LogPins>,
+    pub(crate) late_acks: Arc<LateAcks>,
 }
 
 impl Network {
@@ -69,6 +71,7 @@ impl Network {
             lost_tail: self.lost_tail.clone(),
             confirmed: Confirmed::new(to, self.reversions.clone()),
             pacing: self.pacing.clone(),
+            late_acks: self.late_acks.clone(),
             pin: (!beats).then(|| LogPin::new(self.pins.clone(), to)),
             beat_stream: None,
         }
@@ -97,6 +100,7 @@ pub(crate) struct Link {
     lost_tail: Arc<LostTail>,
     confirmed: Confirmed,
     pacing: Arc<Pacing>,
+    late_acks: Arc<LateAcks>,
     /// `None` on a link for heartbeats, which show no progress.
     pin: Option<LogPin>,
     /// openraft passes each heartbeat as a stream of one request. They all share this stream.
@@ -121,13 +125,37 @@ impl Link {
     }
 
     /// A replica that lost its log's tail asks for no votes that it would not grant.
-    fn may_ask(&self, request: &VoteRequest<TypeConfig>) -> Result<(), RpcError> {
+    fn may_ask(&self, request: &VoteRequest) -> Result<(), RpcError> {
         let may = self.lost_tail.may_elect(request.last_log_id.as_ref());
         may.map_err(|why| NetworkError::from_string(why).into())
     }
 
-    /// Sends one heartbeat. A cancelled or failed call drops the stream, so that replies always match requests.
-    async fn beat(&mut self, request: &AppendRequest) -> Result<AppendAnswer, RpcError> {
+    /// Sends a heartbeat, and records whether the follower is reachable.
+    async fn heartbeat(&mut self, mut request: AppendRequest) -> Result<AppendAnswer, RpcError> {
+        if self.lease.withholds_heartbeats(self.to) {
+            return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
+        }
+        if !self.lease.has_recent_quorum_with(self.to) {
+            // This leader may have been replaced, and the follower would take the index as proof that it is current.
+            request.leader_commit = None;
+        }
+        // In a heartbeat, this is the last entry known to match.
+        self.confirmed.reset(request.prev_log_id);
+        let sent_at = Instant::now();
+        let answer = self.exchange(&request).await.and_then(|answer| self.confirmed.check(answer));
+        self.lease.heartbeat_ended(self.to, answer.is_ok());
+        if let Ok(Ok(_) | Err(AppendError::Conflict { .. })) = answer {
+            self.lease.heartbeat_accepted(self.to, sent_at);
+        }
+        answer
+    }
+
+    /// Sends a request on the heartbeat stream and waits for its reply. A cancelled or failed call drops the stream, so
+    /// that replies always match requests.
+    ///
+    /// A request leaves only after the follower has accepted the stream or replied to the previous one. The follower
+    /// relies on that to bound the request's age.
+    async fn exchange(&mut self, request: &AppendRequest) -> Result<AppendAnswer, RpcError> {
         let timeout = self.lease.timings.election_min();
         let mut stream = match self.beat_stream.take() {
             Some(stream) => stream,
@@ -169,23 +197,16 @@ impl NetStreamAppend<TypeConfig> for Link {
     {
         let pin = self.pin.clone();
         let opening = Box::pin(async move {
-            // The first request is pulled before anything is dialed: producing it is where openraft
-            // waits out its backoff, and without that a dead peer would be dialed in a loop.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as Replies<'s>);
             };
             if self.pin.is_none() {
-                if self.lease.withholds_heartbeats(self.to) {
-                    return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
-                }
-                // In a heartbeat, this is the last entry known to match.
-                self.confirmed.reset(first.prev_log_id);
-                let answer = self.beat(&first).await.and_then(|answer| self.confirmed.check(answer));
-                self.lease.heartbeat_ended(self.to, answer.is_ok());
-                return Ok(Box::pin(stream::iter([answer])) as Replies<'s>);
+                let answer = self.heartbeat(first).await?;
+                return Ok(Box::pin(stream::iter([Ok(answer)])) as Replies<'s>);
             }
-            let sent = Unanswered::new(self.to, self.path.clone(), self.pacing.clone());
-            let (requests, read) = append_stream::split(first, input, sent, self.confirmed.for_stream());
+            let sent =
+                Unanswered::new(self.to, self.path.clone(), self.pacing.clone(), self.late_acks.clone());
+            let (requests, read) = append_stream::split(first, input, sent, self.confirmed.clone());
             let answers = self
                 .peers
                 .append_stream(self.to, self.group, method::APPEND, requests, STREAM_OPEN_TIMEOUT)
@@ -203,9 +224,10 @@ impl NetStreamAppend<TypeConfig> for Link {
 impl NetVote<TypeConfig> for Link {
     async fn vote(
         &mut self,
-        request: VoteRequest<TypeConfig>,
+        request: openraft::raft::VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let request = VoteRequest::from(request);
         self.may_ask(&request)?;
         self.call(method::VOTE, &request).await
     }

@@ -34,8 +34,6 @@ struct Seen {
     announced: Option<Instant>,
     refused_since: Option<Instant>,
     told: bool,
-    /// How often the leader has accepted that its log went back.
-    accepted: u64,
 }
 
 impl Reversions {
@@ -60,14 +58,7 @@ impl Reversions {
     /// A follower says whether it lost its tail.
     pub(crate) fn announced(&self, peer: NodeId, lost: bool) {
         let announced = lost.then(Instant::now);
-        let mut peers = self.peers.lock();
-        let seen = peers.entry(peer).or_default();
-        *seen = Seen { announced, accepted: seen.accepted, ..Seen::default() };
-    }
-
-    /// How often [`Reversions::check`] has let the follower's log go back.
-    pub(crate) fn accepted(&self, peer: NodeId) -> u64 {
-        self.peers.lock().get(&peer).map_or(0, |seen| seen.accepted)
+        self.peers.lock().insert(peer, Seen { announced, ..Seen::default() });
     }
 
     /// The follower's log does not hold `confirmed`, which it had confirmed to this leader. `Err`: its answer must
@@ -77,7 +68,6 @@ impl Reversions {
         let seen = peers.entry(peer).or_default();
         let known = seen.announced.is_some_and(|at| at.elapsed() < ANNOUNCED_FOR);
         if self.possible && known {
-            seen.accepted += 1;
             return Ok(());
         }
         let since = *seen.refused_since.get_or_insert_with(Instant::now);

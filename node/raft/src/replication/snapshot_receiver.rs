@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
@@ -20,7 +18,6 @@ use weir_store::{Error, FileSet, SnapshotStore};
 use crate::NodeId;
 use crate::apply::Raft;
 use crate::apply::machine::SharedMachine;
-use crate::protocol::types::{TypeConfig, Vote};
 use crate::protocol::wire;
 use crate::replication::linked_receiver::Linked;
 use crate::replication::snapshot_sender::{
@@ -183,7 +180,10 @@ impl Receiver {
                     meta: writing.label.meta.clone(),
                     snapshot: SnapshotData::Received(writing, decoder),
                 };
-                return install(raft, header.vote, snapshot).await.map(Answer::Installed);
+                let installed = raft.install_full_snapshot(header.vote, snapshot).await;
+                return installed
+                    .map(Answer::Installed)
+                    .map_err(|error| Status::unavailable(error.to_string()));
             }
             (Step::Wanted { .. }, _) | (_, None) => return Err(Status::aborted(NO_TRANSFER)),
         };
@@ -244,19 +244,4 @@ impl Receiver {
         }
         Status::aborted(error.to_string())
     }
-}
-
-/// Installs a snapshot, and returns once everything that it covers is on disk.
-pub(crate) async fn install(
-    raft: &Raft,
-    vote: Vote,
-    snapshot: SnapshotOf<TypeConfig, SnapshotData>,
-) -> Result<SnapshotResponse<TypeConfig>, Status> {
-    let installed = raft.install_full_snapshot(vote, snapshot).await;
-    let response = installed.map_err(|error| Status::unavailable(error.to_string()))?;
-    // If the log already has the snapshot's entries, openraft 0.10.0-alpha.37 replies without waiting for their sync.
-    // The reply to an empty append waits for all earlier writes.
-    let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    raft.append_entries(barrier).await.map_err(|error| Status::unavailable(error.to_string()))?;
-    Ok(response)
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Status, Streaming};
+use weir_env::time::Instant;
 
 use crate::Group;
 use crate::protocol::types::AppendRequest;
@@ -90,12 +91,8 @@ pub(super) async fn append(group: Group, request: Request<Body>) -> Response<Bod
                     claimed.lock().push_back(stream.arrived(request));
                 });
             let raft = group.raft().clone();
-            // openraft reads requests in a detached task, which would wait for a full disk after the leader has left.
-            let (open, closed) = tokio::sync::oneshot::channel::<()>();
-            let requests = group.throttle(requests).take_until(closed);
-            let answers = raft.stream_append(requests).map(move |answer| match answer {
+            let answers = raft.stream_append(group.throttle(requests)).map(move |answer| match answer {
                 Ok(answer) => {
-                    let _held_by_the_replies = &open;
                     let claim = claims.lock().pop_front();
                     if let (Ok(_), Some(claim)) = (&answer, claim) {
                         group.contact().accepted(claim);
@@ -110,23 +107,26 @@ pub(super) async fn append(group: Group, request: Request<Body>) -> Response<Bod
     server().streaming(answer, request).await
 }
 
-/// Answers heartbeats one by one, see [`Group::beat`].
+/// Replies to heartbeats one by one. A reply does not wait for the sync of entries that arrived earlier.
 pub(super) async fn beats(group: Group, request: Request<Body>) -> Response<Body> {
     let answer = tower::service_fn(move |request: tonic::Request<Streaming<Bytes>>| {
         let group = group.clone();
         async move {
-            let answers = futures_util::stream::unfold(request.into_inner(), move |messages| {
+            // The leader sends the first heartbeat when it has the response's headers, and each other after a reply.
+            let opened = (request.into_inner(), Instant::now());
+            let answers = futures_util::stream::unfold(opened, move |(messages, replied_at)| {
                 let group = group.clone();
                 async move {
                     let (request, messages) = next_request(messages).await?;
-                    let claim = arrived(&group, &request);
-                    let answer = group.beat(request).await;
+                    let claim = arrived(&group, &request, Some(replied_at));
+                    let answer = group.raft().append_entries(request).await;
                     if let Ok(Ok(_)) = &answer {
                         group.contact().accepted(claim);
                     }
                     let answer = answer
                         .map(|answer| wire::encode_beat_answer(&answer, !group.contact().has_readers()));
-                    Some((answer.map_err(|fatal| Status::unavailable(fatal.to_string())), messages))
+                    let answer = answer.map_err(|fatal| Status::unavailable(fatal.to_string()));
+                    Some((answer, (messages, Instant::now())))
                 }
             });
             Ok::<_, Status>(tonic::Response::new(Box::pin(answers) as BoxStream<'static, _>))
@@ -140,7 +140,7 @@ struct EntryStream(Group);
 
 impl EntryStream {
     fn arrived(&self, request: &AppendRequest) -> Claim {
-        arrived(&self.0, request)
+        arrived(&self.0, request, None)
     }
 }
 
@@ -150,9 +150,9 @@ impl Drop for EntryStream {
     }
 }
 
-fn arrived(group: &Group, request: &AppendRequest) -> Claim {
+fn arrived(group: &Group, request: &AppendRequest, sent_after: Option<Instant>) -> Claim {
     group.lease().heard(&request.vote);
-    Claim::arrived(&request.vote, request.leader_commit.as_ref())
+    Claim::new(&request.vote, request.leader_commit.as_ref(), sent_after)
 }
 
 async fn next_request(mut messages: Streaming<Bytes>) -> Option<(AppendRequest, Streaming<Bytes>)> {

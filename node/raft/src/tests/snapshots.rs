@@ -207,7 +207,7 @@ async fn a_snapshot_of_entries_that_are_not_synced_yet_is_acknowledged_after_the
         inspect(raft, |state| (*state.vote_ref(), state.log_ids.last().copied())).await.unwrap();
     let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
     let snapshot = openraft::storage::Snapshot { meta, snapshot: SnapshotData::NotTaken };
-    let mut install = Box::pin(crate::replication::snapshot_receiver::install(raft, vote, snapshot));
+    let mut install = Box::pin(raft.install_full_snapshot(vote, snapshot));
     let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut install).await;
     disk.release();
     assert!(early.is_err(), "acknowledged before the sync");

@@ -7,15 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::raft::{
-    SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
+    SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use openraft::{BasicNode, Membership};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use weir_store::LogPosition;
 
-use crate::protocol::types::{LogId, NodeId, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id};
+use crate::protocol::types::{
+    LogId, NodeId, SnapshotMeta, StoredMembership, TypeConfig, Vote, VoteRequest, log_id,
+};
 use crate::protocol::wire::{self, DecodeError};
 
 /// A type of openraft that is serialized as another.
@@ -111,15 +112,15 @@ impl Mirror for SnapshotResponse<TypeConfig> {
     }
 }
 
-impl Mirror for VoteRequest<TypeConfig> {
+impl Mirror for VoteRequest {
     type Form = (Form<Vote>, Form<Option<LogId>>, bool);
 
     fn to_form(&self) -> Self::Form {
-        (self.vote.to_form(), self.last_log_id.to_form(), self.leadership_transfer)
+        (self.vote.to_form(), self.last_log_id.to_form(), self.is_transfer)
     }
 
-    fn from_form((vote, last, leadership_transfer): Self::Form) -> Result<Self, String> {
-        Ok(Self { vote: Vote::from_form(vote)?, last_log_id: Mirror::from_form(last)?, leadership_transfer })
+    fn from_form((vote, last, is_transfer): Self::Form) -> Result<Self, String> {
+        Ok(Self { vote: Vote::from_form(vote)?, last_log_id: Mirror::from_form(last)?, is_transfer })
     }
 }
 
