@@ -73,7 +73,7 @@ impl Coverage {
 }
 
 /// Faults that strike between two steps.
-const BETWEEN: [&str; 36] = [
+const BETWEEN: [&str; 38] = [
     "bridge (held)",
     "bridge (lost)",
     "clients cut",
@@ -89,6 +89,8 @@ const BETWEEN: [&str; 36] = [
     "disk full",
     "file cut short",
     "flipped bit",
+    "hold",
+    "hold and pause",
     "install cut",
     "isolated (held)",
     "isolated (lost)",
@@ -162,6 +164,6 @@ mod tests {
         assert_eq!(rest.missing(), ["kill leader at log sync"]);
         rest.add(&coverage);
         assert_eq!(rest.missing(), Vec::<String>::new());
-        assert_eq!(rest.table().lines().count(), 41);
+        assert_eq!(rest.table().lines().count(), 43);
     }
 }

@@ -35,6 +35,11 @@ enum Undo {
     Start(usize),
     Mend(u64),
     Resume(usize, u64),
+    /// The pause during a hold.
+    Pause {
+        node: usize,
+        until: Duration,
+    },
     DiskSpeed(usize),
     DiskSpace(usize),
     Latency,
@@ -156,7 +161,7 @@ impl Injector {
         for (_, undo) in std::mem::take(&mut self.undo) {
             match undo {
                 Undo::Rejoin { cut, .. } => cluster.world.mend(cut),
-                Undo::Crash { .. } => {}
+                Undo::Crash { .. } | Undo::Pause { .. } => {}
                 undo => self.take_back(undo, cluster),
             }
         }
@@ -337,6 +342,16 @@ impl Injector {
                 let cut = cluster.world.cut(links, *how);
                 self.undo.push((end, Undo::Mend(cut)));
             }
+            Fault::Hold(hold) => {
+                let Some(links) = links(hold.cut, cluster) else { return false };
+                let cut = cluster.world.hold(&links, Duration::from_millis(hold.delay_ms));
+                self.undo.push((end, Undo::Mend(cut)));
+                if let Some((pause, node)) = hold.pause.zip(find(hold.cut.target(), cluster)) {
+                    let [from, until] =
+                        [pause.from_ms, pause.until_ms].map(|ms| now + Duration::from_millis(ms));
+                    self.undo.push((from, Undo::Pause { node, until }));
+                }
+            }
             Fault::Delay { delay_ms_max, .. } => {
                 cluster.world.set_latency(Some(*delay_ms_max));
                 self.undo.push((end, Undo::Latency));
@@ -454,6 +469,11 @@ impl Injector {
             }
             Undo::Mend(cut) => world.mend(cut),
             Undo::Resume(node, cut) => world.resume(node, cut),
+            Undo::Pause { node, until } => {
+                if world.is_up(node) {
+                    self.undo.push((until, Undo::Resume(node, world.pause(node))));
+                }
+            }
             Undo::DiskSpeed(node) => world.set_disk_delay(node, None),
             Undo::DiskSpace(node) => world.nodes[node].disk.set_capacity(world.disk_bytes),
             Undo::Latency => world.set_latency(None),

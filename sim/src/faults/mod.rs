@@ -3,6 +3,7 @@
 //! [`injector`] applies them to a cluster, [`coverage`] counts where they hit, and [`planted`] adds deliberate bugs.
 
 pub(crate) mod coverage;
+pub(crate) mod hold;
 pub(crate) mod injector;
 pub(crate) mod planted;
 pub(crate) mod trigger;
@@ -12,6 +13,7 @@ use std::fmt;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
+use self::hold::Hold;
 use crate::world::{
     Loss,
     disk::{Changes, DiskStep},
@@ -42,6 +44,8 @@ pub(crate) enum Fault {
     SlowDisk { who: Who, delay_ms_max: u64, ms: u64 },
     /// Links are cut for a while.
     Cut { cut: Cut, how: Loss, ms: u64 },
+    /// Messages between nodes are late, and arrive in parts.
+    Hold(Hold),
     /// Messages take up to this long.
     Delay { delay_ms_max: u64, ms: u64 },
     /// A node stands still, as under SIGSTOP.
@@ -152,6 +156,7 @@ impl Fault {
             Self::DiskFull { ms, .. }
             | Self::SlowDisk { ms, .. }
             | Self::Cut { ms, .. }
+            | Self::Hold(Hold { ms, .. })
             | Self::Delay { ms, .. }
             | Self::Pause { ms, .. } => *ms,
             Self::InterruptedInstall { behind_ms, then_ms, how, down_ms, .. } => {
@@ -181,6 +186,8 @@ impl Fault {
             Self::FailSync { .. } | Self::FailBlockSync { .. } => "failed sync".to_owned(),
             Self::SlowDisk { .. } => "slow disk".to_owned(),
             Self::Cut { cut, how, .. } => format!("{} ({})", cut.name(), how.name()),
+            Self::Hold(Hold { pause: None, .. }) => "hold".to_owned(),
+            Self::Hold(_) => "hold and pause".to_owned(),
             Self::Delay { .. } => "delay".to_owned(),
             Self::Pause { who, .. } => format!("pause {}", who.role()),
             Self::ClockJump { skew_ms, .. } if *skew_ms < 0 => "clock back".to_owned(),
@@ -260,6 +267,15 @@ impl Cut {
             Self::Deaf(_) => "deaf",
             Self::Bridge(..) => "bridge",
             Self::FromClients(_) => "cut from clients",
+        }
+    }
+
+    /// The node that it is aimed at; of a bridge, the first.
+    pub(crate) fn target(self) -> Who {
+        match self {
+            Self::Bridge(first, _) => Who::Node(first),
+            Self::Isolated(who) | Self::FromNodes(who) | Self::FromClients(who) => who,
+            Self::Mute(who) | Self::Deaf(who) => who,
         }
     }
 

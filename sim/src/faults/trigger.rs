@@ -1,9 +1,10 @@
 //! Faults that wait for a step of a membership change instead of a time.
 
+use rand::{SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use weir_cluster::ids::META;
 
-use super::{Crash, Cut, Fault, Who};
+use super::{Crash, Cut, Fault, Who, hold::Hold};
 use crate::{
     cluster::{
         Cluster,
@@ -42,6 +43,10 @@ pub(crate) enum Effect {
     Partition(Loss),
     /// The target's messages still arrive, but it receives none.
     Deaf,
+    /// Messages to or from the target are late. The seed draws the details.
+    Hold {
+        seed: u64,
+    },
 }
 
 impl Trigger {
@@ -49,7 +54,7 @@ impl Trigger {
     pub(crate) fn name(&self) -> &'static str {
         match self.effect {
             Effect::Crash(_) | Effect::PowerLossOfAll => "triggered crash",
-            Effect::Partition(_) | Effect::Deaf => "triggered partition",
+            Effect::Partition(_) | Effect::Deaf | Effect::Hold { .. } => "triggered partition",
         }
     }
 
@@ -78,6 +83,7 @@ impl Trigger {
             },
             Effect::Partition(how) => Fault::Cut { cut: Cut::FromNodes(who), how, ms },
             Effect::Deaf => Fault::Cut { cut: Cut::Deaf(who), how: Loss::Lost, ms },
+            Effect::Hold { seed } => Fault::Hold(Hold::around(who, ms, &mut StdRng::seed_from_u64(seed))),
         })
     }
 }

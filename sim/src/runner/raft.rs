@@ -247,10 +247,15 @@ impl Run {
         Ok(())
     }
 
-    /// Holds back every message to and from the node, as a network would that loses and resends.
+    /// Holds back messages to and from the node: all of them until the fault ends, or each connection for its own time.
     fn cut_off(&mut self, node: usize) {
         let links = self.world.links_of(node, true, true);
-        self.world.cut(links, Loss::Held);
+        if self.world.rng.random() {
+            self.world.cut(links, Loss::Held);
+        } else {
+            let delay = Duration::from_millis(self.world.rng.random_range(20..1500));
+            self.world.hold(&links, delay);
+        }
     }
 
     fn after_fault(&mut self, down_ms: u64) -> Result<(), String> {

@@ -8,7 +8,7 @@ use weir_cluster::map::pairing::Role;
 
 use crate::{
     cluster::{Cluster, ClusterConfig},
-    faults::{coverage::Coverage, planted::Bug},
+    faults::{Cut, Who, coverage::Coverage, hold::Hold, planted::Bug},
     invariants::{
         damaged_nodes_stop,
         one_primary_at_a_time::{self, Writable},
@@ -32,6 +32,19 @@ enum Undo {
     Start(usize),
     Resume(usize, u64),
     Mend(u64),
+    /// The stages of a hold with a pause. Each one ends at its own time, and then the next begins.
+    BeforePause {
+        hold: u64,
+        node: usize,
+        until: Duration,
+        end: Duration,
+    },
+    Paused {
+        hold: u64,
+        node: usize,
+        pause: u64,
+        end: Duration,
+    },
 }
 
 struct Run {
@@ -196,10 +209,11 @@ impl Run {
         let may_strike = self.pair.progress.get() == Progress::Working && now < FAULTS_UNTIL;
         let lost = self.pair.outage.get();
         for place in 0..self.faults.len() {
-            if let Some((_, undo)) =
-                self.faults[place].take_if(|(end, _)| now >= *end || !may_strike || lost == Some(place))
-            {
-                self.undo(undo);
+            let is_cut_short = !may_strike || lost == Some(place);
+            match self.faults[place].take_if(|(end, _)| now >= *end || is_cut_short) {
+                Some((_, undo)) if is_cut_short => self.undo(undo),
+                Some((_, undo)) => self.faults[place] = self.next_stage(undo),
+                None => {}
             }
         }
         match lost {
@@ -212,17 +226,71 @@ impl Run {
             self.next_fault = now + Duration::from_millis(rng.random_range(500..3000));
             let (place, lasts) = (rng.random_range(0..3), Duration::from_millis(rng.random_range(100..2000)));
             if self.faults[place].is_none() && lost != Some(place) {
-                self.faults[place] = Some((now + lasts, self.strike(place)));
+                self.faults[place] = Some(if self.cluster.world.rng.random_ratio(1, 3) {
+                    self.hold(place, lasts)
+                } else {
+                    (now + lasts, self.strike(place))
+                });
+            }
+        }
+    }
+
+    /// The column of the coverage table.
+    fn moment(&self) -> &'static str {
+        match self.pair.roles.get() {
+            roles if roles.contains(&Role::Promoting) || roles.contains(&Role::Yielding) => "switchover",
+            _ => "replication",
+        }
+    }
+
+    /// Makes messages late: those of a node of cluster `place`, or those on the link. Returns when its first stage ends.
+    fn hold(&mut self, place: usize, lasts: Duration) -> (Duration, Undo) {
+        self.coverage.count(if place == 2 { "link between regions held" } else { "hold" }, self.moment());
+        let world = &mut self.cluster.world;
+        let node = world.rng.random_range(if place == 2 { 0..6 } else { 3 * place..3 * place + 3 });
+        let plan = Hold::around(Who::Node(node), lasts.as_millis() as u64, &mut world.rng);
+        let mut links = if place == 2 { between_regions() } else { world.links_of(node, true, false) };
+        let is_near = |host: &String| match place {
+            2 => NAMES[node / 3].contains(&host.as_str()),
+            _ => *host == world.nodes[node].name,
+        };
+        links.retain(|(from, to)| match plan.cut {
+            Cut::Deaf(_) => is_near(to),
+            Cut::Mute(_) => is_near(from),
+            _ => true,
+        });
+        let (now, ms) = (world.now(), Duration::from_millis);
+        let (hold, end) = (world.hold(&links, ms(plan.delay_ms)), now + lasts);
+        match plan.pause {
+            Some(pause) => (
+                now + ms(pause.from_ms),
+                Undo::BeforePause { hold, node, until: now + ms(pause.until_ms), end },
+            ),
+            None => (end, Undo::Mend(hold)),
+        }
+    }
+
+    /// Ends the current stage of a fault, and returns its next one.
+    fn next_stage(&mut self, undo: Undo) -> Option<(Duration, Undo)> {
+        let world = &mut self.cluster.world;
+        match undo {
+            Undo::BeforePause { hold, node, until, end } => {
+                Some((until, Undo::Paused { hold, node, pause: world.pause(node), end }))
+            }
+            Undo::Paused { hold, node, pause, end } => {
+                world.resume(node, pause);
+                Some((end, Undo::Mend(hold)))
+            }
+            undo => {
+                self.undo(undo);
+                None
             }
         }
     }
 
     /// Strikes a node of cluster `place`, or the link.
     fn strike(&mut self, place: usize) -> Undo {
-        let moment = match self.pair.roles.get() {
-            roles if roles.contains(&Role::Promoting) || roles.contains(&Role::Yielding) => "switchover",
-            _ => "replication",
-        };
+        let moment = self.moment();
         let world = &mut self.cluster.world;
         let (node, how) = (3 * place + world.rng.random_range(0..3), Loss::draw(&mut world.rng));
         let (name, undo) = match world.rng.random_range(0..4) {
@@ -257,7 +325,11 @@ impl Run {
         match undo {
             Undo::Start(node) => world.start(node),
             Undo::Resume(node, cut) => world.resume(node, cut),
-            Undo::Mend(cut) => world.mend(cut),
+            Undo::Mend(cut) | Undo::BeforePause { hold: cut, .. } => world.mend(cut),
+            Undo::Paused { hold, node, pause, .. } => {
+                world.resume(node, pause);
+                world.mend(hold);
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     cluster::membership::Step,
+    faults::{Fault, Who, hold::Hold},
     operator::script::Action,
     workload::{BLOCK_ENTRIES_MAX, Crowd, Mix, QUEUE_DATABASE, keys_of_every_shard},
     world::pick,
@@ -28,7 +29,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.plan.crowd = crowd(script.plan.crowd, script.rng);
     script.plan.set("stream-node-max-entries", script.rng.random_range(2..=BLOCK_ENTRIES_MAX));
     script.plan.set("snapshot-log-bytes", pick(script.rng, &[8192, 16384, 32768]));
-    let mut changes: Vec<fn(&mut Builder)> = vec![move_queue, change_members, fail];
+    let mut changes: Vec<fn(&mut Builder)> = vec![move_queue, change_members, fail, hold];
     if script.chance(0.3) {
         script.script().layout.level = Some(Level::NEWEST.0 - 1);
         changes.push(finalize);
@@ -104,6 +105,12 @@ fn fail(script: &mut Builder) {
     }
     let fault = retries::outage(script.rng, SHARDS);
     script.push(Action::Inject(fault));
+}
+
+fn hold(script: &mut Builder) {
+    let (who, ms) = (Who::draw(script.rng, 3, SHARDS), script.rng.random_range(300..1400));
+    let hold = Hold::around(who, ms, script.rng);
+    script.push(Action::Inject(Fault::Hold(hold)));
 }
 
 fn finalize(script: &mut Builder) {

@@ -18,6 +18,7 @@ mod groups;
 mod join;
 mod keys;
 mod large_values;
+mod late;
 mod leadership_transfer;
 mod leases;
 mod mixed;
@@ -240,6 +241,7 @@ impl Scenario {
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);
+        late::add_holds(&mut plan, rng);
         Some(plan)
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod conditions;
 pub(crate) mod disk;
 mod handshake;
+mod holds;
 mod loss;
 pub(crate) mod net;
 pub(crate) mod quantiles;
@@ -45,6 +46,9 @@ pub(crate) use self::{
 
 /// Simulated time per step; also the resolution of message delays.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
+
+/// After a pause, some of a node's tasks wait up to this long for a thread.
+const RESUME_MS_MAX: u64 = 100;
 
 /// A simulated time in microseconds, the unit of histories.
 pub(crate) fn micros(time: Duration) -> u64 {
@@ -220,6 +224,7 @@ impl World {
     /// Moves time on by one tick. Answers the ends of software that ended by itself, by node.
     pub(crate) fn step(&mut self) -> Result<Vec<(usize, String)>, String> {
         self.draw_link_times();
+        self.grid.holds.release(self.now());
         self.sim.step().map_err(|error| error.to_string())?;
         let now = self.sim.elapsed();
         self.trace.set_now(now);
@@ -312,7 +317,7 @@ impl World {
         node.starts += 1;
         self.trace.line(&name, format_args!("start {}", node.starts));
         node.power = Power::On;
-        node.controls.thaw();
+        node.controls.thaw(0);
         self.grid.set(&name, Power::On);
         self.set_links();
         self.sim.bounce(name.as_str());
@@ -328,17 +333,33 @@ impl World {
         self.next_cut
     }
 
-    /// Ends a cut.
+    /// Holds each connection on directed links between nodes for `delay` or more, and releases its bytes in parts.
+    /// Returns a number for [`Self::mend`].
+    pub(crate) fn hold(&mut self, links: &BTreeSet<(String, String)>, delay: Duration) -> u64 {
+        self.next_cut += 1;
+        let is_node = |host: &String| self.nodes.iter().any(|node| node.name == *host);
+        let links: Vec<_> = links.iter().filter(|(from, to)| is_node(from) && is_node(to)).collect();
+        let shown: Vec<String> = links.iter().map(|(from, to)| format!("{from}>{to}")).collect();
+        self.trace.line("world", format_args!("cut {} ({delay:?} late): {}", self.next_cut, shown.join(" ")));
+        let address = |host: &String| self.sim.lookup(host.as_str());
+        let links = links.iter().map(|(from, to)| (address(from), address(to))).collect();
+        let seed = self.derived_seed();
+        self.grid.holds.begin(self.next_cut, links, delay, seed);
+        self.next_cut
+    }
+
+    /// Ends a cut or a hold.
     pub(crate) fn mend(&mut self, cut: u64) {
-        if self.cuts.remove(&cut).is_some() {
+        if self.cuts.remove(&cut).is_some() || self.grid.holds.end(cut) {
             self.trace.line("world", format_args!("cut {cut} is over"));
             self.set_links();
         }
     }
 
-    /// Ends all cuts except `kept`.
+    /// Ends all cuts and holds except `kept`.
     pub(crate) fn mend_all_but(&mut self, kept: &[u64]) {
-        for cut in self.cuts.keys().copied().filter(|cut| !kept.contains(cut)).collect::<Vec<_>>() {
+        let all: Vec<u64> = self.cuts.keys().copied().chain(self.grid.holds.numbers()).collect();
+        for cut in all.into_iter().filter(|cut| !kept.contains(cut)) {
             self.mend(cut);
         }
     }
@@ -497,7 +518,7 @@ impl World {
     /// Ends a pause.
     pub(crate) fn resume(&mut self, index: usize, cut: u64) {
         self.trace.line(&self.nodes[index].name, "goes on");
-        self.nodes[index].controls.thaw();
+        self.nodes[index].controls.thaw(RESUME_MS_MAX);
         self.mend(cut);
     }
 

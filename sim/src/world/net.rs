@@ -28,6 +28,7 @@ use crate::world::{
     bandwidth::{Bandwidth, Throttle},
     disk::{SimDisk, medium::lock},
     handshake::Handshakes,
+    holds::{Direction, Holds},
     trace::Trace,
     traffic::{Meter, Traffic},
 };
@@ -53,6 +54,7 @@ pub(crate) struct Grid {
     connect_delay: Arc<Mutex<Duration>>,
     handshakes: Handshakes,
     pub(crate) bandwidth: Bandwidth,
+    pub(super) holds: Holds,
 }
 
 impl Grid {
@@ -155,7 +157,18 @@ impl SimNet {
         let meter = self.traffic.open(listener.port());
         let ends = inner.local_addr().ok().zip(inner.peer_addr().ok());
         let throttle = ends.and_then(|(from, to)| self.grid.bandwidth.throttle(from.ip(), to.ip()));
-        Box::new(SimStream { inner, throttle, meter, disk: self.disk.clone(), trace: self.trace.clone() })
+        let (holds, disk, trace) = (self.grid.holds.clone(), self.disk.clone(), self.trace.clone());
+        Box::new(SimStream {
+            inner,
+            ends,
+            bytes_read: 0,
+            bytes_written: 0,
+            holds,
+            throttle,
+            meter,
+            disk,
+            trace,
+        })
     }
 }
 
@@ -197,6 +210,11 @@ impl Listener for SimListener {
 
 struct SimStream {
     inner: TcpStream,
+    /// The local address and the peer's.
+    ends: Option<Direction>,
+    bytes_read: u64,
+    bytes_written: u64,
+    holds: Holds,
     throttle: Option<Throttle>,
     meter: Meter,
     disk: SimDisk,
@@ -218,7 +236,21 @@ impl AsyncRead for SimStream {
         if self.disk.halted() {
             return Poll::Pending;
         }
-        Pin::new(&mut self.inner).poll_read(cx, buf)
+        let readable = match self.ends {
+            Some((local, peer)) => ready!(self.holds.poll_readable((peer, local), self.bytes_read, cx)),
+            None => u64::MAX,
+        };
+        let before = buf.filled().len();
+        if readable >= buf.remaining() as u64 {
+            ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
+        } else {
+            let mut part = ReadBuf::new(buf.initialize_unfilled_to(readable as usize));
+            ready!(Pin::new(&mut self.inner).poll_read(cx, &mut part))?;
+            let count = part.filled().len();
+            buf.advance(count);
+        }
+        self.bytes_read += (buf.filled().len() - before) as u64;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -234,7 +266,10 @@ impl AsyncWrite for SimStream {
         };
         let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &buf[..allowed]))?;
         self.meter.sent(written);
-        if let (Ok(from), Ok(to)) = (self.inner.local_addr(), self.inner.peer_addr()) {
+        let offsets = self.bytes_written..self.bytes_written + written as u64;
+        self.bytes_written = offsets.end;
+        if let Some((from, to)) = self.ends {
+            self.holds.written((from, to), offsets, self.trace.precise_now());
             self.trace.sent(from.port(), to.port(), &buf[..written]);
         }
         Poll::Ready(Ok(written))

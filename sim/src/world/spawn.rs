@@ -6,7 +6,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{Arc, Mutex},
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 
 use futures_util::FutureExt;
@@ -51,6 +51,8 @@ struct Held {
     frozen: bool,
     /// Tasks that wanted to run meanwhile.
     waiting: Vec<Waker>,
+    /// After the last pause, some of them wait up to this long for a thread.
+    resume_ms_max: u64,
     /// Upper bound of the time before a step of the log writer, in milliseconds.
     disk_delay_ms_max: u64,
     /// How long a step of the log writer takes, instead of that.
@@ -68,11 +70,12 @@ impl Controls {
         lock(&self.0).frozen = true;
     }
 
-    /// Lets the node's tasks go on.
-    pub(crate) fn thaw(&self) {
+    /// Lets the node's tasks go on. Half of those that wanted to run meanwhile first wait up to `resume_ms_max`: after
+    /// SIGCONT, nothing makes an expired timer run before a request that has just arrived.
+    pub(crate) fn thaw(&self, resume_ms_max: u64) {
         let waiting = {
             let mut held = lock(&self.0);
-            held.frozen = false;
+            (held.frozen, held.resume_ms_max) = (false, resume_ms_max);
             std::mem::take(&mut held.waiting)
         };
         for task in waiting {
@@ -113,20 +116,33 @@ impl Controls {
 struct Freezable<F> {
     inner: F,
     controls: Controls,
+    rng: SimRng,
+    was_frozen: bool,
+    resuming: Option<Pin<Box<time::Sleep>>>,
 }
 
 impl<F: Future<Output = ()> + Unpin> Future for Freezable<F> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let this = &mut *self;
         {
-            let mut held = lock(&self.controls.0);
+            let mut held = lock(&this.controls.0);
             if held.frozen {
                 held.waiting.push(cx.waker().clone());
+                this.was_frozen = true;
                 return Poll::Pending;
             }
+            if std::mem::take(&mut this.was_frozen) && held.resume_ms_max > 0 && this.rng.below(2) == 0 {
+                let delay = time::Duration::from_millis(this.rng.below(held.resume_ms_max + 1));
+                this.resuming = Some(Box::pin(time::sleep(delay)));
+            }
         }
-        Pin::new(&mut self.inner).poll(cx)
+        if let Some(resuming) = &mut this.resuming {
+            ready!(resuming.as_mut().poll(cx));
+            this.resuming = None;
+        }
+        Pin::new(&mut this.inner).poll(cx)
     }
 }
 
@@ -162,7 +178,14 @@ async fn wait_for_slow_disk(next: Next, synced: bool, sync: time::Duration, wake
 
 impl Spawn for SimSpawn {
     fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle {
-        TaskHandle::new(tokio::spawn(Freezable { inner: future, controls: self.controls.clone() }))
+        let (controls, rng) = (self.controls.clone(), self.rng.clone());
+        TaskHandle::new(tokio::spawn(Freezable {
+            inner: future,
+            controls,
+            rng,
+            was_frozen: false,
+            resuming: None,
+        }))
     }
 
     fn blocking(&self, _name: &'static str, job: Job) {
