@@ -3,6 +3,7 @@
 import binascii
 import contextlib
 import itertools
+import signal
 import subprocess
 import time
 from collections.abc import Sequence
@@ -13,6 +14,7 @@ import redis
 from local_cluster import PLAIN, Node, free_ports
 
 from lib.driver import ROOT, Failure
+from lib.peer_links import PeerLinks
 from lib.testbed import Cluster, kill, wait_until
 
 HOST, MASTER_NAME = "127.0.0.1", "mymaster"
@@ -91,16 +93,19 @@ class WeirDeployment:
         sentinels: bool = True,
         replica_ports: bool = False,
         plain_database: int = 0,
+        flags: Sequence[str] = (),
+        peer_links: bool = False,
     ) -> None:
         self.shards = shards
         self.testbed = stack.enter_context(contextlib.closing(Cluster(weir, directory, 3 * NODES, plain_ports=True)))
-        for number in range(1, NODES + 1):
-            port = self.testbed.port(number)
-            flags = ["--cluster", self.testbed.members(NODES), "--shards", str(shards)]
-            flags += ["--sentinel-port", str(port + SENTINEL)] if sentinels else []
-            flags += ["--replica-port", str(port + REPLICA)] if replica_ports else []
-            flags += ["--plain-database", str(plain_database)] if plain_database else []
-            self.testbed.spawn(number, *flags)
+        ports = {number: self.testbed.port(number) for number in range(1, NODES + 1)}
+        self.links = stack.enter_context(contextlib.closing(PeerLinks(directory, ports))) if peer_links else None
+        for number, port in ports.items():
+            words = ["--cluster", self.testbed.members(NODES), "--shards", str(shards), *flags]
+            words += ["--sentinel-port", str(port + SENTINEL)] if sentinels else []
+            words += ["--replica-port", str(port + REPLICA)] if replica_ports else []
+            words += ["--plain-database", str(plain_database)] if plain_database else []
+            self.testbed.spawn(number, *words, launcher=self.links.launcher(number) if self.links else ())
         self.nodes = list(self.testbed.running.values())
         self.cluster = [node.port for node in self.nodes]
         self.sentinels = [port + SENTINEL for port in self.cluster if sentinels]
@@ -136,6 +141,13 @@ class WeirDeployment:
         seconds = kill_named(self.victim, self.victim.port + PLAIN, sentinels)
         wait_until("all shards have a new leader", lambda: cluster_agrees(self.survivors), self.survivors)
         return seconds
+
+    def signal_leader(self, number: signal.Signals) -> None:
+        self.victim.process.send_signal(number)
+
+    def isolate_leader(self) -> None:
+        assert self.links, "needs peer_links"
+        self.links.isolate(self.nodes.index(self.victim) + 1)
 
     def restart(self) -> None:
         """Returns once the node leads its share of the shards again."""
@@ -216,6 +228,11 @@ class RedisDeployment:
         seconds = kill_named(self.monitored, self.monitored.port, self.sentinels[1:])
         self.wait_replicated(self.nodes[1:], 1)
         return seconds
+
+    def signal_leader(self, number: signal.Signals) -> None:
+        """Signals the sentinels' primary and the first sentinel, which in Weir are one process."""
+        for node in (self.monitored, self.monitors[0]):
+            node.process.send_signal(number)
 
     def restart(self) -> None:
         # The sentinel starts first and learns of the failover, or it would direct clients to the empty old primary.

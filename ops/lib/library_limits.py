@@ -1,4 +1,4 @@
-"""Expected failures in ops/drills/libraries: bugs that a library also has on Redis, and Weir's documented limits."""
+"""Expected failures in the drills of client libraries: bugs that a library also has on Redis, and Weir's documented limits."""
 
 from lib.library_programs import Result
 
@@ -25,4 +25,22 @@ def known_limit(result: Result) -> str:
             return "Vert.x repeats a primary's keys for each of its rows in CLUSTER SLOTS"
         case "go-redis" | "go-redis-newest", "each-shard", _ if result.server in ONE_PORT and "visited" in result.failure:
             return "without replica ports, ForEachShard visits a node as a primary and again as a replica"
+    return ""
+
+
+def frozen_limit(client: str, fault: str) -> str:
+    """Returns why the client stays with a frozen node, as it does on Redis, or an empty string if it must recover."""
+    match client, fault:
+        case "ioredis" | "ioredis-replica", "freeze" | "freeze-first":
+            return "by default, ioredis has no timeout and does not listen to the sentinels"
+        case "lettuce" | "spring", "freeze" | "freeze-first":
+            return "Lettuce keeps a connection whose commands time out"
+        case "predis" | "phpredis", "freeze" | "freeze-first":
+            return "PHP waits for default_socket_timeout, which is 60 s"
+        case "redis-py" | "redis-py-replica" | "go-redis" | "go-redis-newest", "freeze":
+            return "the writer recovers, but an existing subscriber stays on its silent connection"
+        case "go-redis" | "go-redis-newest", "freeze-first":
+            return "the writer recovers, but an existing subscriber stays on its silent connection"
+        case "node-redis" | "redis-py" | "redis-py-replica" | "vertx" | "rueidis" | "valkey-go", "freeze-first":
+            return "the client keeps waiting for the frozen sentinel"
     return ""

@@ -142,10 +142,10 @@ class Process:
     def send(self, step: str, phase: str) -> None:
         print(step, phase, file=self.process.stdin, flush=True)
 
-    def results(self, phase: str) -> list[Result]:
+    def results(self, phase: str, seconds: int = STEP_SECONDS) -> list[Result]:
         """Waits for the end of the current step."""
         assert self.process.stdout
-        watchdog = threading.Timer(STEP_SECONDS, self.process.kill)
+        watchdog = threading.Timer(seconds, self.process.kill)
         watchdog.start()
         results: list[Result] = []
         try:
@@ -155,4 +155,4 @@ class Process:
                 results.append(Result(self.server, phase, **json.loads(line)))
         finally:
             watchdog.cancel()
-        raise Failure(f"a program exited, or took over {STEP_SECONDS} s, in the phase {phase!r}; see {self.log}")
+        raise Failure(f"a program exited, or took over {seconds} s, in the phase {phase!r}; see {self.log}")

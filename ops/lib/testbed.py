@@ -53,9 +53,9 @@ class Cluster:
     def address(self, number: int) -> str:
         return f"127.0.0.1:{self.port(number)}"
 
-    def spawn(self, number: int, *flags: str) -> None:
+    def spawn(self, number: int, *flags: str, launcher: Sequence[str] = ()) -> None:
         name, port = f"n{number}", self.port(number)
-        command = [str(self.weir), "start", "--name", name, "--dir", name, "--port", str(port), *flags]
+        command = [*launcher, str(self.weir), "start", "--name", name, "--dir", name, "--port", str(port), *flags]
         if self.plain_ports:
             command += ["--plain-port", str(port + PLAIN)]
         self.running[number] = Node(name, port, command, self.directory)
