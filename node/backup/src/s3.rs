@@ -29,6 +29,13 @@ pub(crate) fn without_default_checksum(
     variables.insert(CHECKSUM.to_owned(), "none".to_owned()).is_none().then_some(variables)
 }
 
+/// The variables for a client that deletes each object with a request of its own.
+pub(crate) fn without_bulk_delete(variables: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut variables = variables.clone();
+    variables.insert("AWS_DISABLE_BULK_DELETE".to_owned(), "true".to_owned());
+    variables
+}
+
 /// The values that must not appear in errors. S3 repeats the key ID and the session token in some replies.
 pub(crate) fn secrets(variables: &BTreeMap<String, String>) -> Vec<String> {
     let secret = |name: &str| name.contains("KEY") && !name.ends_with("_ENABLED") || name.ends_with("TOKEN");

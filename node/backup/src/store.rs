@@ -1,5 +1,6 @@
 //! Reads and writes the objects of one destination.
 
+mod delete;
 mod listing;
 mod retry;
 mod upload;
@@ -9,7 +10,8 @@ pub use listing::Listed;
 use crate::object::{self, Kind, OBJECT_BYTES_MAX};
 use crate::{Error, Fault, Location, s3};
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use delete::SingleDeletes;
+use futures_util::StreamExt;
 use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -18,7 +20,6 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use retry::{Notices, within};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use upload::Uploader;
@@ -39,6 +40,8 @@ pub struct Store {
     location: Arc<Location>,
     objects: Arc<dyn ObjectStore>,
     uploader: Arc<Uploader>,
+    /// `None` for a folder.
+    single_deletes: Option<Arc<SingleDeletes>>,
     /// The whole bucket, for listings by page.
     bucket: Option<AmazonS3>,
     secrets: Arc<[String]>,
@@ -53,6 +56,7 @@ impl Store {
         blocking(env, move || {
             let variables = s3::variables();
             let mut without_checksum: Option<Arc<dyn ObjectStore>> = None;
+            let mut single_deletes = None;
             let (objects, bucket, secrets): (Arc<dyn ObjectStore>, _, _) = match &location {
                 Location::Folder(path) => {
                     let names = here.disk.read_dir(path);
@@ -67,6 +71,9 @@ impl Store {
                         let client = s3::client(&here, bucket, &variables)?;
                         without_checksum = Some(Arc::new(PrefixStore::new(client, path(prefix)?)));
                     }
+                    let single = s3::client(&here, bucket, &s3::without_bulk_delete(&variables))?;
+                    single_deletes =
+                        Some(Arc::new(SingleDeletes::new(PrefixStore::new(single, path(prefix)?))));
                     let objects = PrefixStore::new(client.clone(), path(prefix)?);
                     (Arc::new(objects), Some(client), s3::secrets(&variables))
                 }
@@ -76,6 +83,7 @@ impl Store {
                 location: Arc::new(location),
                 uploader: Arc::new(Uploader::new(objects.clone(), without_checksum)),
                 objects,
+                single_deletes,
                 bucket,
                 secrets: secrets.into(),
                 notices: None,
@@ -218,37 +226,6 @@ impl Store {
             object.extend_from_slice(&chunk?);
         }
         Ok(Some(object.into()))
-    }
-
-    async fn delete_once(&self, names: Vec<String>, stall: Duration) -> object_store::Result<()> {
-        let paths = stream::iter(names).map(|name| Ok(Path::parse(name)?));
-        let mut results = self.objects.delete_stream(paths.boxed());
-        while let Some(result) = within(stall, results.next()).await? {
-            match result {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes objects, in no particular order. One that does not exist is skipped.
-    pub async fn delete(&self, names: Vec<String>) -> Result<(), Error> {
-        let directories: BTreeSet<String> =
-            names.iter().filter_map(|name| Some(name.rsplit_once('/')?.0.to_owned())).collect();
-        let deleted = self.retry("delete", "objects", |stall| self.delete_once(names.clone(), stall)).await;
-        deleted.map_err(|error| self.failed("delete", "objects", &error))?;
-        let Location::Folder(root) = Location::clone(&self.location) else { return Ok(()) };
-        self.compute(move || {
-            for directory in &directories {
-                // Fails unless it is empty. The top directories stay, because they keep other users out.
-                let mut nested =
-                    std::path::Path::new(directory).ancestors().filter(|dir| dir.iter().count() > 1);
-                let _ = nested.try_for_each(|dir| std::fs::remove_dir(root.join(dir)));
-            }
-            Ok(())
-        })
-        .await
     }
 
     /// Runs work that blocks or takes long off the runtime's threads.

@@ -92,6 +92,31 @@ impl Setup {
         assert_eq!(uploads.len(), BTreeSet::from_iter(&uploads).len() + 1, "only the first is repeated");
     }
 
+    pub(super) async fn pruning_works_without_bulk_deletes(&self) {
+        const PRUNE: &str = "prune s3://weir/single --keep 1 --yes";
+        self.run("create s3://weir/single").await;
+        for (status, code) in [(404, "NotFound"), (501, "NotImplemented"), (400, "MalformedXML")] {
+            self.run("create s3://weir/single").await;
+            let mut hiccup = Some(SLOW_DOWN);
+            self.proxy.inject(move |line| match line.split(' ').next() {
+                Some("POST") => Some(Fault::Error(status, code)),
+                Some("DELETE") => hiccup.take(),
+                _ => None,
+            });
+            assert_has(&self.run(PRUNE).await.stdout, "Deleted ");
+            assert_eq!(self.proxy.take("POST").len(), 1, "the refusal is remembered");
+            assert_has(&self.run(PRUNE).await.stdout, "Nothing to delete");
+        }
+        self.run("create s3://weir/single").await;
+        self.proxy.inject(|line| {
+            (line.starts_with("POST") || line.starts_with("DELETE"))
+                .then_some(Fault::Error(403, "AccessDenied"))
+        });
+        let denied = self.spawn(PRUNE, &[]).finish().await.unwrap();
+        assert!(denied.code == Some(1) && denied.stderr.contains("AccessDenied"), "{denied}");
+        self.proxy.inject(|_| None);
+    }
+
     pub(super) async fn every_request_is_retried(&self) {
         let mut faults = [Fault::Cut, SLOW_DOWN, Fault::Error(400, "RequestTimeout")].into_iter().cycle();
         let mut seen = BTreeSet::new();

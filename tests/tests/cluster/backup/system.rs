@@ -83,6 +83,7 @@ async fn requests_to_s3_are_retried_and_few() {
     let setup = super::s3::Setup::start().await;
     setup.permanent_errors_are_not_retried().await;
     setup.a_refused_checksum_header_is_left_out().await;
+    setup.pruning_works_without_bulk_deletes().await;
     setup.every_request_is_retried().await;
     setup.old_hours_are_not_listed(3, 120).await;
 }
