@@ -99,6 +99,10 @@ impl File for DirectLog {
     fn allocate(&mut self, len: u64) -> io::Result<()> {
         self.buffered.allocate(len)
     }
+
+    fn is_direct(&self) -> bool {
+        self.direct.is_some()
+    }
 }
 
 #[cfg(test)]
@@ -168,7 +172,7 @@ mod tests {
             let buffered = disk.open(&path, OpenMode::ReadWrite).unwrap();
             let mut log = DirectLog::wrap(buffered, Box::new(Refusing(error))).unwrap();
             let written = log.write_at(b"one", 0).and_then(|()| log.write_at(b"two", 3));
-            assert_eq!(written.is_ok(), falls_back);
+            assert_eq!((written.is_ok(), log.is_direct()), (falls_back, !falls_back));
             assert_eq!(disk.read(&path).unwrap().starts_with(b"onetwo"), falls_back);
         }
     }

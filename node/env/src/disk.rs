@@ -127,6 +127,11 @@ pub trait Disk: Send + Sync {
     fn total_bytes(&self, path: &Path) -> io::Result<u64> {
         self.free_bytes(path)
     }
+
+    /// Whether the file system of `path` is known to exist only in memory, so that a reboot erases synced files too.
+    fn is_volatile(&self, _path: &Path) -> bool {
+        false
+    }
 }
 
 /// An open file. Offsets and lengths are in bytes.
@@ -171,4 +176,9 @@ pub trait File: Send + Sync {
     /// Extends the file to at least `len`, with the space claimed from the disk, so that later writes below `len`
     /// do not meet a full disk. The new bytes read as zeros.
     fn allocate(&mut self, len: u64) -> io::Result<()>;
+
+    /// Whether writes bypass the page cache. A file of [`Disk::open_log`] stops doing so if the file system refuses one.
+    fn is_direct(&self) -> bool {
+        false
+    }
 }

@@ -1,6 +1,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -170,6 +171,16 @@ impl Wal {
             block_bytes: budget.block_bytes(),
             compacting: budget.is_compacting(),
         }
+    }
+
+    /// Whether writes currently bypass the page cache.
+    pub fn uses_direct_io(&self) -> bool {
+        self.handle.shared.is_direct.load(Ordering::Relaxed)
+    }
+
+    /// Whether the log is on a file system in memory, such as tmpfs.
+    pub fn is_volatile(&self) -> bool {
+        self.handle.shared.is_volatile
     }
 
     /// Counts and sizes.

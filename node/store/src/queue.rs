@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -163,6 +163,10 @@ pub(crate) struct Shared {
     /// Orders the entries that wait for space.
     pub(crate) admission: tokio::sync::Mutex<()>,
     pub(crate) stats: Mutex<WalStats>,
+    /// Whether the tail is written with direct IO.
+    pub(crate) is_direct: AtomicBool,
+    /// Whether `dir` is on a file system in memory.
+    pub(crate) is_volatile: bool,
     pub(crate) failed: watch::Sender<Option<Error>>,
     pub(crate) space_low: watch::Sender<bool>,
 }
@@ -179,6 +183,8 @@ impl Shared {
         let shared = Self {
             env: env.clone(),
             readers: Readers::new(env.clone(), dir.clone()),
+            is_direct: AtomicBool::new(false),
+            is_volatile: env.disk.is_volatile(&dir),
             dir,
             queue: Mutex::new(Queue {
                 gate: Gate::Open,

@@ -9,6 +9,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,6 +84,7 @@ impl Writer {
         lock: Box<dyn Any + Send>,
     ) -> Self {
         let now = shared.env.clock.mono();
+        shared.is_direct.store(tail.file.is_direct(), Ordering::Relaxed);
         Self {
             synced: tail.end(),
             dirty: false,
@@ -476,6 +478,10 @@ impl Writer {
         queue.room = room;
         queue.disk_full = disk_full;
         drop(queue);
+        let is_direct = self.tail.file.is_direct();
+        if self.shared.is_direct.swap(is_direct, Ordering::Relaxed) && !is_direct {
+            tracing::warn!(path = %self.tail.path.display(), "direct IO was refused; the WAL now uses the page cache");
+        }
         let mut stats = self.shared.stats.lock();
         stats.segments = self.segments.len() as u64;
         stats.segment_bytes = self.segments.values().map(|segment| segment.capacity).sum();

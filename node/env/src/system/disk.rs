@@ -147,6 +147,14 @@ impl Disk for SystemDisk {
         let stat = statvfs(path)?;
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
+
+    #[cfg(target_os = "linux")]
+    fn is_volatile(&self, path: &Path) -> bool {
+        // From statfs(2).
+        const TMPFS_MAGIC: u32 = 0x0102_1994;
+        const RAMFS_MAGIC: u32 = 0x8584_58f6;
+        rustix::fs::statfs(path).is_ok_and(|stat| matches!(stat.f_type as u32, TMPFS_MAGIC | RAMFS_MAGIC))
+    }
 }
 
 struct SystemFile(std::fs::File);
