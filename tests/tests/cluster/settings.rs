@@ -7,7 +7,7 @@ use weir_harness::client::{ClusterClient, slot_map};
 use weir_harness::connection::{Connection, words};
 use weir_harness::ports::free_ports;
 use weir_harness::process::{Process, READY_WITHIN, weir_binary};
-use weir_harness::testing::{ask, connect, http_get, prepare, script, start};
+use weir_harness::testing::{ask, assert_has, connect, http_get, prepare, script, start};
 
 /// Runs `weir` to a successful exit and returns its standard output and standard error.
 fn run(arguments: &str) -> (String, String) {
@@ -205,4 +205,69 @@ mod system {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
+}
+
+#[tokio::test]
+async fn the_encoding_limits_of_redis_can_be_read_and_are_those_in_force() {
+    let cluster = start(1, "").await;
+    let client = &mut connect(&cluster, 0).await;
+    for (name, add, item, compact) in [
+        ("hash-max-listpack-entries", "HSET", "f# v", "listpack"),
+        ("hash-max-ziplist-entries", "HSET", "f# v", "listpack"),
+        ("hash-max-listpack-value", "HSET", "f #", "listpack"),
+        ("hash-max-ziplist-value", "HSET", "f #", "listpack"),
+        ("set-max-intset-entries", "SADD", "#", "intset"),
+        ("set-max-listpack-entries", "SADD", "m#", "listpack"),
+        ("set-max-listpack-value", "SADD", "#", "listpack"),
+        ("zset-max-listpack-entries", "ZADD", "1 m#", "listpack"),
+        ("zset-max-ziplist-entries", "ZADD", "1 m#", "listpack"),
+        ("zset-max-listpack-value", "ZADD", "1 #", "listpack"),
+        ("zset-max-ziplist-value", "ZADD", "1 #", "listpack"),
+    ] {
+        let reply = ask(client, &format!("CONFIG GET {name}")).await;
+        let limit = reply.strip_prefix(&format!("[{name}, ")).and_then(|rest| rest.strip_suffix(']'));
+        let limit: usize = limit.unwrap_or_else(|| panic!("{name}: {reply}")).parse().expect("a number");
+        for size in [limit, limit + 1] {
+            let items = match name.ends_with("value") {
+                true => item.replace('#', &"x".repeat(size)),
+                false => Vec::from_iter((0..size).map(|n| item.replace('#', &n.to_string()))).join(" "),
+            };
+            ask(client, &format!("{add} {name} {items}")).await;
+            let encoding = ask(client, &format!("OBJECT ENCODING {name}")).await;
+            assert_eq!(encoding == compact, size == limit, "{name}: {encoding} at {size}");
+        }
+        assert_eq!(ask(client, &format!("CONFIG SET {name} {limit}")).await, "OK");
+        assert_has(&ask(client, &format!("CONFIG SET {name} 1")).await, "default limits of Redis");
+    }
+    assert_has(&ask(client, "CONFIG GET *max-*-entries* maxmemory").await, "hash-max-listpack-entries, 512");
+    let twice = "CONFIG SET list-max-ziplist-size -2 list-max-listpack-size -2";
+    assert_has(&ask(client, twice).await, "duplicate parameter");
+    script(
+        client,
+        "CONFIG GET hll-sparse-max-bytes => [hll-sparse-max-bytes, 3000]
+         CONFIG GET slave-read-only => [slave-read-only, yes]
+         CONFIG GET cluster-require-full-coverage => [cluster-require-full-coverage, no]
+         CONFIG GET tls-replication => [tls-replication, no]
+         CONFIG SET tls-replication no stop-writes-on-bgsave-error no appendfsync always => OK",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn an_empty_node_reports_no_zero_that_monitors_divide_by() {
+    let cluster = start(1, "").await;
+    let client = &mut connect(&cluster, 0).await;
+    assert_eq!(ask(client, "CONFIG RESETSTAT").await, "OK");
+    let info = ask(client, "INFO").await;
+    let field = |name: &str| -> f64 {
+        let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+        value.unwrap_or_else(|| panic!("no {name} in {info}"))
+    };
+    for name in
+        ["used_memory", "used_memory_rss", "used_memory_peak", "mem_fragmentation_ratio", "maxclients", "hz"]
+    {
+        assert!(field(name) > 0.0, "{name} in {info}");
+    }
+    assert_eq!((field("used_memory_dataset"), field("used_memory_startup")), (0.0, field("used_memory")));
+    assert_has(&ask(client, "MEMORY STATS").await, &format!("total.allocated, {},", field("used_memory")));
 }

@@ -328,7 +328,8 @@ mod system {
         let before = entries().await;
         let pairs: String = (0..60_000).map(|n| format!("{{a}}{n} v ")).collect();
         assert_eq!(ask_node(&cluster, leader, &format!("MSETEX 60000 {pairs}PX 1")).await, "1");
-        let empty = async || ask_node(&cluster, leader, "INFO memory").await.contains("used_memory:0");
+        let empty =
+            async || ask_node(&cluster, leader, "INFO memory").await.contains("used_memory_dataset:0");
         eventually("all keys have expired", empty).await;
         let used = entries().await - before;
         assert!(used < 40.0, "{used} log entries");

@@ -1,49 +1,24 @@
 //! CONFIG: what is set, and changing it while the node runs.
 
+mod redis_names;
+
 use super::{acl, bulk, info};
 use crate::control;
 use crate::node::Node;
 use bytes::Bytes;
+use redis_names::{ALIASES, FIXED, derived};
 use std::sync::Arc;
 use weir_cluster::level::Feature;
 use weir_command::error;
 use weir_command::errors::UNKNOWN;
 use weir_command::request::acl::{AclCall, DEFAULT};
-use weir_config::Durability;
 use weir_config::settings::{Checked, Scope, Settings};
 use weir_stream::{Database, Reply, glob};
-
-/// What tools ask and tell a Redis, and which only has one value here, with the reason.
-const FIXED: [(&str, &str, &str); 8] = [
-    ("appendonly", "yes", "every write goes through a log"),
-    ("cluster-enabled", "yes", "can't set immutable config"),
-    ("databases", "1", "can't set immutable config"),
-    ("latency-tracking", "yes", "latency is always tracked"),
-    ("list-max-listpack-size", "-2", "the size of list nodes is fixed"),
-    (
-        "maxmemory-policy",
-        "noeviction",
-        "keys are never evicted: writes that add data are refused at maxmemory",
-    ),
-    ("replica-read-only", "yes", "followers never write"),
-    ("save", "", "snapshots follow from snapshot-log-bytes"),
-];
-
-/// Older names of settings.
-const ALIASES: [(&str, &str); 1] = [("lua-time-limit", "busy-reply-threshold")];
 
 /// The setting that a client means by `key`.
 fn setting_name(key: &[u8]) -> String {
     let name = String::from_utf8_lossy(key).to_ascii_lowercase();
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, key)| (*key).to_owned())
-}
-
-fn synced(durability: Durability) -> &'static str {
-    match durability {
-        Durability::Always => "always",
-        Durability::EverySec => "everysec",
-        Durability::Os => "no",
-    }
 }
 
 /// CONFIG GET.
@@ -52,7 +27,7 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
         "shards" => (key, node.topology.map().shards.len().to_string()),
         _ => (key, node.settings.show(key).unwrap_or(value)),
     };
-    let fixed = FIXED.map(|(key, value, _)| match key {
+    let fixed = FIXED.iter().map(|&(key, value, _)| match key {
         // At the plain port.
         "cluster-enabled" if whole => (key, "no".to_owned()),
         "databases" if whole && node.topology.map().level().has(Feature::Databases) => {
@@ -60,10 +35,15 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
         }
         _ => (key, value.to_owned()),
     });
-    let aliases = ALIASES.map(|(alias, key)| (alias, node.settings.show(key).unwrap_or_default()));
-    let synced = ("appendfsync", synced(node.config.durability).to_owned());
-    let all = node.config.pairs().into_iter().map(shown).chain([synced]).chain(aliases).chain(fixed);
-    let chosen = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::fits(pattern, name.as_bytes())));
+    let mut all =
+        Vec::from_iter(node.config.pairs().into_iter().map(shown).chain(derived(&node.config)).chain(fixed));
+    for (alias, key) in ALIASES {
+        let value = all.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone());
+        all.extend(value.map(|value| (*alias, value)));
+    }
+    let chosen = all
+        .into_iter()
+        .filter(|(name, _)| patterns.iter().any(|pattern| glob::fits(pattern, name.as_bytes())));
     Reply::Map(chosen.map(|(name, value)| (bulk(name), bulk(value))).collect())
 }
 
@@ -74,10 +54,9 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         error(format!("ERR CONFIG SET failed (possibly related to argument '{key}') - {why}"))
     };
     let (mut checked, mut shared, mut password) = (Vec::new(), Vec::new(), None);
-    let known = node.config.pairs();
+    let (known, derived) = (node.config.pairs(), derived(&node.config));
     let is_known = |key: &str| {
-        key == "appendfsync"
-            || known.iter().any(|(name, _)| *name == key)
+        known.iter().chain(&derived).any(|(name, _)| *name == key)
             || FIXED.iter().any(|(name, ..)| *name == key)
     };
     // As in Redis: names first, then values.
@@ -137,7 +116,8 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
             (Some(Err(why)), _) => return failed(&name, &why),
             (None, Some((_, only, _))) if only.eq_ignore_ascii_case(&value) => {}
             (None, Some((.., why))) => return failed(&name, why),
-            (None, None) if name == "appendfsync" && synced(node.config.durability) == value => {}
+            (None, None)
+                if derived.iter().any(|(key, only)| *key == name && only.eq_ignore_ascii_case(&value)) => {}
             (None, None) if matches!(&*name, "appendfsync" | "durability") => {
                 return failed(&name, "the cluster has one durability, fixed when it was first started");
             }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use weir_command::facts::REDIS_VERSION;
 use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
-use weir_stream::Reply;
+use weir_stream::{Machine, Reply};
 
 /// This program's version.
 pub const WEIR_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -123,6 +123,7 @@ fn server(node: &Node, out: &mut Fields) {
     out.put("uptime_in_seconds", uptime);
     out.put("uptime_in_days", uptime / 86_400);
     out.put("hz", 10);
+    out.put("configured_hz", 10);
     out.put("config_file", "");
     let (bind, port, tls) = (&node.config.bind, node.config.port, node.config.tls_port);
     if tls != port {
@@ -155,7 +156,9 @@ fn memory(node: &Node, out: &mut Fields) {
         node.shards.all().iter().map(|shard| shard.machine(|machine| machine.stats())).collect();
     let cached = node.shards.cache().cached_bytes();
     let data = stats.iter().map(|shard| shard.memory_bytes).sum::<u64>() + cached;
-    let resident = resident_bytes(node).unwrap_or(data);
+    let startup = startup_bytes(node);
+    let used = startup + data;
+    let resident = resident_bytes(node).unwrap_or(used);
     node.metrics.memory_peak.raise(resident);
     let peak = node.metrics.memory_peak.get();
     let max = node.settings.maxmemory.get() as u64;
@@ -165,11 +168,12 @@ fn memory(node: &Node, out: &mut Fields) {
         out.put(name, bytes);
         out.put(format_args!("{name}_human"), human(bytes));
     };
-    sized(out, "used_memory", data);
+    sized(out, "used_memory", used);
     sized(out, "used_memory_rss", resident);
     sized(out, "used_memory_peak", peak);
-    out.put("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * data as f64 / peak.max(1) as f64));
+    out.put("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * used as f64 / peak.max(1) as f64));
     out.put("used_memory_overhead", resident.saturating_sub(data));
+    out.put("used_memory_startup", startup);
     out.put("used_memory_dataset", data);
     out.put("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * data as f64 / resident.max(1) as f64));
     sized(out, "used_memory_pinned", node.shards.pinned_bytes());
@@ -184,13 +188,18 @@ fn memory(node: &Node, out: &mut Fields) {
     sized(out, "total_system_memory", total);
     sized(out, "maxmemory", max);
     out.put("maxmemory_policy", "noeviction");
-    out.put("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / data.max(1) as f64));
-    out.put("mem_fragmentation_bytes", resident.saturating_sub(data));
+    out.put("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / used as f64));
+    out.put("mem_fragmentation_bytes", resident.saturating_sub(used));
     out.put("mem_clients_normal", waiting);
     out.put("mem_allocator", "jemalloc");
     out.put("active_defrag_running", 0);
     let freeing = |shard: &ShardHandle| node.metrics.shard(shard.id()).freeing.get();
     out.put("lazyfree_pending_objects", node.shards.all().iter().map(freeing).sum::<u64>());
+}
+
+/// The memory of the node's own structures and of its empty shards. Monitors divide by `used_memory`, which includes it.
+fn startup_bytes(node: &Node) -> u64 {
+    (size_of::<Node>() + node.shards.all().len() * size_of::<Machine>()) as u64
 }
 
 /// Memory of this machine, where the system tells it.
@@ -201,8 +210,9 @@ pub fn memory_total(node: &Node) -> Option<u64> {
 /// MEMORY STATS: what is known here, under the names of Redis.
 pub fn memory_stats(node: &Node) -> Reply {
     let bulk = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
-    let data = node.shards.data_bytes();
-    let resident = resident_bytes(node).unwrap_or(data);
+    let (startup, data) = (startup_bytes(node), node.shards.data_bytes());
+    let used = startup + data;
+    let resident = resident_bytes(node).unwrap_or(used);
     node.metrics.memory_peak.raise(resident);
     let peak = node.metrics.memory_peak.get();
     let keys: u64 = node.shards.all().iter().map(|s| s.machine(|m| m.stats().keys)).sum();
@@ -212,17 +222,18 @@ pub fn memory_stats(node: &Node) -> Reply {
     };
     Reply::Map(vec![
         number("peak.allocated", peak),
-        number("total.allocated", data),
+        number("total.allocated", used),
+        number("startup.allocated", startup),
         number("clients.normal", node.clients.backlog_bytes() as u64),
         number("overhead.total", resident.saturating_sub(data)),
         number("keys.count", keys),
         number("keys.bytes-per-key", data / keys.max(1)),
         number("dataset.bytes", data),
         ratio("dataset.percentage", data, resident, 100.0),
-        ratio("peak.percentage", data, peak, 100.0),
+        ratio("peak.percentage", used, peak, 100.0),
         number("allocator.resident", resident),
-        ratio("fragmentation", resident, data, 1.0),
-        number("fragmentation.bytes", resident.saturating_sub(data)),
+        ratio("fragmentation", resident, used, 1.0),
+        number("fragmentation.bytes", resident.saturating_sub(used)),
     ])
 }
 
@@ -274,6 +285,8 @@ fn persistence(node: &Node, out: &mut Fields) {
     out.put("aof_last_write_status", status(refusing));
     out.put("aof_current_size", wal.segment_bytes);
     out.put("wal_durability", node.config.durability.name());
+    out.put("wal_direct_io", u8::from(node.wal.uses_direct_io()));
+    out.put("wal_volatile", u8::from(node.wal.is_volatile()));
     out.put("wal_segments", wal.segments);
     out.put("wal_live_bytes", wal.live_bytes);
     out.put("wal_batches", wal.batches);
@@ -442,6 +455,8 @@ fn weir(node: &Node, out: &mut Fields) {
     out.put("pubsub_published", node.metrics.pubsub_published.get());
     out.put("pubsub_dropped", node.metrics.pubsub_dropped.get());
     out.put("pubsub_peer_bytes", node.pubsub.outbox_bytes());
+    let timers = |shard: &ShardHandle| shard.machine(|machine| machine.stats().timers);
+    out.put("timers_waiting", node.shards.all().iter().map(timers).sum::<u64>());
     out.put("shards_led", node.shards.led().len());
     for shard in node.shards.all() {
         let status = shard.group().status().borrow().clone();

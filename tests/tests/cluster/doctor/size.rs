@@ -24,7 +24,7 @@ async fn data_bytes(connection: &mut Connection) -> f64 {
     let info = ask(connection, "INFO memory").await;
     let field =
         |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).unwrap();
-    field("used_memory:") - field("used_memory_stream_cache:") + field("used_disk_streams:")
+    field("used_memory_dataset:") - field("used_memory_stream_cache:") + field("used_disk_streams:")
 }
 
 #[tokio::test]
