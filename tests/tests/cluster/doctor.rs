@@ -4,7 +4,10 @@ mod keys;
 mod nodes;
 mod policies;
 mod size;
+#[cfg(target_os = "linux")]
+mod storage;
 mod streams;
+mod timers;
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -15,8 +18,7 @@ use weir_harness::process::Cluster;
 use weir_harness::testing::{ask, plain, start, wait_for};
 
 /// The user from `docs/pitfalls.md`.
-const READ_ONLY_RULES: &str =
-    "%R~* +weir|status +weir|streams +info +config|get +slowlog|get +select +xinfo +xpending +xrange";
+const READ_ONLY_RULES: &str = "%R~* +weir|status +weir|streams +info +config|get +slowlog|get +select +xinfo +xpending +xrange +xschedule|list";
 
 /// Runs `weir doctor --json` at the first node, and checks that the exit code agrees with the report.
 async fn doctor(cluster: &Cluster, flags: &str) -> Value {

@@ -152,6 +152,13 @@ pub(super) struct Stream {
     pub(super) details: Fact<StreamDetails>,
     /// The entries that RETAIN-UNACKED keeps although no group will deliver them.
     pub(super) skipped: Fact<u64>,
+    /// The CRON series among its earliest timers.
+    pub(super) series: Fact<Vec<Series>>,
+}
+
+pub(super) struct Series {
+    pub(super) token: Name,
+    pub(super) expression: String,
 }
 
 /// From XINFO STREAM.
@@ -205,6 +212,8 @@ pub(super) struct Context {
     pub(super) stale_after: Duration,
     pub(super) blocked_clients: u64,
     pub(super) connected_clients: Option<u64>,
+    /// False if every node reports that it has no timer.
+    pub(super) may_have_timers: bool,
     /// By shard, those of the nodes of its replicas.
     resources: BTreeMap<u32, Vec<Resources>>,
 }
@@ -226,6 +235,8 @@ impl Context {
             connected_clients: counts("connected_clients")
                 .sum::<Option<u64>>()
                 .filter(|_| !cluster.nodes.is_empty()),
+            may_have_timers: cluster.status.is_err()
+                || counts("timers_waiting").any(|count| count != Some(0)),
             resources,
         }
     }

@@ -148,7 +148,7 @@ async fn examine_streams(
             let why = Gap::new("out of time: run it closer to the cluster, or lower --streams");
             return report.skip(checks::stream_codes(), "the remaining streams", &why);
         }
-        if let Some((stream, groups)) = inspector.inspect(row).await {
+        if let Some((stream, groups)) = inspector.inspect(row, context.may_have_timers).await {
             checks::stream(&stream, &groups, context, report);
             report.streams_inspected += 1;
         }

@@ -10,10 +10,14 @@ use weir_harness::testing::{connect, plain, prepare, start, wait_for, wait_until
 /// Counts as exposed, but listens only on loopback: the second address is optional, and no machine has it.
 const EXPOSED: &str = "--bind 127.0.0.1,-192.0.2.1";
 
-/// The codes of the warnings in a node's log.
+/// These depend on the file system of the temporary directory.
+const STORAGE_CODES: [&str; 2] = ["volatile-storage", "no-direct-io"];
+
+/// The codes of the warnings in a node's log, other than [`STORAGE_CODES`].
 fn logged_codes(cluster: &Cluster, node: usize) -> Vec<String> {
     let log = std::fs::read_to_string(cluster.log(node)).unwrap();
-    log.lines().filter_map(|line| Some(line.split_once(" code=")?.1.trim_matches('"').to_owned())).collect()
+    let codes = log.lines().filter_map(|line| Some(line.split_once(" code=")?.1.trim_matches('"')));
+    codes.filter(|code| !STORAGE_CODES.contains(code)).map(str::to_owned).collect()
 }
 
 async fn expect_logged(cluster: &Cluster, node: usize, expected: &[&str]) {
@@ -61,7 +65,10 @@ async fn risky_settings_are_logged_at_start_and_found_on_their_nodes() {
     // These also depend on the machine.
     assert!(found.contains("open-files n2"), "{found:?}");
     found.retain(|case| {
-        !["open-files", "slow-", "disk-nearly-full"].iter().any(|code| case.starts_with(code))
+        !["open-files", "slow-", "disk-nearly-full"]
+            .iter()
+            .chain(&STORAGE_CODES)
+            .any(|code| case.starts_with(code))
     });
     let expected = "no-password n1, no-tls n1, no-maxmemory n1, maxmemory-too-high n2, disk-small n2, keys-command n2, \
         checksums-off n3, memory-full n3, clients-full n3, keys-command n3, unbounded-read n3, \

@@ -19,6 +19,8 @@ pub(in crate::doctor) const CHECKS: &[Check<Node>] = &[
     check("maxmemory-too-high", "The process can be killed before it reaches maxmemory", maxmemory_too_high),
     check("disk-small", "A volume is too small", disk_small),
     check("weak-durability", "A power loss can lose acknowledged writes", weak_durability),
+    check("volatile-storage", "A data directory is in memory", volatile_storage),
+    check("no-direct-io", "The WAL is written through the page cache", no_direct_io),
     check("checksums-off", "Replicas are not compared", checksums_off),
 ];
 
@@ -151,6 +153,24 @@ fn weak_durability(node: &Node, _: &Context) -> Verdict {
         let remedy = "the mode is fixed at bootstrap, so accept the risk, or move to a new cluster with \
                       `weir backup create` and `weir backup restore`";
         Case::new(Warning, evidence, remedy)
+    }))
+}
+
+fn volatile_storage(node: &Node, _: &Context) -> Verdict {
+    Ok((node.field::<u8>("wal_volatile")? == 1).then(|| {
+        let evidence =
+            "the data directory is on tmpfs or ramfs, so a reboot erases it whatever the durability";
+        let remedy = "stop the node, move the directory to a disk, and start the node with that --dir";
+        Case::new(warning_if_exposed(node), evidence, remedy)
+    }))
+}
+
+fn no_direct_io(node: &Node, _: &Context) -> Verdict {
+    let wants_direct_io =
+        node.field::<String>("os")? == "linux" && node.field::<String>("durability")? == "always";
+    Ok((wants_direct_io && node.field::<u8>("wal_direct_io")? == 0).then(|| {
+        let evidence = "the file system refuses direct IO, so writes are as safe but take more time and CPU";
+        Case::new(Note, evidence, "accept that, or move the data directory to ext4 or XFS")
     }))
 }
 

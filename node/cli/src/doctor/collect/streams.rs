@@ -1,7 +1,8 @@
 //! The details of one stream and its groups.
 
 use super::Inspector;
-use crate::doctor::facts::{Fact, Gap, Group, Stream, StreamDetails, lookup};
+use crate::doctor::facts::{Fact, Gap, Group, Series, Stream, StreamDetails, lookup};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,8 @@ const GROUPS_MAX: usize = 50;
 const LIST_MAX: u64 = 10_000;
 /// The number of pending entries that are read per group, from the lowest ID.
 const PENDING_SAMPLE: &[u8] = b"500";
+/// The number of timers that are read per stream, from the earliest.
+const TIMER_SAMPLE: &[u8] = b"1000";
 /// A healthy leader moves an exhausted entry to the dead-letter stream within this time.
 const DEAD_LETTER_TIME: Duration = Duration::from_millis(200);
 
@@ -28,6 +31,7 @@ impl Inspector {
     pub(in crate::doctor) async fn inspect(
         &mut self,
         mut row: StreamRow,
+        may_have_timers: bool,
     ) -> Option<(Arc<Stream>, Vec<Group>)> {
         if row.key_bytes.is_some() {
             return None;
@@ -43,11 +47,19 @@ impl Inspector {
             _ => Err(Gap::new("the stream has too many groups to list")),
         };
         let is_queue = details.as_ref().is_ok_and(|one| one.drops_acknowledged);
-        let skipped = match is_queue && self.records_skipped_entries() {
+        let skipped = match is_queue && self.has_feature(Feature::Corrections) {
             true => self.call_on(&row, "XINFO POLICY", &[]).await.map(skipped),
             false => Ok(0),
         };
-        let (stream, mut groups) = (Arc::new(Stream { row, details, skipped }), Vec::new());
+        let series = match may_have_timers && self.has_feature(Feature::Corrections) {
+            true => {
+                let timers =
+                    self.call_on(&row, "XSCHEDULE LIST", &[b"COUNT", TIMER_SAMPLE, b"WITHREPEAT"]).await;
+                timers.map(|timers: Vec<_>| timers.into_iter().filter_map(cron_series).collect())
+            }
+            false => Ok(Vec::new()),
+        };
+        let (stream, mut groups) = (Arc::new(Stream { row, details, skipped, series }), Vec::new());
         for row in rows {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
@@ -58,9 +70,9 @@ impl Inspector {
         Some((stream, groups))
     }
 
-    fn records_skipped_entries(&self) -> bool {
+    fn has_feature(&self, feature: Feature) -> bool {
         let level = lookup(&self.entry_info, "format_level").map_or(Level::NEWEST, Level);
-        level.has(Feature::Corrections)
+        level.has(feature)
     }
 
     /// A listing has only a stream's first few groups.
@@ -154,6 +166,14 @@ fn parse_policy(reply: Option<Value>) -> Fact<Option<Policy>> {
 
 fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {
     policy.remove("skipped").and_then(|count| u64::from_value(count).ok()).unwrap_or(0)
+}
+
+/// Reads a row of XSCHEDULE LIST WITHREPEAT. `None` for any other kind of timer.
+fn cron_series(timer: Vec<Value>) -> Option<Series> {
+    let [token, _, _, repeat] = <[Value; 4]>::try_from(timer).ok()?;
+    let expression = BTreeMap::<String, Value>::from_value(repeat).ok()?.remove("cron")?;
+    let token = Bytes::from_value(token).ok()?;
+    Some(Series { token: token[..].into(), expression: String::from_value(expression).ok()? })
 }
 
 fn details(reply: Value) -> Fact<StreamDetails> {
