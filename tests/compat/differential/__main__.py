@@ -182,7 +182,7 @@ class Run:
                 if args[0] == "CROSS":
                     self.both(chunk)
                     chunk = []
-                    self.cross(args[1], args[2])
+                    self.cross(args[1], args[2], commands.crosses)
                     left -= 1
                 else:
                     chunk.append(args)
@@ -271,15 +271,16 @@ class Run:
             return arg.encode("latin-1", "replace") if isinstance(arg, str) and any(ord(c) > 255 for c in arg) is False else arg
         return self.ids.get(arg.number, (b"1-1", b"1-1"))[side]
 
-    def cross(self, key, to):
-        """What each dumps the other restores."""
+    def cross(self, key: str, to: str, swaps: bool) -> None:
+        """Each server restores the other's payload or, without `swaps`, its own."""
         if self.transaction:
             return
-        self.comparison.crossed = True
+        self.comparison.crossed |= swaps
         ours, theirs = self.weir.call("DUMP", key), self.other.call("DUMP", key)
         if (ours[0], theirs[0]) == ("$", "$"):
+            payloads = (theirs[1], ours[1]) if swaps else (ours[1], theirs[1])
             answers = [connection.call("RESTORE", to, 0, payload, "REPLACE")
-                       for connection, payload in ((self.weir, theirs[1]), (self.other, ours[1]))]
+                       for connection, payload in zip((self.weir, self.other), payloads)]
             self.log.append((["CROSS", key, to], *answers))
             self.done += 1
             if answers != [("+", "OK"), ("+", "OK")]:

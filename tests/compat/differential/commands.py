@@ -325,8 +325,7 @@ class Commands:
             ("TTL", key), ("PTTL", key), ("EXPIRETIME", key), ("PEXPIRETIME", key), ("PERSIST", key)))
 
     def dump(self):
-        may = self.crosses and not self.queueing
-        cross = ("CROSS", self.key(), self.key()) if may else ("DUMP", self.key())
+        cross = ("DUMP", self.key()) if self.queueing else ("CROSS", self.key(), self.key())
         return list(self.one_of(("DUMP", self.key()), cross, ("RESTORE", self.key(), 0, "garbage"),
                                 ("RESTORE", self.key(), -1, "x"), ("RESTORE", self.key(), 0, "x", self.one_of("REPLACE", "FREQ", "IDLETIME"))))
 

@@ -2,7 +2,7 @@
 
 use super::primitives::{Reader, UNPACKED_MAX};
 use super::types::{HASH_TEMPLATE_LISTPACK_REF, HASH_TEMPLATE_REF, Kind};
-use super::{DumpError, Part, Visitor, decode, open_payload};
+use super::{DumpError, Part, Visitor, active_times, decode, open_payload};
 use crate::command::Settings;
 use crate::command::fragment::{AppendRecord, ConsumerInfo, PendingEntry};
 use crate::stream::{Consumer, Group, Idempotence, NOBODY, Nack, Record, Stream};
@@ -29,14 +29,19 @@ pub(crate) fn decode_value(payload: &[u8]) -> Result<Value, DumpError> {
         Kind::Hash => Builder::Hash(Hash::default()),
         Kind::Stream => Builder::Stream(Default::default()),
     };
-    decode(number, &dialect, &mut Reader::new(rest), &mut builder)?;
+    let mut reader = Reader::new(rest);
+    decode(number, &dialect, &mut reader, &mut builder)?;
     match builder {
         Builder::String(string) => Ok(Value::String(string)),
         Builder::List(list) => filled(list),
         Builder::Set(set) => filled(set),
         Builder::SortedSet(set) => filled(set),
         Builder::Hash(hash) => filled(hash),
-        Builder::Stream(builder) => Ok(Value::Stream(Arc::new(builder.finish()))),
+        Builder::Stream(builder) => {
+            let mut stream = builder.finish();
+            active_times::restore(&mut stream, &mut reader)?;
+            Ok(Value::Stream(Arc::new(stream)))
+        }
     }
 }
 

@@ -11,7 +11,7 @@
 //! | string | 0 | 10 | Redis from 7.0, Valkey |
 //! | list, set, hash | 1, 2, 4 | 10 | the same |
 //! | sorted set | 5 | 10 | the same |
-//! | stream | 19 | 10 | the same. A consumer's active time is lost, and becomes its seen time |
+//! | stream | 19 | 10 | the same. Only Weir reads the active times of consumers (`active_times.rs`) |
 //! | hash with expiring fields | 24 | 12 | Redis from 7.4 |
 //! | stream with deduplication state | 26 | 13 | Redis from 8.6 |
 //! | stream with entries released by XNACK | 27 | 14 | Redis from 8.8 |
@@ -19,6 +19,7 @@
 //! The decoder also reads the streams of Redis 5 (type 15) and 7.2 (21), ziplists (10, 12, 14), listpacks (17, 18, 20)
 //! and intsets (11). A payload never goes into the log: RESTORE logs a snapshot of a shard with that one value.
 
+mod active_times;
 mod collections;
 mod decode;
 mod functions;

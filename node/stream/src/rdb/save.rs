@@ -5,7 +5,7 @@ use super::streams::MASTER_FIELDS;
 use super::types::{
     HASH, HASH_ENDING, LIST, SET, SORTED_SET, STREAM_2, STREAM_4, STREAM_5, STRING, StreamForm,
 };
-use super::{BackLengths, put_footer, put_id, put_number, put_raw_id, put_string, put_time_ms};
+use super::{BackLengths, active_times, put_footer, put_id, put_number, put_raw_id, put_string, put_time_ms};
 use crate::cold::{Load, PieceRef, Scanner, Unreadable};
 use crate::command::fragment::EntryBlock;
 use crate::containers::{Block, EntryView};
@@ -29,6 +29,9 @@ pub(super) fn payload(value: &Value, load: Load<'_>) -> Result<Vec<u8>, Unreadab
             let (form, kind, version) = form_of(stream);
             out.push(kind);
             put_stream(&mut out, stream, form, load)?;
+            if form < StreamForm::Activity {
+                active_times::put(&mut out, stream);
+            }
             version
         }
         Value::Hash(hash) => {

@@ -234,6 +234,43 @@ fn a_value_is_written_in_the_oldest_form_that_holds_it() {
 }
 
 #[test]
+fn the_active_times_of_consumers_are_restored_from_every_stream_type() {
+    let mut shard = Shard::new();
+    shard.run(xadd("s", "1-1", "f v"));
+    for (group, idle) in [("g", "never"), ("h", "also-never")] {
+        shard.run(xgroup_create("s", group, "0"));
+        // Only the first of these reads gets the entry.
+        for consumer in ["busy", idle, "busy"] {
+            shard.wait_ms(10);
+            shard.run(xreadgroup(group, consumer, "s", ">"));
+        }
+    }
+    let consumers = |shard: &Shard, name: &str| {
+        ["g", "h"].map(|group| shard.ask(Query::XinfoConsumers { key: key(name), group: key(group) }))
+    };
+    let expected = "[{name=busy pending=1 idle=30 inactive=50} {name=never pending=0 idle=40 inactive=-1}]";
+    assert_eq!(consumers(&shard, "s")[0], expected);
+    for (kind, change) in [
+        (19, xadd("s", "2-1", "f v")),
+        (26, Command::Xcfgset { key: key("s"), duration_s: Some(7), maxsize: None }),
+        (27, Command::Xnack(xnack("s", "g", NackMode::Fail, "1-1"))),
+    ] {
+        shard.run(change);
+        let payload = dump(&shard.machine, &key("s")).expect("a payload");
+        assert_eq!(payload[0], kind);
+        shard.run(restore("restored", &payload));
+        shard.run(Command::Copy { from: key("s"), to: key("copied"), replace: true });
+        for name in ["restored", "copied"] {
+            assert_eq!(consumers(&shard, name), consumers(&shard, "s"), "{name}, type {kind}");
+        }
+        if kind == 19 {
+            let without_last_time = [&payload[..payload.len() - 18], &[10, 0], &[0; 8]].concat();
+            assert_eq!(load_dump(&without_last_time), Err(DumpError::Value));
+        }
+    }
+}
+
+#[test]
 fn restore_heeds_what_is_there_and_when_it_ends() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
@@ -311,8 +348,7 @@ fn no_damage_makes_a_payload_do_harm() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// A consumer's last delivery has no place in the older form, and a counter above that of all entries none in any;
-    /// all else does.
+    /// A payload holds everything, except a group's counter that is above the number of all entries.
     #[test]
     fn what_is_restored_is_what_was_dumped(steps in prop::collection::vec(any_command(), 1..200)) {
         let mut machine = Machine::new();
@@ -327,7 +363,8 @@ proptest! {
             prop_assert!(value.is_ok(), "{:?} {:?}", value, payload);
             let restore = Command::Restore { key: name.clone(), value: value.unwrap(), ends: None, replace: true };
             let stream = std::str::from_utf8(&name).expect("ASCII");
-            let asked = [whole(stream), pending_rows(stream, "g"), pending_rows(stream, "h")];
+            let consumers = Query::XinfoConsumers { key: name.clone(), group: key("g") };
+            let asked = [whole(stream), pending_rows(stream, "g"), pending_rows(stream, "h"), consumers];
             let ask = |machine: &Machine| asked.clone().map(|query| machine.query_as_logged(1000, &query));
             let before = ask(&machine);
             machine.apply(Stamp { now_ms: 500 }, &restore, false);
