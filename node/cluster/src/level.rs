@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use weir_stream::Format;
+use weir_stream::{Format, Rules};
 
 /// A set of formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -15,11 +15,16 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(7);
+    pub const NEWEST: Level = Level(8);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
         self >= feature.level()
+    }
+
+    /// The rules to which the shards of a cluster at this level switch.
+    pub fn rules(self) -> Rules {
+        Rules::at_level(self.0)
     }
 
     /// Checks that a cluster at this level may use `feature`.
@@ -52,6 +57,7 @@ impl Level {
             Format::ColdStreams => Feature::ColdStreams,
             Format::Delivery => Feature::Delivery,
             Format::Corrections => Feature::Corrections,
+            Format::Level8 => Feature::Level8,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -105,6 +111,8 @@ pub enum Feature {
     Corrections,
     /// Replication to a standby cluster.
     Standby,
+    /// The rules of level 8, which [`weir_stream::Rule`] lists, and the commands of that level.
+    Level8,
 }
 
 impl Feature {
@@ -120,6 +128,7 @@ impl Feature {
             Feature::ColdStreams => Level(5),
             Feature::Delivery => Level(6),
             Feature::Corrections | Feature::Standby => Level(7),
+            Feature::Level8 => Level(8),
         }
     }
 
@@ -138,7 +147,7 @@ impl Feature {
             Feature::Databases => "a database other than 0",
             Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
             Feature::Delivery => "a group policy, a timer or RETAIN-UNACKED",
-            Feature::Corrections => "this command or option",
+            Feature::Corrections | Feature::Level8 => "this command or option",
             Feature::Standby => "standby replication",
             Feature::OneServer => "a command for all nodes",
         }

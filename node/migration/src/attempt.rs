@@ -11,7 +11,7 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::{GateControl, ShardHandle};
 use weir_stream::transfer::{Attempt, Decision, Fragment, Slice, SlotSet, StandbyStep, Transfer};
-use weir_stream::{Machine, Reply};
+use weir_stream::{Machine, Reply, Rules};
 
 /// The weight of one log entry. The destination's clients wait behind it.
 const CHUNK_WEIGHT: usize = 1 << 20;
@@ -75,6 +75,8 @@ struct Staged {
     /// The sequence number of the next chunk.
     next: u64,
     keys: Pinned,
+    /// The destination has these rules or newer ones.
+    rules: Rules,
 }
 
 /// A slice that may be the last owner of deleted data, which takes long to free.
@@ -125,9 +127,12 @@ impl Run<'_> {
             return Err("malformed reply".into());
         };
         let attempt = Attempt { source: self.source.id().0, number: number.unsigned_abs() };
-        let mut staged = Staged { attempt, next: 0, keys: self.pin(Slice::default()) };
+        let mut staged =
+            Staged { attempt, next: 0, keys: self.pin(Slice::default()), rules: Rules::Original };
         // Nothing is frozen before the destination is known to work.
         self.stage(attempt, &mut staged.next, vec![Vec::new()]).await?;
+        // The handover then needs no round trip for this, unless the source switches in the meantime.
+        staged.rules = self.pass_rules_on().await?;
 
         let keys = self.served();
         let (started_ms, total_bytes) = (self.source.now_ms(), keys.0.stats().data_bytes());
@@ -201,6 +206,9 @@ impl Run<'_> {
         let keys = self.pin(keys);
         let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
         self.pass_role_on().await?;
+        if self.source.machine(Machine::rules) > staged.rules {
+            self.pass_rules_on().await?;
+        }
         let mut steps = Vec::new();
         while let Some(fragments) = in_place(|| chunks.next()).transpose()? {
             if in_place(|| chunks.peek().is_some()) {
@@ -213,6 +221,16 @@ impl Run<'_> {
         }
         steps.push(Transfer::Activate { attempt, sequence: staged.next, handover });
         self.decide(steps).await
+    }
+
+    /// The slots must not return to older rules by moving to a shard whose leader has yet to learn of a finalize.
+    /// Returns the source's rules. Those of level 7 travel with the fragments that depend on them.
+    async fn pass_rules_on(&self) -> Result<Rules, Failure> {
+        let rules = self.source.machine(Machine::rules);
+        if rules > Rules::Corrected {
+            self.resend_until_applied(vec![Transfer::InheritRules(rules)]).await?;
+        }
+        Ok(rules)
     }
 
     /// The slots must not become writable by moving from a read-only shard to one that has not logged that role yet.
@@ -266,7 +284,7 @@ impl Run<'_> {
         Ok(weight)
     }
 
-    /// Stages chunks from sequence number `next` on, through changes of the destination's leader.
+    /// Stages chunks from sequence number `next` on.
     async fn stage(
         &self,
         attempt: Attempt,
@@ -275,6 +293,14 @@ impl Run<'_> {
     ) -> Result<(), Failure> {
         let step = |(sequence, fragments)| Transfer::Stage { attempt, sequence, fragments };
         let steps: Vec<_> = (*next..).zip(chunks).map(step).collect();
+        let count = steps.len() as u64;
+        self.resend_until_applied(steps).await?;
+        *next += count;
+        Ok(())
+    }
+
+    /// Submits steps that are safe to repeat, through changes of the destination's leader.
+    async fn resend_until_applied(&self, steps: Vec<Transfer>) -> Result<(), Failure> {
         let (to, until) = (self.migration.to, Instant::now() + RESEND_MAX);
         loop {
             self.check_wanted()?;
@@ -289,7 +315,6 @@ impl Run<'_> {
             }
         }
         self.report(|progress| progress.last_error = None);
-        *next += steps.len() as u64;
         Ok(())
     }
 

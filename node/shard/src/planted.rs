@@ -11,8 +11,8 @@ use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
     Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupStart, Key,
-    Machine, NackMode, Op, PendingRange, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, Stamp,
-    Trim, TrimTo, Xclaim, Xnack,
+    Machine, NackMode, Op, PendingRange, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery,
+    SortedSetEdit, Span, Stamp, Trim, TrimTo, Xclaim, Xnack,
 };
 
 /// Answers the clients of a batch with what it would come to, before anybody has it.
@@ -83,7 +83,8 @@ impl ApplyBugs {
 }
 
 /// The bugs that also change the commands within a transaction.
-const TRANSACTION_BUGS: [Bug; 4] = [Bug::ExtraPerKey, Bug::ExtraKeyRate, Bug::ShortPause, Bug::IgnoreOnDead];
+const TRANSACTION_BUGS: [Bug; 5] =
+    [Bug::SkipMemberRange, Bug::ExtraPerKey, Bug::ExtraKeyRate, Bug::ShortPause, Bug::IgnoreOnDead];
 
 /// The command to apply instead of `command`.
 fn spoiled<'a>(
@@ -175,6 +176,12 @@ fn spoiled<'a>(
         }
         Command::EditHyperLogLog { keys, edit } if planted(Bug::MergeNothing) => {
             Cow::Owned(Command::EditHyperLogLog { keys: keys[..1].to_vec(), edit: edit.clone() })
+        }
+        Command::EditSortedSet { keys, edit: SortedSetEdit::RemoveSpan(Span::Members(..)) }
+            if planted(Bug::SkipMemberRange) =>
+        {
+            let edit = SortedSetEdit::Remove { members: Vec::new() };
+            Cow::Owned(Command::EditSortedSet { keys: keys.clone(), edit })
         }
         Command::Xtrim { key, trim } if planted(Bug::TrimWholeBlocks) && trim.approximate => {
             Cow::Owned(Command::Xtrim { key: key.clone(), trim: Trim { limit: Some(0), ..*trim } })

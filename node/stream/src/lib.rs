@@ -66,8 +66,8 @@ pub use command::{
     Element, End, ExpireCondition, ExpireWhen, FieldAction, FieldCondition, Format, GroupChange, GroupReadId,
     GroupStart, Growth, HashEdit, HashQuery, HyperLogLogEdit, Idempotent, Impact, ImpactVisitor, Increment,
     IncrementWithin, KeepUntil, Key, Keys, ListEdit, ListQuery, MemberBound, MemberRange, NackMode, Op,
-    Overflow, PendingRange, Query, ReadId, ReadLimits, ReadyAnswer, Refs, ScanPage, ScoreBound, ScoreEnd,
-    Set, SetCondition, SetEdit, SetMany, SetOperation, SetQuery, Settings, Sort, SortedSetEdit,
+    Overflow, PendingRange, Query, ReadId, ReadLimits, ReadyAnswer, Refs, Rule, Rules, ScanPage, ScoreBound,
+    ScoreEnd, Set, SetCondition, SetEdit, SetMany, SetOperation, SetQuery, Settings, Sort, SortedSetEdit,
     SortedSetQuery, Span, Stamp, StreamSettings, StringEdit, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup,
     receipt,
 };

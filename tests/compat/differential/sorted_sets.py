@@ -1,7 +1,7 @@
 """Random commands over sorted sets: `table` answers weights, the version of Redis that is needed, and what makes a command."""
 KEYS = [f"{{d}}z{n}" for n in range(4)]
-# All scores are equal here: by name, others are in no order. No other command meets these keys.
-NAMED = [f"{{d}}zl{n}" for n in range(2)]
+# Members and scores are in the same order here, as ranges by member require. No other command meets these keys.
+NAMED = [f"{{d}}zl{n}" for n in range(3)]
 MEMBERS = [chr(ord("a") + n) for n in range(12)] + ["", "1", "-1", "4095", "1.5", "x" * 70, "\xff\r\n\0", "12345678901234567890"]
 SCORES = [*range(-4, 9), *range(-4, 9), 1.5, -0.25, "1e3", "+7", "1e21", "1e-7", "123456789.125", "inf", "-inf", "+Infinity"]
 BAD_SCORES = ["nan", "x", "", "1e400", "1e-400", "1 "]
@@ -81,13 +81,15 @@ class SortedSets:
 
     def by_name(self):
         c, key = self.c, self.c.random.choice(NAMED)
-        more = [arg for member in self.members(6) for arg in (0, member)]
+        # All members share a score, each has its own, or three do.
+        per_score = (len(MEMBERS), 1, 3)[NAMED.index(key)]
+        more = [arg for member in self.members(6) for arg in (sorted(MEMBERS).index(member) // per_score - 4, member)]
         # These wait, so that none is spoiled: another score would spoil the order.
         c.waiting = [list(c.one_of(
             ("ZRANGE", key, *self.names(), "BYLEX", *c.maybe(0.4, "REV"), *self.limit()), ("ZLEXCOUNT", key, *self.names()),
             (c.one_of("ZRANGEBYLEX", "ZREVRANGEBYLEX"), key, *self.names(), *self.limit()),
             ("ZREMRANGEBYLEX", key, *self.names()),
-            ("ZRANGESTORE", self.key(), key, *self.names(), "BYLEX", *self.limit()))), ["ZADD", key, *more]]
+            ("ZRANGESTORE", self.key(), key, *self.names(), "BYLEX", *c.maybe(0.4, "REV"), *self.limit()))), ["ZADD", key, *more]]
         return ["ZCARD", key]
 
     def take(self):

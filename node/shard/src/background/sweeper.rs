@@ -21,7 +21,7 @@ const RETRY_HELD_AFTER: Duration = Duration::from_millis(5);
 
 pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
     while writes.upgrade().is_some() {
-        if core.serving() && core.must_correct_rules() {
+        if core.serving() && core.must_switch_rules() {
             // Any log entry carries the switch, but an idle shard has none.
             submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
         }

@@ -6,7 +6,6 @@ use crate::state::in_flight::Proposal;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use weir_cluster::level::Feature;
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
 use weir_stream::delivery::DeliveryCommand;
@@ -31,16 +30,16 @@ pub(crate) struct Draft {
 }
 
 impl Core {
-    /// Whether the cluster's level allows the corrected rules, and the shard has not applied the switch yet.
-    pub(crate) fn must_correct_rules(&self) -> bool {
+    /// Whether the cluster's level has newer rules, and the shard has not applied the switch yet.
+    pub(crate) fn must_switch_rules(&self) -> bool {
         let rules = self.lock().machine.rules();
-        !rules.is_corrected() && self.level().has(Feature::Corrections)
+        rules < self.level().rules()
     }
 }
 
 impl Draft {
     /// No submission is added once it holds `bytes_max`. It starts with what the shard has yet to apply: the cluster's
-    /// standby role, and the switch to the corrected rules or steps of the clock.
+    /// standby role, steps of the clock, and the switch to newer rules.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
         let mut draft = Draft {
             nonce,
@@ -70,8 +69,10 @@ impl Draft {
                     to_ms,
                 })));
             }
-        } else if core.must_correct_rules() && !core.holds.keeps_rules() {
-            draft.push_internal(Command::correct_rules());
+        }
+        let newest = core.level().rules();
+        if rules < newest && !core.holds.keeps_rules() {
+            draft.push_internal(Command::switch_rules(newest));
         }
         draft
     }

@@ -190,8 +190,8 @@ impl LongScripts {
     /// Writes that were tried under other rules could have another outcome, so a switch overtakes the script.
     async fn log(&self, command: Command, marks: Vec<Mark>, rules: Rules) -> Option<Answer> {
         let core = &self.trials.core;
-        let _kept = (!rules.is_corrected()).then(|| core.holds.keep_rules());
-        if core.must_correct_rules() || core.lock().machine.rules() != rules {
+        let _kept = (rules < Rules::NEWEST).then(|| core.holds.keep_rules());
+        if core.must_switch_rules() || core.lock().machine.rules() != rules {
             return Some(Answer::Reply { reply: Reply::NilArray, index: 0 });
         }
         if let Some((first, rest)) = crate::planted::halves(&command) {

@@ -23,7 +23,7 @@ pub(crate) struct Holds {
     count: AtomicUsize,
     held: Mutex<Vec<Scope>>,
     began: Notify,
-    /// Scripts that ran under the original rules and are on their way into the log.
+    /// Scripts that ran under older rules and are on their way into the log.
     rule_keepers: AtomicUsize,
     /// Holds that ended.
     ended: AtomicUsize,
@@ -88,7 +88,7 @@ impl Holds {
         self.over_all_keys.load(Ordering::Acquire) > 0
     }
 
-    /// Delays the switch to the corrected rules until the result is dropped.
+    /// Delays the switch to newer rules until the result is dropped.
     pub(crate) fn keep_rules(&self) -> KeptRules<'_> {
         self.rule_keepers.fetch_add(1, Ordering::SeqCst);
         KeptRules(self)

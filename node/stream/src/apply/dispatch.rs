@@ -1,6 +1,6 @@
 //! Maps each command to the method that applies it.
 
-use crate::command::{Command, Format, ReadLimits, Refs, StreamSettings};
+use crate::command::{Command, ReadLimits, Refs, Rules, StreamSettings};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use core::slice;
@@ -103,9 +103,9 @@ impl Machine {
                 self.xreadgroup(unit, read, *claim_min_idle_ms, *limits)
             }
             Command::Transfer(transfer) => {
-                // Data of a shard that has switched must never be served under the original rules.
-                if !self.rules.is_corrected() && command.format() >= Format::Corrections {
-                    self.correct_rules(unit);
+                // Data of a shard that has switched must never be served under older rules.
+                if self.rules < Rules::NEWEST {
+                    self.switch_rules(unit, Rules::at_level(command.format().level()));
                 }
                 self.transfer(unit, transfer)
             }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 /// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A
 /// batch gets the oldest version that can hold it. `docs/internals/formats.md` lists what each version adds.
-const VERSIONS: [[u8; 2]; 7] = [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16]];
+const VERSIONS: [[u8; 2]; 8] = [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16], [17, 18]];
 /// The newest version read.
 const VERSION_MAX: u8 = VERSIONS[VERSIONS.len() - 1][1];
 /// The oldest version read: what came later are variants behind the others.

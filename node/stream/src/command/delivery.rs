@@ -1,7 +1,7 @@
-//! The commands, queries and stored records of format levels 6 and 7. The order of variants and fields is permanent.
+//! The commands, queries and stored records of format levels 6 to 8. The order of variants and fields is permanent.
 
-use super::{Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Repeat};
-use alloc::{boxed::Box, vec::Vec};
+use super::{Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Repeat, Rules};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use weir_types::EntryId;
@@ -38,14 +38,14 @@ pub enum DeliveryCommand {
     Sweep { key: Key, limit: u32, blocked: Option<Vec<(Bytes, Bytes)>> },
     /// Proposed by the leader: moves the entries that are still exhausted to `target`. Replies with their number.
     DeadLetter { key: Key, group: Bytes, target: Key, letters: Vec<Letter> },
-    /// Proposed by the leader: switches the shard to [`Rules::Corrected`](crate::delivery::Rules::Corrected). Needs format level 7.
+    /// Proposed by the leader: switches the shard to [`Rules::Corrected`]. Needs format level 7.
     CorrectRules,
     /// XSCHEDULE ADD with REPLACE. Replies 1. Needs format level 7.
     Reschedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
     /// Proposed by the leader: raises an existing consumer's seen time to that of a read that was not logged.
     /// Needs format level 7.
     Seen { key: Key, group: Bytes, consumer: Bytes, at_ms: u64 },
-    /// XGROUP POLICY with options for keys or rates. This and all later variants need format level 7.
+    /// XGROUP POLICY with options for keys or rates. This and all later variants need at least format level 7.
     SetLimits { key: Key, group: Bytes, change: PolicyChange, limits: LimitsChange },
     /// XGROUP PAUSE of the group, or of the key `value`.
     Pause { key: Key, group: Bytes, value: Option<Bytes>, for_ms: Option<u64> },
@@ -72,6 +72,8 @@ pub enum DeliveryCommand {
     },
     /// Proposed by the leader, before any command with the new time: cluster time has stepped forward.
     ClockStepped { from_ms: u64, to_ms: u64 },
+    /// Proposed by the leader: switches the shard to these rules, unless it has newer ones. Needs format level 8.
+    SwitchRules(Rules),
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -143,6 +145,7 @@ impl DeliveryCommand {
             | Self::ScheduleSeries { .. }
             | Self::SweepSeries { .. }
             | Self::ClockStepped { .. } => Format::Corrections,
+            Self::SwitchRules(rules) => rules.format(),
         }
     }
 
@@ -164,7 +167,7 @@ impl DeliveryCommand {
             | Self::ScheduleSeries { key, .. }
             | Self::SweepSeries { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
-            Self::CorrectRules | Self::ClockStepped { .. } => Keys::many(&[]),
+            Self::CorrectRules | Self::SwitchRules(_) | Self::ClockStepped { .. } => Keys::many(&[]),
         }
     }
 
@@ -212,7 +215,10 @@ impl DeliveryCommand {
             Self::ScheduleSeries { token, fields, repeat, .. } => token.len() + all(fields) + repeat.bytes(),
             Self::Seen { group, consumer, .. } => group.len() + consumer.len(),
             Self::Cancel { token, .. } => token.len(),
-            Self::RetainUnacked { .. } | Self::CorrectRules | Self::ClockStepped { .. } => 0,
+            Self::RetainUnacked { .. }
+            | Self::CorrectRules
+            | Self::SwitchRules(_)
+            | Self::ClockStepped { .. } => 0,
             Self::Sweep { blocked, .. } => readers(blocked),
             Self::SweepSeries { blocked, occurrences, .. } => {
                 readers(blocked)
@@ -252,11 +258,6 @@ impl DeliveryQuery {
 }
 
 impl Command {
-    /// The command that switches a shard to [`Rules::Corrected`](crate::delivery::Rules::Corrected) for good.
-    pub fn correct_rules() -> Command {
-        Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
-    }
-
     /// Gives each CRON series within the command its first time.
     pub fn plan_series(&mut self, first: &dyn Fn(&Cron) -> Option<u64>) {
         self.edit_leaves(&mut |leaf| {

@@ -24,6 +24,8 @@ pub enum Format {
     Delivery,
     /// The corrected rules for queues and loads, and the commands that came with them. Level 7.
     Corrections,
+    /// The switch to the rules of level 8, and the commands of that level.
+    Level8,
 }
 
 impl Format {
@@ -40,6 +42,7 @@ impl Format {
             Format::ColdStreams => 5,
             Format::Delivery => 6,
             Format::Corrections => 7,
+            Format::Level8 => 8,
         }
     }
 }

@@ -54,7 +54,7 @@ pub enum Span {
     Ranks(i64, i64),
     /// Lowest and highest score.
     Scores(ScoreBound, ScoreBound),
-    /// Lowest and highest member, where all scores are equal.
+    /// Lowest and highest member, where members are in the same order as their scores.
     Members(MemberBound, MemberBound),
 }
 

@@ -2,7 +2,7 @@
 
 use super::format::newest;
 use super::fragment::Fragment;
-use super::{Command, Format, StandbyStep};
+use super::{Command, Format, Rules, StandbyStep};
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use weir_types::{Database, SlotRange};
@@ -38,6 +38,8 @@ pub enum Transfer {
     FlushAll,
     /// Changes the shard's role, or applies changes from the primary. Needs format level 7.
     Standby(StandbyStep),
+    /// At the destination, before the activation: takes the source's rules if they are newer. Needs format level 8.
+    InheritRules(Rules),
 }
 
 /// Identifies an attempt of a migration. Each source numbers its attempts in ascending order.
@@ -104,6 +106,7 @@ impl Transfer {
                 newest(fragments.iter().map(Fragment::format))
             }
             Self::Load { step: LoadStep::Follow(_), .. } | Self::Standby(_) => Format::Corrections,
+            Self::InheritRules(rules) => rules.format(),
             Self::FlushAll => Format::Databases,
             Self::Found
             | Self::Offer { .. }

@@ -14,9 +14,9 @@ mod timers;
 pub use crate::command::{
     BACKOFF_STEPS_MAX, Cron, DeliveryCommand, DeliveryQuery, FlowRecord, FlowState, FlowTable, KeyRecord,
     LIMIT_MAX, Letter, Limits, LimitsChange, Occurrence, Policy, PolicyChange, PolicyState, Rate, Repeat,
-    TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
+    Rules, TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
 };
-pub use crate::stream::{FlowStats, PolicyStats, Rules};
+pub use crate::stream::{FlowStats, PolicyStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
@@ -61,10 +61,8 @@ impl Machine {
             DeliveryCommand::Reschedule { key, token, when, fields } => {
                 self.schedule(unit, key, token, *when, fields, true)
             }
-            DeliveryCommand::CorrectRules => {
-                self.correct_rules(unit);
-                Ok(Reply::Ok)
-            }
+            DeliveryCommand::CorrectRules => Ok(self.switch_rules(unit, Rules::Corrected)),
+            DeliveryCommand::SwitchRules(rules) => Ok(self.switch_rules(unit, *rules)),
             DeliveryCommand::Seen { key, group, consumer, at_ms } => {
                 self.change_group(key, group, |_, group| {
                     group.consumers.get_mut(consumer).map(|one| one.seen_ms = one.seen_ms.max(*at_ms))

@@ -1,8 +1,9 @@
 //! Which rules apply follows, and the logged command that changes them. See ADR 0041.
 
-use crate::command::Key;
+use crate::command::{Key, Rules};
 use crate::machine::{Machine, Unit};
-use crate::stream::{Rules, Stream};
+use crate::reply::Reply;
+use crate::stream::Stream;
 use alloc::vec::Vec;
 
 impl Machine {
@@ -11,11 +12,18 @@ impl Machine {
         self.rules
     }
 
-    /// Switches the rules and converts the served queues. A queue that arrives later is converted on its first use.
-    pub(crate) fn correct_rules(&mut self, unit: &mut Unit) {
-        if core::mem::replace(&mut self.rules, Rules::Corrected).is_corrected() {
-            return;
+    /// Switches to `rules`, unless the shard has newer ones, and converts the state that they treat differently.
+    pub(crate) fn switch_rules(&mut self, unit: &mut Unit, rules: Rules) -> Reply {
+        let before = self.rules;
+        self.rules = before.max(rules);
+        if self.rules.is_corrected() && !before.is_corrected() {
+            self.convert_queues(unit);
         }
+        Reply::Ok
+    }
+
+    /// Converts the served queues to the corrected rules. A queue that arrives later is converted on its first use.
+    fn convert_queues(&mut self, unit: &mut Unit) {
         let converts = |stream: &Stream| stream.is_queue() && !self.awaits_restore(stream);
         let queues = self.keyspace.in_use().flat_map(|(database, keys)| {
             let queues = keys.items_near_streams().filter(move |item| item.stream().is_some_and(converts));

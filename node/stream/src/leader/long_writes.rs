@@ -66,7 +66,9 @@ impl Machine {
                 DeliveryCommand::SetPolicy { .. }
                 | DeliveryCommand::SetLimits { .. }
                 | DeliveryCommand::RetainUnacked { .. } => whole(),
-                DeliveryCommand::CorrectRules => self.stats().keys + self.stats().pending,
+                DeliveryCommand::CorrectRules | DeliveryCommand::SwitchRules(_) => {
+                    self.stats().keys + self.stats().pending
+                }
                 DeliveryCommand::ClockStepped { .. } => self.stats().streams,
                 DeliveryCommand::Schedule { .. }
                 | DeliveryCommand::ScheduleSeries { .. }

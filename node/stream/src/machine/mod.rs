@@ -13,11 +13,11 @@ pub use outcome::{Effect, Effects, Event, EventClass, Lookups, Outcome};
 pub(crate) use unit::Unit;
 
 use crate::base::SlotSet;
-use crate::command::{Key, Query, Settings, Visitor};
+use crate::command::{Key, Query, Rules, Settings, Visitor};
 use crate::containers::Start;
 use crate::keyspace::{Databases, Garbage, Keyspace, owned_keys};
 use crate::reply::Refusal;
-use crate::stream::{Group, Rules, Stream};
+use crate::stream::{Group, Stream};
 use crate::values::{Item, Stats};
 use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use bytes::Bytes;

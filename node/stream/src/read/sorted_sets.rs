@@ -58,10 +58,10 @@ impl Machine {
                     (None, false) => Reply::NilBulk,
                 }
             }
-            SortedSetQuery::Count(span) => int(one()?.map_or(0, |set| set.span_len(span))),
+            SortedSetQuery::Count(span) => int(one()?.map_or(0, |set| set.span_len(span, self.rules))),
             SortedSetQuery::Range { range, with_scores } => {
                 let set = one()?;
-                shown(set.iter().flat_map(|set| set.range(range)), *with_scores, meter)
+                shown(set.iter().flat_map(|set| set.range(range, self.rules)), *with_scores, meter)
             }
             SortedSetQuery::Combined { combination, with_scores } => {
                 self.keyspace.combine(keys, combination, |members| shown(members, *with_scores, meter))?

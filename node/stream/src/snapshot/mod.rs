@@ -42,7 +42,8 @@
 //! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 //! Version 10 adds the records 17 to 19, likewise (format level 6).
-//! Version 11 adds the records 20 to 25. It is written exactly if the shard follows the corrected rules (format level 7).
+//! Version 11 adds the records 20 to 25. It is written exactly if the shard follows the rules of format level 7.
+//! Version 12 is written exactly if the shard follows the rules of format level 8.
 
 mod restore;
 
@@ -50,7 +51,7 @@ pub use restore::{Resolve, Restore, RestoreError};
 
 use crate::base::varint::{put_str, put_u64};
 use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
-use crate::command::{Key, TimerRecord};
+use crate::command::{Key, Rules, TimerRecord};
 use crate::containers::{Block, CowMap, Start};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
@@ -69,6 +70,7 @@ const VERSION_DATABASES: u8 = 8;
 const VERSION_COLD: u8 = 9;
 const VERSION_DELIVERY: u8 = 10;
 const VERSION_CORRECTIONS: u8 = 11;
+const VERSION_LEVEL_8: u8 = 12;
 const VERSION_MIN: u8 = 1;
 const ROWS_MAX: usize = 256;
 /// Records of one chunk: small keys take a microsecond each, however few bytes they are.
@@ -493,8 +495,10 @@ impl Snapshot {
 
 /// The oldest version that can hold the state.
 fn version_of(machine: &Machine, form: Form) -> u8 {
-    if machine.rules.is_corrected() {
-        return VERSION_CORRECTIONS;
+    match machine.rules {
+        Rules::Level8 => return VERSION_LEVEL_8,
+        Rules::Corrected => return VERSION_CORRECTIONS,
+        Rules::Original => {}
     }
     let keyspaces = machine.sections().flat_map(Databases::in_use);
     let mut retains_bytes = false;

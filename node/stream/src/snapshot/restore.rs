@@ -3,15 +3,15 @@
 use super::{
     BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, IDEMPOTENCE, IIDS, MAGIC,
     POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS,
-    TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_MIN,
+    TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
-use crate::command::{Key, Repeat, Settings, TimerRecord};
+use crate::command::{Key, Repeat, Rules, Settings, TimerRecord};
 use crate::containers::{Block, Run};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Rules, Stream};
+use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Stream};
 use crate::values::{Head, Item, VERSION_END, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -36,10 +36,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(
-                    f,
-                    "snapshot of format version {version}, this node reads version {VERSION_CORRECTIONS}"
-                )
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_LEVEL_8}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -179,6 +176,7 @@ impl Restore {
                 }
                 Some(VERSION_MIN..VERSION_CORRECTIONS) => {}
                 Some(&VERSION_CORRECTIONS) => self.machine.rules = Rules::Corrected,
+                Some(&VERSION_LEVEL_8) => self.machine.rules = Rules::Level8,
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             left = &left[MAGIC.len() + 1..];

@@ -12,7 +12,7 @@ mod queue;
 mod retention;
 mod trim;
 
-pub use queue::{FlowStats, PolicyStats, Rules};
+pub use queue::{FlowStats, PolicyStats};
 
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};

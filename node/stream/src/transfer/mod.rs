@@ -66,6 +66,7 @@ impl Machine {
             Transfer::FlushAll => self.flush_all(unit).map(|_| self.owned.to_reply()),
             Transfer::EndLoad { id } => Ok(self.end_load(unit, *id)),
             Transfer::Standby(step) => self.standby_step(unit, step),
+            Transfer::InheritRules(rules) => Ok(self.switch_rules(unit, *rules)),
         }
     }
 

@@ -205,7 +205,9 @@ fn is_upkeep(command: &Command) -> bool {
         Command::Transfer(transfer) => {
             !matches!(transfer, Transfer::Load { .. } | Transfer::Flush | Transfer::FlushAll)
         }
-        Command::Delivery(command) => **command == DeliveryCommand::CorrectRules,
+        Command::Delivery(command) => {
+            matches!(**command, DeliveryCommand::CorrectRules | DeliveryCommand::SwitchRules(_))
+        }
         // Nothing is due on a read-only shard.
         Command::ExpireDue { .. } => true,
         Command::SetOwnedSlots { .. } | Command::Configure(_) | Command::Receipts(_) => true,

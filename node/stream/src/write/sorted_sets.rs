@@ -83,7 +83,7 @@ impl Machine {
             }
             SortedSetEdit::StoreRange(range) => {
                 let from = self.keyspace.collection::<SortedSet>(&keys[1])?;
-                let made = from.map(|set| SortedSet::of(set.range(range))).unwrap_or_default();
+                let made = from.map(|set| SortedSet::of(set.range(range, self.rules))).unwrap_or_default();
                 Ok(self.store_scored(unit, key, made))
             }
             SortedSetEdit::StoreCombined(how) => {
@@ -118,8 +118,9 @@ impl Machine {
         reverse: bool,
         limit: u64,
     ) -> Result<Taken, Refusal> {
+        let rules = self.rules;
         self.edit(unit, key, |set: &mut SortedSet| {
-            let members = set.span(span, reverse).take(usize::try_from(limit).unwrap_or(usize::MAX));
+            let members = set.span(span, reverse, rules).take(usize::try_from(limit).unwrap_or(usize::MAX));
             let taken: Taken =
                 members.map(|(member, score)| (Bytes::copy_from_slice(member), score)).collect();
             for (member, _) in &taken {

@@ -42,7 +42,7 @@ proptest! {
         for (at, (number, command)) in commands.into_iter().enumerate() {
             // These depend on the shard's counter of versions, or concern the whole shard.
             let text = format!("{command:?}");
-            if ["Pop {", "Watched", "Configure", "SetOwnedSlots", "ExpireRecords", "CorrectRules"].iter().any(|word| text.contains(word)) {
+            if ["Pop {", "Watched", "Configure", "SetOwnedSlots", "ExpireRecords", "Rules"].iter().any(|word| text.contains(word)) {
                 continue;
             }
             shared.wait_ms(7);

@@ -154,7 +154,8 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
         }),
         1 => (any_key(), token()).prop_map(|(key, token)| command(DeliveryCommand::Cancel { key, token })),
         1 => (any_key(), any::<bool>()).prop_map(|(key, enabled)| retain_unacked(key, enabled)),
-        2 => Just(Command::correct_rules()),
+        1 => Just(Command::correct_rules()),
+        1 => Just(Command::switch_rules(Rules::Level8)),
         4 => (any_key(), 1..9u32).prop_map(|(key, limit)| sweep(key, limit)),
     ]
 }

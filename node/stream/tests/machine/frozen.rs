@@ -1,5 +1,6 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
-//! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, and level 7 `CorrectRules`.
+//! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, level 7 `CorrectRules`, and
+//! level 8 `SwitchRules` and `InheritRules`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -27,7 +28,8 @@ frozen! {
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
-        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped;
+        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules;
+    Rules: Original Corrected Level8;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series;
     Repeat: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove;
@@ -78,7 +80,8 @@ frozen! {
     SetOperation: Union Intersection Difference;
     Aggregate: Sum Min Max Count;
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
-    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll Standby;
+    Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll Standby
+        InheritRules;
     StandbyStep: SetRole Inherit Open Apply;
     Mode: Writable Following Fenced;
     LoadStep: Open Stage Merge Run Follow;

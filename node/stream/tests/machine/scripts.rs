@@ -132,7 +132,7 @@ proptest! {
         };
         let (told, script) = run(&shard.machine);
         // The leader runs a script again after a switch of the rules.
-        let keeps_rules = |command: &Command| !format!("{command:?}").contains("CorrectRules");
+        let keeps_rules = |command: &Command| !format!("{command:?}").contains("Rules");
         for command in meanwhile.into_iter().filter(keeps_rules).filter(|command| !matches!(command, Command::Configure(_))) {
             shard.run(command);
         }

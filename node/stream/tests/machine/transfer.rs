@@ -136,9 +136,7 @@ proptest! {
         let mut destination = migrate(&mut source, rounds, weight_max);
         assert_eq!(source.step(Transfer::Thaw { attempt: 1 }), "OK");
         destination.run(Command::Configure(source.machine.settings()));
-        if source.machine.rules().is_corrected() {
-            destination.run(Command::correct_rules());
-        }
+        destination.run(Command::switch_rules(source.machine.rules()));
         for command in later {
             prop_assert_eq!(destination.run(command.clone()), source.run(command));
         }

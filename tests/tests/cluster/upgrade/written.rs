@@ -17,7 +17,7 @@ use weir_stream::Batch;
 
 /// The newest versions of a batch, a shard snapshot and the cluster map, from level 1.
 const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] =
-    [[7, 6, 4], [7, 6, 5], [8, 7, 6], [10, 8, 7], [12, 9, 7], [14, 10, 7], [16, 11, 7]];
+    [[7, 6, 4], [7, 6, 5], [8, 7, 6], [10, 8, 7], [12, 9, 7], [14, 10, 7], [16, 11, 7], [18, 12, 7]];
 /// Each command with the version of its batch.
 const COMMANDS: [(&str, u8); 7] = [
     ("XADD {written}s * f v", 7),

@@ -135,6 +135,7 @@ impl Transfer {
             | Self::Thaw { .. }
             | Self::Close { .. }
             | Self::EndLoad { .. }
+            | Self::InheritRules(_)
             | Self::Flush
             | Self::FlushAll => Cost::plain(0),
         }

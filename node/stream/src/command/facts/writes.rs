@@ -395,6 +395,7 @@ impl Command {
                 DeliveryCommand::Schedule { .. }
                 | DeliveryCommand::Reschedule { .. }
                 | DeliveryCommand::CorrectRules
+                | DeliveryCommand::SwitchRules(_)
                 | DeliveryCommand::Seen { .. }
                 | DeliveryCommand::ScheduleSeries { .. }
                 | DeliveryCommand::ClockStepped { .. }

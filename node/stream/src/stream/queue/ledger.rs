@@ -4,7 +4,8 @@
 //! cursor jumps, or when the entry's pending row is discarded with its consumer or group.
 
 use super::ranges::{ALL_IDS, IdSet};
-use super::{IdRange, Rules, ids_after};
+use super::{IdRange, ids_after};
+use crate::command::Rules;
 use crate::stream::{EntryStore, Stream};
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::ControlFlow;

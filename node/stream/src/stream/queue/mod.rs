@@ -77,20 +77,3 @@ impl Stream {
         self.delivery.as_ref().is_some_and(|delivery| !delivery.groups.letters.is_empty())
     }
 }
-
-/// The rules by which a shard applies its log. They are replicated state, so every entry replays as it first ran.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Rules {
-    /// Format levels 1 to 6.
-    #[default]
-    Original,
-    /// Format level 7.
-    Corrected,
-}
-
-impl Rules {
-    /// Whether the corrections of format level 7 apply.
-    pub fn is_corrected(self) -> bool {
-        self == Rules::Corrected
-    }
-}

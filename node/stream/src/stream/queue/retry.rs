@@ -12,8 +12,7 @@
 //!
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
-use super::Rules;
-use crate::command::{NackMode, Xnack};
+use crate::command::{NackMode, Rules, Xnack};
 use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
 use alloc::vec::Vec;
 use weir_types::EntryId;

@@ -1,6 +1,6 @@
 //! Finds and handles the acknowledgement timeouts and idle consumers of one stream.
 
-use super::Rules;
+use crate::command::Rules;
 use crate::stream::{EntryStore, Group, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! A sorted set: members with a score, in the order of scores and, where these are equal, of their bytes.
 
 mod many;
+mod member_bounds;
 mod span;
 
 pub(crate) use span::Members;
@@ -319,7 +320,7 @@ impl Typed for SortedSet {
 mod tests {
     use super::*;
     use crate::base::varint;
-    use crate::command::{ScoreBound, Span};
+    use crate::command::{Rules, ScoreBound, Span};
     use alloc::collections::BTreeMap;
     use proptest::prelude::*;
 
@@ -354,9 +355,9 @@ mod tests {
                 let bound = |score| ScoreBound { score, excluded: false };
                 let span = Span::Scores(bound(0.0), bound(2.0));
                 let inside: Vec<_> = order.into_iter().filter(|(_, score)| (0.0..=2.0).contains(score)).collect();
-                prop_assert_eq!(set.span_len(&span), inside.len() as u64);
-                prop_assert!(set.span(&span, false).eq(inside.iter().copied()));
-                prop_assert!(set.span(&span, true).eq(inside.iter().rev().copied()));
+                prop_assert_eq!(set.span_len(&span, Rules::NEWEST), inside.len() as u64);
+                prop_assert!(set.span(&span, false, Rules::NEWEST).eq(inside.iter().copied()));
+                prop_assert!(set.span(&span, true, Rules::NEWEST).eq(inside.iter().rev().copied()));
             }
             // A snapshot brings back the same, in the same form and cut at the same places.
             let (mut copy, mut after) = (SortedSet::default(), None);

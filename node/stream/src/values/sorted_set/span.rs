@@ -1,13 +1,11 @@
 //! Finds ranges of a sorted set by rank, score or member.
 
-use super::{Form, SortedSet, in_order, member_at, place_of, score_to_bytes};
-use crate::command::{MemberBound, MemberRange, ScoreBound, Span};
+use super::member_bounds::is_between;
+use super::{Form, SortedSet, in_order, member_at, score_to_bytes};
+use crate::command::{MemberRange, Rule, Rules, ScoreBound, Span};
 use crate::containers::Start;
 use crate::values::Collection;
 use alloc::{boxed::Box, vec::Vec};
-
-/// Behind the place of any member.
-const BEHIND_ALL: [u8; 8] = [0xff; 8];
 
 /// Where a stretch lies.
 enum Found {
@@ -47,23 +45,7 @@ fn stretch(members: &[(&[u8], f64)], from: &[u8], end: &[u8]) -> (u64, u64) {
 }
 
 impl SortedSet {
-    /// As [`place_of_score`], among members with the lowest score.
-    fn place_of_member(&self, bound: &MemberBound, is_end: bool) -> Vec<u8> {
-        let (member, excluded) = match bound {
-            MemberBound::First => return Vec::new(),
-            MemberBound::Last => return BEHIND_ALL.to_vec(),
-            MemberBound::Included(member) => (member, false),
-            MemberBound::Excluded(member) => (member, true),
-        };
-        let score = self.iter().next().map_or(0.0, |(_, score)| score);
-        let mut place = place_of(score, member);
-        if excluded != is_end {
-            place.push(0);
-        }
-        place
-    }
-
-    fn find(&self, span: &Span) -> Found {
+    fn find(&self, span: &Span, rules: Rules) -> Found {
         let (from, end) = match span {
             Span::Ranks(first, last) => {
                 let (skip, count) = ranks(self.len(), *first, *last);
@@ -71,20 +53,33 @@ impl SortedSet {
             }
             Span::Scores(first, last) => (place_of_score(*first, false), place_of_score(*last, true)),
             Span::Members(first, last) => {
-                (self.place_of_member(first, false), self.place_of_member(last, true))
+                (self.place_of_member(first, false, rules), self.place_of_member(last, true, rules))
             }
         };
         Found::Places { from, end }
     }
 
     /// The members of a stretch, in their order or against it; ranks count in the direction of the walk.
-    pub(crate) fn span(&self, span: &Span, reverse: bool) -> Members<'_> {
+    pub(crate) fn span(&self, span: &Span, reverse: bool, rules: Rules) -> Members<'_> {
+        let members = self.walk(span, reverse, rules);
+        match span {
+            // If members and scores are in different orders, members outside the range can lie between its bounds.
+            Span::Members(first, last) if rules.has(Rule::MemberRangesSpanScores) => {
+                let (first, last) = (first.clone(), last.clone());
+                Box::new(members.take_while(move |(member, _)| is_between(member, &first, &last)))
+            }
+            _ => members,
+        }
+    }
+
+    /// All members between the places of the bounds of `span`.
+    fn walk(&self, span: &Span, reverse: bool, rules: Rules) -> Members<'_> {
         let most = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let order = match &self.form {
             Form::Many(members) => &members.order,
             Form::Few(members) => {
                 let few = in_order(members);
-                let (skip, count) = match self.find(span) {
+                let (skip, count) = match self.find(span, rules) {
                     Found::Ranks { skip, count } if reverse => {
                         (self.len().saturating_sub(skip + count), count)
                     }
@@ -95,7 +90,7 @@ impl SortedSet {
                 return if reverse { Box::new(stretch.rev()) } else { Box::new(stretch) };
             }
         };
-        match (self.find(span), reverse) {
+        match (self.find(span, rules), reverse) {
             (Found::Ranks { skip, count }, false) => {
                 let places = order.iter_from_index(skip).take(most(count));
                 Box::new(places.map(|(place, _)| member_at(place)))
@@ -116,20 +111,18 @@ impl SortedSet {
     }
 
     /// What ZRANGE and its like ask for.
-    pub(crate) fn range(&self, range: &MemberRange) -> Members<'_> {
+    pub(crate) fn range(&self, range: &MemberRange, rules: Rules) -> Members<'_> {
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
-        let members = self.span(&range.span, range.reverse).skip(count(range.skip));
+        let members = self.span(&range.span, range.reverse, rules).skip(count(range.skip));
         Box::new(members.take(range.limit.map_or(usize::MAX, count)))
     }
 
     /// How many members a stretch has.
-    pub(crate) fn span_len(&self, span: &Span) -> u64 {
-        match self.find(span) {
+    pub(crate) fn span_len(&self, span: &Span, rules: Rules) -> u64 {
+        let Form::Many(members) = &self.form else { return self.span(span, false, rules).count() as u64 };
+        match self.find(span, rules) {
             Found::Ranks { count, .. } => count,
-            Found::Places { from, end } => match &self.form {
-                Form::Few(members) => stretch(&in_order(members), &from, &end).1,
-                Form::Many(members) => members.order.rank(&end).saturating_sub(members.order.rank(&from)),
-            },
+            Found::Places { from, end } => members.order.rank(&end).saturating_sub(members.order.rank(&from)),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! RETAIN-UNACKED: drops the entries that some group has finished and no group needs.
 
-use crate::command::{Key, Refs, Settings, Trim, TrimTo, UnackedScan};
+use crate::command::{Key, Refs, Rules, Settings, Trim, TrimTo, UnackedScan};
 use crate::machine::{Machine, Unit};
 use crate::reply::Reply;
-use crate::stream::{IdRange, Rules, Stream, ids_after};
+use crate::stream::{IdRange, Stream, ids_after};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;

@@ -1,9 +1,9 @@
 //! XTRIM, and trimming to a stream's retention limits.
 
-use crate::command::{Key, Refs, Settings, Trim, TrimTo};
+use crate::command::{Key, Refs, Rules, Settings, Trim, TrimTo};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
-use crate::stream::{Rules, Stream};
+use crate::stream::Stream;
 use weir_types::EntryId;
 
 impl Machine {

@@ -1,0 +1,103 @@
+//! Locates the bounds of a range by member (BYLEX) in a set that is ordered by score.
+//!
+//! Such a range is defined only if members and scores are in the same order. For any other set the result must still be
+//! equal on all replicas, whose trees may have different shapes. So the search bisects the scores, not the tree.
+
+use super::{Form, ShortScore, SortedSet, member_at, place_of, score_to_bytes};
+use crate::command::{MemberBound, Rule, Rules};
+use crate::containers::Start;
+use alloc::vec::Vec;
+
+/// Above the place of any member.
+const ABOVE_ALL: [u8; 8] = [0xff; 8];
+
+/// A score as an integer that has the same order.
+fn ordinal(score: f64) -> u64 {
+    u64::from_be_bytes(score_to_bytes(score))
+}
+
+/// Whether `member` is between the two bounds.
+pub(super) fn is_between(member: &[u8], first: &MemberBound, last: &MemberBound) -> bool {
+    let is_above_first = match first {
+        MemberBound::First => true,
+        MemberBound::Included(first) => member >= &first[..],
+        MemberBound::Excluded(first) => member > &first[..],
+        MemberBound::Last => false,
+    };
+    let is_below_last = match last {
+        MemberBound::First => false,
+        MemberBound::Included(last) => member <= &last[..],
+        MemberBound::Excluded(last) => member < &last[..],
+        MemberBound::Last => true,
+    };
+    is_above_first && is_below_last
+}
+
+impl SortedSet {
+    /// The first place inside a range that starts at `bound` or, with `is_end`, the first place after one that ends there.
+    pub(super) fn place_of_member(&self, bound: &MemberBound, is_end: bool, rules: Rules) -> Vec<u8> {
+        let (mut member, excluded) = match bound {
+            MemberBound::First => return Vec::new(),
+            MemberBound::Last => return ABOVE_ALL.to_vec(),
+            MemberBound::Included(member) => (member.to_vec(), false),
+            MemberBound::Excluded(member) => (member.to_vec(), true),
+        };
+        if excluded != is_end {
+            // The next possible member.
+            member.push(0);
+        }
+        let lowest = self.first_from(0).map_or(0.0, |(_, score)| score);
+        let spans_scores = rules.has(Rule::MemberRangesSpanScores);
+        let score = if spans_scores { self.last_score_below(&member, lowest) } else { lowest };
+        place_of(score, &member)
+    }
+
+    /// The highest score that has a member below `member`, or else `lowest`, the lowest score of the set.
+    ///
+    /// It takes at most 64 steps, and none if all scores are equal.
+    fn last_score_below(&self, member: &[u8], lowest: f64) -> f64 {
+        let (mut low, mut high) = (lowest, self.score_before(u64::MAX).unwrap_or(lowest));
+        while ordinal(low) < ordinal(high) {
+            let middle = ordinal(low) + (ordinal(high) - ordinal(low)).div_ceil(2);
+            match self.first_from(middle) {
+                Some((first, score)) if first < member => low = score,
+                _ => high = self.score_before(middle).unwrap_or(low),
+            }
+        }
+        low
+    }
+
+    /// The first member whose score has at least the [`ordinal`] `from`.
+    fn first_from(&self, from: u64) -> Option<(&[u8], f64)> {
+        match &self.form {
+            Form::Few(members) => members
+                .iter()
+                .map(|(member, score)| (member, ShortScore::read(score)))
+                .filter(|(_, score)| ordinal(*score) >= from)
+                .min_by_key(|(member, score)| (ordinal(*score), *member)),
+            Form::Many(members) => {
+                let start = from.to_be_bytes();
+                members.order.iter_from(Start::At(&start[..])).next().map(|(place, _)| member_at(place))
+            }
+        }
+    }
+
+    /// The highest score whose [`ordinal`] is below `end`.
+    fn score_before(&self, end: u64) -> Option<f64> {
+        match &self.form {
+            Form::Few(members) => members
+                .iter()
+                .map(|(_, score)| ShortScore::read(score))
+                .filter(|score| ordinal(*score) < end)
+                .max_by_key(|score| ordinal(*score)),
+            Form::Many(members) => {
+                let start = end.to_be_bytes();
+                members
+                    .order
+                    .iter_back_from(Start::Beyond(&start[..]))
+                    .next()
+                    .map(|(place, _)| member_at(place).1)
+            }
+        }
+    }
+}
