@@ -5,7 +5,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use self::Step::{Await, Follow, Read, Select, Unfollow, Wake, Write};
+use self::Step::{Await, Follow, Read, Require, Select, Unfollow, Wake, Write};
 use super::blocked_readers_wake;
 use crate::world::pick;
 
@@ -16,6 +16,7 @@ pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
 pub(crate) const SMALL_CAPS_HOLD: &str = "small_caps_hold";
+pub(crate) const MEMBER_RANGES_SPAN_SCORES: &str = "member_ranges_span_scores";
 
 /// No other client uses this database.
 pub(crate) const FOLLOWED_DATABASE: u8 = 4;
@@ -28,6 +29,8 @@ pub(crate) enum Step {
     /// Commands that run once, and the reply of the last one.
     Write(&'static str, &'static str),
     Read(&'static str, &'static str),
+    /// A read whose reply shows that the shard has the rules that the drill expects. Otherwise the drill is abandoned.
+    Require(&'static str, &'static str),
     /// A read that is repeated until background work has produced the reply.
     Await(&'static str, &'static str),
     /// A write, and what it must deliver to a reader that is blocked in group `g`.
@@ -49,9 +52,10 @@ pub(crate) struct Kind {
 }
 
 /// The drills that run during the faults.
-pub(crate) const KINDS: [Kind; 7] = [
+pub(crate) const KINDS: [Kind; 8] = [
     Kind { invariant: ESTIMATES_ARE_KEPT, steps: merge_hyperloglogs, rounds_max: 1 },
     Kind { invariant: SMALL_CAPS_HOLD, steps: cap_stream, rounds_max: 1 },
+    Kind { invariant: MEMBER_RANGES_SPAN_SCORES, steps: range_by_member, rounds_max: 3 },
     Kind { invariant: SKIPPED_ENTRIES_STAY, steps: skip_entries, rounds_max: 3 },
     Kind { invariant: DELETED_RETRIES_LEAVE, steps: delete_retry, rounds_max: 3 },
     Kind { invariant: RETURNS_SKIP_BACKOFF, steps: return_job, rounds_max: 2 },
@@ -83,6 +87,18 @@ fn merge_hyperloglogs(_: &mut StdRng) -> Vec<Step> {
 
 fn cap_stream(_: &mut StdRng) -> Vec<Step> {
     vec![Write("XADD KEY 1 f a; XADD KEY 2 f b; XADD KEY 3 f c", "3-0"), Write("XTRIM KEY MAXLEN ~ 1", "2")]
+}
+
+fn range_by_member(_: &mut StdRng) -> Vec<Step> {
+    vec![
+        Write("ZADD KEY 1 a 2 b 2 c 3 d 4 e", "5"),
+        Require("ZLEXCOUNT KEY [b (e", "3"),
+        Write("ZRANGESTORE KEY:part KEY [d (a BYLEX REV LIMIT 0 2; ZRANGEBYLEX KEY:part - +", "c d"),
+        Write("ZREMRANGEBYLEX KEY (b [d", "2"),
+        Read("ZREVRANGEBYLEX KEY [e (a", "e b"),
+        Write("ZREMRANGEBYLEX KEY [b [b", "1"),
+        Read("ZRANGE KEY 0 -1", "a e"),
+    ]
 }
 
 fn skip_entries(rng: &mut StdRng) -> Vec<Step> {

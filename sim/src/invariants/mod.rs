@@ -74,7 +74,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 70] = [
+pub(crate) const WORDS: [(&str, &str); 71] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -193,6 +193,7 @@ pub(crate) const WORDS: [(&str, &str); 70] = [
     (drills::RETURNS_SKIP_BACKOFF, "a job returned with XNACK SILENT is available at once"),
     (drills::ESTIMATES_ARE_KEPT, "a HyperLogLog counts all that was added or merged"),
     (drills::SMALL_CAPS_HOLD, "MAXLEN ~ leaves at most twice its length"),
+    (drills::MEMBER_RANGES_SPAN_SCORES, "once a range by member has covered several scores, it always does"),
     (drills::TIMERS_ARE_REPLACED, "XSCHEDULE ADD REPLACE moves a waiting timer and re-arms a fired one"),
     (
         drills::EXPIRY_PAUSES_PER_DATABASE,

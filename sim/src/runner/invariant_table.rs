@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 86] = [
+const TOPICS: [(&str, &str); 87] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -47,6 +47,7 @@ const TOPICS: [(&str, &str); 86] = [
     ("caches_converge", "consistency"),
     ("estimates_are_kept", "consistency"),
     ("small_caps_hold", "consistency"),
+    ("member_ranges_span_scores", "consistency"),
     ("polls_are_fresh", "consistency"),
     ("polls_are_seen", "consistency"),
     ("linearizable", "consistency"),

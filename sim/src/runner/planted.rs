@@ -73,6 +73,7 @@ impl Bug {
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
+            | ServerBug::SkipMemberRange
             | ServerBug::PauseAllDatabases
             | ServerBug::DeadLetterWithoutWake => Scenario::Retries,
             ServerBug::ExtraPerKey
@@ -194,6 +195,7 @@ impl Bug {
             ServerBug::ForgetSeenTime => &["polls_are_seen"],
             ServerBug::MergeNothing => &["estimates_are_kept"],
             ServerBug::TrimWholeBlocks => &["small_caps_hold"],
+            ServerBug::SkipMemberRange => &["member_ranges_span_scores"],
             ServerBug::IgnoreReplace => &["timers_are_replaced"],
             ServerBug::PauseAllDatabases => &["expiry_pauses_per_database"],
             ServerBug::ExtraPerKey | ServerBug::IndexWithoutKeys => &["keys_keep_order"],

@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Background work must be done after this many replies from a leader.
 const POLLS_MAX: usize = 100;
-/// Succeeds once the shard is at format level 7, whose rules the drills expect.
+/// Succeeds once the shard is at format level 7, whose rules all drills expect.
 const LEVEL_PROBE: &str = "XSCHEDULE ADD KEY t REPLACE IN 3600000 f v";
 
 /// Why a drill ended early.
@@ -88,6 +88,9 @@ impl Driller {
             match *step {
                 Step::Write(line, expected) => check(line, expected, &self.write(line).await?)?,
                 Step::Read(line, expected) => self.read(line, expected, 1).await?,
+                Step::Require(line, expected) => {
+                    self.read(line, expected, 1).await.map_err(|_| Stop::Abandoned)?;
+                }
                 Step::Await(line, expected) => self.read(line, expected, POLLS_MAX).await?,
                 Step::Wake(line, expected) => self.wake(line, expected).await?,
                 Step::Select(database) => self.me.client.set_database(database.unwrap_or(self.database)),
