@@ -4,8 +4,8 @@
 Usage: tests/data/record.py WEIR_BINARY tests/data/level-N
 
 Every feature is written twice: before a snapshot, and after it, where only the log has it. The node is then killed.
-The binary needs debug assertions: WEIR_TEST_CACHE moves these few entries to block files.
-level-1 was recorded with release 0.1.0 (f36dcb2). Never record a released level again.
+level-1 was recorded with release 0.1.0 (f36dcb2), and release-0.1.2 with the release build of d4f5ccb8, at level 7.
+Never record a released level again.
 """
 
 import json
@@ -89,6 +89,30 @@ XINFO POLICY %jobs g; XINFO POLICY %timed g; XINFO POLICY %timed reset; XINFO PO
 XINFO POLICY %kept
 """
 
+# Level 7 finds nothing in these ranges, and level 8 does.
+MEMBER_RANGE_WRITES = f"""
+ZADD %ordered 1 a1 2 a2 3 a3 4 a4 5 a5; ZRANGESTORE %ordered-part %ordered [a2 [a3 BYLEX; ZREMRANGEBYLEX %ordered [a2 (a3
+MULTI; ZREMRANGEBYLEX %ordered [a3 [a3; EXEC; EVAL "return redis.call('ZREMRANGEBYLEX', KEYS[1], '(a3', '(a5')" 1 %ordered
+ZADD %large-ordered {" ".join(f"{n} m{n:03}" for n in range(600))}; ZREMRANGEBYLEX %large-ordered [m010 (m590
+"""
+
+# Key a is held by a dead letter, b is paused with a retry due, and c is paused. Keys that do not start with the prefix are
+# read only by FLOW_READS: a series adds entries as time passes, and a HyperLogLog is not text.
+FLOW_WRITES = f"""
+XGROUP CREATE %keyed g 0 MKSTREAM; XGROUP CREATE %keyed paused 0; XGROUP PAUSE %keyed paused
+XGROUP POLICY %keyed g ACKWAIT 1h DEADLETTER %letters KEYFIELD k ONDEAD PAUSE RATE 99 1h KEYRATE 9 1h
+XGROUP PAUSE %keyed g KEY c; {";".join(f"XADD %keyed {n}-1 k {key}" for n, key in enumerate("abcabd", 1))}
+XREADGROUP GROUP g ann STREAMS %keyed >; XNACK %keyed g FATAL IDS 1 1-1; XNACK %keyed g FAIL IDS 1 2-1; XACK %keyed g 6-1
+XGROUP PAUSE %keyed g KEY b
+XSCHEDULE ADD every% series EVERY 1h n 1; XSCHEDULE ADD cron% series CRON "30 2 * * MON" TZ Europe/Berlin n 2
+PFADD visitors% a b c; PFADD guests% c d; PFMERGE visitors% guests%
+"""
+
+FLOW_READS = """
+XINFO POLICY %keyed g; XINFO FLOW %keyed g; XINFO FLOW %keyed paused; XINFO KEYS %keyed g
+XSCHEDULE LIST every% WITHREPEAT; XSCHEDULE LIST cron% WITHREPEAT; PFCOUNT visitors%
+"""
+
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
 DATABASE_WRITES = """
 MSET one 1 two 2 weight_a 2 weight_b 1; RPUSH letters a b; SORT letters BY weight_* STORE by-weight
@@ -132,8 +156,9 @@ def commands(text: str, prefix: str) -> list[str]:
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
-    for command in commands(WRITES, prefix) + commands(DELIVERY_WRITES, prefix):
-        call(node, *shlex.split(command))
+    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES):
+        for command in commands(writes, prefix):
+            call(node, *shlex.split(command))
     for key in ("stream", "hash"):
         call(node, "RESTORE", f"{prefix}restored-{key}", 0, call(node, "DUMP", prefix + key))
     call(node, "ACL", "SETUSER", name, "on", ">password", f"~{prefix}*", "&news", "+@read", "-hgetall")
@@ -144,7 +169,7 @@ def write(node: redis.Connection, name: str) -> list[str]:
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
-    reads += commands(DELIVERY_READS, prefix)
+    reads += commands(DELIVERY_READS, prefix) + commands(FLOW_READS, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 
@@ -166,13 +191,27 @@ def write_databases(weir: str, name: str, database: int) -> list[str]:
     return reads
 
 
+def fill_cold(node: redis.Connection, name: str) -> None:
+    """Creates the stream for `write_cold`."""
+    for n in range(1, 401):
+        call(node, "XADD", f"{{{name}}}cold", f"{n}-1", f"f{n % 2}", f"{n:050}")
+
+
+def save_with_block_files(node: redis.Connection) -> None:
+    """A snapshot moves a shard's entries to block files only if it has more than 1 MiB of them."""
+    for ballast in ("{snapshot}ballast", "{log}ballast"):
+        for _ in range(24):
+            call(node, "XADD", ballast, "*", "f", "x" * 65_536)
+        call(node, "SAVE")
+        call(node, "DEL", ballast)
+    call(node, "SAVE")
+
+
 def write_cold(node: redis.Connection, name: str) -> list[str]:
     """As `write`, for streams whose entries are in block files before they are changed and copied."""
     stream, copy = f"{{{name}}}cold", f"{{{name}}}cold-copy"
-    for n in range(1, 401):
-        call(node, "XADD", stream, f"{n}-1", f"f{n % 2}", f"{n:050}")
-    while not call(node, "MEMORY", "USAGE", stream, "DISK"):
-        time.sleep(0.1)
+    if not call(node, "MEMORY", "USAGE", stream, "DISK"):
+        sys.exit(f"{stream} is not in block files")
     for command in re.split("[;\n]", COLD_WRITES.strip().replace("%", f"{{{name}}}")):
         call(node, *command.split())
     return [READS["stream"].format(key) for key in (stream, copy)]
@@ -212,7 +251,7 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
     flags = f"--name n1 --port {PORT} --cluster n1=127.0.0.1:{PORT} --shards 2 --wal-segment-bytes 1mb"
     flags += f" --plain-port {PLAIN_PORT}"
     command = [weir, "start", "--dir", str(data), "--snapshot-log-bytes", snapshot_log_bytes, *flags.split()]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "WEIR_TEST_CACHE": "16384"}) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         try:
             if not any(line.startswith(b"ready ") for line in process.stdout or ()):
                 sys.exit("the node did not start")
@@ -224,10 +263,14 @@ def running(weir: str, data: Path, snapshot_log_bytes: str) -> Iterator[redis.Co
 def record(weir: str, data: Path) -> dict[str, str]:
     """Returns the replies on the client port and on the plain port, by file name."""
     with running(weir, data, "1") as node:
-        reads = load(weir, node, data.with_name("loaded.rdb")) + write(node, "snapshot") + write_cold(node, "snapshot")
+        reads = load(weir, node, data.with_name("loaded.rdb"))
+        for name in ("snapshot", "log"):
+            fill_cold(node, name)
+        save_with_block_files(node)
+        reads += write(node, "snapshot") + write_cold(node, "snapshot")
         plain_reads = write_databases(weir, "first", 1)
         reshard(weir, node, "snapshot")
-        call(node, "SAVE")
+        save_with_block_files(node)
         # SAVE leaves out the meta group, which takes a snapshot after 1 MiB of log.
         for n in range(12):
             call(node, "FUNCTION", "LOAD", "REPLACE", library("padding") + " " * (100_000 + n))
@@ -251,8 +294,8 @@ def record(weir: str, data: Path) -> dict[str, str]:
 
 def replies(node: redis.Connection, reads: list[str]) -> str:
     text = "".join(f"{command} => {show(call(node, *command.split()))}\n" for command in reads)
-    # The deduplication window ends a day after the recording.
-    return re.sub(r"(ids-tracked, )\d+", r"\1?", text)
+    # These depend on the time: deduplication records, a group's keys and their ages, and a series' next occurrence.
+    return re.sub(r"(ids-tracked, |, keys, |, age, |\[series, )\d+", r"\1?", text)
 
 
 def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:

@@ -1,6 +1,6 @@
 //! Backups, the continuous archive and restores, against real nodes.
 
-mod archive;
+pub(crate) mod archive;
 mod databases;
 mod proxy;
 mod retries;

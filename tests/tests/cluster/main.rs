@@ -18,6 +18,7 @@ mod client_worker;
 mod clock;
 mod cold;
 mod console;
+mod corrected_replies;
 mod costs;
 mod data_directory;
 mod databases;

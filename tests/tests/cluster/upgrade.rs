@@ -1,7 +1,10 @@
 //! Format levels: the data recorded at each level opens whole.
 
 mod queue;
+mod release;
 mod rolling;
+mod rules;
+mod standby;
 mod written;
 
 use anyhow::{Result, ensure};
@@ -15,7 +18,7 @@ use weir_harness::testing::{
 
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
-const NEWEST_LEVEL: u32 = 7;
+const NEWEST_LEVEL: u32 = 8;
 
 fn run(command: &mut Command) -> Result<()> {
     ensure!(command.status()?.success(), "{command:?} failed");
@@ -24,7 +27,12 @@ fn run(command: &mut Command) -> Result<()> {
 
 /// Unpacks the node that was recorded at `level` to `dir/n1`, and returns the replies that it must give.
 pub(crate) fn unpack(level: u32, dir: &Path) -> Result<String> {
-    let archive = format!("{}/data/level-{level}/node.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    unpack_recording(&format!("level-{level}"), dir)
+}
+
+/// As [`unpack`], by the name of a directory in `tests/data`.
+fn unpack_recording(name: &str, dir: &Path) -> Result<String> {
+    let archive = format!("{}/data/{name}/node.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(dir))?;
     Ok(std::fs::read_to_string(dir.join("replies.txt"))?)
 }
@@ -141,14 +149,14 @@ async fn data_of_level_3_opens_whole_with_its_unfinished_migration_and_grows() -
 
 #[tokio::test]
 async fn data_of_level_4_opens_whole_with_its_databases_and_grows() -> Result<()> {
-    let (mut cluster, replies) = start_and_check(4).await?;
+    let (mut cluster, replies) = start_and_check("level-4").await?;
     cluster.operate(0, "rebalance --cancel").await?;
     grow_and_check(&mut cluster, &replies).await
 }
 
 #[tokio::test]
 async fn data_of_level_5_opens_whole_with_its_block_files_and_grows() -> Result<()> {
-    let (mut cluster, replies) = start_and_check(5).await?;
+    let (mut cluster, replies) = start_and_check("level-5").await?;
     let resources = &cluster.weir(0, "status --json").await?.json()?["nodes"][0]["resources"];
     assert!(
         resources["cold_bytes"].as_u64() > Some(0) && resources["damaged_block_files"] == 0,
@@ -160,7 +168,7 @@ async fn data_of_level_5_opens_whole_with_its_block_files_and_grows() -> Result<
 
 #[tokio::test]
 async fn data_of_level_6_opens_whole_with_its_policies_and_timers_and_grows() -> Result<()> {
-    let (mut cluster, replies) = start_and_check(6).await?;
+    let (mut cluster, replies) = start_and_check("level-6").await?;
     cluster.operate(0, "rebalance --cancel").await?;
     finalize_twice(&cluster).await?;
     // Level 7 adds a field to XINFO POLICY. An idle shard switches up to a second after the finalize.
@@ -191,10 +199,20 @@ async fn data_of_level_7_opens_whole_with_its_skipped_and_finished_entries_and_g
     grow_and_check(&mut cluster, &(replies + &plain_replies)).await
 }
 
-/// Starts a node on the stored data of `level` and checks the replies of both ports. Returns those as one script.
-async fn start_and_check(level: u32) -> Result<(TestCluster, String)> {
+#[tokio::test]
+async fn data_of_level_8_opens_whole_with_its_rules() -> Result<()> {
+    let (cluster, _) = start_and_check("level-8").await?;
+    let mut connection = connect(&cluster, 0).await;
+    for tag in ["snapshot", "log"] {
+        script(&mut connection, &format!("ZRANGEBYLEX {{{tag}}}ordered (a1 [a5 => [a5]")).await;
+    }
+    Ok(())
+}
+
+/// Starts a node on a recording and checks the replies of both ports. Returns those as one script.
+async fn start_and_check(recording: &str) -> Result<(TestCluster, String)> {
     let mut cluster = prepare(1, PLAIN);
-    let replies = unpack(level, cluster.dir.path())?;
+    let replies = unpack_recording(recording, cluster.dir.path())?;
     let plain_replies = std::fs::read_to_string(cluster.dir.path().join("plain-replies.txt"))?;
     cluster.start_node(0).await?;
     script(&mut connect(&cluster, 0).await, &replies).await;

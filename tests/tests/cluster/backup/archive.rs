@@ -24,7 +24,7 @@ pub(super) async fn moment(client: &mut Connection) -> String {
 }
 
 /// Waits until everything written so far is archived.
-pub(super) async fn archived(client: &mut Connection) {
+pub(crate) async fn archived(client: &mut Connection) {
     let mut now_ms = None;
     wait_for("the archive has caught up", async || {
         let reply = ask_value(client, "WEIR BACKUP STATUS").await;

@@ -1,4 +1,4 @@
-//! The load of a job queue with a policy, timers and RETAIN-UNACKED, for upgrades from format level 6.
+//! The load of a job queue with a policy, timers and RETAIN-UNACKED, for upgrades from format level 6 or later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use weir_harness::testing::PATIENCE;
 
 const POISON_EVERY: u64 = 20;
 const TIMER_EVERY: u64 = 3;
-/// Commands whose outcome level 7 corrects. Until the finalize, new nodes must compute what old ones do.
+/// Commands whose outcome level 7 or 8 corrects. Until the finalize, new nodes must compute what old ones do.
 const CORRECTED: &str = "XADD {q}old * f v; XGROUP SETID {q}old g $; XADD {q}old * f v; \
-    XREADGROUP GROUP g w STREAMS {q}old >; XGROUP DELCONSUMER {q}old g w; XTRIM {q}old MAXLEN 5";
+    XREADGROUP GROUP g w STREAMS {q}old >; XGROUP DELCONSUMER {q}old g w; XTRIM {q}old MAXLEN 5; \
+    ZADD {q}z 1 a 2 b 3 c; ZRANGESTORE {q}part {q}z [b [c BYLEX; ZREMRANGEBYLEX {q}z [b (c";
 
 struct Queue {
     client: ClusterClient,

@@ -1,58 +1,22 @@
 //! Rolling upgrades from the binary of each release.
 
-use super::{NEWEST_LEVEL, assert_refused, finalize_twice, queue, run};
-use anyhow::{Context, Result, ensure};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use super::release::{LEVEL_1, LEVEL_6, LEVEL_7, Release, release_binary};
+use super::{NEWEST_LEVEL, assert_refused, finalize_twice, queue};
+use anyhow::{Result, ensure};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use weir_checker::check;
 use weir_checker::history::Disturbance;
 use weir_harness::client::ClusterClient;
-use weir_harness::connection::{show, words};
+use weir_harness::connection::show;
 use weir_harness::process::{Cluster, weir_binary};
 use weir_harness::testing::{
     PATIENCE, TestCluster, ask, ask_until, connect, key_led_by, leader_of, prepare_with_defaults, script,
     wait_until,
 };
 use weir_tests::workload::{self, Clients, Crowd, Stage};
-
-struct Release {
-    commit: &'static str,
-    level: u32,
-    /// The variable that names a prebuilt binary.
-    variable: &'static str,
-}
-
-const LEVEL_1: Release = Release { commit: "f36dcb2", level: 1, variable: "WEIR_RELEASE_BIN" };
-const LEVEL_6: Release = Release { commit: "38faaf11", level: 6, variable: "WEIR_LEVEL_6_BIN" };
-
-/// A prebuilt binary, or a build from the git history that is kept in the target directory.
-fn release_binary(Release { commit, variable, .. }: &Release) -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os(variable) {
-        return Ok(path.into());
-    }
-    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("weir-{commit}"));
-    if !binary.exists() {
-        // Outside the workspace, whose Cargo configuration would apply.
-        let source = tempfile::tempdir()?;
-        let in_source = |program: &str, arguments: &str| {
-            run(Command::new(program).args(words(arguments)).current_dir(&source))
-        };
-        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-        run(Command::new("git")
-            .args(["-C", root, "archive", commit, "-o"])
-            .arg(source.path().join("source.tar")))
-        .with_context(|| format!("{commit} is not in the git history: set {variable}"))?;
-        in_source("tar", "-xf source.tar")?;
-        in_source("cargo", "build --release --locked --bin weir --package weir-server --target-dir target")?;
-        let partial = binary.with_extension("tmp");
-        std::fs::copy(source.path().join("target/release/weir"), &partial)?;
-        std::fs::rename(partial, &binary)?;
-    }
-    Ok(binary)
-}
 
 async fn start_release(release: &Path) -> Result<TestCluster> {
     // With frequent snapshots, each version also reads and receives those of the other.
@@ -92,6 +56,12 @@ async fn an_upgrade_from_level_1_with_a_rollback_loses_and_repeats_nothing() -> 
 #[ignore = "long: run by `just test-long`"]
 async fn an_upgrade_from_level_6_with_a_rollback_loses_and_repeats_nothing() -> Result<()> {
     upgrade_with_a_rollback(&LEVEL_6).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: run by `just test-long`"]
+async fn an_upgrade_from_level_7_with_a_rollback_loses_and_repeats_nothing() -> Result<()> {
+    upgrade_with_a_rollback(&LEVEL_7).await
 }
 
 async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {

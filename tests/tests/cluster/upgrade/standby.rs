@@ -1,0 +1,54 @@
+//! The upgrade of a primary and its standby.
+
+use super::finalize_twice;
+use super::release::{LEVEL_7, release_binary};
+use anyhow::Result;
+use std::path::Path;
+use weir_harness::process::{Cluster, weir_binary};
+use weir_harness::testing::*;
+
+async fn restart_with(cluster: &mut Cluster, binary: &Path) -> Result<()> {
+    cluster.terminate(0).await?;
+    cluster.set_binary(0, binary);
+    cluster.start_node(0).await
+}
+
+/// Removes a range by member on the primary, which finds `removed` members, and waits for the same set on the standby.
+async fn check_replication(primary: &Cluster, standby: &Cluster, key: &str, removed: u32) {
+    let mut connection = plain(primary, 0).await;
+    script_eventually(&mut connection, &format!("ZADD {key} 1 a 2 b 3 c => 3")).await;
+    script(&mut connection, &format!("ZREMRANGEBYLEX {key} [b (c => {removed}\nZADD {key} 4 d => 1")).await;
+    let members = if removed == 0 { "[a, b, c, d]" } else { "[a, c, d]" };
+    script_eventually(&mut plain(standby, 0).await, &format!("ZRANGE {key} 0 -1 => {members}")).await;
+}
+
+#[tokio::test]
+#[ignore = "long: run by `just test-long`"]
+async fn a_pair_of_level_7_upgrades_standby_first_and_switches_over_between_levels() -> Result<()> {
+    let (old, new) = (release_binary(&LEVEL_7)?, weir_binary()?);
+    let (mut east, mut west) = (prepare(1, PLAIN), prepare(1, PLAIN));
+    for cluster in [&mut east, &mut west] {
+        cluster.set_binary(0, &old);
+        cluster.start_all().await?;
+    }
+    run_weir(&west, 0, &format!("standby start {}", east.url(0)), 0).await;
+    check_replication(&east, &west, "both-old", 0).await;
+
+    restart_with(&mut west, &new).await?;
+    check_replication(&east, &west, "new-standby", 0).await;
+    finalize_twice(&west).await?;
+    script_eventually(&mut plain(&west, 0).await, "ZRANGEBYLEX both-old [b (c => [b]").await;
+    check_replication(&east, &west, "finalized-standby", 0).await;
+
+    // A release at level 7 can follow a primary at level 8.
+    run_weir(&west, 0, "standby promote", 0).await;
+    check_replication(&west, &east, "finalized-primary", 1).await;
+
+    restart_with(&mut east, &new).await?;
+    finalize_twice(&east).await?;
+    script_eventually(&mut plain(&east, 0).await, "ZRANGEBYLEX both-old [b (c => [b]").await;
+    check_replication(&west, &east, "both-finalized", 1).await;
+    run_weir(&east, 0, "standby promote", 0).await;
+    check_replication(&east, &west, "switched-back", 1).await;
+    Ok(())
+}
