@@ -142,6 +142,15 @@ func TestOnlyLinearizableHistoriesPass(t *testing.T) {
 	}
 }
 
+// `chaos --faults late-replies` recorded this trial on release 0.1.2. Its redirects are left out.
+func TestTheStaleReadOfADeposedLeaderIsNamedAndDrawn(t *testing.T) {
+	pages := t.TempDir()
+	expect(t, 1, `"culprit":"GET {late:2378394734}string`, "-html", pages, "testdata/deposed-leader.jsonl")
+	if written, _ := filepath.Glob(filepath.Join(pages, "*.html")); len(written) != 1 {
+		t.Errorf("want one page, got %q", written)
+	}
+}
+
 func TestAnExpiredTimeLimitIsAFailure(t *testing.T) {
 	// To reject the read, the checker has to try every order of the lost writes.
 	var history strings.Builder
