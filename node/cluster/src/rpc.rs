@@ -68,6 +68,8 @@ calls! {
     Changes = 22,
     /// Serves a feed for a standby cluster, or reports how far a standby's shards are.
     Standby = 23,
+    /// Returns which of the given forwarded clients are blocked at the node's shards.
+    Blocked = 24,
 }
 
 impl Rpc {

@@ -8,6 +8,7 @@
 //! that takes longer than it is counted for.
 
 use crate::progress::{End, Progress, STEPS_PER_SECOND};
+use crate::recording::Recorder;
 use crate::services::Services;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -72,6 +73,7 @@ impl From<Stopped> for mlua::Error {
 pub(crate) struct Resources {
     pub(crate) clock: OnceLock<Arc<dyn Clock>>,
     pub(crate) services: OnceLock<Weak<dyn Services>>,
+    pub(crate) recorder: Arc<Recorder>,
     bytes: AtomicUsize,
 }
 

@@ -1,10 +1,12 @@
 //! `redis.call`: a command from a script, through the command table, on the copy of the state.
 
-use crate::budget::{self, OUTPUT_BYTES_MAX, Reason, STEP, Stopped};
+use crate::budget::{self, OUTPUT_BYTES_MAX, Reason, Resources, STEP, Stopped};
 use crate::job::{Invocation, Reach};
 use crate::progress::End;
+use crate::recording::Run;
 use crate::services::Services;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use weir_cluster::acl::check;
 use weir_cluster::functions::ALLOW_OOM;
@@ -23,6 +25,8 @@ pub(crate) struct Calls {
     pub(crate) job: Arc<Invocation>,
     pub(crate) trial: Trial,
     node: Option<Arc<dyn Services>>,
+    /// Set while MONITOR shows the script.
+    recorded: Option<Arc<Mutex<Run>>>,
     /// The selected database.
     database: Database,
     /// The reads so far. It makes each random choice differ from the last.
@@ -67,16 +71,12 @@ const COMMAND_WORK: usize = 64 * STEP;
 const ARGUMENT_BYTES: usize = 24;
 
 impl Calls {
-    pub(crate) fn new(
-        job: Arc<Invocation>,
-        trial: Trial,
-        disk_full: bool,
-        node: Option<Arc<dyn Services>>,
-    ) -> Calls {
+    pub(crate) fn new(job: Arc<Invocation>, trial: Trial, disk_full: bool, resources: &Resources) -> Calls {
         Calls {
             database: job.database.unwrap_or_default(),
+            recorded: resources.recorder.begin_run(&job),
             job,
-            node,
+            node: resources.services(),
             initial_bytes: trial.memory_bytes(),
             initial_mark: trial.mark(),
             trial,
@@ -137,10 +137,14 @@ impl Calls {
         if row.is(DENYOOM) && out_of_memory && !self.job.source.has_flag(ALLOW_OOM) {
             return self.refuse(OUT_OF_MEMORY).into();
         }
-        match self.reaches(row, args) {
-            Ok(()) => self.run(row, args),
-            Err(called) => called,
+        if let Err(called) = self.reaches(row, args) {
+            return called;
         }
+        let called = self.run(row, args);
+        if let Some(run) = &self.recorded {
+            run.lock().push(self.database, args);
+        }
+        called
     }
 
     /// Whether the script may touch all keys of the call.

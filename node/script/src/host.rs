@@ -6,6 +6,7 @@ use crate::budget::{OUTPUT_BYTES_MAX, Reason, Resources, Usage};
 use crate::function_index::Index;
 use crate::job::{Exec, Invocation, Runnable, Step};
 use crate::progress::{End, LONG_STEPS, Progress};
+use crate::recording::Recorder;
 use crate::source::Source;
 use crate::vm::{Ran, Vm};
 use parking_lot::Mutex;
@@ -63,6 +64,11 @@ impl Host {
     pub fn attach<S: Services + 'static>(&self, services: &Arc<S>) {
         let _ = self.resources.services.set(Arc::<S>::downgrade(services));
         let _ = self.resources.clock.set(services.clock());
+    }
+
+    /// Records the calls of chosen scripts.
+    pub fn recorder(&self) -> &Arc<Recorder> {
+        &self.resources.recorder
     }
 
     /// Works with a Lua that nobody else uses now.

@@ -109,6 +109,17 @@ impl Invocation {
 }
 
 impl Runnable {
+    /// Its scripts, in order.
+    pub fn invocations(&self) -> impl Iterator<Item = &Arc<Invocation>> {
+        let (alone, steps) = match self {
+            Runnable::Script(job) => (Some(job), &[][..]),
+            Runnable::Exec(exec) => (None, &exec.steps[..]),
+        };
+        let queued =
+            steps.iter().filter_map(|step| if let Step::Script(job) = step { Some(job) } else { None });
+        alone.into_iter().chain(queued)
+    }
+
     /// Which keys it may touch.
     pub fn reach(&self) -> Reach {
         match self {

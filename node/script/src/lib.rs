@@ -7,6 +7,7 @@
 //! * [`vm`]: one sandboxed Lua state, set up by `prelude.lua`.
 //! * `api`: the globals that scripts see. `calls` executes `redis.call` through the command table.
 //! * `budget`: time and memory limits. `native` and `pattern` enforce them inside Lua's standard library.
+//! * [`Recorder`]: collects the calls of a script for MONITOR.
 //! * `convert`, `values`: conversion between replies and Lua values.
 
 mod api;
@@ -19,6 +20,7 @@ mod job;
 mod native;
 mod pattern;
 pub mod progress;
+mod recording;
 mod services;
 pub mod source;
 mod values;
@@ -27,6 +29,7 @@ pub mod vm;
 pub use budget::Usage;
 pub use host::{Host, Services};
 pub use job::{Exec, Invocation, Reach, Runnable, Step};
+pub use recording::{RecordedCall, Recorder, Recording};
 pub use source::Source;
 
 // Released names.

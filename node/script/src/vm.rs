@@ -269,7 +269,7 @@ impl Vm {
         *progress.function.lock() = job.source.function.is_some().then(|| job.clone());
         let placeholder = self.placeholder.take().unwrap_or_else(|| Trial::new(Machine::new(), 0));
         let lent = std::mem::replace(trial, placeholder);
-        let calls = Calls::new(job.clone(), lent, disk_full, self.resources.services());
+        let calls = Calls::new(job.clone(), lent, disk_full, &self.resources);
         *self.now.lock() = Some(Running {
             calls,
             proto: Proto::Resp2,

@@ -165,7 +165,12 @@ impl Session {
 
     /// The number of the selected database in CLIENT LIST and MONITOR.
     pub(crate) fn shown_database(&self) -> Database {
-        if self.database == self.zero { Database::ZERO } else { self.database }
+        self.shown(self.database)
+    }
+
+    /// The number by which this connection knows `database`.
+    pub(crate) fn shown(&self, database: Database) -> Database {
+        if database == self.zero { Database::ZERO } else { database }
     }
 
     /// Sets the database that the number 0 stands for. `None` shows the real numbers from now on.

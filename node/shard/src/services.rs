@@ -34,6 +34,10 @@ pub trait ChangeSink: Send + Sync {
     /// The entry at `index` has changed `key`. If `is_attributable`, one client's command did, and no other in the entry
     /// used the key.
     fn key_changed(&self, index: u64, key: &[u8], is_attributable: bool);
+    /// The entry at `index` may have changed any key of the shard, as FLUSHDB does. It has moved no slot.
+    fn any_key_changed(&self, _index: u64) {
+        self.everything_changed();
+    }
     /// Any key may have changed, or left the shard.
     fn everything_changed(&self);
 }

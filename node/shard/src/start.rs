@@ -168,7 +168,7 @@ pub async fn start_above(
         requests,
         writes: writes.downgrade(),
         spawn: spawn.clone(),
-        freshness,
+        freshness: freshness.clone(),
     };
     spawn.spawn("shard-reader", Box::pin(reader.run()));
     let progress = Progress::new(group.clone(), options.write_timeout);
@@ -218,5 +218,6 @@ pub async fn start_above(
         load: Arc::new(Load::default()),
         limits: options.limits,
         tickets: AtomicU64::new(1),
+        freshness,
     })))
 }

@@ -1,5 +1,6 @@
 //! Oversized replies, long pipelines and mass disconnects.
 
+mod freed_memory;
 mod wrappers;
 
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! The plain port is one server, whichever node each connection reaches.
 
+mod blocked_flag;
 mod lookups;
+mod monitor;
 mod settings;
 mod system;
 

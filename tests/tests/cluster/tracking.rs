@@ -107,3 +107,32 @@ async fn every_node_invalidates_with_or_without_a_replica_and_flushes_when_cut_o
         .await;
     }
 }
+
+/// A follower applies a write after the leader has served a read that saw it. Changes are reported in order, so the marker's
+/// invalidation shows that the earlier writes caused none.
+#[tokio::test]
+async fn a_write_that_a_read_has_seen_does_not_invalidate_it() {
+    let cluster = start(3, PLAIN).await;
+    let key = key_led_by(&cluster, 0).await;
+    let (marker, mut writer) = (format!("{{{key}}}marker"), plain(&cluster, 0).await);
+    for before in ["PING", "FLUSHALL"] {
+        let (started, mut lost) = (std::time::Instant::now(), 0);
+        for round in 0..20 {
+            let mut cache = tracking(plain(&cluster, 1 + round % 2).await, "").await;
+            ask(&mut writer, before).await;
+            ask(&mut writer, &format!("MSET {key} {round} {marker} 0")).await;
+            cache.send(&words(&format!("MGET {key} {marker}"))).await.unwrap();
+            while matches!(cache.receive().await.unwrap(), Value::Push(_)) {}
+            ask(&mut writer, &format!("INCR {marker}")).await;
+            if receive(&mut cache).await != format!("[invalidate, [{marker}]]") {
+                lost += 1;
+                continue;
+            }
+            ask(&mut writer, &format!("INCR {key}")).await;
+            let next = receive(&mut cache).await;
+            assert!(next == format!("[invalidate, [{key}]]") || next == "[invalidate, nil]", "{next}");
+        }
+        // Each of the two nodes flushes all caches once a second while a busy machine keeps it behind.
+        assert!(lost <= 2 * (started.elapsed().as_secs() + 1), "{lost} entries were lost after {before}");
+    }
+}

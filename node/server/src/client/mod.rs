@@ -228,6 +228,11 @@ impl Clients {
         self.registry.lock().open.get(&id).and_then(|client| client.state.lock().forwarded)
     }
 
+    /// Whether any connection has a blocking command that may wait on another node.
+    pub(crate) fn any_forwarded(&self) -> bool {
+        self.registry.lock().open.values().any(|client| client.state.lock().forwarded.is_some())
+    }
+
     /// Ends the wait of a parked reader; false if that connection has none.
     pub fn unblock(&self, id: u64, how: Unblock) -> bool {
         let client = self.registry.lock().open.get(&id).cloned();
@@ -309,19 +314,20 @@ impl Client {
         if self.kind == Kind::Whole { self.global_id } else { self.id }
     }
 
-    /// One line of CLIENT LIST, with its line end.
+    /// One line of CLIENT LIST, with its line end. It does not show a forwarded command as blocked: only its leader knows.
     pub fn line(&self, now: Duration) -> String {
-        self.line_with_id(self.shown_id(), now)
+        self.line_with(self.shown_id(), false, now)
     }
 
-    pub(crate) fn line_with_id(&self, id: u64, now: Duration) -> String {
+    pub(crate) fn line_with(&self, id: u64, is_blocked_elsewhere: bool, now: Duration) -> String {
         let state = self.state();
+        let is_blocked_here = state.blocked_at.as_ref().is_some_and(|shard| shard.is_blocked(self.id));
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let mut flags = String::new();
         for (set, flag) in [
             (state.monitors, 'O'),
             (state.subscriptions != [0; 3], 'P'),
-            (state.blocked_at.is_some() || state.forwarded.is_some(), 'b'),
+            (is_blocked_here || is_blocked_elsewhere, 'b'),
             (state.queued.is_some(), 'x'),
             (state.tracking.is_some(), 't'),
             (state.tracking.as_ref().is_some_and(|tracking| tracking.broadcast), 'B'),

@@ -1,13 +1,31 @@
 //! CLIENT.
 
+use crate::client::Client;
 use crate::node::Node;
 use crate::session::Session;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_command::error;
-use weir_command::request::client::ClientCall;
+use weir_command::request::client::{ClientCall, ClientFilter};
+use weir_env::BoxFuture;
 use weir_shard::Unblock;
 use weir_stream::Reply;
+
+/// CLIENT LIST of this node while commands are forwarded, whose leaders have to be asked.
+pub(crate) fn list_later(node: &Arc<Node>, filter: Box<ClientFilter>) -> BoxFuture<'static, Reply> {
+    let node = node.clone();
+    Box::pin(async move { Reply::text(lines(&node, &filter, Client::shown_id).await) })
+}
+
+/// The lines of CLIENT LIST for this node's connections.
+pub(super) async fn lines(node: &Node, filter: &ClientFilter, id_of: fn(&Client) -> u64) -> String {
+    let now = node.env.clock.mono();
+    let clients = node.clients.matching(filter, 0, now);
+    let forwarded: Vec<_> =
+        clients.iter().filter_map(|client| Some((client.id, client.state().forwarded?))).collect();
+    let blocked = node.forwarder.blocked_among(&forwarded).await;
+    clients.iter().map(|client| client.line_with(id_of(client), blocked.contains(&client.id), now)).collect()
+}
 
 pub(crate) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall) -> Reply {
     if let ClientCall::Kill(filter) = &call

@@ -5,6 +5,7 @@
 
 use super::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use crate::telemetry::metrics::Metrics;
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::topology::Topology;
@@ -44,6 +45,18 @@ pub(crate) struct Router {
 }
 
 impl Router {
+    /// The replicas on this node that it does not lead.
+    pub(crate) fn followers(&self) -> Vec<ShardHandle> {
+        self.shards.all().into_iter().filter(|shard| !shard.serving()).collect()
+    }
+
+    /// Waits until `followers` have applied all acknowledged writes, for at most half of the write timeout.
+    pub(crate) async fn catch_up(&self, followers: Vec<ShardHandle>) {
+        let limit = Duration::from_millis(self.config.write_timeout_ms / 2);
+        let _ =
+            timeout_at(Instant::now() + limit, join_all(followers.iter().map(ShardHandle::catch_up))).await;
+    }
+
     /// How long a command waits for a leader at the measured latency.
     pub(crate) fn hold_max(&self) -> Duration {
         self.config.hold_max() + self.peers.extra_latency() * ELECTION_STEPS

@@ -68,7 +68,9 @@ impl PeerHandler for RpcHandler {
             .ok_or_else(|| format!("unknown call {kind}; the peer may run a newer version of weir"))?;
         if matches!(rpc, Rpc::Forward | Rpc::ForwardOutOfMemory) && from.verified {
             let forwarder = self.forwarder.get().ok_or("not serving yet")?;
-            return forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory).await;
+            let is_monitored =
+                self.node.get().and_then(Weak::upgrade).is_some_and(|node| node.observe.monitors.any());
+            return forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
         }
         // Boxed, or its large future would be allocated and moved for every forwarded command.
         Box::pin(self.control(from, rpc, payload)).await
@@ -130,6 +132,10 @@ impl RpcHandler {
                 let tracking =
                     self.node.get().and_then(Weak::upgrade).ok_or("still starting")?.tracking.clone();
                 tracking.serve(&payload).await.map_err(|error| error.to_string())
+            }
+            (Rpc::Blocked, _) if from.verified => {
+                let forwarder = self.forwarder.get().ok_or("this node is still starting")?;
+                forwarder.serve_blocked(&payload).map_err(|error| error.to_string())
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,

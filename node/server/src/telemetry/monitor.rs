@@ -74,15 +74,26 @@ impl Monitors {
 
     /// Shows a line to all; `max`: bytes that may wait for each.
     pub fn show(&self, line: &Bytes, max: usize) {
+        self.show_all(std::slice::from_ref(line), max);
+    }
+
+    /// As [`Monitors::show`]. No line of another connection comes between `lines`.
+    pub(crate) fn show_all(&self, lines: &[Bytes], max: usize) {
         for client in self.clients.lock().values() {
-            client.deliver(Delivery::Line(line.clone()), max);
+            for line in lines {
+                client.deliver(Delivery::Line(line.clone()), max);
+            }
         }
         let (mut remote, now) = (self.remote.lock(), Instant::now());
         remote.retain(|_, remote| remote.expires > now);
         self.remote_count.store(remote.len(), Relaxed);
-        for remote in remote.values_mut().filter(|remote| remote.bytes < REMOTE_BYTES_MAX) {
-            remote.bytes += line.len();
-            remote.lines.push(line.clone());
+        for remote in remote.values_mut() {
+            for line in lines {
+                if remote.bytes < REMOTE_BYTES_MAX {
+                    remote.bytes += line.len();
+                    remote.lines.push(line.clone());
+                }
+            }
         }
     }
 }

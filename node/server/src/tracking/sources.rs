@@ -19,6 +19,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A follower that has not heard from a leader for this long may be missing changes.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
+/// Ends the request of a node that can decode [`Change::Flush`].
+const READS_FLUSH: u8 = 1;
+
 type Update = (Cursor, Option<Vec<Change>>);
 
 pub(crate) struct Sources {
@@ -98,17 +101,22 @@ impl Sources {
     }
 
     async fn poll(&self, leader: Option<NodeId>, id: ShardId, cursor: Cursor) -> Option<Update> {
-        let request = postcard::to_allocvec(&(id, cursor)).ok()?.into();
+        let request = postcard::to_allocvec(&(id, cursor, READS_FLUSH)).ok()?.into();
         let reply = self.peers.call_work(leader?, Rpc::Changes.number(), request, SILENCE_MAX).await;
         postcard::from_bytes(&reply.ok()?).ok()
     }
 
     /// Serves [`Rpc::Changes`].
     pub(crate) async fn serve(&self, request: &[u8]) -> postcard::Result<Bytes> {
-        let (id, cursor): (ShardId, Cursor) = postcard::from_bytes(request)?;
+        let ((id, cursor), rest): ((ShardId, Cursor), _) = postcard::take_from_bytes(request)?;
+        let readable = |change: Change| match change {
+            Change::Flush(_) if rest.first() != Some(&READS_FLUSH) => Change::Everything,
+            change => change,
+        };
         let (next, changes) = self.table.feed.poll(cursor, INTERVAL).await;
-        let of_shard =
-            |all: Vec<_>| all.into_iter().filter_map(|(of, change)| (of == id).then_some(change)).collect();
+        let of_shard = |all: Vec<_>| {
+            all.into_iter().filter_map(|(of, change)| (of == id).then_some(change)).map(readable).collect()
+        };
         let update: Update = match self.shards.get(id).is_some_and(|shard| self.is_current(&shard)) {
             true => (next, changes.map(of_shard)),
             false => Update::default(),

@@ -35,6 +35,8 @@ pub(super) enum Change {
         is_attributable: bool,
     },
     Everything,
+    /// See [`ChangeSink::any_key_changed`]. Versions before 0.1.3 are sent [`Change::Everything`] instead.
+    Flush(Position),
 }
 
 /// The changes that one connection has yet to handle.
@@ -52,6 +54,10 @@ impl Mailbox {
             _ if matches!(changes.front(), Some(Change::Everything)) => {}
             Change::Key { key, .. } if *total + weight(key) <= MAILBOX_WEIGHT_MAX => {
                 *total += weight(key);
+                changes.push_back(change.clone());
+            }
+            Change::Flush(_) if *total < MAILBOX_WEIGHT_MAX => {
+                *total += 1;
                 changes.push_back(change.clone());
             }
             _ => *changes = [Change::Everything].into(),
@@ -174,6 +180,10 @@ impl ChangeSink for ReplicaSink {
         let change =
             Change::Key { key: Bytes::copy_from_slice(key), at: (self.shard, index), is_attributable };
         self.report(key.len(), change);
+    }
+
+    fn any_key_changed(&self, index: u64) {
+        self.report(0, Change::Flush((self.shard, index)));
     }
 
     fn everything_changed(&self) {

@@ -164,11 +164,7 @@ async fn a_monitor_is_shown_calls_without_passwords() {
     let lines = eye.answers(4).await;
     let shown: Vec<&str> = lines.iter().map(|line| line.split_once("] ").expect("a line").1).collect();
     let wanted = [r#""AUTH" "(redacted)" "(redacted)""#, r#""MULTI""#, r#""SET" "k" "\"v\"""#, r#""EXEC""#];
-    let mut sorted = shown.clone();
-    sorted.sort_unstable();
-    let mut all = wanted;
-    all.sort_unstable();
-    assert_eq!(sorted, all);
+    assert_eq!(shown, wanted);
     assert!(c.ask("CLIENT LIST").await.contains(" flags=O "));
     assert_eq!(eye.ask("RESET").await, "RESET");
     c.ask("PING").await;

@@ -50,6 +50,10 @@ impl GrowthInFlight {
         while let Some(one) = waiting.next() {
             if is_checked(&one) {
                 let Some(room) = room else {
+                    // The writes ahead of it may free memory.
+                    if bytes_ahead > 0 {
+                        return std::iter::once(one).chain(waiting).collect();
+                    }
                     refuse(one);
                     continue;
                 };

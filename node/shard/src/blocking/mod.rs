@@ -192,6 +192,10 @@ impl Waiters {
         self.remove(ticket);
     }
 
+    pub(crate) fn has_client(&self, client: u64) -> bool {
+        self.by_client.contains_key(&client)
+    }
+
     /// CLIENT UNBLOCK.
     pub(crate) fn unblock(&mut self, client: u64, how: Unblock) -> bool {
         let Some(waiter) = self.by_client.get(&client).copied().and_then(|ticket| self.remove(ticket)) else {

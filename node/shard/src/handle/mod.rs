@@ -11,6 +11,7 @@ pub(crate) mod registry;
 
 use crate::memory::backlog::Backlog;
 use crate::payloads;
+use crate::read::follower::Freshness;
 use crate::read::reader::ReadRequest;
 use crate::request::chunked_read::Reading;
 use crate::request::limits::{Limits, Load, Unanswered};
@@ -90,6 +91,7 @@ pub(crate) struct Inner {
     pub(crate) load: Arc<Load>,
     pub(crate) limits: Limits,
     pub(crate) tickets: AtomicU64,
+    pub(crate) freshness: Freshness,
 }
 
 /// The only strong senders to the replica's tasks. Once they are dropped, each task empties its queue and exits.
@@ -313,6 +315,11 @@ impl ShardHandle {
         core.release();
     }
 
+    /// Whether `client` is blocked here: its `$` has been resolved, and [`ShardHandle::unblock`] would find it.
+    pub fn is_blocked(&self, client: u64) -> bool {
+        self.0.core.lock().waiters.has_client(client)
+    }
+
     /// Ends the wait of `client`; false when none of its readers is parked here.
     pub fn unblock(&self, client: u64, how: Unblock) -> bool {
         self.0.core.lock().waiters.unblock(client, how)
@@ -352,6 +359,24 @@ impl ShardHandle {
     /// Index up to which this replica has applied.
     pub fn applied(&self) -> u64 {
         self.0.core.applied()
+    }
+
+    /// A log index that every request submitted from now on reflects. Unlike [`ShardHandle::applied`], it covers all writes
+    /// that this replica has acknowledged.
+    pub fn reflected_index(&self) -> u64 {
+        self.0.core.capture.index()
+    }
+
+    /// Waits until this follower has applied its leader's log. Returns `false` if it cannot soon.
+    pub async fn catch_up(&self) -> bool {
+        self.0.group.expect_readers();
+        self.0.freshness.catch_up().await
+    }
+
+    /// Whether `command` would go too far beyond this node's `maxmemory`, judged by the applied state. May take long.
+    pub fn is_overdrawn_by(&self, command: &Command) -> bool {
+        let limit = self.0.core.payloads.memory_limit();
+        limit.is_some_and(|limit| limit.is_overdrawn_by(command, &self.machine(Machine::clone)))
     }
 
     /// Number of parked readers.

@@ -27,7 +27,7 @@ pub(crate) struct Capture {
 }
 
 impl Capture {
-    /// The state now includes the entry at `index`.
+    /// The state includes the entry at `index`, or will before its lock is released.
     pub(crate) fn advance(&self, index: u64) {
         self.index.store(index, Ordering::Relaxed);
     }

@@ -164,6 +164,8 @@ impl Applier {
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
+        // Before the first reply, so that `ShardHandle::reflected_index` covers it.
+        self.core.capture.advance(index);
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
             state.seen.applied(nonce);
             state.waiters.confirm(confirms);
@@ -217,7 +219,7 @@ impl Applier {
         if !wakeups.after_batch.is_empty() {
             self.core.wake_locked(&mut state, &wakeups.after_batch);
         }
-        self.finish_batch(&state.machine, &batch, index);
+        self.finish_batch(&state.machine, &batch);
         self.core.metrics.apply_time.time(began.elapsed());
         Ok(())
     }
@@ -245,13 +247,12 @@ impl Applier {
     }
 
     /// Reports the new state to memory accounting, background tasks and checksums.
-    fn finish_batch(&self, machine: &Machine, batch: &Batch, index: u64) {
+    fn finish_batch(&self, machine: &Machine, batch: &Batch) {
         if self.core.payloads.cache.maxmemory().is_some() {
             // Under the lock, so that a client's next write to another shard is checked against this batch.
             self.core.payloads.observe(machine.stats());
         }
         self.core.check_alarms(machine);
-        self.core.capture.advance(index);
         if *batch == MARKER && !self.core.is_stopped() {
             self.core.capture.mark(machine);
         }

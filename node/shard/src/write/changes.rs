@@ -10,6 +10,7 @@ pub(super) struct Changes<'a> {
     sink: &'a dyn ChangeSink,
     /// `None` once any key may have changed.
     keys: Option<BTreeMap<Key, Use>>,
+    may_move_slots: bool,
 }
 
 struct Use {
@@ -23,10 +24,12 @@ impl<'a> Changes<'a> {
     /// Call this under the state lock: a client that starts to track a key later then reads the entry's result.
     pub(super) fn if_wanted(core: &'a Core) -> Option<Changes<'a>> {
         let sink = &*core.services.get()?.changes;
-        sink.is_active().then(|| Changes { sink, keys: Some(BTreeMap::new()) })
+        sink.is_active().then(|| Changes { sink, keys: Some(BTreeMap::new()), may_move_slots: false })
     }
 
     pub(super) fn add(&mut self, position: usize, command: &Command, touched: Option<Vec<Touched>>) {
+        self.may_move_slots |=
+            matches!(command.inner(), Command::Transfer(_) | Command::SetOwnedSlots { .. });
         let (Some(keys), Some(touched)) = (&mut self.keys, touched) else {
             self.keys = None;
             return;
@@ -44,7 +47,11 @@ impl<'a> Changes<'a> {
     }
 
     pub(super) fn report(self, index: u64) {
-        let Some(keys) = self.keys else { return self.sink.everything_changed() };
+        let keys = match self.keys {
+            Some(keys) => keys,
+            None if self.may_move_slots => return self.sink.everything_changed(),
+            None => return self.sink.any_key_changed(index),
+        };
         for (key, known) in keys.iter().filter(|(_, known)| known.changed) {
             self.sink.key_changed(index, key, known.is_attributable);
         }

@@ -25,7 +25,7 @@ pub struct Sort {
 
 impl Sort {
     /// Whether it holds a copy of another key's value for each element.
-    pub(crate) fn copies_values(&self) -> bool {
+    pub fn copies_values(&self) -> bool {
         !self.get.is_empty() || self.by.is_some() && self.alpha
     }
 

@@ -45,8 +45,8 @@ impl MemoryLimit {
         self.bytes_max.checked_sub(self.bytes_elsewhere + pinned)
     }
 
-    /// Whether an amplifying write within `command` would start beyond the overdraft, or a SORT end there. Runs the
-    /// writes before it on a clone, and so may take long.
+    /// Whether an amplifying write within `command` would start beyond the overdraft, or a SORT end there or
+    /// alone exceed `maxmemory`. Runs the writes before it on a clone, and so may take long.
     pub fn is_overdrawn_by(&self, command: &Command, machine: &Machine) -> bool {
         let leaves = command.writes();
         let Some(last) = leaves.iter().rposition(|(_, leaf)| leaf.bare().own_cost().amplifies()) else {
@@ -72,7 +72,7 @@ impl MemoryLimit {
         leaf.own_cost().amplifies()
             && extended.room(machine).is_none_or(|room| {
                 let Command::Sort { from, sort, .. } = leaf else { return false };
-                let room = usize::try_from(room).unwrap_or(usize::MAX);
+                let room = usize::try_from(room.min(self.bytes_max)).unwrap_or(usize::MAX);
                 sort.copies_values() && machine.in_database(database).sort_exceeds(from, sort, room)
             })
     }

@@ -3,7 +3,6 @@
 use super::pipeline::in_flight::ShardRequest;
 use super::{Connection, OUTPUT_PAUSE_BYTES};
 use crate::client::inbox::{Delivery, Invalidation};
-use crate::routing::router::Access;
 use crate::tracking::cache::Ticket;
 use weir_resp::Proto;
 use weir_script::{Runnable, Step};
@@ -26,7 +25,7 @@ impl Connection {
         // With NOLOOP, invalidations wait for the writes of a ticket, so it must not have one that blocks.
         let mut ticket = ticket_for(request, request.park().is_none());
         let max = self.node.settings.tracking_table_max_keys.size();
-        for evicted in cache.begin(&mut ticket, request.access() != Access::FollowerRead, max) {
+        for evicted in cache.begin(&mut ticket, max) {
             self.invalidate(Invalidation::Key(evicted));
         }
         Some(ticket.into())

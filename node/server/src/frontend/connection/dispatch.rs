@@ -11,7 +11,7 @@ use super::pipeline::in_flight::{Done, Finish, ShardRequest, Stage};
 use super::prepare::Prepared;
 use super::subscriptions::pong;
 use crate::handlers::cluster::Caller;
-use crate::handlers::{all_nodes, dispatch};
+use crate::handlers::{all_nodes, client, dispatch};
 use bytes::Bytes;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::acl::AclCall;
@@ -43,20 +43,29 @@ impl Connection {
             }
         };
         if self.must_queue(row) {
-            let reply = self.queue(row, args, slot);
-            return self.answer(name, reply);
+            return self.queue_or_hold(Prepared::for_queue(row, args, slot));
         }
         if self.session.is_tool && name == "select" {
             self.start_forwarding();
         }
+        // Redis parses a command while it runs it, so MONITOR also shows one with invalid arguments.
+        let monitored = self.is_monitored(row).then(|| args.clone());
         match self.prepare(row, args, slot) {
             Ok(command) => self.start_or_hold(command),
-            Err(reply) => self.answer(name, reply),
+            Err(reply) => {
+                if let Some(args) = monitored {
+                    self.show_in_turn(row, &args);
+                }
+                self.answer(name, reply);
+            }
         }
     }
 
     /// Starts `command`, or holds it back for the connection's loop to try again.
     pub(super) fn start_or_hold(&mut self, command: Prepared) {
+        if self.must_queue(command.row) {
+            return self.queue_or_hold(command);
+        }
         let exec_must_wait = command.row.name == "exec"
             && self.class != Class::Idle
             && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
@@ -66,11 +75,24 @@ impl Connection {
             && !exec_must_wait
             && !self.is_paused(&command)
             && !self.awaits_scripts(&command.request)
+            && !self.awaits_memory(&command)
         {
             self.start_seen(command);
         } else {
             self.held = Some(command);
         }
+    }
+
+    /// Adds `command` to the open transaction, or holds it back until its memory check has a result.
+    fn queue_or_hold(&mut self, command: Prepared) {
+        if self.awaits_memory(&command) {
+            self.held = Some(command);
+            return;
+        }
+        let Prepared { row, args, slot, .. } = command;
+        let name = row.name.split_once('|').map_or(row.name, |(container, _)| container);
+        let reply = self.queue(row, args, slot);
+        self.answer(name, reply);
     }
 
     /// Whether CLIENT PAUSE delays `command`. Commands that can end the pause are exempt.
@@ -89,7 +111,7 @@ impl Connection {
     /// Passes `command` to the code that executes it.
     pub(super) fn start(&mut self, command: Prepared) {
         let Prepared { row, request, slot, bytes, late, origin, args: _ } = command;
-        if self.lacks_memory(row, Some(&request)) {
+        if self.lacks_memory(row) {
             return self.answer(row.name, error(OUT_OF_MEMORY));
         }
         match request {
@@ -123,6 +145,9 @@ impl Connection {
             call if covers_all_nodes(&self.session, &call) => {
                 let reply = all_nodes::start(&self.node, &mut self.session, call);
                 self.defer(row.name, reply, Class::Alone);
+            }
+            Control::Client(ClientCall::List(filter)) if self.node.clients.any_forwarded() => {
+                self.defer(row.name, client::list_later(&self.node, filter), Class::Alone);
             }
             Control::Weir(WeirCall::Streams(query)) => {
                 let reply = self.node.lister.clone().list(self.session.user.clone(), *query);

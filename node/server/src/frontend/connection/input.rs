@@ -153,6 +153,7 @@ impl Connection {
             return;
         }
         self.starved = false;
+        self.memory.expire();
         if self.flow.stall.is_some() && !self.session.closing {
             self.flow.credit_bytes += bytes;
         }

@@ -19,6 +19,7 @@ mod caching;
 mod dispatch;
 mod input;
 mod libraries;
+mod monitored;
 mod observed;
 mod output;
 mod pipeline;
@@ -89,6 +90,8 @@ pub(crate) struct Connection {
     sequence: pipeline::mixed::Sequence,
     /// The next command, which may not join what is in flight.
     held: Option<Prepared>,
+    memory: prepare::memory::MemoryCheck,
+    unshown: monitored::Unshown,
     /// Of a client that knows no cluster.
     lane: Option<Lane>,
     /// Ends when the scripts that the held command needs have been looked for on the other nodes.
@@ -120,6 +123,8 @@ impl Connection {
             class: Class::Idle,
             sequence: Default::default(),
             held: None,
+            memory: Default::default(),
+            unshown: Default::default(),
             lane,
             script_lookup: None,
             idle: None,
@@ -231,6 +236,9 @@ impl Connection {
             false => about.metrics.record(took, failure.is_some()),
         }
         self.note_slow(about, took);
+        if about.is_unshown {
+            self.show_finished(answer);
+        }
         if let Some(refusal) = failure {
             match refusal {
                 Refusal::Text(text) => self.node.metrics.error(text),
@@ -389,6 +397,7 @@ impl Drop for Connection {
         for _ in self.in_flight.iter().filter(|call| call.about.waits) {
             self.stop_waiting();
         }
+        self.show_unfinished();
         self.node.clients.memory.update(&mut self.flow.charged_bytes, 0);
         self.session.unsubscribe_all(&self.node.pubsub);
         if self.session.client.state().monitors {

@@ -1,23 +1,23 @@
-//! What operators see of the calls of a connection: SLOWLOG, LATENCY and MONITOR.
+//! What operators see of the calls of a connection: SLOWLOG and LATENCY. `monitored` does the same for MONITOR.
 
 use super::Connection;
 use super::pipeline::in_flight::About;
 use super::prepare::Prepared;
 use crate::telemetry::slowlog::Slow;
-use crate::telemetry::{monitor, without_secrets};
-use bytes::Bytes;
+use crate::telemetry::without_secrets;
 use std::time::Duration;
-use weir_command::error;
-use weir_command::table::{ADMIN, BLOCKING, FAST, Row};
-use weir_stream::Reply;
+use weir_command::table::{BLOCKING, FAST};
 
 impl Connection {
     /// Starts a command, shows it to MONITOR and keeps its arguments for SLOWLOG.
     pub(super) fn start_seen(&mut self, mut call: Prepared) {
         let (row, args) = (call.row, std::mem::take(&mut call.args));
-        self.monitor(row, &args);
         let before = self.in_flight.len();
-        self.start(call);
+        if self.is_monitored(row) {
+            self.start_monitored(call, &args);
+        } else {
+            self.start(call);
+        }
         if self.in_flight.len() > before
             && let Some(started) = self.in_flight.back_mut()
         {
@@ -29,30 +29,6 @@ impl Connection {
     pub(super) fn reject(&mut self) {
         if let Some(call) = self.in_flight.back_mut() {
             call.about.rejected = true;
-        }
-    }
-
-    /// Shows a call to who monitors. What operators do themselves is not shown, as in Redis.
-    pub(super) fn monitor(&self, row: &Row, args: &[Bytes]) {
-        let monitors = &self.node.observe.monitors;
-        if !monitors.any() || row.is(ADMIN) {
-            return;
-        }
-        let us = self.node.env.clock.wall_ms() * 1000;
-        let line = monitor::line_in(
-            self.session.shown_database(),
-            us,
-            &self.session.client.addr.to_string(),
-            &without_secrets(row, args),
-        );
-        monitors.show(&line, self.node.settings.pubsub_output_buffer_limit.size());
-    }
-
-    /// A client that monitors is shown what others do with keys.
-    pub(super) fn may_while_monitoring(&self, row: &Row) -> Result<(), Reply> {
-        match row.has_keys() && self.session.client.monitors() {
-            true => Err(error("ERR Replica can't interact with the keyspace")),
-            false => Ok(()),
         }
     }
 

@@ -32,9 +32,7 @@ pub(super) async fn execute(node: &Arc<Node>, from: NodeId, request: Request) ->
         Request::Subscribers(kind, names) => Question::Listeners(kind, names).answer(&node.pubsub),
         Request::Patterns => Question::Names(SubscriptionKind::Pattern, None).answer(&node.pubsub),
         Request::ListClients(filter) => {
-            let clients = node.clients.matching(&filter.resolve(is_own), 0, now);
-            let lines: String =
-                clients.iter().map(|client| client.line_with_id(client.global_id, now)).collect();
+            let lines = client::lines(node, &filter.resolve(is_own), |client| client.global_id).await;
             Reply::Bulk(lines.into())
         }
         Request::KillClients(filter) => Reply::Int(node.clients.kill(&filter.resolve(is_own), 0, now) as i64),

@@ -1,7 +1,7 @@
 //! What one client of the plain port has under way. Commands leave in the order in which they came: those that wait in
 //! the queue while others are on their way go together, one call for each shard.
 
-use super::{AGAIN_PAUSE, Forwarded, Forwarder, Tried};
+use super::{AGAIN_PAUSE, Attempt, Forwarded, Forwarder, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -43,22 +43,24 @@ pub(crate) struct Item {
 pub(crate) struct Ended {
     pub(crate) shard: ShardId,
     pub(crate) answer: Answer,
+    /// An index in the log of `shard` that the reply reflects.
+    pub(crate) reflected: Option<u64>,
     _unread: Option<Unread>,
 }
 
 impl Item {
-    fn end(self, shard: ShardId, answer: Answer) {
+    fn end(self, shard: ShardId, answer: Answer, reflected: Option<u64>) {
         let bytes = if let Answer::Reply { reply, .. } = &answer { counted(reply) } else { 0 };
         let unread = (bytes > 0).then(|| Unread::new(self.share.0.clone(), bytes));
         self.share.0.last_ended.fetch_max(self.number, Ordering::Relaxed);
         // First, or the client would look for room too early.
         drop(self.share);
-        let _ = self.done.send(Ended { shard, answer, _unread: unread });
+        let _ = self.done.send(Ended { shard, answer, reflected, _unread: unread });
     }
 
     fn refuse(self, why: &str) {
         let reply = Reply::Error(Refusal::Text(why.to_owned()));
-        self.end(ShardId(0), Answer::Reply { reply, index: 0 });
+        self.end(ShardId(0), Answer::Reply { reply, index: 0 }, None);
     }
 }
 
@@ -252,9 +254,9 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     let reads = items.iter().take_while(|item| item.work.is_read()).count();
     let later = if reads > 0 { items.split_off(reads) } else { Vec::new() };
     let work = items.iter().map(|item| item.work.clone()).collect();
-    let attempt = forwarder.attempt(shard, work);
+    let attempt = forwarder.call(shard, work);
     // A waiting reader runs alone; if its client goes, so does the call.
-    let tried = match &mut items[..] {
+    let Attempt { tried, reflected } = match &mut items[..] {
         [alone] if alone.work.ends().is_some() => {
             tokio::select! {
                 biased;
@@ -268,7 +270,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     if tried.iter().all(is_final) {
         for (item, tried) in items.into_iter().zip(tried) {
             let Tried::Answered(answer) = tried else { continue };
-            item.end(shard, answer);
+            item.end(shard, answer, reflected);
         }
         return Round { left: later, answered: true, begun: false };
     }
@@ -293,7 +295,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
         match (next, end) {
             (Next::Tell, End::Known(answer)) => {
                 round.answered = true;
-                item.end(shard, answer);
+                item.end(shard, answer, reflected);
             }
             // It was accepted while the cluster had one shard.
             (_, End::NotOwned(slot)) if spans_shards(slot, item.slot) => {

@@ -2,6 +2,7 @@
 //!
 //! * [`wire`]: requests and answers between nodes.
 //! * [`lane`]: what one client has under way, in order.
+//! * [`blocked`]: which forwarded commands wait at their leader.
 //! * [`capacity`]: how much of a call has room for its replies.
 //! * [`order`]: a call that mixes writes, reads and scripts.
 //! * [`recovery`]: the outcome of writes whose reply was lost.
@@ -11,6 +12,7 @@
 //! certainly not done, and tells the client UNKNOWN where nobody can tell. Rights were checked in front. A call that is
 //! given up in front is given up at the leader too, so that a parked reader goes with its client.
 
+mod blocked;
 mod capacity;
 pub(crate) mod lane;
 mod order;
@@ -35,13 +37,13 @@ use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
-use weir_script::{Host, Runnable};
+use weir_script::{Host, Invocation, RecordedCall, Recording, Runnable};
 use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Cause, Command, Query, ReadId, Refusal, Reply};
-use wire::{Request, Told, UNKNOWN_SCRIPT};
+use wire::{Request, Told, Trailer, UNKNOWN_SCRIPT};
 
 /// A forwarded call is given this much longer than the leader takes at most.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -51,6 +53,9 @@ const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Pause before a leader that said it does not lead is asked again.
 const AGAIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// The recorded calls of scripts that one reply carries for MONITOR. The rest are left out.
+const SCRIPT_CALLS_BYTES_MAX: usize = 4 << 20;
 
 /// A request for a shard's leader, which may be another node.
 #[derive(Debug, Clone)]
@@ -119,6 +124,11 @@ impl Forwarded {
         }
     }
 
+    fn scripts(&self) -> impl Iterator<Item = &Arc<Invocation>> {
+        let call = if let Forwarded::Script(call) = self { Some(call) } else { None };
+        call.into_iter().flat_map(Runnable::invocations)
+    }
+
     fn into_task(self) -> Option<Pipelined> {
         match self {
             Forwarded::Write(command, None) => Some(Pipelined::Write(command)),
@@ -146,6 +156,14 @@ pub(crate) enum Tried {
     NotReached,
 }
 
+/// The result of one call to a shard.
+struct Attempt {
+    /// One for each piece of work.
+    tried: Vec<Tried>,
+    /// A log index that all replies reflect, if the leader named one.
+    reflected: Option<u64>,
+}
+
 /// Executes work at a shard's leader, on this node or another.
 pub(crate) struct Forwarder {
     pub(crate) env: Env,
@@ -168,14 +186,19 @@ impl Forwarder {
 
     /// Does `work` at one shard, in order, once. There are as many answers.
     pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
+        self.call(shard, work).await.tried
+    }
+
+    async fn call(&self, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
-            return Box::pin(self.here(&local, work, None)).await;
+            let reflected = Some(local.reflected_index());
+            return Attempt { tried: Box::pin(self.here(&local, work, None)).await, reflected };
         }
         let view = self.router.topology.view();
         let Some(leader) =
             view.live_leader(shard).map(|leader| leader.number).filter(|leader| *leader != view.me)
         else {
-            return work.iter().map(|_| Tried::NotReached).collect();
+            return Attempt { tried: work.iter().map(|_| Tried::NotReached).collect(), reflected: None };
         };
         self.there(leader, shard, work).await
     }
@@ -282,7 +305,7 @@ impl Forwarder {
         (count > 1).then(|| Arc::new(Backlog::batched(bytes_max)))
     }
 
-    async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
+    async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
         let now = Instant::now();
         let longest = work
             .iter()
@@ -308,7 +331,8 @@ impl Forwarder {
         if matches!(&result, Err(weir_raft::Error::Remote { reason, .. }) if reason == UNKNOWN_SCRIPT) {
             result = peers.call_work(leader, rpc, encode(false), limit).await;
         }
-        match result {
+        let mut reflected = None;
+        let tried = match result {
             Ok(bytes)
                 if bytes.len() > REPLY_BYTES_MIN
                     && work.iter().all(Forwarded::is_read)
@@ -317,7 +341,11 @@ impl Forwarder {
                 work.iter().map(|_| buffers_full()).collect()
             }
             Ok(bytes) => match self.memory.holding(2 * bytes.len(), || Told::decode(&bytes)) {
-                Ok(told) if told.len() == work.len() => {
+                Ok((told, trailer)) if told.len() == work.len() => {
+                    reflected = trailer.reflected;
+                    for (job, calls) in work.iter().flat_map(Forwarded::scripts).zip(trailer.script_calls) {
+                        self.scripts.recorder().report(job, calls);
+                    }
                     let mut all: Vec<Tried> = weir_env::in_place_if_large(bytes.len(), || {
                         told.into_iter().map(Tried::from).collect()
                     });
@@ -362,43 +390,76 @@ impl Forwarder {
                 }
                 all
             }
-        }
+        };
+        Attempt { tried, reflected }
     }
 
-    /// Does what another node forwards. If that node is `caller_full`, its scripts may not add data.
+    /// Does what another node forwards. If that node is `caller_full`, its scripts may not add data. If this one
+    /// `is_monitored`, the reply includes their calls.
     ///
     /// # Errors
     /// The request is of another version or malformed. Nothing was done.
-    pub(crate) async fn serve(&self, payload: &[u8], caller_full: bool) -> Result<Bytes, String> {
+    pub(crate) async fn serve(
+        &self,
+        payload: &[u8],
+        caller_full: bool,
+        is_monitored: bool,
+    ) -> Result<Bytes, String> {
         let request = Request::decode(payload)?;
         let tracking = request.tracking;
-        // Whoever stood in front looked at its own memory alone.
-        let full = self.router.shards.out_of_memory(&self.settings);
-        let (shard, work) = request.into_work(Instant::now(), self, full || caller_full)?;
-        if full && work.iter().any(needs_memory) {
-            let refused = || Tried::Answered(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 });
-            let mut all = Vec::with_capacity(work.len());
-            for (position, one) in work.into_iter().enumerate() {
-                let tracking = tracking.map(|tracking| tracking.skip(position));
-                match needs_memory(&one) {
-                    true => all.push(refused()),
-                    false => all.extend(Box::pin(self.at_home(shard, vec![one], tracking)).await),
-                }
-            }
-            return Ok(Told::encode(all));
-        }
+        let (shard, work) = request.into_work(Instant::now(), self, caller_full)?;
+        let reflected = self.router.shards.get(shard).map(|shard| shard.reflected_index());
+        let shown = if is_monitored { &work[..] } else { &[] };
+        let recordings: Vec<Recording> = shown
+            .iter()
+            .flat_map(Forwarded::scripts)
+            .map(|job| self.scripts.recorder().record(job))
+            .collect();
         let reads = work.iter().all(Forwarded::is_read);
-        let all = self.at_home(shard, work, tracking).await;
+        // The caller has checked only its own memory.
+        let all = if !reads && self.router.shards.out_of_memory(&self.settings) {
+            Box::pin(self.above_maxmemory(shard, work, tracking)).await
+        } else {
+            self.at_home(shard, work, tracking).await
+        };
+        let trailer = Trailer { reflected, script_calls: finish_recordings(recordings) };
         let size = |tried: &Tried| match tried {
             Tried::Answered(Answer::Reply { reply, .. }) => counted(reply),
             _ => 0,
         };
         let (bytes, memory) = (all.iter().map(size).sum::<usize>(), &self.memory);
         if reads && bytes > REPLY_BYTES_MIN && memory.refuses_large_reads(&self.settings) {
-            return Ok(Told::encode(all.iter().map(|_| buffers_full()).collect()));
+            return Ok(Told::encode(all.iter().map(|_| buffers_full()).collect(), &trailer));
         }
         // The replies and their encoding exist side by side.
-        Ok(memory.holding(2 * bytes, || charged(&self.memory, Told::encode(all))))
+        Ok(memory.holding(2 * bytes, || charged(&self.memory, Told::encode(all, &trailer))))
+    }
+
+    /// Checks each write that needs memory once the work before it is applied, since that may have freed some. Scripts
+    /// are checked when they run.
+    async fn above_maxmemory(
+        &self,
+        shard: ShardId,
+        work: Vec<Forwarded>,
+        tracking: Option<Tracking>,
+    ) -> Vec<Tried> {
+        if work.iter().any(|one| needs_memory(one) || matches!(one, Forwarded::Script(_))) {
+            self.router.catch_up(self.router.followers()).await;
+        }
+        if !work.iter().any(needs_memory) {
+            return self.at_home(shard, work, tracking).await;
+        }
+        let mut all = Vec::with_capacity(work.len());
+        for (position, one) in work.into_iter().enumerate() {
+            if needs_memory(&one) && self.router.shards.out_of_memory(&self.settings) {
+                all.push(Tried::Answered(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 }));
+            } else {
+                all.extend(
+                    self.at_home(shard, vec![one], tracking.map(|tracking| tracking.skip(position))).await,
+                );
+            }
+        }
+        all
     }
 
     async fn at_home(&self, shard: ShardId, work: Vec<Forwarded>, tracking: Option<Tracking>) -> Vec<Tried> {
@@ -431,6 +492,15 @@ enum Started<'a> {
     Ended(i64),
     /// Not submitted, because it cannot be pipelined or its reply has no room.
     Left,
+}
+
+fn finish_recordings(recordings: Vec<Recording>) -> Vec<Vec<RecordedCall>> {
+    let mut bytes = 0;
+    let fits = |calls: &Vec<RecordedCall>| {
+        bytes += calls.iter().map(RecordedCall::bytes).sum::<usize>();
+        bytes <= SCRIPT_CALLS_BYTES_MAX
+    };
+    recordings.into_iter().map(Recording::finish).take_while(fits).collect()
 }
 
 fn number(n: i64) -> Tried {

@@ -60,6 +60,8 @@ pub(crate) struct About {
     pub(crate) args: Vec<Bytes>,
     /// It was refused before its arguments were looked at.
     pub(crate) rejected: bool,
+    /// MONITOR shows it once it has finished.
+    pub(crate) is_unshown: bool,
     /// The user lost the right while it waited: what is answered instead.
     pub(crate) revoked: Option<Box<Reply>>,
 }
@@ -118,6 +120,8 @@ pub(crate) enum Stage {
         again: Option<Box<ShardRequest>>,
         /// How it blocks, if it does.
         park: Option<Park>,
+        /// An index in the shard's log that its reply will reflect.
+        reflected: u64,
     },
     /// In the lane of a client that knows no cluster; `writes`: it is a write.
     Lane { ended: oneshot::Receiver<Ended>, slot: Slot, writes: bool },
@@ -351,6 +355,7 @@ impl InFlight {
         alone: bool,
     ) -> Poll<Reply> {
         let Session { client, written, .. } = session;
+        let mut reflected_at = None;
         let done = loop {
             match &mut self.stage {
                 Stage::Ready(reply) => break Done::reply(std::mem::replace(reply, Reply::None)),
@@ -360,14 +365,21 @@ impl InFlight {
                 },
                 Stage::Lane { ended, slot, writes } => match Pin::new(ended).poll(cx) {
                     Poll::Pending => return Poll::Pending,
-                    Poll::Ready(ended) => break lane_ended(ended.ok(), *slot, *writes),
+                    Poll::Ready(ended) => {
+                        let ended = ended.ok();
+                        reflected_at = ended.as_ref().and_then(|ended| Some((ended.shard, ended.reflected?)));
+                        break lane_ended(ended, *slot, *writes);
+                    }
                 },
-                Stage::Shard { pending, shard, slot, access, again, park } => {
+                Stage::Shard { pending, shard, slot, access, again, park, reflected } => {
                     match Pin::new(pending).poll(cx) {
                         Poll::Pending => return Poll::Pending,
                         Poll::Ready(answer) => {
                             match settle(answer, *shard, *slot, *access == Access::Write) {
-                                Ok(done) => break done,
+                                Ok(done) => {
+                                    reflected_at = Some((*shard, *reflected));
+                                    break done;
+                                }
                                 Err(Unsettled::Later(task)) => {
                                     // All before it are sent: its turn has come. Those behind it are still put off.
                                     let job = ShardRequest::returned(*task, *access);
@@ -396,8 +408,11 @@ impl InFlight {
                 }
             }
         };
-        if let (Some(ticket), Some((shard, Some(index)))) = (&mut self.about.tracked, done.written) {
-            ticket.logged_at = Some((shard, index));
+        // A transaction with deferred replies passes here twice.
+        if let Some(ticket) = &mut self.about.tracked {
+            let logged_at = done.written.and_then(|(shard, index)| Some((shard, index?)));
+            ticket.logged_at = ticket.logged_at.or(logged_at);
+            ticket.reflected_at = ticket.reflected_at.or(reflected_at);
         }
         match done.written {
             Some((shard, Some(index))) => written.acknowledge(shard, index),

@@ -32,6 +32,7 @@ impl Connection {
     ) {
         if class != Class::Here {
             self.class = class;
+            self.memory.expire();
         }
         let metrics = self.session.metrics(&self.node.metrics, name);
         let silent = self.session.takes_silence();
@@ -51,6 +52,7 @@ impl Connection {
             args: Vec::new(),
             row: None,
             rejected: false,
+            is_unshown: false,
         };
         self.in_flight.push_back(InFlight { stage, about });
     }

@@ -1,13 +1,13 @@
 //! Checks and parses a command, in the same order as Redis: name, arity, permissions, slots, arguments.
 
 pub(super) mod databases;
+pub(super) mod memory;
 pub(super) mod permissions;
 
 use super::Connection;
 use super::pipeline::class::Class;
 use super::pipeline::in_flight::redirected;
 use super::transaction::imports;
-use crate::node::Node;
 use crate::routing::redirect::Redirect;
 use crate::session::Origin;
 use bytes::Bytes;
@@ -15,11 +15,11 @@ use databases::slot_without_keys;
 use weir_cluster::level::Feature;
 use weir_command::late::Late;
 use weir_command::request::pubsub::PubSubCall;
-use weir_command::table::{DENYOOM, Keys, PUBSUB, Row};
+use weir_command::table::{Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, error, table};
 use weir_shard::chunked;
 use weir_stream::delivery::DEAD_LETTER_CROSS_SLOT;
-use weir_stream::{Command, Database, Query, Reply, Slot, key_slot};
+use weir_stream::{Query, Reply, Slot, key_slot};
 
 /// A command that has been checked and parsed, and has not started yet.
 pub(super) struct Prepared {
@@ -36,6 +36,11 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// A command inside MULTI. It is parsed when it is queued.
+    pub(super) fn for_queue(row: &'static Row, args: Vec<Bytes>, slot: Option<Slot>) -> Prepared {
+        Prepared { row, request: Request::Ready(Reply::None), slot, bytes: 0, late: None, origin: None, args }
+    }
+
     /// Which commands this one may overlap. `part_max` is `command-part-max`.
     pub(super) fn class(&self, part_max: usize) -> Class {
         match &self.request {
@@ -122,13 +127,6 @@ impl Connection {
             other => other,
         })
     }
-
-    /// Whether `maxmemory` rejects the command. `request` is `None` if it did not parse.
-    pub(super) fn lacks_memory(&self, row: &Row, request: Option<&Request>) -> bool {
-        row.is(DENYOOM)
-            && (self.node.shards.out_of_memory(&self.node.settings)
-                || request.is_some_and(|request| stores_too_much(&self.node, self.database(), request)))
-    }
 }
 
 /// The slot that all keys share, or that of the first key if they `may_differ`.
@@ -146,24 +144,6 @@ fn slot_of(row: &Row, args: &[Bytes], may_differ: bool) -> Result<Option<Slot>, 
         }
     }
     Ok(slot)
-}
-
-/// Whether `request` is a SORT STORE whose patterns alone would take more than `maxmemory`. Apply cannot refuse it, so
-/// it is estimated beforehand from the local replica, if there is one.
-fn stores_too_much(node: &Node, database: Database, request: &Request) -> bool {
-    let Request::Write(command, _) = request else { return false };
-    let Command::Sort { from, sort, .. } = command.inner() else { return false };
-    let maxmemory = node.settings.maxmemory.size();
-    if maxmemory == 0 || sort.get.is_empty() && sort.by.is_none() {
-        return false;
-    }
-    let shard =
-        node.topology.view().shard_of(database.slot_of(from)).and_then(|shard| node.shards.get(shard.id));
-    shard.is_some_and(|shard| {
-        weir_env::in_place(|| {
-            shard.machine(Clone::clone).in_database(database).sort_exceeds(from, sort, maxmemory)
-        })
-    })
 }
 
 #[cfg(test)]

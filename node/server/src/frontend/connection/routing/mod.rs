@@ -13,7 +13,7 @@ use weir_command::error;
 use weir_command::table::Row;
 use weir_env::time::Instant;
 use weir_shard::chunked;
-use weir_stream::{Query, Slot};
+use weir_stream::{Cause, Query, Slot};
 
 impl Connection {
     /// Routes `request` and adds it to the pipeline. `finish` post-processes its reply.
@@ -27,6 +27,9 @@ impl Connection {
     ) {
         // Every command of a shard has a key, or it could not be routed.
         let Some(slot) = slot else { return self.answer(row.name, error("ERR command without a key")) };
+        if matches!(&request, ShardRequest::Write(command, _) if self.overdraws_follower(slot, command)) {
+            return self.push(row.name, Stage::Ready(Cause::OutOfMemory.into()), Class::Here, false, finish);
+        }
         let mut waits = request.park().is_some();
         let watched = match &request {
             ShardRequest::Read(query, ..) if let Query::Versions { keys } = query.inner() => keys.clone(),
@@ -65,11 +68,12 @@ impl Connection {
                         request.waits_the_same_later() && finish.is_none() && self.in_flight.is_empty();
                     let again = may_again.then(|| Box::new(request.clone()));
                     let backlog = self.session.client.backlog.clone();
+                    let reflected = shard.reflected_index();
                     let pending = match class {
                         Class::Mixed => request.pipeline(&shard, slot, backlog),
                         _ => request.submit(&shard, &self.session.client, Some(backlog)),
                     };
-                    (Stage::Shard { pending, shard: shard.id(), slot, access, again, park }, class)
+                    (Stage::Shard { pending, shard: shard.id(), slot, access, again, park, reflected }, class)
                 }
                 Some(Err(redirect)) => {
                     (waits, finish) = (false, None);

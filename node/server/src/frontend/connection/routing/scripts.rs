@@ -47,13 +47,13 @@ impl Connection {
 
     /// What a shard needs to know of a call.
     pub(crate) fn invocation(
-        &self,
+        &mut self,
         call: ScriptCall,
         slot: Option<Slot>,
         database: Database,
     ) -> Result<Arc<weir_script::Invocation>, Reply> {
         let source = call.text.source(&self.node)?;
-        let out_of_memory = self.node.shards.out_of_memory(&self.node.settings);
+        let out_of_memory = self.memory.is_exceeded;
         if out_of_memory && source.needs_memory() {
             return Err(error(OUT_OF_MEMORY));
         }
@@ -68,7 +68,7 @@ impl Connection {
             Some(slot) => slot.into(),
             None => Reach::Unknown,
         };
-        Ok(Arc::new(weir_script::Invocation {
+        let job = Arc::new(weir_script::Invocation {
             source,
             keys: call.keys,
             args: call.args,
@@ -77,7 +77,9 @@ impl Connection {
             reach,
             database: self.has_databases().then_some(database),
             out_of_memory,
-        }))
+        });
+        self.record_script(&job);
+        Ok(job)
     }
 }
 
@@ -155,9 +157,17 @@ async fn without_keys(
     };
     match node.env.spawn.compute("script", run).await {
         Ok((Err((End::Elsewhere(slot), _)), _)) => {
-            let job = Arc::new(weir_script::Invocation { reach: Reach::Slot(slot), ..job.again() });
-            send(node, client, Slot(slot), ShardRequest::Script(Runnable::Script(job), access), bytes, until)
-                .await
+            let placed = Arc::new(weir_script::Invocation { reach: Reach::Slot(slot), ..job.again() });
+            let _recording = node.scripts.recorder().follow(&job, &placed);
+            send(
+                node,
+                client,
+                Slot(slot),
+                ShardRequest::Script(Runnable::Script(placed), access),
+                bytes,
+                until,
+            )
+            .await
         }
         Ok((reply, messages)) => {
             node.scripts.publish(messages);

@@ -9,8 +9,9 @@ use crate::frontend::connection::pipeline::deferred::{Started, covers_all_nodes}
 use crate::frontend::connection::pipeline::in_flight::{Finish, Place, Stage, aborted_for_memory};
 use crate::frontend::connection::subscriptions::afterwards;
 use crate::handlers::cluster::Caller;
-use crate::handlers::{dispatch, info};
+use crate::handlers::{client, dispatch, info};
 use crate::session::{Queued, Transaction};
+use weir_command::request::client::ClientCall;
 use weir_command::table::{DENYOOM, Row};
 use weir_command::{Control, error};
 use weir_script::Step;
@@ -46,9 +47,7 @@ impl Connection {
             return self
                 .answer(row.name, self.crossed(transaction.database.is_some() || !conditions.is_empty()));
         }
-        if transaction.queued.iter().any(|(_, origin)| origin.row.is(DENYOOM))
-            && self.node.shards.out_of_memory(&self.node.settings)
-        {
+        if transaction.queued.iter().any(|(_, origin)| origin.row.is(DENYOOM)) && self.memory.is_exceeded {
             return self.answer(row.name, aborted_for_memory());
         }
         if transaction.broken {
@@ -66,11 +65,13 @@ impl Connection {
         let local_replies =
             ReplyMeter::new(reply_limit(self.node.settings.client_output_buffer_limit.size()));
         for (queued, origin) in transaction.queued {
-            self.monitor(origin.row, &origin.args);
             if let Err(refused) = self.still_may(&origin) {
                 places.push(Place::Known(refused));
                 continue;
             }
+            let selected =
+                if let Queued::Control(Control::Select(selected)) = &queued { *selected } else { database };
+            self.show_queued(&origin, selected);
             places.push(match imports.resolve(queued, &origin) {
                 Queued::Op(op) => {
                     steps.push(Step::Op(op.in_database(database)));
@@ -95,6 +96,11 @@ impl Connection {
                 }
                 Queued::Control(call) if plan.defers(&self.session, &call) => plan.defer(call),
                 Queued::Control(call) if covers_all_nodes(&self.session, &call) => afterwards(call),
+                Queued::Control(Control::Client(ClientCall::List(filter)))
+                    if self.node.clients.any_forwarded() =>
+                {
+                    Place::Then(Box::new(move |node, _| Started::Deferred(client::list_later(node, filter))))
+                }
                 Queued::Control(Control::Select(selected)) => {
                     database = selected;
                     Place::Then(Box::new(move |_, session| {

@@ -43,7 +43,7 @@ impl Connection {
             .and_then(Result::err);
         let commands_max = self.node.settings.multi_commands_max.size();
         let bytes_max = self.node.settings.client_query_buffer_limit.size();
-        let out_of_memory = self.lacks_memory(row, parsed.as_ref().ok());
+        let out_of_memory = self.lacks_memory(row);
         let spans_shards = parsed.is_err()
             && self.has_databases()
             && Standalone::needs_other_database(self.database(), row, &args);

@@ -4,7 +4,7 @@ mod reply;
 mod request;
 
 pub(crate) use reply::Value;
-pub(super) use reply::{REPLY_CODEC, Told, replace_lines};
+pub(super) use reply::{REPLY_CODEC, Told, Trailer, replace_lines};
 pub(super) use request::{Request, UNKNOWN_SCRIPT};
 
 use bytes::Bytes;

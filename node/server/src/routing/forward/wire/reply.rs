@@ -1,6 +1,6 @@
 //! The replies to forwarded work.
 
-use super::{decode, encode};
+use super::{decode, decode_start, encode};
 use crate::routing::forward::Tried;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use weir_command::reply::is_long;
 use weir_env::in_place;
+use weir_script::RecordedCall;
 use weir_shard::{Answer, ReplyCodec};
 use weir_stream::{Entries, EntryId, Query, Refusal, Reply, Slot};
 
@@ -28,6 +29,15 @@ pub(in crate::routing::forward) enum Told {
     TooLarge,
     NotLed,
     Resume(Box<Query>),
+}
+
+/// Follows the replies to a call. Versions before 0.1.3 neither send nor read it.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::routing::forward) struct Trailer {
+    /// A log index that all replies reflect.
+    pub(in crate::routing::forward) reflected: Option<u64>,
+    /// What each script of the call ran. Empty unless the leader is monitored.
+    pub(in crate::routing::forward) script_calls: Vec<Vec<RecordedCall>>,
 }
 
 /// A reply on its way between nodes.
@@ -60,16 +70,16 @@ pub(crate) enum Value {
 }
 
 impl Told {
-    pub(in crate::routing::forward) fn encode(all: Vec<Tried>) -> Bytes {
+    pub(in crate::routing::forward) fn encode(all: Vec<Tried>, trailer: &Trailer) -> Bytes {
         let long = all
             .iter()
             .any(|tried| matches!(tried, Tried::Answered(Answer::Reply { reply, .. }) if is_long(reply)));
-        let work = || encode(&all.into_iter().map(Told::from).collect::<Vec<_>>());
+        let work = || encode(&(all.into_iter().map(Told::from).collect::<Vec<_>>(), trailer));
         if long { in_place(work) } else { work() }
     }
 
-    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Vec<Told>, String> {
-        decode(bytes)
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<(Vec<Told>, Trailer), String> {
+        decode_start(bytes).map(|(told, rest)| (told, postcard::from_bytes(rest).unwrap_or_default()))
     }
 }
 
@@ -216,6 +226,16 @@ mod tests {
     }
 
     #[test]
+    fn versions_with_and_without_the_trailer_read_each_other() {
+        let trailer = Trailer { reflected: Some(7), script_calls: vec![Vec::new()] };
+        let new = Told::encode(vec![Tried::Moved], &trailer);
+        assert_eq!(Told::decode(&new).unwrap().1, trailer);
+        assert!(matches!(decode::<Vec<Told>>(&new).unwrap()[..], [Told::Moved]));
+        let (told, absent) = Told::decode(&encode(&vec![Told::Moved])).unwrap();
+        assert_eq!((told.len(), absent), (1, Trailer::default()));
+    }
+
+    #[test]
     fn every_kind_of_answer_reads_back() {
         let mut entries = Entries::new();
         entries.push(EntryId::new(1, 2), [&b"f"[..], b"v"].into_iter());
@@ -240,12 +260,15 @@ mod tests {
             weir_stream::Cause::OutOfMemory.into(),
             Reply::Error(Refusal::NotOwned(Slot(7))),
         ];
-        let told = Told::encode(vec![
-            Tried::Answered(Answer::Reply { reply: Reply::Array(replies.clone()), index: 9 }),
-            Tried::Answered(Answer::Busy),
-            Tried::NotReached,
-        ]);
-        let mut back: Vec<Tried> = Told::decode(&told).unwrap().into_iter().map(Tried::from).collect();
+        let told = Told::encode(
+            vec![
+                Tried::Answered(Answer::Reply { reply: Reply::Array(replies.clone()), index: 9 }),
+                Tried::Answered(Answer::Busy),
+                Tried::NotReached,
+            ],
+            &Trailer::default(),
+        );
+        let mut back: Vec<Tried> = Told::decode(&told).unwrap().0.into_iter().map(Tried::from).collect();
         assert!(matches!(back.pop(), Some(Tried::NotReached)));
         assert!(matches!(back.pop(), Some(Tried::Answered(Answer::Busy))));
         let Some(Tried::Answered(Answer::Reply { reply, index: 9 })) = back.pop() else { panic!() };

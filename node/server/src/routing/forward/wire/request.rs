@@ -144,7 +144,7 @@ impl Request {
         Request { tracking, ..self }
     }
 
-    /// `full`: this node has no memory left.
+    /// `full`: the calling node has no memory left.
     ///
     /// # Errors
     /// It names a user that is unknown here, or a script that makes no sense. Nothing was done.

@@ -1,0 +1,128 @@
+//! Checks commands against this node's `maxmemory`.
+//!
+//! The local state lacks the connection's writes in flight, and on a follower also some acknowledged writes. Any of them may
+//! free memory, so a command is refused only after they have been applied here.
+
+use super::Prepared;
+use crate::frontend::connection::Connection;
+use crate::frontend::connection::pipeline::class::Class;
+use crate::session::Queued;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use weir_command::table::{DENYOOM, Row};
+use weir_command::{Control, Request};
+use weir_shard::ShardHandle;
+use weir_stream::{Command, Element, Op, Slot};
+
+/// What a connection knows about the node's memory.
+#[derive(Default)]
+pub(crate) struct MemoryCheck {
+    /// The result for the command that is about to be started or queued.
+    pub(crate) is_exceeded: bool,
+    /// All followers were told to catch up after the connection's last input and its last write.
+    is_current: bool,
+    /// Completes when they have.
+    catching_up: Option<oneshot::Receiver<()>>,
+}
+
+impl MemoryCheck {
+    /// The next command may come after writes that the local replicas have not applied.
+    pub(crate) fn expire(&mut self) {
+        self.is_current = false;
+    }
+}
+
+impl Connection {
+    /// Whether `maxmemory` rejects the command that has just been checked.
+    pub(crate) fn lacks_memory(&self, row: &Row) -> bool {
+        row.is(DENYOOM) && self.memory.is_exceeded
+    }
+
+    /// Checks the memory for a command that is about to start. Returns `true` if it has to be held and checked again.
+    pub(in crate::frontend::connection) fn awaits_memory(&mut self, command: &Prepared) -> bool {
+        let may_add_data = command.row.is(DENYOOM)
+            || matches!(command.request, Request::Script(_) | Request::Control(Control::Exec));
+        self.memory.is_exceeded = may_add_data && self.node.shards.out_of_memory(&self.node.settings);
+        let sorted_at = self.pattern_sort_slot(command).and_then(|slot| self.follower_of(slot));
+        if !self.memory.is_exceeded && sorted_at.is_none() {
+            if self.memory.catching_up.take().is_some() {
+                self.memory.expire();
+            }
+            return false;
+        }
+        if self.class != Class::Idle {
+            return true;
+        }
+        if let Some(catching_up) = &mut self.memory.catching_up {
+            if catching_up.try_recv() == Err(TryRecvError::Empty) {
+                return true;
+            }
+            self.memory.catching_up = None;
+            return false;
+        }
+        let followers = match self.memory.is_exceeded {
+            _ if self.memory.is_current => return false,
+            true => self.node.router.followers(),
+            false => Vec::from_iter(sorted_at),
+        };
+        self.memory.is_current = self.memory.is_exceeded;
+        if followers.is_empty() {
+            return false;
+        }
+        self.start_catching_up(followers);
+        true
+    }
+
+    /// Whether a SORT in `command` would store too much for this node's follower. The leader checks only its own limit.
+    pub(crate) fn overdraws_follower(&self, slot: Slot, command: &Command) -> bool {
+        self.checks_for_follower()
+            && sorts_by_pattern(command)
+            && self
+                .follower_of(slot)
+                .is_some_and(|shard| weir_env::in_place(|| shard.is_overdrawn_by(command)))
+    }
+
+    fn start_catching_up(&mut self, followers: Vec<ShardHandle>) {
+        let (done, catching_up) = oneshot::channel();
+        let (router, client) = (self.node.router.clone(), self.session.client.clone());
+        let task = async move {
+            router.catch_up(followers).await;
+            let _ = done.send(());
+            client.wake();
+        };
+        self.node.env.spawn.spawn("memory check", Box::pin(task));
+        self.memory.catching_up = Some(catching_up);
+    }
+
+    /// The slot of `command`, if [`Connection::overdraws_follower`] will estimate its size.
+    fn pattern_sort_slot(&self, command: &Prepared) -> Option<Slot> {
+        match &command.request {
+            _ if !self.checks_for_follower() => None,
+            Request::Write(write, _) if sorts_by_pattern(write) => command.slot,
+            Request::Control(Control::Exec) => {
+                let transaction = self.session.transaction.as_ref()?;
+                let sorts = |queued: &Queued| matches!(queued, Queued::Op(Op::Command(write)) if sorts_by_pattern(write));
+                transaction.slot.filter(|_| transaction.queued.iter().any(|(queued, _)| sorts(queued)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Only the plain port accepts writes for a shard that this node follows.
+    fn checks_for_follower(&self) -> bool {
+        self.lane.is_some() && self.node.settings.maxmemory.on()
+    }
+
+    fn follower_of(&self, slot: Slot) -> Option<ShardHandle> {
+        let id = self.node.topology.view().shard_of(slot)?.id;
+        self.node.shards.get(id).filter(|shard| !shard.serving())
+    }
+}
+
+/// Whether `command` has a SORT STORE that copies the values of other keys, which can be of any size.
+fn sorts_by_pattern(command: &Command) -> bool {
+    let mut sorts = false;
+    command.walk(&mut |element, _| {
+        sorts |= matches!(element, Element::Command(Command::Sort { sort, .. }) if sort.copies_values());
+    });
+    sorts
+}

@@ -1,0 +1,64 @@
+//! `maxmemory` is checked against a state that includes the client's earlier writes.
+
+use weir_harness::connection::Connection;
+use weir_harness::testing::*;
+
+const SORT: &str = "SORT @l BY nosort GET @w_* STORE @d";
+const GROW: &str = "SETRANGE @w_1 99999 x";
+
+/// Sends the commands, which `;` separates, in one write. Returns the last reply.
+async fn pipeline(client: &mut Connection, tag: &str, commands: &str) -> String {
+    let text = commands.replace('@', tag).replace("; ", "\r\n") + "\r\n";
+    client.send_raw(text.as_bytes()).await.unwrap();
+    let mut reply = String::new();
+    for _ in commands.split("; ") {
+        reply = receive(client).await;
+    }
+    reply
+}
+
+#[tokio::test]
+async fn memory_that_earlier_writes_free_is_available_at_once() {
+    let cluster = start(3, &format!("{PLAIN} --maxmemory 20mb")).await;
+    let tag = format!("{{{}}}", key_led_by(&cluster, 0).await);
+    let mut leader = connect(&cluster, 0).await;
+    assert_eq!(pipeline(&mut leader, &tag, &format!("RPUSH @l{}", " 1".repeat(1000))).await, "1000");
+    let script = "EVAL \"return redis.call(unpack(ARGV))\" 1 @l";
+    for port in [cluster.port(0), cluster.plain_port(0), cluster.plain_port(1)] {
+        let mut client = connect_to(port).await;
+        for (commands, reply) in [
+            (format!("SET @w_1 x; {SORT}"), "1000"),
+            (format!("MULTI; SET @w_1 x; {SORT}; EXEC"), "[OK, 1000]"),
+            (format!("SET @w_1 x; MULTI; {SORT}; EXEC"), "[1000]"),
+            (format!("SET @w_1 x; {script} {SORT}"), "1000"),
+        ] {
+            assert_has(&pipeline(&mut client, &tag, &format!("{GROW}; {SORT}")).await, "-OOM");
+            assert_eq!(pipeline(&mut client, &tag, &commands).await, reply, "{commands}");
+        }
+        // The result is 30 MB: within the overdraft of a transaction, but alone above the limit.
+        let too_large = format!("SET @w_1 x; MULTI; SETRANGE @w_1 29999 x; {SORT}; EXEC");
+        assert_has(&pipeline(&mut client, &tag, &too_large).await, "OOM");
+
+        assert_eq!(pipeline(&mut client, &tag, "SETRANGE @base 15000000 x").await, "15000001");
+        for (commands, reply) in [
+            ("DEL @big; SET @k v".to_owned(), "OK"),
+            ("DEL @big; SETRANGE @k 99999 v".to_owned(), "100000"),
+            ("DEL @big; MULTI; SET @k v; EXEC".to_owned(), "[OK]"),
+            (format!("DEL @big; {script} SET @k v"), "OK"),
+        ] {
+            assert_has(&pipeline(&mut client, &tag, "SETRANGE @big 6000000 x; SET @k v").await, "-OOM");
+            assert_eq!(pipeline(&mut client, &tag, &commands).await, reply, "{commands}");
+        }
+        // Another client's acknowledged write counts too.
+        assert_has(&pipeline(&mut client, &tag, "SETRANGE @big 6000000 x; SET @k v").await, "-OOM");
+        assert_eq!(pipeline(&mut leader, &tag, "DEL @big @base").await, "2");
+        assert_eq!(pipeline(&mut client, &tag, "SET @k v").await, "OK");
+    }
+
+    // A follower enforces its own limit where the leader has none.
+    assert_eq!(ask(&mut leader, "CONFIG SET maxmemory 0").await, "OK");
+    let mut client = plain(&cluster, 1).await;
+    for commands in [format!("{GROW}; {SORT}"), format!("SET @w_1 x; MULTI; {GROW}; {SORT}; EXEC")] {
+        assert_has(&pipeline(&mut client, &tag, &commands).await, "OOM");
+    }
+}
