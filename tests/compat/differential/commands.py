@@ -325,6 +325,10 @@ class Commands:
             ("TTL", key), ("PTTL", key), ("EXPIRETIME", key), ("PEXPIRETIME", key), ("PERSIST", key)))
 
     def dump(self):
+        if not self.queueing and self.since >= (7, 2) and self.random.random() < 0.2:
+            key, to, group = self.key(), self.key(), self.group()
+            self.waiting = [["XINFO", "CONSUMERS", to, group], ["CROSS", key, to], ["XGROUP", "CREATECONSUMER", key, group, "never"]]
+            return ["XGROUP", "CREATE", key, group, "0", "MKSTREAM"]
         cross = ("DUMP", self.key()) if self.queueing else ("CROSS", self.key(), self.key())
         return list(self.one_of(("DUMP", self.key()), cross, ("RESTORE", self.key(), 0, "garbage"),
                                 ("RESTORE", self.key(), -1, "x"), ("RESTORE", self.key(), 0, "x", self.one_of("REPLACE", "FREQ", "IDLETIME"))))
