@@ -38,12 +38,12 @@ impl Hold {
         Self::draw(cut, ms, rng)
     }
 
-    /// A hold of `ms` on the links of `cut`. Most come with a pause that ends about when the first messages arrive.
+    /// A hold of `ms` on the links of `cut`. Most come with a pause that ends shortly before the first messages arrive.
     pub(crate) fn draw(cut: Cut, ms: u64, rng: &mut StdRng) -> Self {
         let delay_ms = ms * rng.random_range(50..=90) / 100;
         let pause = rng.random_ratio(2, 3).then(|| {
             let from_ms = rng.random_range(0..=(delay_ms / 2).min(200));
-            let until_ms = (delay_ms + 10).saturating_sub(rng.random_range(0..30)).clamp(from_ms, ms);
+            let until_ms = (delay_ms + 10).saturating_sub(rng.random_range(0..60)).clamp(from_ms, ms);
             Pause { from_ms, until_ms }
         });
         Self { cut, delay_ms, ms, pause }

@@ -24,6 +24,7 @@ impl Bug {
                 Scenario::Wait
             }
             ServerBug::NoReadIndex
+            | ServerBug::LateAckConfirmsLeader
             | ServerBug::UnconfirmedPoll
             | ServerBug::ForgetSeenTime
             | ServerBug::DoneThoughOverwritten => Scenario::Partition,
@@ -124,7 +125,9 @@ impl Bug {
                 "block_files_are_intact",
             ],
             ServerBug::ReplyBeforeCommit => &LOST,
-            ServerBug::DoneThoughOverwritten | ServerBug::LeaderRestore => &[
+            // openraft asserts that no leader is built twice for one term.
+            ServerBug::LeaderRestore => &["nothing_panics", "log_matching", "adds_are_kept"],
+            ServerBug::DoneThoughOverwritten => &[
                 "adds_are_kept",
                 "equal_state_at_equal_index",
                 "log_matching",
@@ -140,6 +143,7 @@ impl Bug {
             ServerBug::WaitCountsSelf => &["waits_are_honest", "wait_is_on_disk"],
             ServerBug::WaitCountsUnsynced => &["wait_is_on_disk", "waits_are_honest"],
             ServerBug::NoReadIndex => &["reads_are_fresh", "linearizable"],
+            ServerBug::LateAckConfirmsLeader => &["reads_are_fresh", "linearizable", "polls_are_fresh"],
             ServerBug::SnapshotWithoutPending => &[
                 "equal_state_at_equal_index",
                 "nothing_skipped",

@@ -12,12 +12,13 @@ use crate::{
 
 /// Runs that may be spent.
 const TRIES_MAX: usize = 160;
-const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 23] = [
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 24] = [
     |crowd| &mut crowd.drills,
     |crowd| &mut crowd.restorers,
     |crowd| &mut crowd.tenants,
     |crowd| &mut crowd.cachers,
     |crowd| &mut crowd.pollers,
+    |crowd| &mut crowd.cross_checkers,
     |crowd| &mut crowd.configurers,
     |crowd| &mut crowd.deduplicators,
     |crowd| &mut crowd.leaseholders,

@@ -61,6 +61,7 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
         queue_database: *pick(rng, &[0, QUEUE_DATABASE]),
         drills: 1,
         cachers: 1,
+        cross_checkers: 2,
         plain: rng.random(),
         ..light
     };

@@ -12,6 +12,7 @@ use crate::{
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.readers = 4;
     plan.crowd.pollers = 4;
+    plan.crowd.cross_checkers = 3;
     if rng.random_bool(0.2) {
         plan.nodes = 5;
     }

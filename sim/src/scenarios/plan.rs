@@ -87,6 +87,7 @@ impl Plan {
                 configurers: 0,
                 cachers: 0,
                 pollers: 0,
+                cross_checkers: 0,
                 pipeliners: 0,
                 false_wakers: 0,
                 trimmers: 0,

@@ -79,6 +79,9 @@ pub(crate) struct Crowd {
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,
+    /// XADD at any node, then XREVRANGE at every node, each on one stream.
+    #[serde(default)]
+    pub(crate) cross_checkers: usize,
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,

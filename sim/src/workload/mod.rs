@@ -8,6 +8,7 @@ pub(crate) mod client;
 pub(crate) mod collections;
 mod configurer;
 mod consumer;
+mod cross_checker;
 mod crowd;
 mod deduplicator;
 mod driller;
@@ -253,6 +254,10 @@ impl Stage {
         if crowd.keyed_workers > 0 {
             let consumers = (0..crowd.keyed_workers).map(|_| worker()).collect();
             workers.push(spawn_local(keyed::run(worker(), consumers)));
+        }
+        for number in 0..crowd.cross_checkers {
+            let key = number * self.keys.len() / crowd.cross_checkers;
+            workers.push(spawn_local(cross_checker::run(worker(), key)));
         }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {

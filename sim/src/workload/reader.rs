@@ -30,7 +30,7 @@ pub(super) async fn run(mut me: Worker, follower: bool) {
                 (from.next(), words(&command))
             }
             1 => (from.next(), words(&["XRANGE", &name, &from.next().to_string(), "+", "COUNT", "60"])),
-            _ => (Id::ZERO, words(&["XREVRANGE", &name, "+", "-", "COUNT", "20"])),
+            _ => (Id::ZERO, latest(&name)),
         };
         let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
@@ -45,8 +45,13 @@ pub(super) async fn run(mut me: Worker, follower: bool) {
     }
 }
 
+/// A read of the newest entries.
+pub(super) fn latest(stream: &str) -> Vec<String> {
+    words(&["XREVRANGE", stream, "+", "-", "COUNT", &COUNT_BACK.to_string()])
+}
+
 /// What a reply that may have been cut by COUNT covers.
-fn covered(low: Id, follower: bool, command: &[String], fate: &Fate) -> What {
+pub(super) fn covered(low: Id, follower: bool, command: &[String], fate: &Fate) -> What {
     let whole = What::Read { from: low, to: Id::MAX, follower };
     let Fate::Done(reply) = fate else { return whole };
     let Ok(Outcome::Entries(entries)) = read_outcome(&whole, reply) else { return whole };
