@@ -122,6 +122,10 @@ async fn a_node_that_is_cut_off_sends_its_clients_to_the_majority() {
     conditions.cut(leader, other);
     conditions.cut(leader, third);
     events_until(&mut subscriber, "+sdown master").await;
+    assert_closed(&mut application, "the application's connection").await;
+    // rueidis asks another sentinel only when its subscription breaks.
+    let drained = async { while subscriber.receive().await.is_ok() {} };
+    tokio::time::timeout(PATIENCE, drained).await.expect("the subscription ends");
     // Lettuce tries the next sentinel only if the handshake fails, and Predis and redis-py only after a connection error.
     for command in [
         "HELLO 3",
@@ -138,7 +142,6 @@ async fn a_node_that_is_cut_off_sends_its_clients_to_the_majority() {
     let mut operator = connect_to(port).await;
     assert_has(&ask(&mut operator, "SENTINEL CKQUORUM mymaster").await, "-NOQUORUM");
     script(&mut operator, "SENTINEL GET-MASTER-ADDR-BY-NAME other => nil").await;
-    assert_closed(&mut application, "the application's connection").await;
     script_eventually(&mut plain(&cluster, other).await, "GET k => kept").await;
 
     conditions.set_links(Default::default());

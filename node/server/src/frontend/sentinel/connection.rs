@@ -26,6 +26,9 @@ use weir_stream::{Reply, glob};
 
 const SUBSCRIPTIONS_MAX: usize = 64;
 const CHANNEL_BYTES_MAX: usize = 1024;
+/// The pause before a connection is closed instead of a reply. If phpredis finds it closed before it starts to read, it
+/// reconnects without resending the command, and waits for a minute.
+const CLOSE_DELAY: Duration = Duration::from_millis(100);
 /// The commands besides SENTINEL.
 const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setname client|tracking hello info \
                         ping psubscribe punsubscribe quit role subscribe unsubscribe";
@@ -45,11 +48,13 @@ impl Connection {
         Connection { node, session, state, published }
     }
 
-    pub(super) async fn serve(mut self, stream: BoxStream) {
+    /// Ends when the client leaves or is killed, or when `cut_off` signals.
+    pub(super) async fn serve(mut self, stream: BoxStream, mut cut_off: watch::Receiver<()>) {
         let client = self.session.client.clone();
         tokio::select! {
             biased;
             () = poll_fn(|cx| if client.poll_killed(cx) { Poll::Ready(()) } else { Poll::Pending }) => {}
+            Ok(()) = cut_off.changed() => {}
             _ = self.converse(stream) => {}
         }
     }
@@ -63,7 +68,10 @@ impl Connection {
             let reply = match decoder.next(&mut input) {
                 Ok(Some(args)) => match self.execute(&args) {
                     Some(reply) => reply,
-                    None => break,
+                    None => {
+                        sleep(CLOSE_DELAY).await;
+                        break;
+                    }
                 },
                 Ok(None) => tokio::select! {
                     biased;

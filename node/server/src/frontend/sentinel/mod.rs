@@ -19,14 +19,14 @@ use weir_env::{BoxFuture, Listener};
 
 /// Accepts connections for as long as it is polled.
 pub(crate) async fn serve(node: Arc<Node>, listener: Box<dyn Listener>) {
-    let state = watch::Sender::default();
+    let (state, cut_off) = (watch::Sender::default(), watch::Sender::new(()));
     let start = |stream, session| -> BoxFuture<'static, ()> {
-        Box::pin(Connection::new(node.clone(), session, state.subscribe()).serve(stream))
+        Box::pin(Connection::new(node.clone(), session, state.subscribe()).serve(stream, cut_off.subscribe()))
     };
     let kind = if node.config.plain_port_tls { Kind::Tls } else { Kind::Plain };
     futures_util::join!(
         monitor::follow_topology(&node, &state),
-        monitor::disconnect_when_cut_off(&node, state.subscribe()),
+        monitor::disconnect_when_cut_off(&node, state.subscribe(), &cut_off),
         accept(&node, listener, kind, &start)
     );
 }

@@ -39,17 +39,20 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
     }
 }
 
-/// Closes the applications' connections to the plain port once per loss of the majority. Their commands could only fail
-/// here, and most clients ask the sentinels again only when a connection breaks.
-pub(super) async fn disconnect_when_cut_off(node: &Node, mut state: watch::Receiver<Arc<State>>) {
+/// Closes the connections to the plain and Sentinel ports once per loss of the majority. Their commands could only fail
+/// here, their subscriptions would miss the failover, and most clients ask the sentinels again only when a connection breaks.
+pub(super) async fn disconnect_when_cut_off(
+    node: &Node,
+    mut state: watch::Receiver<Arc<State>>,
+    cut_off: &watch::Sender<()>,
+) {
     while state.wait_for(|state| state.is_master_down).await.is_ok() {
         let has_recovered = timeout(CUT_OFF_GRACE, recovery(&mut state)).await.is_ok();
         // A standby that has lost its primary still serves reads.
         if !has_recovered && !node.topology.map().pairing.is_secondary() {
-            tracing::warn!(
-                "cut off from the majority; closing plain-port connections so that Sentinel clients move"
-            );
+            tracing::warn!("cut off from the majority; closing connections so that Sentinel clients move");
             node.clients.kill_plain_port_applications();
+            cut_off.send_replace(());
         }
         recovery(&mut state).await;
     }
