@@ -4,6 +4,7 @@ use crate::services::ChangeSink;
 use crate::state::Core;
 use std::collections::BTreeMap;
 use weir_env::planted::{Bug, planted};
+use weir_stream::transfer::Transfer;
 use weir_stream::{Command, Element, Key, Touched};
 
 pub(super) struct Changes<'a> {
@@ -28,8 +29,10 @@ impl<'a> Changes<'a> {
     }
 
     pub(super) fn add(&mut self, position: usize, command: &Command, touched: Option<Vec<Touched>>) {
-        self.may_move_slots |=
-            matches!(command.inner(), Command::Transfer(_) | Command::SetOwnedSlots { .. });
+        self.may_move_slots |= match command.inner() {
+            Command::Transfer(step) => !matches!(step, Transfer::Flush | Transfer::FlushAll),
+            other => matches!(other, Command::SetOwnedSlots { .. }),
+        };
         let (Some(keys), Some(touched)) = (&mut self.keys, touched) else {
             self.keys = None;
             return;
