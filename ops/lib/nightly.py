@@ -63,7 +63,7 @@ def steps(first_seed: int) -> list[Step]:
              "just chaos --nodes 5 --rounds 10 --seed $RANDOM",
              "just chaos --membership --rounds 12 --seed $RANDOM",
              "just chaos --rounds 8 --seed 3 --planted all"),
-        step("late", 20, "late replies cause no stale read in 300 trials, with the release build", "just build",
+        step("late", 30, "late replies cause no stale read in 300 trials, with the release build", "just build",
              'WEIR_BIN="$PWD/target/release/weir" WEIR_LATE_REPLY_TRIALS=300 '
              "cargo test --workspace --test cluster late_replies:: -- --nocapture"),
         step("failovers", 15, "histories, exactly-once appends and retries, with the release build",

@@ -20,10 +20,10 @@ use weir_harness::process::Cluster;
 /// How long the replies of a slow link are held, step by step. Each step is within the heartbeat timeout that the
 /// steps before it have extended.
 const SLOW_LINK_MS: [u64; 5] = [150, 150, 150, 300, 300];
-/// The time that the followers get for their replies. It is shorter than an election.
-const REPLY_TIME: Duration = Duration::from_millis(150);
+/// Further steps, after which the leader outlasts even an election that takes seconds.
+const SLOWER_LINK_MS: [u64; 4] = [700, 700, 1_500, 1_500];
 /// The time that the old leader gets to show its state, before it hears of the new term.
-const PROBE_TIME: Duration = Duration::from_millis(500);
+const PROBE_TIME: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A command that needs a quorum round. A trial has one, because its replies can confirm only one round.
@@ -63,16 +63,26 @@ pub struct Schedule {
     pub pause_after: Duration,
     /// Between two late replies.
     pub gap: Duration,
+    /// Allows for a busy machine, and takes five seconds longer.
+    pub is_patient: bool,
 }
 
 /// What a trial showed.
 #[derive(Debug)]
 pub struct Trial {
-    /// The old leader still accepted reads when it resumed, and then counted the late replies of two followers.
-    /// An unrelated election or a stall of the machine can prevent that.
-    pub is_conclusive: bool,
+    /// The old leader still accepted reads when it resumed.
+    pub was_serving: bool,
+    /// It then acknowledged its write, and counted the late replies of two followers.
+    pub is_replicated: bool,
     /// The read and its reply, if it missed an acknowledged write.
     pub stale: Option<String>,
+}
+
+impl Trial {
+    /// Whether the schedule ran as planned. A transfer to the preferred leader or a stall of the machine can prevent that.
+    pub fn is_conclusive(&self) -> bool {
+        self.was_serving && self.is_replicated
+    }
 }
 
 /// A command on a connection of its own, whose reply is read later.
@@ -105,39 +115,44 @@ impl Schedule {
         let mut read = Request::prepare(&address, 2, command).await?;
         let is_reply = move |direction: Direction| direction.to == leader && direction.is_reply;
         let fast = followers[0];
-        slow_down(gates, move |direction| is_reply(direction) && direction.from != fast).await;
+        slow_down(gates, self.is_patient, move |direction| is_reply(direction) && direction.from != fast)
+            .await;
 
         gates.hold(move |direction| direction.to == leader);
         write.send(log).await?;
-        sleep(self.pause_after).await;
+        sleep(self.pause_after * if self.is_patient { 5 } else { 1 }).await;
         cluster.pause(leader)?;
-        sleep(REPLY_TIME).await;
-        let late_replies = gates.backlog(is_reply);
 
         let seeds: Vec<String> = followers.iter().map(|&node| cluster.address(node)).collect();
         write_at_any(&mut client, &seeds, &format!("SET {string} new")).await?;
         write_at_any(&mut client, &seeds, &format!("XADD {stream} * v new")).await?;
 
+        // The paused node has sent no request since, so these are all replies from its own term.
+        let late_replies = gates.backlog(is_reply);
         read.send(log).await?;
         cluster.resume(leader)?;
         let was_serving = show(&observer.call(&["INFO", "weir"], PATIENCE).await?).contains("serving=1");
         late_replies.release_by_chunk(self.gap).await;
-        let is_conclusive = was_serving && write.is_replicated_twice(log).await;
+        let is_replicated = write.is_replicated_twice(log).await;
         gates.open();
 
         let is_stale =
             matches!(read.receive(log, PATIENCE).await, Fate::Done(reply) if show(&reply) == stale_reply);
         let stale = is_stale.then(|| format!("{} => {stale_reply}", read.command));
         client.clean_up(&keys).await?;
-        Ok(Trial { is_conclusive, stale })
+        Ok(Trial { was_serving, is_replicated, stale })
     }
 }
 
 /// Makes the leader measure a slow link, so that it waits longer for a quorum than its followers wait for it. Otherwise
 /// it stops serving right after the pause, and only a read that wins the race with that timer gets a quorum round.
-async fn slow_down(gates: &Gates, select: impl Fn(Direction) -> bool + Copy + Send + 'static) {
+async fn slow_down(
+    gates: &Gates,
+    is_patient: bool,
+    select: impl Fn(Direction) -> bool + Copy + Send + 'static,
+) {
     gates.hold(select);
-    for ms in SLOW_LINK_MS {
+    for ms in SLOW_LINK_MS.into_iter().chain(SLOWER_LINK_MS.into_iter().filter(|_| is_patient)) {
         sleep(Duration::from_millis(ms)).await;
         gates.backlog(select).release();
     }

@@ -72,13 +72,15 @@ pub(super) async fn hold_around(
 /// Runs the schedule of [`crate::late_replies`] with random timing. Porcupine judges its calls.
 pub(super) async fn late_replies(world: &mut World, rng: &mut StdRng) -> Result<String> {
     let gates = world.gate_links().await?;
-    let mut conclusive = 0;
+    let (mut conclusive, mut is_patient) = (0, false);
     for _ in 0..TRIALS {
         let read = Read::ALL[rng.random_range(0..Read::ALL.len())];
-        let schedule = Schedule { read, pause_after: millis(60..120, rng), gap: millis(5..20, rng) };
+        let schedule =
+            Schedule { read, pause_after: millis(60..120, rng), gap: millis(5..20, rng), is_patient };
         let tag = format!("late:{}", rng.random::<u32>());
         let trial = schedule.run(&mut world.cluster, &gates, &world.calls, &tag).await?;
-        conclusive += usize::from(trial.is_conclusive);
+        conclusive += usize::from(trial.is_conclusive());
+        is_patient = !trial.is_conclusive();
     }
     Ok(format!("{conclusive} of {TRIALS} conclusive"))
 }

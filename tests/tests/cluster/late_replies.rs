@@ -18,14 +18,26 @@ async fn late_replies_do_not_let_a_deposed_leader_serve_reads() {
     cluster.start_all().await.unwrap();
 
     let (mut trials, mut conclusive, mut stale) = (0, 0, Vec::new());
+    let mut misses_in_a_row = 0;
     while conclusive < wanted && trials < 3 * wanted + 40 {
         let tag = format!("trial{trials}");
         let read = Read::ALL[conclusive % Read::ALL.len()];
-        let schedule =
-            Schedule { read, pause_after: Duration::from_millis(90), gap: Duration::from_millis(12) };
+        let is_patient = misses_in_a_row >= 2;
+        let schedule = Schedule {
+            read,
+            pause_after: Duration::from_millis(90),
+            gap: Duration::from_millis(12),
+            is_patient,
+        };
         let trial = schedule.run(&mut cluster, conditions.gates(), &Log::default(), &tag).await.unwrap();
         trials += 1;
-        conclusive += usize::from(trial.is_conclusive);
+        if trial.is_conclusive() {
+            conclusive += 1;
+            misses_in_a_row = 0;
+        } else {
+            misses_in_a_row += 1;
+            println!("inconclusive: {schedule:?}, {trial:?}");
+        }
         stale.extend(trial.stale);
     }
 
