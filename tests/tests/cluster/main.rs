@@ -34,6 +34,7 @@ mod imports;
 mod inspecting;
 mod integrity;
 mod joining;
+mod late_heartbeats;
 mod late_replies;
 mod life;
 mod listing;
