@@ -10,6 +10,7 @@ import random
 import signal
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -116,8 +117,8 @@ class Region(Cluster):
         self.far_addresses = [link.expose(self.port(number)) for number in range(1, NODES + 1)]
         self.sentinels = [self.port(number) + SENTINEL for number in range(1, NODES + 1)]
 
-    def spawn(self, number: int, *flags: str) -> None:
-        super().spawn(number, "--sentinel-port", str(self.port(number) + SENTINEL), *flags)
+    def spawn(self, number: int, *flags: str, launcher: Sequence[str] = ()) -> None:
+        super().spawn(number, "--sentinel-port", str(self.port(number) + SENTINEL), *flags, launcher=launcher)
 
     def client(self) -> Redis:
         return Redis(host="127.0.0.1", port=self.port(1) + PLAIN, protocol=2)
