@@ -1,7 +1,7 @@
 # Prometheus alerting rules for Weir. Each alert has a section in docs/runbooks.md.
 # Rules use the `_ms` metrics where both units exist, so that they also cover nodes that run release 0.1.0.
-# Rules that combine the nodes of a cluster identify it by the target labels job, cluster, namespace and service, of which
-# any may be missing. All other target labels, such as pod, may differ between its nodes.
+# Rules that combine the nodes of a cluster ignore the target labels instance, pod, container, endpoint, node, host and zone.
+# If another target label differs between your nodes, add it to each `without` that has these.
 groups:
   - name: weir
     rules:
@@ -210,14 +210,18 @@ groups:
 
       # --- Standby
       - alert: WeirStandbyBehind
-        expr: min by (job, cluster, namespace, service) (weir_standby_lag_seconds) > scalar(weir:threshold:standby_lag_seconds)
+        expr: |
+          min without (instance, pod, container, endpoint, node, host, zone) (weir_standby_lag_seconds)
+            > scalar(weir:threshold:standby_lag_seconds)
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind, which would be lost with the primary; see weir standby status"
           runbook_url: docs/runbooks.md#weirstandbybehind
       - alert: WeirStandbyRoleUnfinished
-        expr: max by (job, cluster, namespace, service, role) (weir_standby_role{role=~"joining|promoting|yielding|replaced"}) == 1
+        expr: |
+          max without (instance, pod, container, endpoint, node, host, zone)
+            (weir_standby_role{role=~"joining|promoting|yielding|replaced"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -346,8 +350,8 @@ groups:
       # The counter is replicated, so it is compared across a change of leader.
       - alert: WeirEntriesDropped
         expr: |
-          max by (job, cluster, namespace, service, db, stream, stream_hash, group, group_hash) (weir_group_dropped_total)
-            - min by (job, cluster, namespace, service, db, stream, stream_hash, group, group_hash)
+          max without (instance, pod, container, endpoint, node, host, zone, shard) (weir_group_dropped_total)
+            - min without (instance, pod, container, endpoint, node, host, zone, shard)
               (min_over_time(weir_group_dropped_total[15m])) > 0
         labels: { severity: critical }
         annotations:

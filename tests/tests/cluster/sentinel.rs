@@ -109,6 +109,45 @@ async fn a_leadership_transfer_reaches_the_subscriptions_of_node_redis() {
 }
 
 #[tokio::test]
+async fn a_write_in_flight_gets_its_reply_before_a_cut_off_node_closes_the_connection() {
+    let mut cluster = prepare(3, &format!("{FLAGS} --write-timeout-ms 8000"));
+    let conditions = Conditions::attach(&mut cluster).await.unwrap();
+    cluster.start_all().await.unwrap();
+    let [leader, other, third] = roles(&cluster).await;
+    let mut application = plain(&cluster, leader).await;
+    script(&mut application, "SET k 1 => OK").await;
+
+    conditions.cut(leader, other);
+    conditions.cut(leader, third);
+    // Libraries send a command again if its connection closes without a reply.
+    let reply = ask(&mut application, "INCR k").await;
+    assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-CLUSTERDOWN"), "{reply}");
+    assert_closed(&mut application, "the application's connection").await;
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_reach_the_leader_names_no_master() {
+    let mut cluster = prepare(3, FLAGS);
+    let conditions = Conditions::attach(&mut cluster).await.unwrap();
+    cluster.start_all().await.unwrap();
+    let [leader, other, _] = roles(&cluster).await;
+    let mut subscriber = subscribe(&cluster, other).await;
+
+    conditions.cut(leader, other);
+    events_until(&mut subscriber, "+sdown master").await;
+    wait_until("the sentinel sends its clients away, or another node leads", async || {
+        let mut sentinel = connect_to(cluster.tls_port(other)).await;
+        let Ok(named) = sentinel.call(&weir_harness::connection::words(ADDRESS), PATIENCE).await else {
+            return true;
+        };
+        let current = leader_of(&cluster, "k").await;
+        let port = cluster.plain_port(current).to_string();
+        current != leader && weir_harness::connection::show(&named).contains(&port)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_node_that_is_cut_off_sends_its_clients_to_the_majority() {
     let mut cluster = prepare(3, FLAGS);
     let conditions = Conditions::attach(&mut cluster).await.unwrap();

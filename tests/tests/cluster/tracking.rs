@@ -136,3 +136,20 @@ async fn a_write_that_a_read_has_seen_does_not_invalidate_it() {
         assert!(lost <= 2 * (started.elapsed().as_secs() + 1), "{lost} entries were lost after {before}");
     }
 }
+
+#[tokio::test]
+async fn a_write_does_not_invalidate_the_read_behind_it_in_a_pipeline() {
+    let cluster = start(3, PLAIN).await;
+    let key = key_led_by(&cluster, 0).await;
+    let (marker, mut writer) = (format!("{{{key}}}marker"), plain(&cluster, 0).await);
+    let (started, mut lost) = (std::time::Instant::now(), 0);
+    for round in 0..20 {
+        let mut cache = tracking(plain(&cluster, 1).await, "").await;
+        cache.send_raw(format!("SET {key} {round}\r\nMGET {key} {marker}\r\n").as_bytes()).await.unwrap();
+        while !matches!(cache.receive().await.unwrap(), Value::Array(_)) {}
+        ask(&mut writer, &format!("INCR {marker}")).await;
+        lost += u64::from(receive(&mut cache).await != format!("[invalidate, [{marker}]]"));
+    }
+    // The node flushes all caches once a second while a busy machine keeps it behind.
+    assert!(lost <= started.elapsed().as_secs() + 1, "{lost} entries were lost");
+}

@@ -82,7 +82,15 @@ impl Store {
         let path = &Path::parse(&name)?;
         let attempt = |stall: Duration| async move { within(stall, single.objects.delete(path)).await? };
         match self.retry("delete", &name, attempt).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            // A gateway that does not route DELETE replies the same as a store that lacks the object.
+            Err(refusal @ object_store::Error::NotFound { .. }) => {
+                let look = |stall: Duration| async move { within(stall, single.objects.head(path)).await? };
+                match self.retry("look up", &name, look).await {
+                    Err(object_store::Error::NotFound { .. }) => Ok(()),
+                    Err(error) => Err(error),
+                    Ok(_) => Err(refusal),
+                }
+            }
             result => result,
         }
     }

@@ -59,6 +59,8 @@ pub struct Client {
     pub inbox: Inbox,
     state: Mutex<State>,
     killed: AtomicBool,
+    /// It takes no more commands, and closes once it has replied to those that it has taken.
+    dismissed: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -137,6 +139,7 @@ impl Clients {
             inbox: Inbox::default(),
             state: Mutex::new(State { active: now, proto: 2, command: "NULL", ..State::default() }),
             killed: AtomicBool::new(false),
+            dismissed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         });
         registry.open.insert(client.id, client.clone());
@@ -184,12 +187,18 @@ impl Clients {
 
     /// Closes the connections to the plain port, except those that are running an operator's command.
     pub(crate) fn kill_plain_port_applications(&self) {
+        self.plain_port_applications().for_each(|client| client.kill());
+    }
+
+    /// The same, but each first replies to its commands in flight. Libraries send a command again if its connection closes.
+    pub(crate) fn dismiss_plain_port_applications(&self) {
+        self.plain_port_applications().for_each(|client| client.dismiss());
+    }
+
+    fn plain_port_applications(&self) -> impl Iterator<Item = Arc<Client>> {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
-        let is_application = |client: &&Arc<Client>| !client.state.lock().command.starts_with("weir|");
-        all.iter()
-            .filter(|client| client.kind == Kind::Whole)
-            .filter(is_application)
-            .for_each(|client| client.kill());
+        let is_application = |client: &Arc<Client>| !client.state.lock().command.starts_with("weir|");
+        all.into_iter().filter(|client| client.kind == Kind::Whole).filter(is_application)
     }
 
     /// Closes those whose user is gone, and wakes the others so that those that wait look whether they still may.
@@ -242,6 +251,15 @@ impl Clients {
 }
 
 impl Client {
+    fn dismiss(&self) {
+        self.dismissed.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.dismissed.load(Ordering::Acquire)
+    }
+
     pub(crate) fn wake(&self) {
         self.waker.wake();
     }

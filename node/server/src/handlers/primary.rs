@@ -28,6 +28,15 @@ pub(crate) fn choose(
     })
 }
 
+/// Whether this node knows no live leader of the preferred shard, although it reaches enough replicas to elect one. If that
+/// lasts longer than an election, those replicas have a leader that this node cannot reach.
+pub(crate) fn awaits_leader(view: &View, plain_database: Database) -> bool {
+    let Some(id) = preferred_shard(view, plain_database) else { return false };
+    let Some(shard) = view.map.shards.iter().find(|shard| shard.id == id) else { return false };
+    let reachable = shard.replicas.iter().filter(|node| view.reachable(**node)).count();
+    view.live_leader(id).is_none() && reachable * 2 > shard.replicas.len()
+}
+
 /// The master that this node's plain port reports to be a replica of, under `sentinel-replicas`.
 ///
 /// Returns `None` during an election, when the sentinels may name any node.

@@ -149,6 +149,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
             topology: topology.clone(),
             shards: shards.clone(),
             peers: peers.clone(),
+            heartbeat: weir_env::time::Duration::from_millis(config.heartbeat_ms),
         }),
         wal: parts.wal,
         dir: parts.dir,

@@ -44,6 +44,8 @@ pub(crate) struct Cache {
     /// For NOLOOP: the tickets of the writes in flight, and the finished writes.
     writing: BTreeSet<u64>,
     written: VecDeque<(Position, Bytes)>,
+    /// The connection's latest finished write, which its later reads at the leader reflect.
+    last_write: Option<Position>,
     /// Changes taken from the mailbox, and `issued` at that time.
     taken: (VecDeque<Change>, u64),
 }
@@ -58,6 +60,8 @@ pub(crate) struct Ticket {
     pub(crate) logged_at: Option<Position>,
     /// A log entry that its reply is known to reflect, once it has ended.
     pub(crate) reflected_at: Option<Position>,
+    /// A follower does not serve it.
+    pub(crate) runs_at_leader: bool,
 }
 
 /// When a read or a change happened.
@@ -112,6 +116,7 @@ impl Cache {
             last_reply: Point::Unknown,
             writing: BTreeSet::new(),
             written: VecDeque::new(),
+            last_write: None,
             taken: Default::default(),
         }
     }
@@ -175,7 +180,13 @@ impl Cache {
     /// Returns the keys that must be invalidated right after the command's reply.
     pub(crate) fn end(&mut self, mut ticket: Ticket) -> Vec<Bytes> {
         self.writing.remove(&ticket.number);
-        self.last_reply = Point::of(ticket.reflected_at);
+        // The named position can be older: a pipelined read starts before the write ahead of it ends.
+        let own_write = self.last_write.filter(|_| ticket.runs_at_leader);
+        self.last_reply = Point::of(match (ticket.reflected_at, own_write) {
+            (Some(named), Some(own)) if named.0 == own.0 => Some((own.0, named.1.max(own.1))),
+            (named, _) => named,
+        });
+        self.last_write = ticket.logged_at.or(self.last_write);
         let mut stale = Vec::new();
         if !self.options.no_loop {
             // A follower applies the write later, and the client must be able to read it now.

@@ -29,6 +29,7 @@ pub(crate) struct Sources {
     pub(crate) topology: Topology,
     pub(crate) shards: Shards,
     pub(crate) peers: Peers,
+    pub(crate) heartbeat: Duration,
 }
 
 impl Sources {
@@ -49,7 +50,8 @@ impl Sources {
     }
 
     fn is_current(&self, shard: &ShardHandle) -> bool {
-        let silence_max = SILENCE_MAX + self.peers.extra_latency() * 2;
+        // A contact can look two heartbeats older than it is.
+        let silence_max = SILENCE_MAX + (self.heartbeat + self.peers.extra_latency()) * 2;
         let has_leader =
             shard.group().leader_contact().is_some_and(|contact| contact.at.elapsed() < silence_max);
         shard.leads() || has_leader && shard.group().is_caught_up()

@@ -102,6 +102,20 @@ fn only_level_8_looks_beyond_the_lowest_score() {
     }
 }
 
+#[test]
+fn a_few_members_with_another_score_hide_no_range() {
+    for count in [10, 1000] {
+        let mut members: Vec<_> = (0..count).map(|n| (0.0, Bytes::from(format!("w{n:04}")))).collect();
+        members[1].0 = 1.0;
+        let shard = shard_with(Rules::Level8, members);
+        let span = Span::Members(Included(key("w0005")), Included(key("w0007")));
+        assert_eq!(list(&shard, "z", all_of(span)), ["w0005", "w0006", "w0007"]);
+    }
+    let members = [(0.0, "a"), (0.0, "b"), (0.0, "c"), (1.0, "aa"), (1.0, "zz")];
+    let shard = shard_with(Rules::Level8, members.map(|(score, member)| (score, key(member))).into());
+    assert_eq!(list(&shard, "z", all_of(Span::Members(Included(key("b")), Last))), ["b", "c", "aa", "zz"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
@@ -136,14 +150,15 @@ proptest! {
     }
 
     #[test]
-    fn in_any_other_set_a_range_stays_inside_its_bounds_and_ignores_the_layout((scores, bounds) in any_case()) {
+    fn in_any_other_set_a_range_is_as_before_or_inside_its_bounds_and_ignores_the_layout((scores, bounds) in any_case()) {
         let shard = shard_with(Rules::Level8, members_of(&scores));
         let mut other = shard_with(Rules::Level8, members_of(&scores).into_iter().rev().collect());
         other.machine = through_a_snapshot(&other.machine, 4096);
+        let level_7 = shard_with(Rules::Corrected, members_of(&scores));
         for (first, last) in bounds {
             let range = all_of(Span::Members(first.clone(), last.clone()));
             let found = list(&shard, "z", range.clone());
-            prop_assert!(found.iter().all(|one| is_inside(one, &first, &last)));
+            prop_assert!(found == list(&level_7, "z", range.clone()) || found.iter().all(|one| is_inside(one, &first, &last)));
             prop_assert_eq!(list(&other, "z", range), found);
         }
     }

@@ -18,6 +18,9 @@ async fn a_rule_with_other_days_than_in_crontab_is_named_until_it_is_replaced() 
     {
         assert_eq!(call(plain, &add(token, rule)).await, "1");
     }
+    // More than a page of timers comes before the series.
+    let earlier = "for n = 1, 1200 do redis.call('XSCHEDULE', 'ADD', KEYS[1], n, 'IN', 120000 + n, 'a', 1) end return 1";
+    assert_eq!(call(plain, &["EVAL", earlier, "1", "jobs"]).await, "1");
     let report = doctor(&cluster, "").await;
     let [case] = cases(&report, "cron-days") else { panic!("{report:#}") };
     assert_eq!((&case["stream"], &case["db"]), (&json!("jobs"), &json!(3)));

@@ -20,8 +20,9 @@ const GROUPS_MAX: usize = 50;
 const LIST_MAX: u64 = 10_000;
 /// The number of pending entries that are read per group, from the lowest ID.
 const PENDING_SAMPLE: &[u8] = b"500";
-/// The number of timers that are read per stream, from the earliest.
-const TIMER_SAMPLE: &[u8] = b"1000";
+/// Timers are read in pages of this size, from the earliest.
+const TIMER_PAGE: usize = 1000;
+const TIMER_PAGES_MAX: usize = 50;
 /// A healthy leader moves an exhausted entry to the dead-letter stream within this time.
 const DEAD_LETTER_TIME: Duration = Duration::from_millis(200);
 
@@ -52,11 +53,7 @@ impl Inspector {
             false => Ok(0),
         };
         let series = match may_have_timers && self.has_feature(Feature::Corrections) {
-            true => {
-                let timers =
-                    self.call_on(&row, "XSCHEDULE LIST", &[b"COUNT", TIMER_SAMPLE, b"WITHREPEAT"]).await;
-                timers.map(|timers: Vec<_>| timers.into_iter().filter_map(cron_series).collect())
-            }
+            true => self.cron_series(&row).await,
             false => Ok(Vec::new()),
         };
         let (stream, mut groups) = (Arc::new(Stream { row, details, skipped, series }), Vec::new());
@@ -68,6 +65,27 @@ impl Inspector {
             groups.push(self.group(&stream, row, info).await);
         }
         Some((stream, groups))
+    }
+
+    async fn cron_series(&mut self, row: &StreamRow) -> Fact<Vec<Series>> {
+        let (mut from, mut found) = (0, BTreeMap::new());
+        for _ in 0..TIMER_PAGES_MAX {
+            let (start, count) = (from.to_string(), TIMER_PAGE.to_string());
+            let page: [&[u8]; 5] = [b"FROM", start.as_bytes(), b"COUNT", count.as_bytes(), b"WITHREPEAT"];
+            let timers: Vec<Vec<Value>> = self.call_on(row, "XSCHEDULE LIST", &page).await?;
+            let is_last = timers.len() < TIMER_PAGE;
+            let last_due = timers.last().and_then(|timer| u64::from_value(timer.get(1)?.clone()).ok());
+            // Pages overlap at the time where one ends.
+            found.extend(
+                timers.into_iter().filter_map(cron_series).map(|series| (series.token.0.clone(), series)),
+            );
+            match last_due {
+                _ if is_last => return Ok(found.into_values().collect()),
+                Some(due) if due > from => from = due,
+                _ => break,
+            }
+        }
+        Err(Gap::new("the stream has too many timers to list"))
     }
 
     fn has_feature(&self, feature: Feature) -> bool {

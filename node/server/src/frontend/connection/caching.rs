@@ -3,6 +3,7 @@
 use super::pipeline::in_flight::ShardRequest;
 use super::{Connection, OUTPUT_PAUSE_BYTES};
 use crate::client::inbox::{Delivery, Invalidation};
+use crate::routing::router::Access;
 use crate::tracking::cache::Ticket;
 use weir_resp::Proto;
 use weir_script::{Runnable, Step};
@@ -24,6 +25,7 @@ impl Connection {
         let cache = self.session.cache.as_mut()?;
         // With NOLOOP, invalidations wait for the writes of a ticket, so it must not have one that blocks.
         let mut ticket = ticket_for(request, request.park().is_none());
+        ticket.runs_at_leader = request.access() != Access::FollowerRead;
         let max = self.node.settings.tracking_table_max_keys.size();
         for evicted in cache.begin(&mut ticket, max) {
             self.invalidate(Invalidation::Key(evicted));

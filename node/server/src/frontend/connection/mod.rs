@@ -140,6 +140,7 @@ impl Connection {
         if self.session.client.clone().poll_killed(cx) {
             return Poll::Ready(());
         }
+        self.session.closing |= self.session.client.is_dismissed();
         for _ in 0..ROUNDS_MAX {
             let collected = self.collect_answers(cx) | self.send_messages() | self.send_invalidations();
             if self.session.client.backlog.overflowed() {

@@ -67,6 +67,7 @@ impl Connection {
         let (queued, own) = match command.request {
             Request::Control(Control::Exec) => (self.start_collecting(command, Vec::new()), Some(line())),
             Request::Script(_) => (Vec::new(), self.start_collecting(command, vec![line()]).pop()),
+            _ if self.lacks_memory(row) => return self.start(command),
             _ => {
                 // Afterwards, because SELECT is shown with the database that it selects.
                 self.start(command);

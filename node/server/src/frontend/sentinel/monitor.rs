@@ -1,32 +1,44 @@
 //! The tasks that keep the sentinel's state current, and act on it.
 
 use super::state::State;
-use crate::handlers::primary::choose;
+use crate::handlers::primary::{awaits_leader, choose};
 use crate::node::Node;
 use std::sync::Arc;
 use tokio::sync::watch;
-use weir_env::time::{Duration, Instant, sleep, timeout};
+use weir_env::time::{Duration, Instant, sleep, timeout, timeout_at};
 use weir_standby::PlainPort;
 
 /// How long a replaced master has to show that it is alive. Nodes exchange announcements at each leader change.
 const SIGN_OF_LIFE_WAIT: Duration = Duration::from_millis(250);
 const SIGN_OF_LIFE_POLL: Duration = Duration::from_millis(5);
+/// A node that finds no leader for the time of this many elections counts as cut off from it.
+const ELECTIONS_AWAITED: u32 = 2;
 /// How long a node that is cut off keeps its clients. By then the majority has named another master.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(3);
 
 /// Publishes a new state after each change of the topology.
 pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State>>) {
     let mut changed = node.topology.changed();
+    let mut leaderless_since = None;
     loop {
         let current = state.borrow().clone();
         let master = current.live_master();
-        let has_failed = match master {
-            Some(old) if select_master(node, master).is_some_and(|new| new != *old) => {
-                is_silent(node, old).await
+        let is_leaderless = current.master.is_some() && lacks_leader(node);
+        leaderless_since = is_leaderless.then(|| leaderless_since.unwrap_or_else(Instant::now));
+        // Clients drop their connections at each change, so an election gets the time to name the next master.
+        let election_end = leaderless_since.map(|since| since + node.router.hold_max() * ELECTIONS_AWAITED);
+        if let Some(end) = election_end.filter(|end| Instant::now() < *end) {
+            if let Ok(Err(_)) = timeout_at(end, changed.changed()).await {
+                return;
             }
+            continue;
+        }
+        let named = || if is_leaderless { None } else { select_master(node, master) };
+        let has_failed = match master {
+            Some(old) if named().is_some_and(|new| new != *old) => is_silent(node, old).await,
             _ => false,
         };
-        let next = current.next(&node.topology.view(), select_master(node, master), has_failed);
+        let next = current.next(&node.topology.view(), named(), has_failed);
         if next.live_master() != master {
             log_master(node, next.live_master());
         }
@@ -39,7 +51,7 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
     }
 }
 
-/// Closes the connections to the plain and Sentinel ports once per loss of the majority. Their commands could only fail
+/// Closes the connections to the plain and Sentinel ports once per loss of the master. Their commands could only fail
 /// here, their subscriptions would miss the failover, and most clients ask the sentinels again only when a connection breaks.
 pub(super) async fn disconnect_when_cut_off(
     node: &Node,
@@ -50,8 +62,10 @@ pub(super) async fn disconnect_when_cut_off(
         let has_recovered = timeout(CUT_OFF_GRACE, recovery(&mut state)).await.is_ok();
         // A standby that has lost its primary still serves reads.
         if !has_recovered && !node.topology.map().pairing.is_secondary() {
-            tracing::warn!("cut off from the majority; closing connections so that Sentinel clients move");
-            node.clients.kill_plain_port_applications();
+            tracing::warn!(
+                "cut off from the majority or its leader; closing connections so that Sentinel clients move"
+            );
+            node.clients.dismiss_plain_port_applications();
             cut_off.send_replace(());
         }
         recovery(&mut state).await;
@@ -60,6 +74,11 @@ pub(super) async fn disconnect_when_cut_off(
 
 async fn recovery(state: &mut watch::Receiver<Arc<State>>) {
     _ = state.wait_for(|state| !state.is_master_down).await;
+}
+
+fn lacks_leader(node: &Node) -> bool {
+    let view = node.topology.view();
+    !view.map.pairing.is_secondary() && awaits_leader(&view, node.plain_database())
 }
 
 fn select_master(node: &Node, current: Option<&PlainPort>) -> Option<PlainPort> {

@@ -443,12 +443,10 @@ impl Forwarder {
         work: Vec<Forwarded>,
         tracking: Option<Tracking>,
     ) -> Vec<Tried> {
-        if work.iter().any(|one| needs_memory(one) || matches!(one, Forwarded::Script(_))) {
-            self.router.catch_up(self.router.followers()).await;
-        }
         if !work.iter().any(needs_memory) {
             return self.at_home(shard, work, tracking).await;
         }
+        self.router.catch_up(self.router.followers()).await;
         let mut all = Vec::with_capacity(work.len());
         for (position, one) in work.into_iter().enumerate() {
             if needs_memory(&one) && self.router.shards.out_of_memory(&self.settings) {

@@ -33,23 +33,52 @@ pub(super) fn is_between(member: &[u8], first: &MemberBound, last: &MemberBound)
     is_above_first && is_below_last
 }
 
+/// The first possible member inside a range that starts at `bound` or, with `is_end`, after one that ends there.
+fn edge(bound: &MemberBound, is_end: bool) -> Option<Vec<u8>> {
+    let (mut member, excluded) = match bound {
+        MemberBound::First | MemberBound::Last => return None,
+        MemberBound::Included(member) => (member.to_vec(), false),
+        MemberBound::Excluded(member) => (member.to_vec(), true),
+    };
+    if excluded != is_end {
+        // The next possible member.
+        member.push(0);
+    }
+    Some(member)
+}
+
 impl SortedSet {
     /// The first place inside a range that starts at `bound` or, with `is_end`, the first place after one that ends there.
     pub(super) fn place_of_member(&self, bound: &MemberBound, is_end: bool, rules: Rules) -> Vec<u8> {
-        let (mut member, excluded) = match bound {
-            MemberBound::First => return Vec::new(),
-            MemberBound::Last => return ABOVE_ALL.to_vec(),
-            MemberBound::Included(member) => (member.to_vec(), false),
-            MemberBound::Excluded(member) => (member.to_vec(), true),
+        let Some(member) = edge(bound, is_end) else {
+            return if matches!(bound, MemberBound::Last) { ABOVE_ALL.to_vec() } else { Vec::new() };
         };
-        if excluded != is_end {
-            // The next possible member.
-            member.push(0);
+        let lowest = self.lowest_score();
+        let is_higher = self.is_past_lowest_score(bound, is_end, rules);
+        place_of(if is_higher { self.last_score_below(&member, lowest) } else { lowest }, &member)
+    }
+
+    /// Whether `bound` is searched among the higher scores. A bound that falls among the members with the lowest score
+    /// stays there, so a set in which only a few members have another score keeps the ranges of earlier rules.
+    pub(super) fn is_past_lowest_score(&self, bound: &MemberBound, is_end: bool, rules: Rules) -> bool {
+        let Some(member) = edge(bound, is_end).filter(|_| rules.has(Rule::MemberRangesSpanScores)) else {
+            return false;
+        };
+        let lowest = self.lowest_score();
+        match &self.form {
+            Form::Few(members) => !members.iter().any(|(other, score)| {
+                ordinal(ShortScore::read(score)) == ordinal(lowest) && other >= &member[..]
+            }),
+            Form::Many(members) => {
+                let start = place_of(lowest, &member);
+                let next = members.order.iter_from(Start::At(&start[..])).next();
+                next.is_none_or(|(place, _)| ordinal(member_at(place).1) != ordinal(lowest))
+            }
         }
-        let lowest = self.first_from(0).map_or(0.0, |(_, score)| score);
-        let spans_scores = rules.has(Rule::MemberRangesSpanScores);
-        let score = if spans_scores { self.last_score_below(&member, lowest) } else { lowest };
-        place_of(score, &member)
+    }
+
+    fn lowest_score(&self) -> f64 {
+        self.first_from(0).map_or(0.0, |(_, score)| score)
     }
 
     /// The highest score that has a member below `member`, or else `lowest`, the lowest score of the set.

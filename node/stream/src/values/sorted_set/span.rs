@@ -2,7 +2,7 @@
 
 use super::member_bounds::is_between;
 use super::{Form, SortedSet, in_order, member_at, score_to_bytes};
-use crate::command::{MemberRange, Rule, Rules, ScoreBound, Span};
+use crate::command::{MemberRange, Rules, ScoreBound, Span};
 use crate::containers::Start;
 use crate::values::Collection;
 use alloc::{boxed::Box, vec::Vec};
@@ -64,7 +64,10 @@ impl SortedSet {
         let members = self.walk(span, reverse, rules);
         match span {
             // If members and scores are in different orders, members outside the range can lie between its bounds.
-            Span::Members(first, last) if rules.has(Rule::MemberRangesSpanScores) => {
+            Span::Members(first, last)
+                if self.is_past_lowest_score(first, false, rules)
+                    || self.is_past_lowest_score(last, true, rules) =>
+            {
                 let (first, last) = (first.clone(), last.clone());
                 Box::new(members.take_while(move |(member, _)| is_between(member, &first, &last)))
             }

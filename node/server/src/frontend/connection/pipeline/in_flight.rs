@@ -367,7 +367,9 @@ impl InFlight {
                     Poll::Pending => return Poll::Pending,
                     Poll::Ready(ended) => {
                         let ended = ended.ok();
-                        reflected_at = ended.as_ref().and_then(|ended| Some((ended.shard, ended.reflected?)));
+                        // A leader of an older release names no index.
+                        reflected_at =
+                            ended.as_ref().map(|ended| (ended.shard, ended.reflected.unwrap_or(0)));
                         break lane_ended(ended, *slot, *writes);
                     }
                 },

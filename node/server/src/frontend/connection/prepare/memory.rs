@@ -1,7 +1,8 @@
 //! Checks commands against this node's `maxmemory`.
 //!
 //! The local state lacks the connection's writes in flight, and on a follower also some acknowledged writes. Any of them may
-//! free memory, so a command is refused only after they have been applied here.
+//! free memory, so a command is refused only after they have been applied here. A script may just as well drain a queue as
+//! add data, so scripts wait for that only a small share of the time.
 
 use super::Prepared;
 use crate::frontend::connection::Connection;
@@ -10,8 +11,23 @@ use crate::session::Queued;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use weir_command::table::{DENYOOM, Row};
 use weir_command::{Control, Request};
+use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
 use weir_stream::{Command, Element, Op, Slot};
+
+/// Above the limit, a connection's scripts wait for at most one part of the time in this many...
+const SCRIPT_WAIT_RATIO: u32 = 20;
+/// ... apart from a burst of this length.
+const SCRIPT_WAIT_BURST: Duration = Duration::from_millis(150);
+
+/// Whether a command needs memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    No,
+    /// It runs scripts that can write.
+    Unknown,
+    Yes,
+}
 
 /// What a connection knows about the node's memory.
 #[derive(Default)]
@@ -22,12 +38,30 @@ pub(crate) struct MemoryCheck {
     is_current: bool,
     /// Completes when they have.
     catching_up: Option<oneshot::Receiver<()>>,
+    /// Since when a script has been held.
+    script_held_at: Option<Instant>,
+    /// When the waits of earlier scripts will be within [`SCRIPT_WAIT_RATIO`].
+    script_waits_paid_at: Option<Instant>,
 }
 
 impl MemoryCheck {
     /// The next command may come after writes that the local replicas have not applied.
     pub(crate) fn expire(&mut self) {
         self.is_current = false;
+    }
+
+    fn may_hold_script(&self) -> bool {
+        let limit = Instant::now() + SCRIPT_WAIT_BURST * SCRIPT_WAIT_RATIO;
+        self.script_held_at.is_some() || self.script_waits_paid_at.is_none_or(|at| at <= limit)
+    }
+
+    fn note_script(&mut self, is_held: bool) {
+        if is_held {
+            self.script_held_at.get_or_insert_with(Instant::now);
+        } else if let Some(since) = self.script_held_at.take() {
+            let from = self.script_waits_paid_at.map_or(since, |at| at.max(since));
+            self.script_waits_paid_at = Some(from + since.elapsed() * SCRIPT_WAIT_RATIO);
+        }
     }
 }
 
@@ -39,9 +73,32 @@ impl Connection {
 
     /// Checks the memory for a command that is about to start. Returns `true` if it has to be held and checked again.
     pub(in crate::frontend::connection) fn awaits_memory(&mut self, command: &Prepared) -> bool {
-        let may_add_data = command.row.is(DENYOOM)
-            || matches!(command.request, Request::Script(_) | Request::Control(Control::Exec));
-        self.memory.is_exceeded = may_add_data && self.node.shards.out_of_memory(&self.node.settings);
+        let need = self.need_of(command);
+        self.memory.is_exceeded = need != Need::No && self.node.shards.out_of_memory(&self.node.settings);
+        if need != Need::Unknown {
+            return self.awaits_earlier_writes(command);
+        }
+        if self.memory.is_exceeded && !self.memory.may_hold_script() {
+            return false;
+        }
+        let is_held = self.awaits_earlier_writes(command);
+        self.memory.note_script(is_held);
+        is_held
+    }
+
+    fn need_of(&self, command: &Prepared) -> Need {
+        let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
+        match &command.request {
+            _ if command.row.is(DENYOOM) => Need::Yes,
+            Request::Script(call) if !call.read_only => Need::Unknown,
+            Request::Control(Control::Exec) if queued.any(|(_, origin)| origin.row.is(DENYOOM)) => Need::Yes,
+            Request::Control(Control::Exec) if self.has_scripts() => Need::Unknown,
+            _ => Need::No,
+        }
+    }
+
+    /// Whether the local state may still lack writes that change the result for `command`.
+    fn awaits_earlier_writes(&mut self, command: &Prepared) -> bool {
         let sorted_at = self.pattern_sort_slot(command).and_then(|slot| self.follower_of(slot));
         if !self.memory.is_exceeded && sorted_at.is_none() {
             if self.memory.catching_up.take().is_some() {
