@@ -57,6 +57,7 @@ fn replace(fault: &mut Fault, nodes: usize, shards: u32, rng: &mut StdRng) {
 /// Sometimes returns a hold, and its start, to go with a network fault that its scenario cannot do without.
 fn accompany(at_ms: u64, fault: &Fault, rng: &mut StdRng) -> Option<(u64, Hold)> {
     let (at_ms, who, ms) = match *fault {
+        Fault::Cut { cut: Cut::FromClients(who), ms, .. } => (at_ms, who, ms),
         Fault::LoseLinks { shard, .. } => (at_ms, Who::Leader(shard), rng.random_range(200..1500)),
         Fault::InterruptedInstall { shard, behind_ms, then_ms, down_ms, .. } => {
             (at_ms + behind_ms, Who::Leader(shard), then_ms + down_ms)
