@@ -146,7 +146,9 @@ impl Connection {
             Control::Client(ClientCall::Tracking(_)) => Reply::Ok,
             Control::Client(call) => client::execute(node, session, call),
             Control::Info(_) => sentinel.info(),
-            Control::Role => Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(sentinel.name())])]),
+            Control::Role => {
+                Reply::Array(vec![bulk("sentinel"), Reply::Array(vec![bulk(sentinel.master_name())])])
+            }
             Control::PubSub(PubSubCall::Subscribe(kind, names)) => subscribe(session, kind, names),
             Control::PubSub(PubSubCall::Unsubscribe(kind, names)) => unsubscribe(session, kind, names),
             Control::Quit => {

@@ -25,7 +25,7 @@ impl Sentinel<'_> {
         let Some((subcommand, rest)) = args.split_first() else {
             return Some(error("ERR wrong number of arguments for 'sentinel' command"));
         };
-        let (own_name, master) = (self.name(), self.state.live_master());
+        let (own_name, master) = (self.master_name(), self.state.live_master());
         Some(match (&subcommand.to_ascii_lowercase()[..], rest) {
             (b"masters", []) => Reply::Array(vec![self.master(master?)]),
             (b"myid", []) => {
@@ -64,7 +64,7 @@ impl Sentinel<'_> {
         );
         if let Some(PlainPort { host, port, .. }) = master {
             let (name, replicas, sentinels) =
-                (self.name(), self.replicas().len(), self.state.sentinels.len() + 1);
+                (self.master_name(), self.replicas().len(), self.state.sentinels.len() + 1);
             text += &format!(
                 "master0:name={name},status=ok,address={host}:{port},slaves={replicas},sentinels={sentinels}\r\n"
             );
@@ -72,7 +72,7 @@ impl Sentinel<'_> {
         Reply::text(text)
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(super) fn master_name(&self) -> &str {
         &self.node.config.sentinel_name
     }
 
@@ -82,7 +82,7 @@ impl Sentinel<'_> {
     }
 
     fn master(&self, master: &PlainPort) -> Reply {
-        let mut fields = instance(self.name(), (&master.id, &master.host), master.port, "master");
+        let mut fields = instance(self.master_name(), (&master.id, &master.host), master.port, "master");
         fields.extend([
             (bulk("role-reported"), bulk("master")),
             (bulk("config-epoch"), bulk(self.state.epoch.to_string())),
