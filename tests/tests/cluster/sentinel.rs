@@ -120,8 +120,11 @@ async fn a_write_in_flight_gets_its_reply_before_a_cut_off_node_closes_the_conne
     conditions.cut(leader, other);
     conditions.cut(leader, third);
     // Libraries send a command again if its connection closes without a reply.
-    let reply = ask(&mut application, "INCR k").await;
-    assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-CLUSTERDOWN"), "{reply}");
+    application.send_raw(b"INCR k\r\nDBSIZE\r\nINCR k\r\n").await.unwrap();
+    for _ in 0..3 {
+        let reply = receive(&mut application).await;
+        assert!(reply.starts_with('-'), "{reply}");
+    }
     assert_closed(&mut application, "the application's connection").await;
 }
 

@@ -59,7 +59,7 @@ pub struct Client {
     pub inbox: Inbox,
     state: Mutex<State>,
     killed: AtomicBool,
-    /// It takes no more commands, and closes once it has replied to those that it has taken.
+    /// It closes as soon as it has replied to all commands that it has received, outside a transaction.
     dismissed: AtomicBool,
     waker: AtomicWaker,
 }
@@ -190,7 +190,7 @@ impl Clients {
         self.plain_port_applications().for_each(|client| client.kill());
     }
 
-    /// The same, but each first replies to its commands in flight. Libraries send a command again if its connection closes.
+    /// The same, but each first replies to all that it has received. Libraries send a command again if its connection closes.
     pub(crate) fn dismiss_plain_port_applications(&self) {
         self.plain_port_applications().for_each(|client| client.dismiss());
     }

@@ -104,12 +104,15 @@ fn only_level_8_looks_beyond_the_lowest_score() {
 
 #[test]
 fn a_few_members_with_another_score_hide_no_range() {
-    for count in [10, 1000] {
-        let mut members: Vec<_> = (0..count).map(|n| (0.0, Bytes::from(format!("w{n:04}")))).collect();
+    for size in [10, 1000] {
+        let mut members: Vec<_> = (0..size).map(|n| (0.0, Bytes::from(format!("w{n:04}")))).collect();
         members[1].0 = 1.0;
         let shard = shard_with(Rules::Level8, members);
         let span = Span::Members(Included(key("w0005")), Included(key("w0007")));
         assert_eq!(list(&shard, "z", all_of(span)), ["w0005", "w0006", "w0007"]);
+        let to_the_end = Span::Members(Included(key(&format!("w{:04}", size - 3))), Included(key("x")));
+        assert_eq!(count(&shard, &to_the_end), "3");
+        assert_eq!(list(&shard, "z", MemberRange { reverse: true, ..all_of(to_the_end) }).len(), 3);
     }
     let members = [(0.0, "a"), (0.0, "b"), (0.0, "c"), (1.0, "aa"), (1.0, "zz")];
     let shard = shard_with(Rules::Level8, members.map(|(score, member)| (score, key(member))).into());

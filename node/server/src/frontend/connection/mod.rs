@@ -140,7 +140,6 @@ impl Connection {
         if self.session.client.clone().poll_killed(cx) {
             return Poll::Ready(());
         }
-        self.session.closing |= self.session.client.is_dismissed();
         for _ in 0..ROUNDS_MAX {
             let collected = self.collect_answers(cx) | self.send_messages() | self.send_invalidations();
             if self.session.client.backlog.overflowed() {
@@ -346,7 +345,9 @@ impl Connection {
         let gone = self.input_ended && self.in_flight.iter().any(|call| call.about.waits);
         let quiet =
             self.in_flight.is_empty() && self.held.is_none() && self.output.len() == 0 && !self.unflushed;
-        gone || quiet && (self.session.closing || self.input_ended && self.starved)
+        let is_between_requests = self.starved && self.input.is_empty() && self.session.transaction.is_none();
+        let is_dismissed = is_between_requests && self.session.client.is_dismissed();
+        gone || quiet && (self.session.closing || is_dismissed || self.input_ended && self.starved)
     }
 
     /// Gives memory back before a wait of unknown length.

@@ -58,22 +58,16 @@ impl SortedSet {
         place_of(if is_higher { self.last_score_below(&member, lowest) } else { lowest }, &member)
     }
 
-    /// Whether `bound` is searched among the higher scores. A bound that falls among the members with the lowest score
-    /// stays there, so a set in which only a few members have another score keeps the ranges of earlier rules.
+    /// Whether `bound` is searched among the higher scores: it is above the members with the lowest score, and so is the
+    /// first member of the next score. A set in which a few members were moved to another score thus keeps its ranges.
     pub(super) fn is_past_lowest_score(&self, bound: &MemberBound, is_end: bool, rules: Rules) -> bool {
         let Some(member) = edge(bound, is_end).filter(|_| rules.has(Rule::MemberRangesSpanScores)) else {
             return false;
         };
-        let lowest = self.lowest_score();
-        match &self.form {
-            Form::Few(members) => !members.iter().any(|(other, score)| {
-                ordinal(ShortScore::read(score)) == ordinal(lowest) && other >= &member[..]
-            }),
-            Form::Many(members) => {
-                let start = place_of(lowest, &member);
-                let next = members.order.iter_from(Start::At(&start[..])).next();
-                next.is_none_or(|(place, _)| ordinal(member_at(place).1) != ordinal(lowest))
-            }
+        let above_lowest = ordinal(self.lowest_score()) + 1;
+        match (self.last_before(above_lowest), self.first_from(above_lowest)) {
+            (Some((last, _)), Some((next, _))) => last < &member[..] && last < next,
+            _ => false,
         }
     }
 
@@ -113,19 +107,24 @@ impl SortedSet {
 
     /// The highest score whose [`ordinal`] is below `end`.
     fn score_before(&self, end: u64) -> Option<f64> {
+        self.last_before(end).map(|(_, score)| score)
+    }
+
+    /// The last member whose score has an [`ordinal`] below `end`.
+    fn last_before(&self, end: u64) -> Option<(&[u8], f64)> {
         match &self.form {
             Form::Few(members) => members
                 .iter()
-                .map(|(_, score)| ShortScore::read(score))
-                .filter(|score| ordinal(*score) < end)
-                .max_by_key(|score| ordinal(*score)),
+                .map(|(member, score)| (member, ShortScore::read(score)))
+                .filter(|(_, score)| ordinal(*score) < end)
+                .max_by_key(|(member, score)| (ordinal(*score), *member)),
             Form::Many(members) => {
                 let start = end.to_be_bytes();
                 members
                     .order
                     .iter_back_from(Start::Beyond(&start[..]))
                     .next()
-                    .map(|(place, _)| member_at(place).1)
+                    .map(|(place, _)| member_at(place))
             }
         }
     }
