@@ -125,7 +125,8 @@ impl Bug {
                 "block_files_are_intact",
             ],
             ServerBug::ReplyBeforeCommit => &LOST,
-            // openraft asserts that no leader is built twice for one term.
+            // With both, openraft's assertion fails first: a new leader's term must be above that of its log.
+            ServerBug::VoteInMemory => &["one_leader_per_term", "nothing_panics"],
             ServerBug::LeaderRestore => &["nothing_panics", "log_matching", "adds_are_kept"],
             ServerBug::DoneThoughOverwritten => &[
                 "adds_are_kept",
@@ -151,7 +152,6 @@ impl Bug {
                 "deliveries_are_counted",
             ],
             ServerBug::SnapshotWithoutDedup => &["nothing_invented", "equal_state_at_equal_index"],
-            ServerBug::VoteInMemory => &["one_leader_per_term"],
             ServerBug::ServeTheGone => &["gone_clients_get_nothing"],
             ServerBug::ForgetNoack => &["noack_leaves_nothing"],
             ServerBug::QueueWithoutBound => &["bounds_are_kept"],
