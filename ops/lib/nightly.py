@@ -38,7 +38,7 @@ def steps(first_seed: int) -> list[Step]:
         step("release", 70, "formats, upgrades, the corpus and traces, with the installed server",
              "just build", "cargo install --locked --force --path node/server --root target/release-test",
              "just release-test target/release-test/bin/weir target/release/weir-sim"),
-        step("package", 25, "the server installs from its crates, within the size limit", "just --no-deps package"),
+        step("package", 25, "the server installs from its crates", "just --no-deps package"),
         step("install", 25, "the README's install commands, without optimization", f"just profile=dev test-long {INSTALL_TEST}"),
         step("deploy", 20, "the Debian package, the image and the chart", "just deploy-test"),
         # `planted` covers the skipped tests.
