@@ -106,6 +106,9 @@ impl Client {
             let failed = matches!(fate, Fate::Unknown(_) | Fate::Unreachable);
             if failed && began.elapsed() >= self.patience.min(CONNECT_MAX) && !silent.contains(&at) {
                 silent.push(at);
+            } else if matches!(fate, Fate::Unreachable) && !silent.is_empty() {
+                // A node that refuses connections never times out, and may be the only one left to pick.
+                silent.remove(0);
             }
             if matches!(fate, Fate::Done(_)) || self.nodes.iter().all(|node| silent.contains(node)) {
                 silent.clear();
