@@ -42,7 +42,9 @@ async fn round(me: &mut Worker, key: &str) -> Option<()> {
     // The write in between changes nothing, but puts the seen time into the log.
     for line in [&consumers, &create, &consumers] {
         let Some(reply) = call(me, &node, line).await else { break };
+        // A plain port may forward these to a new leader, which does not know of the poll.
         if line == &consumers
+            && !me.client.is_plain()
             && let Err(text) = polls_are_seen::check(&reply, started.elapsed())
         {
             me.stage.recorder.violation(polls_are_seen::NAME, format!("{key}: {text}"));
