@@ -55,6 +55,12 @@ pub(crate) fn check(calls: &[Timed], names: &[String]) -> Vec<Violation> {
                 if let Some((set, token, lasts, true)) = last
                     && set.ended < call.started
                     && call.ended + OFF_MAX + lasts / 8 < set.started + lasts
+                    && !sets.iter().any(|(other, _, lasts, known)| {
+                        // An earlier SET with an unknown outcome may have been applied after this one, and expired.
+                        !known
+                            && other.started < set.started
+                            && call.ended + OFF_MAX + lasts / 8 >= set.started + lasts
+                    })
                 {
                     wrong(call.started, format!("{token} expired too early"));
                 }
@@ -114,6 +120,8 @@ mod tests {
         assert_eq!(violations(&[first, get(SECOND, Some(3))]), 1);
         let unknown =
             Timed { what: What::Set { token: 1, lasts: SECOND, known: false }, ..set(0, 1, SECOND) };
+        let replaced = set(SECOND, 2, 10 * SECOND);
+        assert_eq!(violations(&[unknown.clone(), replaced, get(5 * SECOND, None)]), 0);
         assert_eq!(violations(&[unknown, get(SECOND, None), get(5 * SECOND, Some(1))]), 0);
     }
 }
