@@ -167,7 +167,7 @@ fn is_dead(path: &Path, line: Line, silence: &Silence) -> bool {
     let slack = match line {
         Line::Urgent => path.reply_slack(),
         _ if path.lost_since(silence.since) => path.heartbeat_slack(),
-        _ => path.reply_slack() + path.backlog().min(window_time()),
+        _ => path.reply_slack() + path.backlog().min(silence.draining),
     };
     let dead = silence.length >= DEAD_AFTER + path.connect_slack() + slack;
     if dead && line == Line::Urgent {
@@ -333,6 +333,8 @@ impl Trips {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     #[test]
@@ -356,11 +358,33 @@ mod tests {
     fn a_large_message_may_drain_only_while_the_peer_responds_to_small_ones() {
         let path = Path::new("2".into(), Arc::default());
         let silence =
-            Silence { since: Instant::now(), length: Duration::from_secs(10), draining: Duration::ZERO };
+            Silence { since: Instant::now(), length: Duration::from_secs(10), draining: window_time() };
         assert!(is_dead(&path, Line::Bulk, &silence));
         let _sending = path.sending(8 << 20);
         assert!(!is_dead(&path, Line::Bulk, &silence));
         assert!(is_dead(&path, Line::Urgent, &silence));
         assert!(is_dead(&path, Line::Bulk, &silence));
+    }
+
+    /// How long a connection that receives nothing stays open, with `first` bytes in flight and 100 KB more per second.
+    async fn open_for(first: usize) -> Duration {
+        let peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = Env::system().net.connect(&peer.local_addr().unwrap().to_string()).await.unwrap();
+        let (path, began) = (Path::new("2".into(), Arc::default()), Instant::now());
+        let (role, measured) = (Role::Data(path.clone()), path.clone());
+        let is_dead = move |silence: &Silence| is_dead(&measured, Line::Bulk, silence);
+        let mut stream = Watched::new(stream, Arc::new(Mutex::new(began)), role, is_dead, || true);
+        let mut in_flight = vec![path.sending(first)];
+        while timeout(Duration::from_millis(100), stream.read_u8()).await.is_err() {
+            in_flight.push(path.sending(10_000));
+            path.wrote(Instant::now());
+        }
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn steady_writes_do_not_keep_a_dead_connection_open() {
+        assert!(open_for(0).await < Duration::from_secs(6));
+        assert!(open_for(1 << 20).await > transfer_time(1 << 20), "a large message may still be draining");
     }
 }

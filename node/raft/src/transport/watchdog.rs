@@ -32,7 +32,8 @@ pub(crate) struct Silence {
     pub(crate) since: Instant,
     /// Excludes the time during which this process was stalled and sent no pings.
     pub(crate) length: Duration,
-    /// How long the large writes on this connection may still take to arrive.
+    /// How long the bytes that were sent before the unanswered ping may take to arrive. Later ones queue behind the
+    /// ping. If they counted, steady writes would keep a dead connection open.
     pub(crate) draining: Duration,
 }
 
@@ -64,6 +65,8 @@ pub(crate) struct Watched<F> {
     /// Checks made since the last read.
     checks: u32,
     drained_at: Instant,
+    /// [`Silence::draining`], as of the first of these checks.
+    ahead_of_ping: Duration,
     timer: Pin<Box<Sleep>>,
 }
 
@@ -85,6 +88,7 @@ impl<F: Fn(&Silence) -> bool + Unpin> Watched<F> {
             role,
             checks: 0,
             drained_at: now,
+            ahead_of_ping: Duration::ZERO,
             timer: Box::pin(sleep(QUIET)),
         }
     }
@@ -109,8 +113,13 @@ impl<F: Fn(&Silence) -> bool + Unpin> Watched<F> {
                 continue;
             }
             let length = QUIET + RECHECK * self.checks;
-            let draining = self.drained_at.saturating_duration_since(since);
-            if (self.is_dead)(&Silence { since, length, draining }) {
+            if self.checks == 0 {
+                self.ahead_of_ping = match &self.role {
+                    Role::Data(path) => path.backlog().min(window_time()),
+                    Role::Control(_) | Role::Inbound => self.drained_at.saturating_duration_since(since),
+                };
+            }
+            if (self.is_dead)(&Silence { since, length, draining: self.ahead_of_ping }) {
                 let cause = format!("nothing received for {} ms", (now - since).as_millis());
                 return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, cause));
             }
