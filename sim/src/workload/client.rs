@@ -14,6 +14,8 @@ use crate::cluster::PLAIN_PORT;
 use crate::world::net::{Grid, dial};
 
 const CONNECT_MAX: Duration = Duration::from_millis(800);
+/// A node that timed out is tried again after this long. The others may all be gone, and refuse connections at once.
+const AVOID_FOR: Duration = Duration::from_secs(5);
 
 /// One client. Runs one call at a time.
 pub(crate) struct Client {
@@ -28,8 +30,8 @@ pub(crate) struct Client {
     readonly: bool,
     /// Now and then it asks a node that it does not believe to lead.
     strays: bool,
-    /// If set, the nodes that have timed out since the last success. They are not picked at random.
-    silent: Option<Vec<String>>,
+    /// If set, the nodes that have timed out since the last success, and when. They are not picked at random.
+    silent: Option<BTreeMap<String, Instant>>,
     /// It knows no cluster.
     plain: bool,
     /// Selected on every connection, unless it is 0.
@@ -88,7 +90,7 @@ impl Client {
     /// Looks for a new leader on nodes that have not timed out, as a cluster client does. Otherwise a measured gap
     /// depends mostly on how often the client happens to pick the dead node.
     pub(crate) fn avoid_silent_nodes(&mut self) {
-        self.silent = Some(Vec::new());
+        self.silent = Some(BTreeMap::new());
     }
 
     /// The client's own random source, for its workload.
@@ -104,13 +106,11 @@ impl Client {
         self.learn(key, &at, &fate);
         if let Some(silent) = &mut self.silent {
             let failed = matches!(fate, Fate::Unknown(_) | Fate::Unreachable);
-            if failed && began.elapsed() >= self.patience.min(CONNECT_MAX) && !silent.contains(&at) {
-                silent.push(at);
-            } else if matches!(fate, Fate::Unreachable) && !silent.is_empty() {
-                // A node that refuses connections never times out, and may be the only one left to pick.
-                silent.remove(0);
+            if failed && began.elapsed() >= self.patience.min(CONNECT_MAX) {
+                silent.insert(at, Instant::now());
             }
-            if matches!(fate, Fate::Done(_)) || self.nodes.iter().all(|node| silent.contains(node)) {
+            silent.retain(|_, since| since.elapsed() < AVOID_FOR);
+            if matches!(fate, Fate::Done(_)) || self.nodes.iter().all(|node| silent.contains_key(node)) {
                 silent.clear();
             }
         }
@@ -230,8 +230,8 @@ impl Client {
         match known {
             Some(at) if !(self.readonly || self.strays && self.rng.random_ratio(1, 40)) => at.clone(),
             _ => {
-                let silent = self.silent.as_deref().unwrap_or_default();
-                let nodes: Vec<&String> = self.nodes.iter().filter(|node| !silent.contains(node)).collect();
+                let is_silent = |node| self.silent.as_ref().is_some_and(|silent| silent.contains_key(node));
+                let nodes: Vec<&String> = self.nodes.iter().filter(|node| !is_silent(*node)).collect();
                 nodes[self.rng.random_range(0..nodes.len())].clone()
             }
         }
@@ -333,7 +333,7 @@ mod tests {
     use crate::world::{World, trace::Trace};
 
     #[test]
-    fn a_node_that_timed_out_is_not_picked_again() {
+    fn a_node_that_timed_out_is_avoided_for_a_while() {
         let mut world = World::new(1, Trace::default());
         let [off, killed] = ["n1", "n2"].map(|name| world.add_node(name, |_| std::future::pending()));
         world.power_off(off);
@@ -349,9 +349,11 @@ mod tests {
                 count.set(count.get() + u32::from(began.elapsed() >= Duration::from_millis(400)));
             }
         });
-        while world.now() < Duration::from_secs(5) {
-            world.step().unwrap();
+        for (until, expected) in [(AVOID_FOR, 1), (AVOID_FOR * 2, 2)] {
+            while world.now() < until {
+                world.step().unwrap();
+            }
+            assert_eq!(timeouts.get(), expected);
         }
-        assert_eq!(timeouts.get(), 1);
     }
 }
