@@ -368,8 +368,9 @@ mod tests {
 
     /// How long a connection that receives nothing stays open, with `first` bytes in flight and 100 KB more per second.
     async fn open_for(first: usize) -> Duration {
-        let peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = Env::system().net.connect(&peer.local_addr().unwrap().to_string()).await.unwrap();
+        let net = Env::system().net;
+        let peer = net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let stream = net.connect(&peer.local_addr().unwrap().to_string()).await.unwrap();
         let (path, began) = (Path::new("2".into(), Arc::default()), Instant::now());
         let (role, measured) = (Role::Data(path.clone()), path.clone());
         let is_dead = move |silence: &Silence| is_dead(&measured, Line::Bulk, silence);
