@@ -32,8 +32,7 @@ pub(crate) struct Silence {
     pub(crate) since: Instant,
     /// Excludes the time during which this process was stalled and sent no pings.
     pub(crate) length: Duration,
-    /// How long the bytes that were sent before the unanswered ping may take to arrive. Later ones queue behind the
-    /// ping. If they counted, steady writes would keep a dead connection open.
+    /// How long the large writes on this connection may still take to arrive.
     pub(crate) draining: Duration,
 }
 
@@ -65,7 +64,8 @@ pub(crate) struct Watched<F> {
     /// Checks made since the last read.
     checks: u32,
     drained_at: Instant,
-    /// [`Silence::draining`], as of the first of these checks.
+    /// The path's backlog at the first of these checks, when a caller has just pinged. Later writes cannot delay the
+    /// reply. If they counted, steady writes would keep a dead connection open.
     ahead_of_ping: Duration,
     timer: Pin<Box<Sleep>>,
 }
@@ -113,13 +113,16 @@ impl<F: Fn(&Silence) -> bool + Unpin> Watched<F> {
                 continue;
             }
             let length = QUIET + RECHECK * self.checks;
-            if self.checks == 0 {
-                self.ahead_of_ping = match &self.role {
-                    Role::Data(path) => path.backlog().min(window_time()),
-                    Role::Control(_) | Role::Inbound => self.drained_at.saturating_duration_since(since),
-                };
-            }
-            if (self.is_dead)(&Silence { since, length, draining: self.ahead_of_ping }) {
+            let draining = match &self.role {
+                Role::Data(path) => {
+                    if self.checks == 0 {
+                        self.ahead_of_ping = path.backlog().min(window_time());
+                    }
+                    self.ahead_of_ping
+                }
+                Role::Control(_) | Role::Inbound => self.drained_at.saturating_duration_since(since),
+            };
+            if (self.is_dead)(&Silence { since, length, draining }) {
                 let cause = format!("nothing received for {} ms", (now - since).as_millis());
                 return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, cause));
             }
