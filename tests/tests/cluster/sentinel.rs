@@ -129,6 +129,35 @@ async fn a_write_in_flight_gets_its_reply_before_a_cut_off_node_closes_the_conne
 }
 
 #[tokio::test]
+async fn a_cut_off_node_closes_the_connections_of_clients_that_never_pause() {
+    let mut cluster = prepare(3, FLAGS);
+    let conditions = Conditions::attach(&mut cluster).await.unwrap();
+    cluster.start_all().await.unwrap();
+    let [leader, other, third] = roles(&cluster).await;
+    let mut clients = Vec::new();
+    for request in ["XADD s * f v", "GET k", "MULTI\r\nINCR n\r\nEXEC", "PUBLISH c m\r\nDBSIZE"] {
+        let mut connection = plain(&cluster, leader).await;
+        script(&mut connection, "PING => PONG").await;
+        clients.push((connection, format!("{request}\r\n")));
+    }
+
+    conditions.cut(leader, other);
+    conditions.cut(leader, third);
+    // A write fails once the node has closed the connection.
+    wait_until("all connections are closed", async || {
+        let mut open = Vec::new();
+        for (mut connection, request) in clients.drain(..) {
+            if connection.send_raw(request.as_bytes()).await.is_ok() {
+                open.push((connection, request));
+            }
+        }
+        clients = open;
+        clients.is_empty()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_reach_the_leader_names_no_master() {
     let mut cluster = prepare(3, FLAGS);
     let conditions = Conditions::attach(&mut cluster).await.unwrap();

@@ -195,6 +195,15 @@ impl Clients {
         self.plain_port_applications().for_each(|client| client.dismiss());
     }
 
+    /// Keeps the dismissed connections that have not closed yet.
+    pub(crate) fn cancel_dismissals(&self) {
+        self.registry
+            .lock()
+            .open
+            .values()
+            .for_each(|client| client.dismissed.store(false, Ordering::Release));
+    }
+
     fn plain_port_applications(&self) -> impl Iterator<Item = Arc<Client>> {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
         let is_application = |client: &Arc<Client>| !client.state.lock().command.starts_with("weir|");

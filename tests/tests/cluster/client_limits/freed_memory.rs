@@ -1,5 +1,6 @@
 //! `maxmemory` is checked against a state that includes the client's earlier writes.
 
+use tokio::time::{Duration, Instant};
 use weir_harness::connection::Connection;
 use weir_harness::testing::*;
 
@@ -60,5 +61,46 @@ async fn memory_that_earlier_writes_free_is_available_at_once() {
     let mut client = plain(&cluster, 1).await;
     for commands in [format!("{GROW}; {SORT}"), format!("SET @w_1 x; MULTI; {GROW}; {SORT}; EXEC")] {
         assert_has(&pipeline(&mut client, &tag, &commands).await, "OOM");
+    }
+}
+
+const SET_IN_SCRIPT: &str = "EVAL \"return redis.call('SET', KEYS[1], 'v')\" 1 @k";
+const FILL: &str = "SETRANGE @big 2000000 x";
+
+#[tokio::test]
+async fn a_forwarded_script_can_use_memory_that_another_shard_has_freed() {
+    let cluster = start(3, &format!("{PLAIN} --maxmemory 1mb")).await;
+    let (freed, written) = (key_led_by(&cluster, 0).await, key_led_by(&cluster, 1).await);
+    let (freed, written) = (format!("{{{freed}}}"), format!("{{{written}}}"));
+    let (mut owner, mut client) = (plain(&cluster, 0).await, plain(&cluster, 0).await);
+    let mut leader = plain(&cluster, 1).await;
+    for _ in 0..4 {
+        assert_eq!(pipeline(&mut owner, &freed, FILL).await, "2000001");
+        ask_until(&mut leader, &format!("SET {written}k v"), |reply| reply.starts_with("-OOM")).await;
+        assert_eq!(pipeline(&mut owner, &freed, "DEL @big").await, "1");
+        assert_eq!(pipeline(&mut client, &written, SET_IN_SCRIPT).await, "OK");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_is_busy_with_scripts_can_use_freed_memory() {
+    let cluster = start(3, &format!("{PLAIN} --maxmemory 1mb")).await;
+    let tag = format!("{{{}}}", key_led_by(&cluster, 0).await);
+    let pops = ["EVAL \"return redis.call('LPOP', KEYS[1])\" 1 @l"; 5].join("; ");
+    let with_flags = SET_IN_SCRIPT.replace("return", "#!lua\\nreturn");
+    let (mut other, mut client) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
+    for (freeing, commands) in [
+        ("PING", format!("{pops}; DEL @big; {SET_IN_SCRIPT}")),
+        ("PING", format!("{pops}; MULTI; DEL @big; EXEC; {SET_IN_SCRIPT}")),
+        ("DEL @big", with_flags),
+    ] {
+        assert_has(&pipeline(&mut client, &tag, &format!("{FILL}; SET @k v")).await, "-OOM");
+        // This uses up the time for which the connection's scripts may wait.
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_millis(300) {
+            assert_eq!(pipeline(&mut client, &tag, &pops).await, "nil");
+        }
+        pipeline(&mut other, &tag, freeing).await;
+        assert_eq!(pipeline(&mut client, &tag, &commands).await, "OK", "{commands}");
     }
 }

@@ -7,15 +7,17 @@ use super::Connection;
 use super::libraries::adapter;
 use super::pipeline::class::Class;
 use super::pipeline::deferred::covers_all_nodes;
-use super::pipeline::in_flight::{Done, Finish, ShardRequest, Stage};
+use super::pipeline::in_flight::{Done, Finish, ShardRequest, Stage, redirected};
 use super::prepare::Prepared;
 use super::subscriptions::pong;
 use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, client, dispatch};
+use crate::routing::redirect::NO_LEADER;
 use bytes::Bytes;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
+use weir_command::request::pubsub::PubSubCall;
 use weir_command::request::weir::WeirCall;
 use weir_command::table::{Row, WRITE};
 use weir_command::{Block, Control, Request, error, table};
@@ -66,6 +68,9 @@ impl Connection {
         if self.must_queue(command.row) {
             return self.queue_or_hold(command);
         }
+        if self.session.client.is_dismissed() && !is_about_connection(&command.request) {
+            return self.refuse_while_dismissed(&command);
+        }
         let exec_must_wait = command.row.name == "exec"
             && self.class != Class::Idle
             && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
@@ -81,6 +86,17 @@ impl Connection {
         } else {
             self.held = Some(command);
         }
+    }
+
+    /// A dismissed connection closes once nothing is in flight. If its new commands waited for a leader, that of a
+    /// busy client never would.
+    fn refuse_while_dismissed(&mut self, command: &Prepared) {
+        if matches!(command.request, Request::Control(Control::Exec)) {
+            self.end_transaction();
+        }
+        self.node.metrics.cluster_down.inc();
+        self.answer(command.row.name, redirected(&NO_LEADER, &self.session.client));
+        self.reject();
     }
 
     /// Adds `command` to the open transaction, or holds it back until its memory check has a result.
@@ -114,6 +130,7 @@ impl Connection {
         if self.lacks_memory(row) {
             return self.answer(row.name, error(OUT_OF_MEMORY));
         }
+        self.note_write(&request);
         match request {
             Request::Ready(reply) => self.answer(row.name, reply),
             Request::Write(_, Some(_)) | Request::Read(_, Some(_)) if !self.may_block() => {
@@ -203,6 +220,29 @@ impl Connection {
     fn park(&self, block: Option<Block>) -> Option<Park> {
         let deadline = block?.0.and_then(|timeout| Instant::now().checked_add(timeout));
         Some(Park { deadline, client: self.session.client.id })
+    }
+}
+
+/// Whether `request` concerns only the state of its connection, and so waits for no other node.
+fn is_about_connection(request: &Request) -> bool {
+    match request {
+        Request::Ready(_) => true,
+        Request::Control(Control::PubSub(call)) => {
+            matches!(call, PubSubCall::Subscribe(..) | PubSubCall::Unsubscribe(..))
+        }
+        Request::Control(control) => matches!(
+            control,
+            Control::Ping(_)
+                | Control::Hello { .. }
+                | Control::Auth { .. }
+                | Control::Select(_)
+                | Control::Multi
+                | Control::Discard
+                | Control::Unwatch
+                | Control::Reset
+                | Control::Quit
+        ),
+        Request::Write(..) | Request::Read(..) | Request::Script(_) => false,
     }
 }
 

@@ -69,6 +69,7 @@ pub(super) async fn disconnect_when_cut_off(
             cut_off.send_replace(());
         }
         recovery(&mut state).await;
+        node.clients.cancel_dismissals();
     }
 }
 

@@ -42,7 +42,7 @@ use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
-use weir_stream::{Cause, Command, Query, ReadId, Refusal, Reply};
+use weir_stream::{Cause, Command, Op, Query, ReadId, Refusal, Reply};
 use wire::{Request, Told, Trailer, UNKNOWN_SCRIPT};
 
 /// A forwarded call is given this much longer than the leader takes at most.
@@ -418,7 +418,7 @@ impl Forwarder {
         let reads = work.iter().all(Forwarded::is_read);
         // The caller has checked only its own memory.
         let all = if !reads && self.router.shards.out_of_memory(&self.settings) {
-            Box::pin(self.above_maxmemory(shard, work, tracking)).await
+            Box::pin(self.above_maxmemory(shard, work, tracking, caller_full)).await
         } else {
             self.at_home(shard, work, tracking).await
         };
@@ -436,17 +436,21 @@ impl Forwarder {
     }
 
     /// Checks each write that needs memory once the work before it is applied, since that may have freed some. Scripts
-    /// are checked when they run.
+    /// are checked when they run. Both wait for this node's followers first, unless the caller's limit stops the scripts anyway.
     async fn above_maxmemory(
         &self,
         shard: ShardId,
         work: Vec<Forwarded>,
         tracking: Option<Tracking>,
+        caller_full: bool,
     ) -> Vec<Tried> {
-        if !work.iter().any(needs_memory) {
+        let checks_writes = work.iter().any(needs_memory);
+        if checks_writes || !caller_full && work.iter().any(is_writing_script) {
+            self.router.catch_up(self.router.followers()).await;
+        }
+        if !checks_writes {
             return self.at_home(shard, work, tracking).await;
         }
-        self.router.catch_up(self.router.followers()).await;
         let mut all = Vec::with_capacity(work.len());
         for (position, one) in work.into_iter().enumerate() {
             if needs_memory(&one) && self.router.shards.out_of_memory(&self.settings) {
@@ -532,6 +536,13 @@ fn is_script_without_memory(work: &Forwarded) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether `work` is a script, or a transaction with scripts, that can write.
+fn is_writing_script(work: &Forwarded) -> bool {
+    let has_command = matches!(work, Forwarded::Script(Runnable::Exec(exec))
+        if exec.steps.iter().any(|step| matches!(step, weir_script::Step::Op(Op::Command(_)))));
+    has_command || work.scripts().any(|job| !job.read_only && !job.source.no_writes)
 }
 
 fn needs_memory(work: &Forwarded) -> bool {

@@ -2,14 +2,16 @@
 //!
 //! The local state lacks the connection's writes in flight, and on a follower also some acknowledged writes. Any of them may
 //! free memory, so a command is refused only after they have been applied here. A script may just as well drain a queue as
-//! add data, so scripts wait for that only a small share of the time.
+//! add data, so scripts wait for that only a small share of the time, unless they follow a write command of their
+//! connection or would be refused as a whole.
 
 use super::Prepared;
 use crate::frontend::connection::Connection;
 use crate::frontend::connection::pipeline::class::Class;
 use crate::session::Queued;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use weir_command::table::{DENYOOM, Row};
+use weir_command::request::scripts::ScriptCall;
+use weir_command::table::{DENYOOM, Row, WRITE};
 use weir_command::{Control, Request};
 use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
@@ -36,6 +38,8 @@ pub(crate) struct MemoryCheck {
     pub(crate) is_exceeded: bool,
     /// All followers were told to catch up after the connection's last input and its last write.
     is_current: bool,
+    /// The connection has started a write command since they were last told to.
+    has_written: bool,
     /// Completes when they have.
     catching_up: Option<oneshot::Receiver<()>>,
     /// Since when a script has been held.
@@ -52,7 +56,9 @@ impl MemoryCheck {
 
     fn may_hold_script(&self) -> bool {
         let limit = Instant::now() + SCRIPT_WAIT_BURST * SCRIPT_WAIT_RATIO;
-        self.script_held_at.is_some() || self.script_waits_paid_at.is_none_or(|at| at <= limit)
+        self.has_written
+            || self.script_held_at.is_some()
+            || self.script_waits_paid_at.is_none_or(|at| at <= limit)
     }
 
     fn note_script(&mut self, is_held: bool) {
@@ -78,12 +84,34 @@ impl Connection {
         if need != Need::Unknown {
             return self.awaits_earlier_writes(command);
         }
-        if self.memory.is_exceeded && !self.memory.may_hold_script() {
+        if self.memory.is_exceeded && !self.memory.may_hold_script() && !self.is_refused_whole(command) {
             return false;
         }
         let is_held = self.awaits_earlier_writes(command);
         self.memory.note_script(is_held);
         is_held
+    }
+
+    /// Records a request that is about to start, if it has a write command.
+    pub(in crate::frontend::connection) fn note_write(&mut self, request: &Request) {
+        let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
+        self.memory.has_written |= match request {
+            Request::Write(..) => true,
+            Request::Control(Control::Exec) => queued.any(|(_, origin)| origin.row.is(WRITE)),
+            Request::Control(control) => matches!(control, Control::Flush | Control::FlushDb),
+            _ => false,
+        };
+    }
+
+    /// Whether `command` has a script whose flags keep it from running above the limit. Starting it early gains nothing.
+    fn is_refused_whole(&self, command: &Prepared) -> bool {
+        let needs_memory =
+            |call: &ScriptCall| call.text.source(&self.node).is_ok_and(|source| source.needs_memory());
+        let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
+        match &command.request {
+            Request::Script(call) => needs_memory(call),
+            _ => queued.any(|(queued, _)| matches!(queued, Queued::Script(call) if needs_memory(call))),
+        }
     }
 
     fn need_of(&self, command: &Prepared) -> Need {
@@ -122,6 +150,7 @@ impl Connection {
             false => Vec::from_iter(sorted_at),
         };
         self.memory.is_current = self.memory.is_exceeded;
+        self.memory.has_written &= !self.memory.is_current;
         if followers.is_empty() {
             return false;
         }

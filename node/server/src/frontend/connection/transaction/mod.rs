@@ -68,7 +68,7 @@ impl Connection {
         }
     }
 
-    fn end_transaction(&mut self) -> Option<Transaction> {
+    pub(super) fn end_transaction(&mut self) -> Option<Transaction> {
         self.session.client.update(|state| state.queued = None);
         self.session.transaction.take()
     }
