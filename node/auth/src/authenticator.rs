@@ -66,6 +66,11 @@ impl Authenticator {
         }
     }
 
+    /// The user whose password this node is configured with.
+    pub fn own_user(&self) -> &str {
+        &self.own.user
+    }
+
     /// Replaces the accepted passwords. A change revokes earlier admissions, but does not affect members.
     pub fn set_admins(&self, admins: Admins) {
         let mut current = self.admins.write();

@@ -22,7 +22,8 @@ pub enum Error {
     /// One side could not prove a credential that the other accepts.
     #[error(
         "authentication failed because the nodes share no credential: set the same cluster-secret on both, or set \
-         requirepass (and join-user) on the new node to the current password of an administrator"
+         requirepass (and join-user) on the new node to the current password of an administrator, who on a standby \
+         cluster is one of the primary's"
     )]
     NoSharedCredential,
     /// The dialing node has a credential, and the accepting node has none.

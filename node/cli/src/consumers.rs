@@ -2,6 +2,7 @@
 
 use crate::endpoint::{self, Endpoint};
 use crate::flags::{self, option};
+use crate::read_only::ReadOnlyWatch;
 use crate::table::Table;
 use crate::terminal::{print, print_json, printable, rough_duration};
 use clap::{Arg, ArgMatches, Command};
@@ -41,14 +42,15 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     runtime.block_on(async {
         let text = |name| matches.get_one::<String>(name).map_or("", String::as_str);
         let (endpoint, database) = Endpoint::with_database(matches)?;
-        let options = endpoint.client_options().name("weir-consumers");
+        let mut read_only = ReadOnlyWatch::new(&endpoint)?;
+        let options = endpoint.client_options().name("weir-consumers").observer(read_only.observer());
         let client = crate::database::connect(endpoint, database.unwrap_or(0), options).await?;
         let (stream, group, json) = (text("stream"), text("group"), matches.get_flag("json"));
         let Some(consumer) = matches.get_one::<String>("delete") else {
             let consumers = client.xinfo_consumers(stream, group).await?;
             return if json { print_json(&as_json(&consumers)) } else { print(&as_table(&consumers)) };
         };
-        match client.remove_consumer(stream, group, consumer).await? {
+        match read_only.guard(client.remove_consumer(stream, group, consumer)).await?? {
             Some(0) if json => print_json(&serde_json::json!({ "deleted": consumer })),
             Some(0) => print(&format!("{} is deleted", printable(consumer.as_bytes()))),
             Some(pending) => anyhow::bail!(

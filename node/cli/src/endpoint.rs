@@ -22,6 +22,7 @@ const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// Has no `Debug`, because it holds a password.
+#[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) user: Option<String>,
@@ -29,6 +30,7 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Option<TlsOptions>,
 }
 
+#[derive(Clone)]
 pub(crate) struct TlsOptions {
     pub(crate) files: Files,
     pub(crate) trust: Trust,

@@ -22,6 +22,7 @@ mod init;
 mod link;
 mod operations;
 mod progress;
+mod read_only;
 mod recover;
 mod repair;
 mod resharding;

@@ -1,6 +1,7 @@
 //! The connection on which the code that is shared with the console runs its commands.
 
 use crate::endpoint::Endpoint;
+use crate::read_only::ReadOnlyWatch;
 use crate::terminal::{key_name, printable};
 use anyhow::anyhow;
 use std::time::Duration;
@@ -15,6 +16,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Link {
     pub(crate) client: Client,
+    read_only: ReadOnlyWatch,
     /// Follows a NOPERM error.
     permissions: &'static str,
 }
@@ -28,7 +30,10 @@ impl Link {
         permissions: &'static str,
     ) -> anyhow::Result<Link> {
         let options = endpoint.client_options().name(name).timeout(TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT);
-        Ok(Link { client: crate::database::connect(endpoint, database, options).await?, permissions })
+        let read_only = ReadOnlyWatch::new(&endpoint)?;
+        let client =
+            crate::database::connect(endpoint, database, options.observer(read_only.observer())).await?;
+        Ok(Link { client, read_only, permissions })
     }
 }
 
@@ -43,7 +48,7 @@ impl Connection for Link {
             true if command.is_repeatable() => raw.is_idempotent(),
             true => raw,
         };
-        raw.query().await.map_err(|error| {
+        self.read_only.guard(raw.query()).await?.map_err(|error| {
             let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
             match error.server().map(|reply| ErrorKind::of(&reply.to_string())) {
                 Some(ErrorKind::WrongType) => {

@@ -1,7 +1,7 @@
 //! Gives the peer transport its credentials: first from the settings, then from the cluster map.
 
 use crate::acl::check::Checked;
-use crate::acl::directory::Directory;
+use crate::acl::directory::{Directory, Users};
 use crate::key::Key;
 use crate::map::ClusterMap;
 use bytes::Bytes;
@@ -37,13 +37,30 @@ pub fn install(env: &Env, config: &Config, peers: &Peers, secret_key: Key, is_me
     peers.set_authenticator(auth);
 }
 
-/// Accepts the passwords of the current administrators, and the certificates of the current members' hosts.
+/// Accepts the passwords of the current administrators, and the certificates of the current members' hosts. In a cluster
+/// whose users came from a primary, it also accepts this node's own password, if only the copy made it invalid.
 pub fn update(peers: &Peers, map: &ClusterMap, users: &Directory) {
     let Some(auth) = peers.authenticator() else { return };
     if !map.nodes.is_empty() {
         auth.set_member_hosts(map.nodes.iter().map(|node| node.peer_host.clone()).collect());
     }
-    auth.set_admins(admins(users));
+    let (mut admins, name) = (admins(users), auth.own_user().as_bytes());
+    if let Some(hash) = users.required().filter(|hash| is_displaced_admin(&map.users, name, hash)) {
+        admins.passwords.entry(name.to_vec()).or_default().insert(0, hash.to_owned());
+    }
+    auth.set_admins(admins);
+}
+
+/// Whether `hash` was the password of the administrator `name` until a primary's users replaced this cluster's.
+fn is_displaced_admin(users: &Users, name: &[u8], hash: &str) -> bool {
+    match users.displaced.get(name) {
+        Some(Some(user)) => {
+            user.passwords.iter().any(|known| known == hash)
+                && is_admin(&Checked::new(Bytes::copy_from_slice(name), user.clone()))
+        }
+        Some(None) => true,
+        None => false,
+    }
 }
 
 /// Makes the peer port follow `CONFIG SET protected-mode`.
@@ -95,7 +112,7 @@ fn warn_if_exposed(config: &Config) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acl::directory::{UserChange, Users};
+    use crate::acl::directory::UserChange;
     use crate::acl::user::{User, hash};
 
     fn admins_of(users: &[(&str, &str)]) -> Admins {

@@ -3,6 +3,7 @@
 mod access;
 mod following;
 mod late;
+mod operators;
 mod takeover;
 
 use serde_json::Value as Json;

@@ -120,6 +120,9 @@ impl Restore<'_> {
         let flag = |name| self.matches.get_flag(name);
         let (json, dry_run, replace, keep, yes) =
             (flag("json"), flag("dry-run"), flag("replace"), flag("keep-expired"), flag("yes"));
+        if !dry_run {
+            self.target.ensure_primary().await?;
+        }
         let ignored = if keep { IGNORED_WITH_KEEP } else { Aspect::VOLATILE };
         let (plan, weight) = self.plan(ignored).await.map_err(unchanged)?;
         match dry_run && !json {

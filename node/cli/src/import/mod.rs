@@ -132,6 +132,9 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
     match target {
         Ok(target) => {
             let import = async {
+                if !request.dry_run && !request.verify {
+                    target.ensure_primary().await?;
+                }
                 let (files, replication) = fetch().await?;
                 plan::run(&request, files, replication, &target).await
             };

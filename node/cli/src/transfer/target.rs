@@ -3,9 +3,11 @@
 use super::link::{Link, Prefer, REQUEST_TIMEOUT, Request, Route, address_of};
 use crate::connection::Connector;
 use crate::endpoint::Endpoint;
-use crate::session::Session;
+use crate::read_only::{NotPrimary, is_read_only_error};
+use crate::session::{POLL, Session};
 use crate::terminal::key_name_in;
 use anyhow::{Context, Result, anyhow, ensure};
+use bytes::Bytes;
 use clap::ArgMatches;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -14,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use weir_admin::Status;
+use weir_admin::{StandbyRole, Status};
 use weir_client::FromValue;
 use weir_cluster::level::{Feature, Level};
-use weir_env::time::timeout;
+use weir_env::time::{Instant, sleep, timeout};
 use weir_migration::export::partition_all_slots;
 use weir_resp::Value;
 use weir_stream::transfer::{Fragment, SlotSet};
@@ -25,6 +27,8 @@ use weir_stream::{Database, SLOT_COUNT, Slot, SlotRange};
 
 /// After this long, what is still open is left to the cluster's idle timeouts.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a command that writes waits for the result of a switchover.
+const SWITCHOVER_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -82,11 +86,43 @@ impl Target {
         self.0.level
     }
 
+    /// Fails if the cluster is not the primary of its pair, once a switchover in progress has ended.
+    pub(crate) async fn ensure_primary(&self) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let status: Status =
+                serde_json::from_slice(&typed::<Bytes>(self.call(&["WEIR", "STATUS"]).await?)?)?;
+            if let Some(cause) = NotPrimary::of(&status) {
+                return Err(cause.into());
+            }
+            let is_switching = status.standby.is_some_and(|pair| {
+                pair.role != StandbyRole::Detached && (pair.role != StandbyRole::Primary || !pair.settled)
+            });
+            if !is_switching || began.elapsed() > SWITCHOVER_WAIT_MAX {
+                return Ok(());
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Replaces a `READONLY` error by its cause, if that is lasting.
+    pub(crate) async fn explain_read_only(&self, error: anyhow::Error) -> anyhow::Error {
+        if !is_read_only_error(&error.to_string()) {
+            return error;
+        }
+        self.ensure_primary().await.err().filter(|cause| cause.is::<NotPrimary>()).unwrap_or(error)
+    }
+
     /// Runs `work` until it returns or the process is interrupted, then ends the loads and exports that are still open.
     pub(crate) async fn guard<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let (mut interrupt, mut terminate) =
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        let mut work = Box::pin(work);
+        let mut work = Box::pin(async {
+            match work.await {
+                Err(error) => Err(self.explain_read_only(error).await),
+                done => done,
+            }
+        });
         let result = loop {
             tokio::select! {
                 result = &mut work => break result,

@@ -166,11 +166,17 @@ impl Worked {
     }
 
     fn check(&self, row: &'static Row, args: &[Bytes]) -> Result<(), Denied> {
-        if !row.is(NO_AUTH) && !self.may_run(row, args) {
+        let has_action = |action: &[u8]| args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(action));
+        // The reply of WEIR STATUS includes that of WEIR STANDBY STATUS.
+        let is_part_of_status = || {
+            row.name == "weir|standby"
+                && has_action(b"STATUS")
+                && table::find_full(b"weir|status").is_some_and(|status| self.may_run(status, &[]))
+        };
+        if !row.is(NO_AUTH) && !self.may_run(row, args) && !is_part_of_status() {
             return Err(Denied::Command);
         }
         // These read or write any key without naming it.
-        let has_action = |action: &[u8]| args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(action));
         let copies_keys = || match row.name {
             "weir|export" | "weir|load" => true,
             "weir|backup" => has_action(b"START"),

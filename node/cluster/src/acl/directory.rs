@@ -6,7 +6,7 @@ use crate::recent::Recent;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,15 @@ pub struct Users {
     version: u64,
     list: BTreeMap<Vec<u8>, User>,
     recent: Recent,
+    /// Encoded at the end of the map, from format level 8.
+    #[serde(skip)]
+    pub(crate) displaced: Displaced,
 }
+
+/// This cluster's own users that a primary's users have replaced, or `None` for a default user that `requirepass`
+/// defined. No client can log in as one. The nodes are still configured with their passwords, so those keep admitting
+/// nodes until the password under that name is next changed.
+pub(crate) type Displaced = BTreeMap<Vec<u8>, Option<User>>;
 
 /// A change of users. It is made if nothing else was changed since `base`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,10 +68,25 @@ impl Users {
         list
     }
 
-    /// Takes the users of a primary, except for the one named `keep`.
-    pub(crate) fn follow(&mut self, mut list: BTreeMap<Vec<u8>, User>, keep: &[u8]) {
+    /// Takes the users of a primary, except for the one named `keep`. If `is_own` accepts the name of a user that
+    /// is replaced, that user is displaced. Any other difference is a change that an operator made on the primary.
+    pub(crate) fn follow(
+        &mut self,
+        mut list: BTreeMap<Vec<u8>, User>,
+        keep: &[u8],
+        is_own: impl Fn(&[u8]) -> bool,
+    ) {
         list.remove(keep);
         list.extend(self.list.get_key_value(keep).map(|(name, user)| (name.clone(), user.clone())));
+        let names: BTreeSet<&Vec<u8>> = self.list.keys().chain(list.keys()).collect();
+        for name in names {
+            let (old, new) = (self.list.get(name), list.get(name));
+            if is_own(name) && old != new && (old.is_some() || name == DEFAULT) {
+                self.displaced.entry(name.clone()).or_insert_with(|| old.cloned());
+            } else if !has_same_login(old, new) {
+                self.displaced.remove(name);
+            }
+        }
         self.version += u64::from(list != self.list);
         self.list = list;
     }
@@ -75,12 +98,23 @@ impl Users {
         }
         for name in &change.remove {
             self.list.remove(name);
+            self.displaced.remove(name);
+        }
+        for (name, user) in &change.put {
+            if !has_same_login(self.list.get(name), Some(user)) {
+                self.displaced.remove(name);
+            }
         }
         self.list.extend(change.put);
         self.version += 1;
         self.recent.note(change.id);
         true
     }
+}
+
+fn has_same_login(one: Option<&User>, other: Option<&User>) -> bool {
+    let [one, other] = [one, other].map(|user| user.map(|user| (user.enabled, user.nopass, &user.passwords)));
+    one == other
 }
 
 /// The users on this node now. Sessions keep the user they run as and look here again when [`Directory::generation`]

@@ -323,6 +323,10 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
             true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding, &map.archive)),
             false => encode(VERSION_MEMBERSHIP, &parts),
         };
+        // Format level 8. An optional last part, whatever the version.
+        if !map.users.displaced.is_empty() {
+            bytes.extend(&encode(VERSION, &map.users.displaced)[1..]);
+        }
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         return bytes;
     }
@@ -383,6 +387,9 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
     }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
+    }
+    if map.level().has(Feature::Level8) && rest.len() > size_of::<u32>() {
+        Arc::make_mut(&mut map.users).displaced = take(&mut rest)?;
     }
     Ok(map)
 }

@@ -144,6 +144,13 @@ impl Pairing {
     pub fn may_change_user(&self, name: &[u8]) -> bool {
         !self.is_read_only() || name == self.admin
     }
+
+    /// Whether this cluster's user of that name is unrelated to the primary's, which it is about to copy. That holds for
+    /// all users of a new standby, and after a change of roles for the one that the other cluster has kept.
+    fn has_own_user(&self, name: &[u8]) -> bool {
+        let kept = self.remote.login.as_ref().map_or("default", |(user, _)| user);
+        self.catalog_versions.is_none() && (self.origin == Origin::Empty || name == kept.as_bytes())
+    }
 }
 
 impl Remote {
@@ -172,7 +179,9 @@ impl ClusterMap {
             return false;
         }
         if let Some(Catalog { users, libraries }) = catalog {
-            Arc::make_mut(&mut self.users).follow(users, &pairing.admin);
+            let (displaces, before) = (self.level().has(Feature::Level8), &self.pairing);
+            let is_own = |name: &[u8]| displaces && before.has_own_user(name);
+            Arc::make_mut(&mut self.users).follow(users, &pairing.admin, is_own);
             Arc::make_mut(&mut self.functions).follow(libraries);
         }
         self.pairing = Arc::new(Pairing { version: pairing.version + 1, ..pairing });

@@ -100,7 +100,7 @@ async fn the_sentinels_of_both_clusters_name_the_primary() {
 }
 
 /// Starts a switchover that cannot finish, because the standby has no memory for the primary's last write.
-async fn stalled_switchover(Pair { east, west }: &Pair, value: &str) {
+pub(super) async fn stalled_switchover(Pair { east, west }: &Pair, value: &str) {
     let (mut primary, mut standby) = (plain(east, 0).await, plain(west, 0).await);
     script(&mut primary, &format!("SET filler {value} => OK")).await;
     script_eventually(&mut standby, &format!("GET filler => {value}")).await;

@@ -131,6 +131,7 @@ impl<'a> Follower<'a> {
     /// Syncs again, if that overcomes `error`.
     async fn recover(&mut self, mut error: anyhow::Error) -> Result<()> {
         (self.meter, self.replication.tasks) = (None, JoinSet::new());
+        error = self.target.explain_read_only(error).await;
         while error.is::<OutOfSync>() && self.resyncs < RESYNCS_MAX {
             note(&format!("starting a new full sync: {error}"));
             sleep(RESYNC_PAUSE * (1 << self.resyncs)).await;
@@ -151,7 +152,7 @@ impl<'a> Follower<'a> {
                     self.counts.resyncs += 1;
                     return Ok(());
                 }
-                Err(next) => error = next,
+                Err(next) => error = self.target.explain_read_only(next).await,
             }
         }
         let tried =

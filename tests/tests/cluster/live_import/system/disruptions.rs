@@ -162,3 +162,18 @@ async fn verify_accepts_only_the_differences_that_a_replica_has() {
         import(&cluster, &verify, 1, difference).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "system: run by `just test-system`"]
+async fn a_switchover_stops_a_following_import_which_names_the_new_primary() {
+    let ((east, _, mut redis), west) = tokio::join!(start_both(""), start(1, ""));
+    west.operate(0, &format!("standby start {}", east.url(0))).await.expect("a standby");
+    let status = west.weir(0, "status --json").await.and_then(|output| output.json()).expect("a status");
+    let running = follow(&east, &redis.url()).await;
+
+    west.operate(0, "standby promote").await.expect("a switchover");
+    redis.run("SET late v").await;
+    let output = running.finish().await.expect("its output");
+    check(&output, 1, &format!("the primary is cluster {}", status["cluster_id"].as_str().expect("an ID")));
+    assert!(!output.stderr.contains("full sync"), "{output}");
+}
