@@ -43,12 +43,14 @@ impl Machine {
         limit: Option<ReplyLimit>,
         want_events: bool,
     ) -> Outcome {
-        self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms).max(command.stamp_floor_ms());
+        if !self.has_primary_time() {
+            self.last_stamp_ms = self.last_stamp_ms.max(stamp.now_ms).max(command.stamp_floor_ms());
+        }
         let in_exec = matches!(
             command,
             Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. } | Command::Checked { .. }
         );
-        let mut unit = Unit::new(self.last_stamp_ms, limit, in_exec);
+        let mut unit = Unit::new(self.time_at(stamp.now_ms), limit, in_exec);
         unit.want_events = want_events;
         let result = match self.foreign_slot(|visit| command.visit(Database::ZERO, visit)) {
             // Expiry skips the keys whose slot has moved since it was proposed.

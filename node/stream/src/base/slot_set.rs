@@ -73,6 +73,11 @@ impl SlotSet {
         SlotSet::new([self.ranges(), other.ranges()].concat())
     }
 
+    /// The slots that are in both.
+    pub fn intersection(&self, other: &SlotSet) -> SlotSet {
+        self.without(&self.without(other))
+    }
+
     /// The difference.
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         let mut left = Vec::new();

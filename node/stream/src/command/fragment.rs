@@ -353,7 +353,7 @@ impl Fragment {
     }
 
     /// Whether it may add more than bookkeeping to its key.
-    pub(crate) fn grows(&self) -> bool {
+    pub fn grows(&self) -> bool {
         use Change::{Block, Create, Elements, ExtendBlock, Fields, ListRun, Members, Pages, Scores, Timers};
         self.changes.iter().any(|change| {
             matches!(change, Create(..) | Pages { .. } | Fields(_) | Members(_) | Scores(_) | Elements(_))

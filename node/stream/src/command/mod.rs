@@ -26,6 +26,7 @@ mod flow;
 mod format;
 pub(crate) mod fragment;
 mod hashes;
+pub(crate) mod history;
 mod hyperloglog;
 mod keys;
 mod lists;
@@ -70,7 +71,7 @@ pub use sorted_sets::{
     AddOnly, Aggregate, Combination, MemberBound, MemberRange, ScoreBound, ScoreEnd, SetOperation,
     SortedSetEdit, SortedSetQuery, Span,
 };
-pub use standby::{Arrival, Mode, ShardRole, StandbyStep};
+pub use standby::{Arrival, Mode, RoundEnd, ShardRole, StandbyStep};
 pub use streams::{
     AddId, ClaimTime, GroupChange, GroupReadId, GroupStart, Idempotent, NackMode, PendingRange, ReadId,
     ReadLimits, Refs, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup,

@@ -27,13 +27,16 @@ pub enum Rules {
 pub enum Rule {
     /// A range of a sorted set by member finds its bounds among all members, not only those with the lowest score.
     MemberRangesSpanScores,
+    /// The shards of a pair keep a history of their rounds, in which SWAPDB takes a version, and snapshots store only
+    /// the staged keys that have changed.
+    StandbyHistory,
 }
 
 impl Rule {
     /// The oldest rules that include it.
     pub const fn since(self) -> Rules {
         match self {
-            Rule::MemberRangesSpanScores => Rules::Level8,
+            Rule::MemberRangesSpanScores | Rule::StandbyHistory => Rules::Level8,
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The log entries of standby replication. The order of fields and variants is part of format level 7.
+//! The log entries of standby replication. The order of fields and variants is part of format levels 7 and 8.
 
 use super::fragment::Fragment;
-use alloc::vec::Vec;
+use super::history::{HistoryStep, Provenance};
+use alloc::{boxed::Box, vec::Vec};
 use serde::{Deserialize, Serialize};
 use weir_types::SlotRange;
 
@@ -16,9 +17,29 @@ pub enum StandbyStep {
     /// Starts a feed for some slots, and ends the feeds that overlap it. Returns the feed's number. It is refused
     /// unless the shard is [following](Mode::Following) in `epoch`.
     Open { epoch: u64, ranges: Vec<SlotRange> },
-    /// Applies the next fragments of a feed. `sequence` counts from 0, and a repeat does nothing. `ends_round` says
-    /// that the feed's slots are now as `source` describes them.
+    /// As [`StandbyStep::Stage`] at format level 7, where each slot or database is published once the round has moved
+    /// past it. `ends_round` says that the feed's slots are now as `source` describes them.
     Apply { feed: u64, sequence: u64, fragments: Vec<Fragment>, source: Arrival, ends_round: bool },
+    /// Stages the next fragments of a feed. `sequence` counts from 0, and a repeat does nothing. With `end`, it then
+    /// publishes the whole round. If the round `frees_disk`, the step is admitted on a full disk. Needs format level 8.
+    Stage { feed: u64, sequence: u64, fragments: Vec<Fragment>, frees_disk: bool, end: Option<Box<RoundEnd>> },
+    /// Needs format level 8.
+    History(Box<HistoryStep>),
+}
+
+/// The state of the primary to which a round leads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoundEnd {
+    /// How recent it is.
+    pub arrival: Arrival,
+    /// Its place in the primary's history and time.
+    pub provenance: Provenance,
+}
+
+impl From<HistoryStep> for StandbyStep {
+    fn from(step: HistoryStep) -> StandbyStep {
+        StandbyStep::History(Box::new(step))
+    }
 }
 
 /// The part of the cluster's standby state that each shard logs.

@@ -105,6 +105,7 @@ impl Transfer {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
                 newest(fragments.iter().map(Fragment::format))
             }
+            Self::Standby(StandbyStep::Stage { .. } | StandbyStep::History(_)) => Format::Level8,
             Self::Load { step: LoadStep::Follow(_), .. } | Self::Standby(_) => Format::Corrections,
             Self::InheritRules(rules) => rules.format(),
             Self::FlushAll => Format::Databases,

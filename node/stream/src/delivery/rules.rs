@@ -1,6 +1,7 @@
 //! Which rules apply follows, and the logged command that changes them. See ADR 0041.
 
-use crate::command::{Key, Rules};
+use crate::base::SlotSet;
+use crate::command::{Key, Rule, Rules};
 use crate::machine::{Machine, Unit};
 use crate::reply::Reply;
 use crate::stream::Stream;
@@ -18,6 +19,10 @@ impl Machine {
         self.rules = before.max(rules);
         if self.rules.is_corrected() && !before.is_corrected() {
             self.convert_queues(unit);
+        }
+        if self.rules.has(Rule::StandbyHistory) && !before.has(Rule::StandbyHistory) {
+            // The older rules do not record which staged keys have changed.
+            self.drop_feeds(unit, &SlotSet::all());
         }
         Reply::Ok
     }

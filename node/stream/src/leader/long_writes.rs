@@ -110,7 +110,19 @@ impl Machine {
                 command.keys().count() as u64
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
-            Command::Transfer(Transfer::Standby(StandbyStep::Apply { fragments, .. })) => {
+            // It publishes the sections that earlier steps have staged.
+            Command::Transfer(Transfer::Standby(StandbyStep::Stage { end: Some(_), .. }))
+                if self
+                    .transfers
+                    .standby
+                    .as_ref()
+                    .is_some_and(|standby| standby.staging.len() as u64 > MANY) =>
+            {
+                MANY + 1
+            }
+            Command::Transfer(Transfer::Standby(
+                StandbyStep::Apply { fragments, .. } | StandbyStep::Stage { fragments, .. },
+            )) => {
                 let copied =
                     fragments.iter().flat_map(|fragment| &fragment.changes).map(|change| match change {
                         Change::Pages { len, .. } => len / STEP_BYTES,

@@ -113,9 +113,8 @@ impl Machine {
             stats.cold_bytes += moving.cold_bytes;
         }
         // A standby's staged section is a clone of the served one, and shares most of its memory.
-        for section in self.transfers.standby.iter().flat_map(|standby| standby.staging.keys()) {
-            let pinned = |keys: &Databases| keys.pinned_bytes(section.database, section.slot);
-            stats.memory_bytes -= pinned(&self.keyspace).min(pinned(&self.transfers.staged.0));
+        if let Some(standby) = &self.transfers.standby {
+            stats.memory_bytes -= standby.sizes.cloned.min(self.transfers.staged.pinned_bytes());
         }
         stats
     }

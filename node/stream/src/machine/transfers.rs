@@ -137,6 +137,12 @@ impl Slice {
         self.0.total()
     }
 
+    /// Its memory that cannot be evicted.
+    pub fn pinned_bytes(&self) -> u64 {
+        let stats = self.stats();
+        stats.memory_bytes - stats.sealed_bytes
+    }
+
     /// What it holds of each database that has keys.
     pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
         self.0.in_use().map(|(database, keys)| (database, keys.stats()))

@@ -8,6 +8,7 @@ mod combine;
 mod delivery;
 mod dispatch;
 mod encoding;
+mod expired;
 mod flow;
 mod hashes;
 mod hyperloglog;
@@ -81,12 +82,14 @@ impl Machine {
     }
 
     pub(crate) fn read_within(&self, now_ms: u64, query: &Query, limit: ReplyLimit) -> Reply {
+        let without_expired = self.without_expired(now_ms, query);
+        let state = without_expired.as_ref().unwrap_or(self);
         let mut meter = ReplyMeter::first_pass(limit);
-        let mut reply = self.dispatch_query(now_ms, query, &meter).unwrap_or_else(Reply::Error);
+        let mut reply = state.dispatch_query(now_ms, query, &meter).unwrap_or_else(Reply::Error);
         if !meter.copies() && !meter.is_exceeded() {
             drop(reply);
             meter = ReplyMeter::new(limit);
-            reply = self.dispatch_query(now_ms, query, &meter).unwrap_or_else(Reply::Error);
+            reply = state.dispatch_query(now_ms, query, &meter).unwrap_or_else(Reply::Error);
         }
         // The meter stops the copying. Values that the reply shares with the state are measured afterwards.
         if meter.is_exceeded() || !limit.allows(&reply) { Reply::too_large() } else { reply }

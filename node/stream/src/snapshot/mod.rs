@@ -34,6 +34,7 @@
 //! | 23 | flow | a `FlowRecord` in postcard; last of its group's records |
 //! | 24 | series | a list of tokens with their `Repeat` in postcard; after the timers |
 //! | 25 | standby | the shard's role and feeds, in postcard (`machine/standby.rs`); before the first key. Its staged keys are the last section |
+//! | 26 | history | `History` in postcard (`command/history.rs`), unless it is empty; after record 25 |
 //!
 //! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
 //! place in the order of release), version 4 the versions of keys, version 5 collections and
@@ -43,14 +44,17 @@
 //! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
 //! Version 10 adds the records 17 to 19, likewise (format level 6).
 //! Version 11 adds the records 20 to 25. It is written exactly if the shard follows the rules of format level 7.
-//! Version 12 is written exactly if the shard follows the rules of format level 8.
+//! Version 12 is written exactly if the shard follows the rules of format level 8. It adds record 26, and stores only
+//! the staged keys that have changed (`transfer/staging.rs`).
 
 mod restore;
 
 pub use restore::{Resolve, Restore, RestoreError};
 
+use crate::base::SlotSet;
 use crate::base::varint::{put_str, put_u64};
 use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
+use crate::command::history::History;
 use crate::command::{Key, Rules, TimerRecord};
 use crate::containers::{Block, CowMap, Start};
 use crate::keyspace::Databases;
@@ -59,7 +63,7 @@ use crate::stream::{
     Consumer, EntryStore, FlowPosition, Group, Idempotence, Nack, Producer, Retention, Stream,
 };
 use crate::values::{Collection, Head, Item, Value};
-use alloc::vec::Vec;
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -103,6 +107,7 @@ const TIMED_OUT: u8 = 22;
 const FLOW: u8 = 23;
 const SERIES: u8 = 24;
 const STANDBY: u8 = 25;
+const HISTORY: u8 = 26;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -130,6 +135,7 @@ enum At {
     Head,
     Transfers,
     Standby,
+    History,
     Key {
         after: Option<Key>,
     },
@@ -252,13 +258,21 @@ impl Snapshot {
                 out.extend_from_slice(MAGIC);
                 out.push(version_of(machine, self.form));
                 put_shard(payload, machine);
+                if machine.has_staged(&SlotSet::all()) {
+                    Arc::make_mut(&mut self.machine.transfers).staged = self.machine.staged_for_snapshot();
+                }
                 (Some(SHARD), At::Transfers)
             }
             At::Transfers if machine.transfers.is_unused() => (None, At::Standby),
             At::Transfers => (Some(put_postcard(payload, TRANSFERS, &*machine.transfers)), At::Standby),
             At::Standby => {
                 let standby = machine.transfers.standby.as_ref();
-                (standby.map(|standby| put_postcard(payload, STANDBY, standby)), At::Key { after: None })
+                (standby.map(|standby| put_postcard(payload, STANDBY, standby)), At::History)
+            }
+            At::History => {
+                let history = machine.transfers.standby.as_ref().map(|standby| &standby.history);
+                let history = history.filter(|history| **history != History::default());
+                (history.map(|history| put_postcard(payload, HISTORY, history)), At::Key { after: None })
             }
             At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
                 None => (None, At::Database),

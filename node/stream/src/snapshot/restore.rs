@@ -1,8 +1,8 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, IDEMPOTENCE, IIDS, MAGIC,
-    POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
+    MAGIC, POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS,
     TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
@@ -201,8 +201,9 @@ impl Restore {
     ///
     /// # Errors
     /// [`RestoreError::Incomplete`]: bytes are missing.
-    pub fn finish(self) -> Result<Machine, RestoreError> {
+    pub fn finish(mut self) -> Result<Machine, RestoreError> {
         if self.progress == Progress::Ended && self.rest.is_empty() {
+            self.machine.restore_staged();
             Ok(self.machine)
         } else {
             Err(RestoreError::Incomplete)
@@ -231,6 +232,14 @@ impl Restore {
             STANDBY => {
                 let standby = postcard::from_bytes(payload).map_err(|_| RestoreError::Damaged("standby"))?;
                 Arc::make_mut(&mut self.machine.transfers).standby = Some(standby);
+                Ok(())
+            }
+            HISTORY => {
+                let standby = Arc::make_mut(&mut self.machine.transfers).standby.as_mut();
+                let (standby, history) = standby
+                    .zip(postcard::from_bytes(payload).ok())
+                    .ok_or(RestoreError::Damaged("history"))?;
+                standby.history = history;
                 Ok(())
             }
             COLLECTION => self.collection(Payload(payload, "collection")),

@@ -143,7 +143,8 @@ fn put_block(block: BlockRef<'_>, open: bool, scanner: &mut Scanner) -> Change {
     Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, open)))
 }
 
-fn after_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
+/// Everything of a stream but its entries.
+pub(super) fn after_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let info = StreamInfo {
         last_id: new.entries.last_id,
         max_deleted_id: new.entries.max_deleted_id,

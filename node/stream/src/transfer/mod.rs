@@ -5,15 +5,20 @@
 //! Machine::slice -> Slice -> diff -> Fragments -> log entries -> patch -> staged Slice -> activate or merge
 //! ```
 //!
-//! ADR 0029 explains slot migration, and ADR 0045 standby replication (`standby`, `updates` and `resync`).
+//! ADR 0029 explains slot migration, and ADR 0045 standby replication (`standby`, `staging`, `history`, `updates`,
+//! `resync`, `digest` and `retained`).
 
 mod diff;
+mod digest;
+mod history;
 mod load;
 mod migrate;
 mod patch;
 mod reset;
 mod resync;
+mod retained;
 mod slice;
+mod staging;
 mod standby;
 mod updates;
 
@@ -22,11 +27,13 @@ pub use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, EntryBlock, Fragment, HashField, Header, Initial,
     ListRun, PendingEntry, StreamInfo, decode, encode,
 };
+pub use crate::command::history::{Check, ClockStart, History, HistoryStep, Mark, Point, Provenance};
 pub use crate::command::{
-    Arrival, Attempt, Following, Handover, LoadStep, Mode, ShardRole, StandbyStep, Transfer,
+    Arrival, Attempt, Following, Handover, LoadStep, Mode, RoundEnd, ShardRole, StandbyStep, Transfer,
 };
 pub use crate::machine::standby::Section;
 pub use crate::machine::transfers::Slice;
+pub use history::Relation;
 pub use load::{LOAD_IDLE_MS_MAX, LOADS_MAX, LoadState};
 pub use migrate::{Decision, Offered};
 pub use resync::{Inventory, InventoryPage, KeySummary};
@@ -34,7 +41,8 @@ pub use resync::{Inventory, InventoryPage, KeySummary};
 use crate::machine::transfers::Transfers;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
-use alloc::{format, sync::Arc};
+use alloc::{format, sync::Arc, vec::Vec};
+use weir_types::SlotRange;
 
 impl Machine {
     /// Whether the shard has applied its first entries. It may still own no slots.
@@ -81,4 +89,13 @@ pub(super) fn discard(unit: &mut Unit, keys: Slice) {
 
 pub(super) fn refused(why: &str) -> Refusal {
     Refusal::Text(format!("ERR {why}"))
+}
+
+/// Gives `slots` a value, or none, in a list of disjoint ranges.
+pub(super) fn assign<T: Copy>(values: &mut Vec<(SlotRange, T)>, slots: &SlotSet, value: Option<T>) {
+    for (range, earlier) in core::mem::take(values) {
+        let left = SlotSet::new([range].into()).without(slots);
+        values.extend(left.ranges().iter().map(|range| (*range, earlier)));
+    }
+    values.extend(slots.ranges().iter().filter_map(|range| Some((*range, value?))));
 }

@@ -3,10 +3,13 @@
 //! The two sides compare from coarse to fine. They skip the sections with equal [fingerprints](Slice::fingerprints).
 //! The standby lists the other keys in an [inventory](Inventory), and the primary skips those with equal versions. Of
 //! a stream that differs, it skips the runs of blocks with equal checksums. All else is sent whole.
+//!
+//! Versions prove equality only within one history. Otherwise [digests](Slice::digests) of the contents take the place
+//! of both fingerprints and versions.
 
 use super::diff::{self, Changes};
 use super::slice::chunks;
-use super::updates;
+use super::{digest, updates};
 use crate::base::SlotSet;
 use crate::cold::{BlockRef, Scanner, Unreadable};
 use crate::command::Key;
@@ -28,13 +31,15 @@ use weir_types::{Database, EntryId, Slot, key_slot};
 const RUN_BLOCKS_MAX: u64 = 256;
 /// The approximate size of a key's summary apart from its name, and of each run.
 const SUMMARY_BYTES: usize = 32;
+/// A page also ends when this much data has been hashed for it, so that the other side does not wait for long.
+const PAGE_DATA_BYTES_MAX: u64 = 256 << 20;
 
 /// What a standby has of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySummary {
     database: Database,
     key: Key,
-    /// `None` if the key may be half updated.
+    /// Its versions or its digest. `None` if the key may be half updated.
     versions: Option<(u64, u64)>,
     /// The sealed blocks of a stream: the first IDs of each run's first and last block, and its checksum.
     runs: Vec<(EntryId, EntryId, u64)>,
@@ -54,7 +59,14 @@ pub struct InventoryPage {
 pub struct Inventory {
     keys: Slice,
     staging: BTreeMap<Section, Vec<Key>>,
+    identify: Identify,
 }
+
+/// Returns what two keys of one name have in common exactly if they are equal.
+type Identify = fn(&Item) -> Option<(u64, u64)>;
+
+const BY_VERSIONS: Identify = |item| Some(versions(item));
+const BY_CONTENTS: Identify = |item| Some((digest::of_item(item)?, 0));
 
 impl Machine {
     /// The inventory of `slots`. Take it after opening the feed that will bring the missing changes.
@@ -65,7 +77,7 @@ impl Machine {
         for Section { database, slot } in staging.keys() {
             keys.0.copy_section(&self.transfers.staged.0, *database, *slot);
         }
-        Inventory { keys, staging }
+        Inventory { keys, staging, identify: BY_VERSIONS }
     }
 }
 
@@ -75,6 +87,11 @@ impl Inventory {
         let mut all = self.keys.fingerprints();
         all.retain(|(section, _)| self.staging.get(section).is_none_or(Vec::is_empty));
         all
+    }
+
+    /// Lists the keys with digests instead of versions, for [`Slice::changes_by_contents`].
+    pub fn use_contents(&mut self) {
+        self.identify = BY_CONTENTS;
     }
 
     /// Leaves out the sections that the primary has found equal.
@@ -87,12 +104,14 @@ impl Inventory {
         let mut items = self.keys.items_after(None).peekable();
         let (mut after, mut done) = (None, false);
         from_fn(move || {
-            let (mut keys, mut bytes) = (Vec::new(), 0);
+            let (mut keys, mut bytes, mut data_bytes) = (Vec::new(), 0, 0);
             while bytes < bytes_max.max(1)
+                && data_bytes < PAGE_DATA_BYTES_MAX
                 && let Some((database, item)) = items.next()
             {
                 let summary = self.summary(database, item);
                 bytes += summary.key.len() + SUMMARY_BYTES * (1 + summary.runs.len());
+                data_bytes += item.stats().memory_bytes;
                 keys.push(summary);
             }
             let last = keys.last().map(|last| (last.database, last.key.clone()));
@@ -116,7 +135,7 @@ impl Inventory {
         let key = Key::copy_from_slice(item.key());
         let is_torn = self.staging.get(&Section::of(database, &key)).is_some_and(|torn| torn.contains(&key));
         let runs = item.stream().map(|stream| runs(&stream.entries)).unwrap_or_default();
-        KeySummary { database, key, versions: (!is_torn).then(|| versions(item)), runs }
+        KeySummary { database, key, versions: (self.identify)(item).filter(|_| !is_torn), runs }
     }
 }
 
@@ -152,6 +171,24 @@ impl Slice {
         trusts_versions: bool,
         weight_max: usize,
     ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {
+        self.changes_by(if trusts_versions { BY_VERSIONS } else { |_| None }, page, weight_max)
+    }
+
+    /// As [`Slice::changes_from`], for an inventory that [uses contents](Inventory::use_contents).
+    pub fn changes_by_contents<'a>(
+        &'a self,
+        page: &'a InventoryPage,
+        weight_max: usize,
+    ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {
+        self.changes_by(BY_CONTENTS, page, weight_max)
+    }
+
+    fn changes_by<'a>(
+        &'a self,
+        identify: Identify,
+        page: &'a InventoryPage,
+        weight_max: usize,
+    ) -> impl Iterator<Item = Result<Vec<Fragment>, Unreadable>> + Send + 'a {
         let end = page.keys.last().filter(|_| !page.is_last).map(|last| position(last.database, &last.key));
         let ours = self
             .items_after(page.after.as_ref())
@@ -170,7 +207,8 @@ impl Slice {
                 }
                 let (database, item) = ours.next()?;
                 let known = theirs.next_if(|one| (one.database, &one.key[..]) == (database, item.key()));
-                if !(trusts_versions && known.is_some_and(|known| known.versions == Some(versions(item)))) {
+                if known.and_then(|known| known.versions).is_none_or(|theirs| identify(item) != Some(theirs))
+                {
                     let runs = known.map_or(&[][..], |known| &known.runs);
                     return Some(((database, item.key()), missing(item, runs)));
                 }
@@ -181,25 +219,45 @@ impl Slice {
 
     /// The keys that have changed since their slot had the given version. All keys of other slots count as changed.
     pub fn changed_after(&self, versions: &[(weir_types::SlotRange, u64)]) -> Slice {
+        self.changed_or_swapped_after(versions, &[])
+    }
+
+    /// As [`Slice::changed_after`]. All keys of a database count as changed at the version of its last
+    /// [swap](Machine::swaps).
+    pub fn changed_or_swapped_after(
+        &self,
+        versions: &[(weir_types::SlotRange, u64)],
+        swaps: &[(Database, u64)],
+    ) -> Slice {
         let mut changed = Slice::default();
         for (database, item) in self.items_after(None) {
             let slot = database.slot_of(item.key());
             let (key_version, stream_version) = self::versions(item);
             let sent = versions.iter().find(|(range, _)| range.contains(slot));
-            if sent.is_none_or(|(_, version)| key_version.max(stream_version) > *version) {
+            let swap_version =
+                swaps.iter().find(|(swapped, _)| *swapped == database).map_or(0, |(_, at)| *at);
+            if sent.is_none_or(|(_, version)| key_version.max(stream_version).max(swap_version) > *version) {
                 changed.0.change(database, |keys| keys.put_item(item.clone()));
             }
         }
         changed
     }
 
-    fn remove_sections(&mut self, sections: &[Section]) {
+    /// A copy with only these sections.
+    pub fn only_sections(&self, sections: impl Iterator<Item = Section>) -> Slice {
+        let mut copy = Slice::default();
+        sections.for_each(|section| copy.0.copy_section(&self.0, section.database, section.slot));
+        copy
+    }
+
+    /// Leaves these sections out.
+    pub fn remove_sections(&mut self, sections: &[Section]) {
         let none = Databases::default();
         sections.iter().for_each(|section| self.0.copy_section(&none, section.database, section.slot));
     }
 
     /// In order of [`position`].
-    fn items_after<'a>(
+    pub(super) fn items_after<'a>(
         &'a self,
         after: Option<&'a (Database, Key)>,
     ) -> impl Iterator<Item = (Database, &'a Item)> + Send + 'a {

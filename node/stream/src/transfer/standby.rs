@@ -1,22 +1,19 @@
 //! A shard's side of standby replication: its role, and the feeds that update it. See ADR 0045.
 //!
-//! A feed delivers rounds. A round turns the feed's slots into a later state of the primary's, one [`Section`] after
-//! another. A section is changed on a staged copy, and published when the round moves past it.
+//! A feed delivers rounds. A round turns the feed's slots into a later state of the primary's. It is built on a staged
+//! copy, and published in one log entry.
 
-use super::{discard, refused};
+use super::{assign, refused};
 use crate::base::SlotSet;
 use crate::command::fragment::Fragment;
 use crate::command::{
-    Arrival, Command, DeliveryCommand, Element, Key, Mode, ShardRole, StandbyStep, Transfer,
+    Arrival, Command, DeliveryCommand, Element, Key, Mode, Rule, ShardRole, StandbyStep, Transfer,
 };
-use crate::keyspace::Databases;
-use crate::machine::standby::{Feed, Section, Standby};
-use crate::machine::transfers::Slice;
+use crate::machine::standby::{Feed, Standby};
 use crate::machine::{Effect, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
 use crate::values::VERSION_END;
-use alloc::{collections::btree_map::Entry, vec::Vec};
-use core::mem::take;
+use alloc::vec::Vec;
 use weir_types::SlotRange;
 
 /// Leaves room for as many later changes.
@@ -56,46 +53,65 @@ impl Machine {
             StandbyStep::Inherit { role, arrivals } => {
                 self.set_role(unit, *role);
                 if self.role().epoch == role.epoch {
-                    arrivals
-                        .iter()
-                        .for_each(|(range, arrival)| self.standby_mut().arrive(&[*range], *arrival));
+                    for (range, arrival) in arrivals {
+                        assign(
+                            &mut self.standby_mut().arrivals,
+                            &SlotSet::new([*range].into()),
+                            Some(*arrival),
+                        );
+                    }
                 }
             }
             StandbyStep::Open { epoch, ranges } => return self.open_feed(*epoch, ranges),
             StandbyStep::Apply { feed, sequence, fragments, source, ends_round } => {
-                let state = self.transfers.standby.as_ref().and_then(|standby| standby.feeds.get(feed));
-                let Feed { ranges, next, .. } = state.ok_or_else(|| refused("the feed has ended"))?;
-                if sequence > next {
-                    return Err(refused("an earlier part of the feed is missing"));
-                }
-                if sequence == next {
-                    let slots = SlotSet::new(ranges.clone());
-                    let applied = self.feed(unit, (*feed, &slots), fragments, *source, *ends_round);
-                    applied.inspect_err(|_| self.drop_feeds(unit, &slots)).map_err(refused)?;
+                if let Some(slots) = self.stage_step(unit, (*feed, *sequence), fragments, *ends_round)? {
+                    self.raise_version(source.version);
+                    if *ends_round {
+                        assign(&mut self.standby_mut().arrivals, &slots, Some(*source));
+                    }
+                    let current = self.standby_mut().feeds[feed].last.as_ref().map(|(section, _)| *section);
+                    self.publish(unit, &slots, |section| *ends_round || Some(section) < current);
                 }
             }
+            StandbyStep::Stage { .. } | StandbyStep::History(_) if !self.rules.has(Rule::StandbyHistory) => {
+                return Err(refused("the shard has not switched to format level 8 yet"));
+            }
+            StandbyStep::Stage { feed, sequence, fragments, end, .. } => {
+                let slots = self.stage_step(unit, (*feed, *sequence), fragments, end.is_some())?;
+                if let Some((slots, end)) = slots.zip(end.as_deref()) {
+                    self.raise_version(end.arrival.version);
+                    assign(&mut self.standby_mut().arrivals, &slots, Some(end.arrival));
+                    self.record_round(&slots, end.provenance);
+                    self.publish(unit, &slots, |_| true);
+                }
+            }
+            StandbyStep::History(step) => return self.history_step(step),
         }
         Ok(Reply::Ok)
     }
 
     /// Ends the feeds that have any of `slots`, and discards what is staged for those slots.
-    pub(super) fn drop_feeds(&mut self, unit: &mut Unit, slots: &SlotSet) {
+    pub(crate) fn drop_feeds(&mut self, unit: &mut Unit, slots: &SlotSet) {
         if self.transfers.standby.is_some() {
-            let standby = self.standby_mut();
-            standby.end_feeds(slots);
-            standby.staging.retain(|section, _| !slots.contains(section.slot));
-            discard(unit, Slice(self.transfers_mut().staged.0.cut(slots)));
+            self.standby_mut().end_feeds(slots);
+            self.unstage(unit, slots);
         }
     }
 
-    fn standby_mut(&mut self) -> &mut Standby {
+    pub(super) fn standby_mut(&mut self) -> &mut Standby {
         let transfers = self.transfers_mut();
         transfers.standby.get_or_insert_default()
+    }
+
+    pub(super) fn slots_of_feed(&self, number: u64) -> Result<SlotSet, Refusal> {
+        let feed = self.transfers.standby.as_ref().and_then(|standby| standby.feeds.get(&number));
+        feed.map(|feed| SlotSet::new(feed.ranges.clone())).ok_or_else(|| refused("the feed has ended"))
     }
 
     fn set_role(&mut self, unit: &mut Unit, role: ShardRole) {
         if role.epoch > self.role().epoch {
             self.drop_feeds(unit, &SlotSet::all());
+            self.prepare_history_for(role.mode);
             let standby = self.standby_mut();
             (standby.role, standby.arrivals) = (role, Vec::new());
             self.raise_version(role.version_min);
@@ -123,63 +139,34 @@ impl Machine {
         Ok(int(standby.opened))
     }
 
-    fn feed(
+    /// Stages the fragments of a feed's next step. Returns the feed's slots, or `None` if the step is a repeat.
+    fn stage_step(
         &mut self,
         unit: &mut Unit,
-        (number, slots): (u64, &SlotSet),
+        (number, sequence): (u64, u64),
         fragments: &[Fragment],
-        source: Arrival,
         ends_round: bool,
-    ) -> Result<(), &'static str> {
-        let section_of = |fragment: &Fragment| Section::of(fragment.database(), &fragment.key);
-        for run in fragments.chunk_by(|a, b| section_of(a) == section_of(b)) {
-            let section = section_of(&run[0]);
-            if !slots.contains(section.slot) {
-                return Err("a key is outside the slots of the feed");
-            }
-            if let Entry::Vacant(staging) = self.standby_mut().staging.entry(section) {
-                staging.insert(Vec::new());
-                let served = self.keyspace.clone();
-                self.transfers_mut().staged.0.copy_section(&served, section.database, section.slot);
-            }
-            self.transfers_mut().staged.apply(run)?;
+    ) -> Result<Option<SlotSet>, Refusal> {
+        let slots = self.slots_of_feed(number)?;
+        let next = self.standby_mut().feeds[&number].next;
+        if sequence > next {
+            return Err(refused("an earlier part of the feed is missing"));
+        } else if sequence < next {
+            return Ok(None);
         }
-        self.raise_version(source.version);
-        let last = fragments.last().map(|last| (section_of(last), Key::copy_from_slice(&last.key)));
-        let standby = self.standby_mut();
-        let feed = standby.feeds.get_mut(&number).ok_or("the feed has ended")?;
-        feed.next += 1;
-        feed.last = last.or_else(|| feed.last.take()).filter(|_| !ends_round);
-        let current = feed.last.as_ref().map(|(section, _)| *section);
-        if ends_round {
-            standby.arrive(slots.ranges(), source);
+        let staged = self.stage_fragments(&slots, fragments, ends_round);
+        staged.inspect_err(|_| self.drop_feeds(unit, &slots)).map_err(refused)?;
+        let last = fragments.last().map(|last| (last.section(), Key::copy_from_slice(&last.key)));
+        if let Some(feed) = self.standby_mut().feeds.get_mut(&number) {
+            feed.next += 1;
+            feed.last = last.or_else(|| feed.last.take()).filter(|_| !ends_round);
         }
-        self.publish(unit, |section| slots.contains(section.slot) && (ends_round || Some(section) < current));
-        Ok(())
-    }
-
-    /// Serves the staged sections that are `complete`.
-    fn publish(&mut self, unit: &mut Unit, complete: impl Fn(Section) -> bool) {
-        let staging = &mut self.standby_mut().staging;
-        let sections: Vec<_> = staging.keys().copied().filter(|section| complete(*section)).collect();
-        if sections.is_empty() {
-            return;
-        }
-        staging.retain(|section, _| !complete(*section));
-        let (mut staged, mut replaced) = (take(&mut self.transfers_mut().staged), Databases::default());
-        for Section { database, slot } in sections {
-            replaced.copy_section(&self.keyspace, database, slot);
-            self.keyspace.copy_section(&staged.0, database, slot);
-            staged.0.copy_section(&Databases::default(), database, slot);
-        }
-        self.transfers_mut().staged = staged;
-        discard(unit, Slice(replaced));
-        unit.effect(Effect::WakeAll);
+        Ok(Some(slots))
     }
 }
 
 impl Standby {
-    fn end_feeds(&mut self, slots: &SlotSet) {
+    pub(super) fn end_feeds(&mut self, slots: &SlotSet) {
         self.feeds.retain(|_, feed| {
             let ends = slots.overlaps(&SlotSet::new(feed.ranges.clone()));
             if let Some((section, key)) = feed.last.take_if(|_| ends) {
@@ -187,15 +174,6 @@ impl Standby {
             }
             !ends
         });
-    }
-
-    fn arrive(&mut self, ranges: &[SlotRange], arrival: Arrival) {
-        let slots = SlotSet::new(ranges.to_vec());
-        for (range, earlier) in take(&mut self.arrivals) {
-            let left = SlotSet::new([range].into()).without(&slots);
-            self.arrivals.extend(left.ranges().iter().map(|range| (*range, earlier)));
-        }
-        self.arrivals.extend(ranges.iter().map(|range| (*range, arrival)));
     }
 }
 

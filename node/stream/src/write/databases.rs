@@ -19,6 +19,7 @@ impl Machine {
     pub(crate) fn swap_databases(&mut self, unit: &mut Unit, first: Database, second: Database) -> Reply {
         if first != second {
             self.keyspace.swap(first, second);
+            self.record_swap([first, second]);
             unit.effect(Effect::WakeAll);
         }
         Reply::Ok

@@ -1,6 +1,6 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
 //! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, level 7 `CorrectRules`, and
-//! level 8 `SwitchRules` and `InheritRules`.
+//! level 8 `SwitchRules`, `InheritRules`, and a standby's `Stage` and `History`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, Repeat};
 use weir_stream::receipt::ReplySource;
-use weir_stream::transfer::{Change, Initial, LoadStep, Mode, StandbyStep, Transfer};
+use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
 use weir_stream::*;
 
 /// Matches exhaustively on every enum that can occur in a log entry.
@@ -82,7 +82,8 @@ frozen! {
     SortedSetQuery: Score Scores Length Rank Count Range Combined IntersectionLength Draw Scan;
     Transfer: Found Offer Stage Freeze Activate Abort Thaw Close Load EndLoad Flush FlushAll Standby
         InheritRules;
-    StandbyStep: SetRole Inherit Open Apply;
+    StandbyStep: SetRole Inherit Open Apply Stage History;
+    HistoryStep: BeginEpoch EndEpoch Checked StartClock Inherit;
     Mode: Writable Following Fenced;
     LoadStep: Open Stage Merge Run Follow;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block

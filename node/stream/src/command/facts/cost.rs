@@ -120,8 +120,15 @@ impl Transfer {
             Self::Standby(StandbyStep::Apply { fragments, .. }) => {
                 Cost::new(fragments.iter().map(Fragment::bytes).sum(), fragments.iter().any(Fragment::grows))
             }
+            Self::Standby(StandbyStep::Stage { fragments, frees_disk, .. }) => {
+                let grows = !frees_disk && fragments.iter().any(Fragment::grows);
+                Cost::new(fragments.iter().map(Fragment::bytes).sum(), grows)
+            }
             Self::Standby(
-                StandbyStep::SetRole(_) | StandbyStep::Inherit { .. } | StandbyStep::Open { .. },
+                StandbyStep::SetRole(_)
+                | StandbyStep::Inherit { .. }
+                | StandbyStep::Open { .. }
+                | StandbyStep::History(_),
             )
             | Self::Load {
                 step: LoadStep::Open { .. } | LoadStep::Follow(_) | LoadStep::Merge { .. } | LoadStep::Run(_),

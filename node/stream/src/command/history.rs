@@ -1,0 +1,105 @@
+//! What a primary and its standby record to relate their states to each other. See ADR 0045.
+//!
+//! The order of fields and variants is part of format level 8.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+use weir_types::{Database, SlotRange};
+
+/// A log entry that changes a shard's [`History`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variant's comment describes its fields")]
+pub enum HistoryStep {
+    /// Opens an [`Epoch`] for the leader of Raft term `term`, unless one is open.
+    BeginEpoch { id: u64, term: u64 },
+    /// Ends the open epoch at `end`, if it is of a term before `term`.
+    EndEpoch { term: u64, end: Point },
+    /// Records the verification of a feed's slots. A difference ends the feed, so that the next one repairs it.
+    Checked { feed: u64, check: Check },
+    /// Sets the shard's time, also to an earlier one, unless the shard has had this start or a later one.
+    StartClock(ClockStart),
+    /// At the destination of a slot migration: takes the source's history for these slots.
+    Inherit { ranges: Vec<SlotRange>, history: History },
+}
+
+/// The replicated state that [`HistoryStep`]s and the rounds of a standby maintain.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    /// On a primary: the epochs that led to its state.
+    pub(crate) epochs: Vec<Epoch>,
+    /// The version at the last SWAPDB of each database. A swap gives keys other contents, but no new versions.
+    pub(crate) swapped_at: BTreeMap<Database, u64>,
+    /// On a standby: where the served keys of these disjoint ranges came from.
+    pub(crate) provenance: Vec<(SlotRange, Provenance)>,
+    /// On a standby: the last verification of these disjoint ranges.
+    pub(crate) checks: Vec<(SlotRange, Check)>,
+    pub(crate) clock_start: ClockStart,
+}
+
+/// The part of a shard's log that one leader wrote, if that leader has sent any of it to a standby.
+///
+/// A cluster that is started from an older copy of its data elects a new leader, which ends the epoch where the copy
+/// ends. A standby that has a later state of that epoch then knows that the primary has lost writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epoch {
+    pub(crate) id: u64,
+    pub(crate) term: u64,
+    /// `None` while it is open.
+    pub(crate) end: Option<Point>,
+    /// The shard has been a standby since, so its keys have another cluster's versions.
+    pub(crate) is_overwritten: bool,
+}
+
+/// A point in a shard's log. Neither field falls within an epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The last timestamp.
+    pub stamp_ms: u64,
+    /// The last key version.
+    pub version: u64,
+}
+
+/// Identifies a state of a primary's shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The random ID of the epoch.
+    pub epoch: u64,
+    /// The point in that epoch.
+    pub point: Point,
+}
+
+/// The source of a round, and the primary's time when it was made.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// `None` if the primary is below format level 8.
+    pub mark: Option<Mark>,
+    /// The primary's cluster time.
+    pub primary_ms: u64,
+    /// How far that was behind the primary's wall clocks. It may have caught up by this much since.
+    pub behind_ms: u64,
+    /// The standby's wall time before the primary's time was read.
+    pub asked_ms: u64,
+    /// The standby's cluster time after the primary's time was read.
+    pub received_ms: u64,
+}
+
+/// The result of comparing contents with the primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// When, on the standby's wall clock.
+    pub at_ms: u64,
+    /// A difference was found, and no round has repaired it yet.
+    pub differs: bool,
+}
+
+/// Where the time of a promoted cluster starts, so that it continues the time of the old primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockStart {
+    /// The epoch of the role that the cluster took. It is 0 if the cluster was never promoted.
+    pub epoch: u64,
+    /// The cluster time at the promotion.
+    pub time_ms: u64,
+    /// The cluster's wall time at that moment.
+    pub wall_ms: u64,
+}
