@@ -115,6 +115,12 @@ bugs! {
     RepeatOccurrence, "repeat-occurrence", "Each occurrence of a CRON series fires twice";
     TwoPrimaries, "two-primaries", "A standby takes over before its primary has stopped taking writes";
     HalfTransaction, "half-transaction", "A standby shows each changed key as soon as it arrives";
+    PublishBySection, "publish-by-section", "A standby shows each slot or database before the rest of its round has arrived";
+    TrustVersions, "trust-versions", "After SWAPDB, a new feed takes keys with equal versions for equal";
+    FollowRollback, "follow-rollback", "A standby follows a primary that has lost writes";
+    LagWithoutCatalog, "lag-without-catalog", "A standby reports a moment before it has the users and functions of that moment";
+    OwnClockAfterPromotion, "own-clock-after-promotion", "A promoted standby goes by its own clocks at once";
+    StandbyShowsExpired, "standby-shows-expired", "A standby's reads go by the primary's time at the last round";
     LateAckConfirmsLeader, "late-ack-confirms-leader", "A delayed acknowledgement counts as a fresh proof of leadership";
     SkipMemberRange, "skip-member-range", "ZREMRANGEBYLEX finds no member, as below level 8 in a set with different scores";
 }

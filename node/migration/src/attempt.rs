@@ -205,10 +205,10 @@ impl Run<'_> {
         };
         let keys = self.pin(keys);
         let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
-        self.pass_role_on().await?;
         if self.source.machine(Machine::rules) > staged.rules {
             self.pass_rules_on().await?;
         }
+        self.pass_role_on().await?;
         let mut steps = Vec::new();
         while let Some(fragments) = in_place(|| chunks.next()).transpose()? {
             if in_place(|| chunks.peek().is_some()) {
@@ -234,19 +234,27 @@ impl Run<'_> {
     }
 
     /// The slots must not become writable by moving from a read-only shard to one that has not logged that role yet.
+    /// They also take along what the pair knows about their history.
     async fn pass_role_on(&self) -> Result<(), Failure> {
-        let (role, all) = self.source.machine(|machine| (machine.role(), machine.arrivals().to_vec()));
+        let (source, ranges) = (self.source.machine(Machine::clone), &self.migration.ranges);
+        let role = source.role();
         if role.epoch == 0 {
             return Ok(());
         }
-        let stay = SlotSet::all().without(&SlotSet::new(self.migration.ranges.clone()));
-        let moving = |(range, arrival)| {
-            let slots = SlotSet::new(vec![range]).without(&stay);
-            Vec::from_iter(slots.ranges().iter().map(|range| (*range, arrival)))
+        let moving = |(range, arrival): &(_, _)| {
+            let slots = SlotSet::new(vec![*range]).intersection(&SlotSet::new(ranges.clone()));
+            Vec::from_iter(slots.ranges().iter().map(|range| (*range, *arrival)))
         };
-        let step = StandbyStep::Inherit { role, arrivals: all.into_iter().flat_map(moving).collect() };
-        let answer = self.link.submit(self.migration.to, vec![Transfer::Standby(step)]).await.pop();
-        reply(self.migration.to, answer.ok_or("the destination did not reply")?).map(drop)
+        let inherit =
+            StandbyStep::Inherit { role, arrivals: source.arrivals().iter().flat_map(moving).collect() };
+        let history = source.history_of(ranges).map(StandbyStep::from);
+        drop(source);
+        // The history comes first: it is refused if the destination is not ready for the role.
+        for step in history.into_iter().chain([inherit]) {
+            let answer = self.link.submit(self.migration.to, vec![Transfer::Standby(step)]).await.pop();
+            reply(self.migration.to, answer.ok_or("the destination did not reply")?)?;
+        }
+        Ok(())
     }
 
     /// Brings the staging up to `keys`. Returns the weight sent.

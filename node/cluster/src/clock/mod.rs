@@ -3,10 +3,14 @@
 //! While slewing, cluster time gains or loses at most a tenth on real time. It steps only forward, and only with a
 //! majority of the wall clocks (`step.rs`). A node far from its peers' median follows the median instead of its own wall
 //! clock, and gives no stamp before it has heard a peer's. See `docs/guarantees.md`.
+//!
+//! When a standby is promoted, its clock starts again from the old primary's time (`start.rs`).
 
+mod start;
 mod step;
 
 use parking_lot::Mutex;
+use start::HeldBack;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,6 +19,7 @@ use step::{STEP_US_MIN, StepDetector};
 use tokio::sync::Notify;
 use weir_env::Clock;
 use weir_raft::NodeId;
+use weir_stream::transfer::ClockStart;
 
 /// Largest share of elapsed time by which the clock is corrected.
 const SLEW_DIVISOR: i64 = 10;
@@ -43,6 +48,8 @@ pub struct StampClock {
     became_known: Notify,
     /// The latest replicated time seen: time was at least this.
     floor_ms: AtomicU64,
+    /// The epoch of the last [`ClockStart`]. It changes only under the lock of `state`.
+    start_epoch: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -51,6 +58,7 @@ struct State {
     value_us: i64,
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
+    held_back: Option<HeldBack>,
     steps: StepDetector,
     /// From and to which time it last stepped forward, in milliseconds.
     stepped: Vec<(u64, u64)>,
@@ -119,6 +127,7 @@ impl StampClock {
             at: clock.mono(),
             value_us: micros_of(clock.wall_ms()),
             settled: false,
+            held_back: None,
             steps: StepDetector::new(),
             stepped: Vec::new(),
             nodes: peers + 1,
@@ -132,6 +141,7 @@ impl StampClock {
             known: AtomicBool::new(peers == 0),
             became_known: Notify::new(),
             floor_ms: AtomicU64::new(0),
+            start_epoch: AtomicU64::new(0),
             state: Mutex::new(state),
         }
     }
@@ -208,6 +218,38 @@ impl StampClock {
         self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed);
     }
 
+    /// As [`StampClock::saw`], unless the stamp was given before the clock's last start. `start_epoch` is that of the
+    /// last start in the stamp's log.
+    pub fn saw_since(&self, start_epoch: u64, stamp_ms: u64) {
+        let _no_start_meanwhile = self.state.lock();
+        if start_epoch >= self.start_epoch() {
+            self.saw(stamp_ms);
+        }
+    }
+
+    /// Continues the time of the cluster that this one has taken over from, unless the clock has had this start or a
+    /// later one. Only this sets the clock back.
+    pub fn start_at(&self, start: ClockStart) {
+        if start.epoch <= self.start_epoch() {
+            return;
+        }
+        let mut state = self.state.lock();
+        if self.start_epoch.fetch_max(start.epoch, Ordering::AcqRel) < start.epoch {
+            (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
+            let wall_us = self.target_us(&state, self.own_us(), state.at);
+            state.value_us =
+                state.held_back.map_or(0, |held| held.time_at(wall_us)).max(micros_of(start.time_ms));
+            state.stepped.clear();
+            state.steps.forget();
+            self.floor_ms.store(start.time_ms, Ordering::Relaxed);
+        }
+    }
+
+    /// The epoch of the last start, or 0.
+    pub fn start_epoch(&self) -> u64 {
+        self.start_epoch.load(Ordering::Acquire)
+    }
+
     /// Whether a stamp may be given: there are no peers, or it is known what their clocks show.
     pub fn is_known(&self) -> bool {
         self.known.load(Ordering::Acquire)
@@ -277,16 +319,23 @@ impl StampClock {
         state.warned = far;
     }
 
+    /// The wall time toward which the clock slews: this node's, unless that is far from the median.
+    fn target_us(&self, state: &State, own_us: i64, mono: Duration) -> i64 {
+        let median_us = state.agreed(own_us, mono);
+        self.mono_us() + if (median_us - own_us).abs() > self.skew_us_max { median_us } else { own_us }
+    }
+
     fn read(&self, stamp: bool) -> u64 {
         let mut state = self.state.lock();
         let mono = self.clock.mono();
         let own_us = self.own_us();
-        let median_us = state.agreed(own_us, mono);
-        let apart_us = (median_us - own_us).abs();
-        let target_us = self.mono_us() + if apart_us > self.skew_us_max { median_us } else { own_us };
+        let wall_us = self.target_us(&state, own_us, mono);
+        let target_us =
+            state.held_back.filter(|_| !state.settled).map_or(wall_us, |held| held.time_at(wall_us));
         let elapsed_us = mono.saturating_sub(state.at).as_micros() as i64;
         let free_us = state.value_us + elapsed_us;
-        let most = elapsed_us / SLEW_DIVISOR;
+        // Frequent reads must not round the correction away.
+        let most = (state.at.as_micros() as i64 % SLEW_DIVISOR + elapsed_us) / SLEW_DIVISOR;
         // Below a millisecond the wall clock's own granularity is all there is to see.
         let apart = target_us - free_us;
         let step = match apart.abs() {
@@ -314,15 +363,19 @@ impl StampClock {
 
     fn compare_with_majority(&self, state: &mut State, own_us: i64, now: Duration) {
         let nodes = state.nodes;
+        let gap_us = state.held_back.map_or(0, |held| held.gap_at(state.value_us));
         let cluster_us = state.value_us - now.as_micros() as i64;
         if state.settled {
             let majority = |since| majority_us(&state.heard, nodes, own_us, now, since);
-            state.value_us += state.steps.check(now, cluster_us, majority).unwrap_or(0);
+            let step_us = state.steps.check(now, cluster_us + gap_us, majority).unwrap_or(0);
+            state.value_us += step_us;
+            state.held_back = state.held_back.map(|held| held.shifted(step_us));
         } else {
             // A node that leads nothing must not carry a refused step into the log when it is elected.
             let peers = state.heard.values().filter(|heard| heard.is_fresh(now)).map(|heard| heard.offset_us);
-            let agreeing =
-                peers.chain([own_us]).filter(|offset_us| (offset_us - cluster_us).abs() <= STEP_US_MIN);
+            let agreeing = peers.chain([own_us]).filter(|offset_us| {
+                (-STEP_US_MIN..=gap_us + STEP_US_MIN).contains(&(offset_us - cluster_us))
+            });
             state.settled = agreeing.count() * 2 > nodes;
         }
     }
@@ -516,6 +569,40 @@ mod tests {
         assert_eq!(clock.stamp_ms(), NOW_MS - 300);
         hands.pass(1_000);
         assert_eq!(clock.stamp_ms(), NOW_MS + 600);
+    }
+
+    #[test]
+    fn a_promoted_cluster_continues_the_old_time_in_either_direction_and_slews_to_its_own() {
+        for (offset_ms, after_a_minute_ms) in [(-600_000, -594_000), (600_000, 594_000)] {
+            let hands = Hands::at(NOW_MS);
+            let clock = StampClock::new(hands.clone(), 500, 0);
+            clock.saw(clock.stamp_ms());
+            let start =
+                ClockStart { epoch: 2, time_ms: NOW_MS.saturating_add_signed(offset_ms), wall_ms: NOW_MS };
+            clock.start_at(start);
+            clock.saw_since(0, NOW_MS + HOUR_MS);
+            assert_eq!(clock.stamp_ms(), start.time_ms);
+            assert_eq!(run(&clock, &hands, &[0], 0, 60), after_a_minute_ms);
+            assert_eq!(clock.steps_between(0, u64::MAX), []);
+
+            let restarted = StampClock::new(hands.clone(), 500, 0);
+            restarted.start_at(start);
+            restarted.saw_since(2, clock.stamp_ms());
+            assert_eq!(restarted.stamp_ms(), clock.stamp_ms());
+            assert_eq!(run(&clock, &hands, &[0], 0, 6000), 0);
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_held_back_follows_corrections_and_further_steps_of_the_wall_clocks() {
+        for (wall_ms, expected_ms) in [(0, 0), (2 * HOUR_MS, HOUR_MS as i64 + 1000)] {
+            let hands = Hands::at(NOW_MS + HOUR_MS);
+            let clock = StampClock::new(hands.clone(), 500, 0);
+            clock.start_at(ClockStart { epoch: 2, time_ms: NOW_MS, wall_ms: NOW_MS + HOUR_MS });
+            clock.stamp_ms();
+            let ahead_ms = run(&clock, &hands, &[wall_ms], 0, 10);
+            assert!((ahead_ms - expected_ms).abs() < 10, "{ahead_ms}");
+        }
     }
 
     #[test]

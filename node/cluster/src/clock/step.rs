@@ -32,6 +32,11 @@ impl StepDetector {
         Self { step_us_max: STEP_US_MAX_DEFAULT, pending: None }
     }
 
+    /// Drops a step that was measured from an earlier time.
+    pub(super) fn forget(&mut self) {
+        self.pending = None;
+    }
+
     pub(super) fn is_pending(&self) -> bool {
         self.pending.is_some()
     }

@@ -45,6 +45,8 @@ const VERSION_DATA_MOVEMENT: u8 = 6;
 const VERSION_LEVEL_4: u8 = 7;
 /// Format level 7. Adds [`Pairing`], and is written only by a cluster that has been paired.
 const VERSION_PAIRING: u8 = 8;
+/// Format level 8. Adds [`Pairing::clock_start`], and is written only if the pairing needs that level.
+const VERSION_PAIR_HISTORY: u8 = 9;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,6 +276,9 @@ impl MetaCommand {
             MetaCommand::Create(_) | MetaCommand::ChangeMembership(_) => VERSION_MEMBERSHIP,
             MetaCommand::EndMigration(..) | MetaCommand::ChangeArchive(_) => VERSION_DATA_MOVEMENT,
             MetaCommand::ChangeSettings(_) => VERSION_LEVEL_4,
+            MetaCommand::ChangePairing(change) if change.pairing.has_history() => {
+                return encode(VERSION_PAIR_HISTORY, &(self, change.pairing.clock_start));
+            }
             MetaCommand::ChangePairing(_) => VERSION_PAIRING,
         };
         encode(version, self)
@@ -291,6 +296,7 @@ impl MetaCommand {
             VERSION_DATA_MOVEMENT => level.require(Feature::DataMovement)?,
             VERSION_LEVEL_4 => level.require(Feature::OneServer)?,
             VERSION_PAIRING => level.require(Feature::Standby)?,
+            VERSION_PAIR_HISTORY => level.require(Feature::Level8)?,
             other => return Err(format!("no format level has version {other} of the cluster map")),
         }
         Ok(bytes)
@@ -301,8 +307,12 @@ impl MetaCommand {
     /// # Errors
     /// Another version, or bytes that are no command.
     pub fn decode(bytes: &[u8]) -> Result<MetaCommand, String> {
-        let (_, body) = versioned(bytes)?;
-        postcard::from_bytes(body).map_err(unreadable)
+        let (version, body) = versioned(bytes)?;
+        let (mut command, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
+        if let (VERSION_PAIR_HISTORY, MetaCommand::ChangePairing(change)) = (version, &mut command) {
+            change.pairing.clock_start = postcard::from_bytes(rest).map_err(unreadable)?;
+        }
+        Ok(command)
     }
 }
 
@@ -315,7 +325,10 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
         let mut bytes = match map.level().has(Feature::DataMovement) {
             true if map.pairing.version > 0 => {
                 let level_4 = (parts, &map.resharding, &map.archive, &map.shared_settings);
-                encode(VERSION_PAIRING, &(level_4, &*map.pairing))
+                match map.pairing.has_history() {
+                    true => encode(VERSION_PAIR_HISTORY, &(level_4, &*map.pairing, map.pairing.clock_start)),
+                    false => encode(VERSION_PAIRING, &(level_4, &*map.pairing)),
+                }
             }
             true if map.level().has(Feature::OneServer) => {
                 encode(VERSION_LEVEL_4, &(parts, &map.resharding, &map.archive, &map.shared_settings))
@@ -385,6 +398,9 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
     if version >= VERSION_PAIRING {
         map.pairing = Arc::new(take(&mut rest)?);
     }
+    if version >= VERSION_PAIR_HISTORY {
+        Arc::make_mut(&mut map.pairing).clock_start = take(&mut rest)?;
+    }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
     }
@@ -405,9 +421,9 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
     match bytes.split_first() {
-        Some((&version @ VERSION..=VERSION_PAIRING, body)) => Ok((version, body)),
+        Some((&version @ VERSION..=VERSION_PAIR_HISTORY, body)) => Ok((version, body)),
         Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_PAIRING}: upgrade this node"
+            "cluster map has format version {other}, this build reads {VERSION_PAIR_HISTORY}: upgrade this node"
         )),
         None => Err("cluster map is empty".to_owned()),
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use weir_stream::SlotRange;
-use weir_stream::transfer::{Mode, ShardRole};
+use weir_stream::transfer::{ClockStart, Mode, ShardRole};
 
 /// This cluster's side of a pair.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,9 @@ pub struct Pairing {
     pub catalog_versions: Option<(u64, u64)>,
     /// The final position in the last earlier pair that had a forced takeover. It fences that pair's old primary.
     pub forced_earlier: Option<Position>,
+    /// Where the cluster's time started at its last promotion. Format level 8 stores it after the other fields.
+    #[serde(skip)]
+    pub clock_start: ClockStart,
 }
 
 /// A cluster's place in a pair. Every decision of one cluster follows from its own position and an earlier one of the
@@ -92,6 +95,8 @@ pub enum Origin {
     Complete,
     /// Keys whose versions may stand for other contents on the primary.
     Diverged,
+    /// Writes that the primary has lost, and that the operator has given up. Needs format level 8.
+    Discarded,
 }
 
 /// The addresses of the other cluster, and the login there. `Debug` shows neither.
@@ -130,6 +135,11 @@ pub struct PairingChange {
 }
 
 impl Pairing {
+    /// Whether it needs format level 8.
+    pub(super) fn has_history(&self) -> bool {
+        self.clock_start.epoch > 0 || self.origin == Origin::Discarded
+    }
+
     /// Whether the cluster refuses writes.
     pub fn is_read_only(&self) -> bool {
         self.shard_role.mode != Mode::Writable

@@ -56,7 +56,7 @@ impl Holder {
         let (pause, machine) = paused.ok_or_else(|| no_leader(number))?;
         let slots = machine.owned_slots();
         let slice = machine.slice(&slots);
-        let stats = slice.stats();
+        let (stats, swaps) = (slice.stats(), machine.swaps());
         let cut = ShardCut {
             shard: number.0,
             slots: slots.ranges().to_vec(),
@@ -72,7 +72,8 @@ impl Holder {
                 reply.send(current).is_ok() && current
             };
             if timeout_at(until, resumed).await == Ok(true) {
-                let changed = after.map(|versions| in_place(|| slice.changed_after(&versions)));
+                let changed =
+                    after.map(|versions| in_place(|| slice.changed_or_swapped_after(&versions, &swaps)));
                 serve_chunks(changed.as_ref().unwrap_or(&slice), &mut calls).await;
             }
             drop(calls);

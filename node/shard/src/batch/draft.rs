@@ -6,12 +6,13 @@ use crate::state::in_flight::Proposal;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use weir_cluster::map::pairing::Pairing;
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
 use weir_stream::delivery::DeliveryCommand;
 use weir_stream::receipt::Receipt;
-use weir_stream::transfer::{StandbyStep, Transfer};
-use weir_stream::{Batch, Command, Stamp};
+use weir_stream::transfer::{HistoryStep, StandbyStep, Transfer};
+use weir_stream::{Batch, Command, Machine, Rule, Stamp};
 
 pub(crate) struct Draft {
     pub(crate) nonce: Nonce,
@@ -41,6 +42,9 @@ impl Draft {
     /// No submission is added once it holds `bytes_max`. It starts with what the shard has yet to apply: the cluster's
     /// standby role, steps of the clock, and the switch to newer rules.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
+        let pairing = core.services.get().map(|services| services.topology.map().pairing.clone());
+        // Before the stamp, which follows the start of the clock in the log.
+        pairing.iter().for_each(|pairing| core.clock.start_at(pairing.clock_start));
         let mut draft = Draft {
             nonce,
             term,
@@ -54,14 +58,14 @@ impl Draft {
             bytes: 0,
             bytes_max,
         };
-        let (rules, applied_ms, role) = {
-            let state = core.lock();
-            (state.machine.rules(), state.machine.last_stamp_ms(), state.machine.role())
+        let (rules, applied_ms, steps) = {
+            let machine = &core.lock().machine;
+            let steps = pairing.map(|pairing| standby_steps(machine, &pairing, term)).unwrap_or_default();
+            (machine.rules(), machine.last_stamp_ms(), steps)
         };
-        let wanted = core.services.get().map(|services| services.topology.map().pairing.shard_role);
-        if let Some(wanted) = wanted.filter(|wanted| wanted.epoch > role.epoch) {
-            draft.push_internal(Command::Transfer(Transfer::Standby(StandbyStep::SetRole(wanted))));
-        }
+        steps.into_iter().for_each(|step| draft.push_internal(Command::Transfer(Transfer::Standby(step))));
+        // The jump to the time of a promotion is no step of the clocks.
+        let applied_ms = draft.commands.iter().map(Command::stamp_floor_ms).fold(applied_ms, u64::max);
         if rules.is_corrected() {
             for (from_ms, to_ms) in core.clock.steps_between(applied_ms, draft.stamp.now_ms) {
                 draft.push_internal(Command::Delivery(Box::new(DeliveryCommand::ClockStepped {
@@ -144,4 +148,19 @@ impl Draft {
         let confirms = waiting.iter().map(|client| client.ticket).fold(newest, u64::max);
         Some((Proposal { batch, term, bytes, clients, waiting, confirms, started, deadline }, payload.into()))
     }
+}
+
+/// What a shard of a pair has yet to log before any other command of the leader of `term`.
+fn standby_steps(machine: &Machine, pairing: &Pairing, term: u64) -> Vec<StandbyStep> {
+    let mut steps = Vec::new();
+    if machine.epoch_term().is_some_and(|open| open < term) {
+        steps.push(HistoryStep::EndEpoch { term, end: machine.point() }.into());
+    }
+    if pairing.clock_start.epoch > machine.clock_start().epoch && machine.rules().has(Rule::StandbyHistory) {
+        steps.push(HistoryStep::StartClock(pairing.clock_start).into());
+    }
+    if pairing.shard_role.epoch > machine.role().epoch {
+        steps.push(StandbyStep::SetRole(pairing.shard_role));
+    }
+    steps
 }

@@ -59,12 +59,12 @@ impl Freshness {
         matches!(timeout(self.staleness_max, applied.wait_for(|applied| *applied >= end)).await, Ok(Ok(_)))
     }
 
-    /// As [`Freshness::wait`], and returns a clone of the state with the time of a read.
+    /// As [`Freshness::wait`], and returns a clone of the state with the [`clock_ms`] of a read.
     pub(crate) async fn copy(&self) -> Option<(Machine, u64)> {
         self.wait().await?;
         let machine = self.core.lock().machine.clone();
-        let now_ms = now_ms(&self.core, &machine);
-        Some((machine, now_ms))
+        let clock_ms = clock_ms(&self.core, &machine);
+        Some((machine, clock_ms))
     }
 }
 
@@ -73,9 +73,14 @@ pub(crate) fn may_be_lag(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Refusal::Text(_) | Refusal::Known(_))) && !reply.is_too_large()
 }
 
-/// The time of a follower's read. It follows the cluster clock, so that TTLs and idle times advance on an idle shard,
-/// but stops before the next deadline: only the log expires keys.
+/// The time of a follower's read.
 pub(crate) fn now_ms(core: &Core, machine: &Machine) -> u64 {
+    core.time_of(machine, clock_ms(core, machine))
+}
+
+/// The cluster clock, so that TTLs and idle times advance on an idle shard. It stops before the next deadline, because
+/// only the log expires the keys of a writable shard.
+fn clock_ms(core: &Core, machine: &Machine) -> u64 {
     let before_expiry = machine.next_due_ms().map_or(u64::MAX, |due_ms| due_ms.saturating_sub(1));
-    core.clock.now_ms().min(before_expiry).max(machine.last_stamp_ms())
+    core.clock.now_ms().min(before_expiry)
 }

@@ -100,7 +100,7 @@ impl Reader {
             yield_after_slice(&mut began).await;
             let Some(request) = hand_back(request) else { continue };
             let state = self.core.lock();
-            let now_ms = self.core.clock.now_ms().max(state.machine.last_stamp_ms());
+            let now_ms = self.core.time_of(&state.machine, self.core.clock.now_ms());
             if crate::planted::is_hidden(&self.core, &state.machine, &request.query) {
                 let mut state = state;
                 finish(&self.core, &mut state, request, weir_stream::Reply::NilBulk);
@@ -185,7 +185,7 @@ impl ReadRequest {
     fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
         match self.mode {
             ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
-            // A follower hides nothing by a clock: it shows what the log says.
+            // A follower of a writable shard hides nothing by a clock: it shows what the log says.
             ReadMode::Follower => Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit)),
         }
     }

@@ -103,8 +103,8 @@ impl Trials {
     }
 
     /// A shared round uses [`Access::Cached`], so that nobody waits for another script's disk reads.
-    pub(crate) fn trial(&self, machine: Machine, now_ms: u64, access: Access) -> Trial {
-        let level = self.core.level();
+    pub(crate) fn trial(&self, machine: Machine, clock_ms: u64, access: Access) -> Trial {
+        let (level, now_ms) = (self.core.level(), self.core.time_of(&machine, clock_ms));
         let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
         let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
         let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);

@@ -248,7 +248,26 @@ impl Core {
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
-        self.clock.now_ms().max(self.lock().machine.last_stamp_ms())
+        self.time_of(&self.lock().machine, self.clock.now_ms())
+    }
+
+    /// The time at which `machine` is read when the cluster clock shows `clock_ms`. On a standby, it is the primary's.
+    pub(crate) fn time_of(&self, machine: &Machine, clock_ms: u64) -> u64 {
+        if !machine.has_primary_time() || self.clock.start_epoch() > machine.clock_start().epoch {
+            // After a promotion that this shard has yet to log, the clock shows the primary's time already.
+            clock_ms.max(machine.last_stamp_ms())
+        } else if planted(Bug::StandbyShowsExpired) {
+            machine.last_stamp_ms()
+        } else {
+            machine.time_at(clock_ms)
+        }
+    }
+
+    /// Tells the clock what the log has shown about the time.
+    pub(crate) fn note_time(&self, machine: &Machine, stamp_ms: u64) {
+        let start = machine.clock_start();
+        self.clock.start_at(start);
+        self.clock.saw_since(start.epoch, stamp_ms);
     }
 
     /// Returns when a proposal ended, or leadership was lost, since the last call.
@@ -295,7 +314,7 @@ impl Core {
 
     /// As [`Core::wake`], for a caller that holds the lock.
     pub(crate) fn wake_locked(&self, state: &mut State, keys: &BTreeSet<AwaitedKey>) {
-        let now_ms = self.clock.now_ms().max(state.machine.last_stamp_ms());
+        let now_ms = self.time_of(&state.machine, self.clock.now_ms());
         let State { machine, waiters, .. } = state;
         let retry_ms = waiters.next_retry_ms();
         if waiters.wake(machine, now_ms, keys) {

@@ -82,7 +82,7 @@ impl StateMachine for Applier {
         let stats = state.machine.stats();
         // The group asks after every change, so this keeps the node's totals current.
         self.core.payloads.observe(stats);
-        Some(stats.memory_bytes)
+        Some(stats.memory_bytes + state.machine.superseded_bytes())
     }
 
     fn offload(&self) -> Option<Arc<dyn Offload>> {
@@ -111,7 +111,7 @@ impl StateMachine for Applier {
         self.core.receipts.abandon();
         let mut state = self.core.lock();
         self.core.note_founded(&machine);
-        self.core.clock.saw(machine.last_stamp_ms());
+        self.core.note_time(&machine, machine.clock_floor_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.capture.advance(at.index);
         // Any key may have changed, so flush the clients' caches and wake all blocked clients.
@@ -160,10 +160,10 @@ impl Applier {
         };
         let bugs = ApplyBugs { proposed_here: !waiting.is_empty() };
         let stamp = bugs.stamp(&self.core, &batch);
-        self.core.clock.saw(batch.stamp.now_ms);
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
+        self.core.note_time(&state.machine, batch.stamp.now_ms);
         // Before the first reply, so that `ShardHandle::reflected_index` covers it.
         self.core.capture.advance(index);
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
@@ -199,6 +199,7 @@ impl Applier {
             wakeups.serve_readers(&mut state, command, stamp.now_ms);
             if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
                 self.core.note_founded(&state.machine);
+                self.core.note_time(&state.machine, state.machine.clock_floor_ms());
             }
             if client.as_ref().is_some_and(|client| client.woken) {
                 // The woken client may have left data for the next one.

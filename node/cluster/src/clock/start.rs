@@ -1,0 +1,38 @@
+//! The time of a cluster that was promoted while its wall clocks were ahead of the old primary's time.
+//!
+//! It continues the old primary's time and slews toward the wall clocks. The gap must not be taken for a step of those
+//! clocks, which would end locks and leases early. Times are in microseconds since the Unix epoch.
+
+use super::{SLEW_DIVISOR, micros_of};
+use weir_stream::transfer::ClockStart;
+
+#[derive(Clone, Copy)]
+pub(super) struct HeldBack {
+    time_us: i64,
+    wall_us: i64,
+}
+
+impl HeldBack {
+    /// `None` unless the start is behind the wall clocks.
+    pub(super) fn of(start: ClockStart) -> Option<HeldBack> {
+        let (time_us, wall_us) = (micros_of(start.time_ms), micros_of(start.wall_ms));
+        (time_us < wall_us).then_some(HeldBack { time_us, wall_us })
+    }
+
+    /// The cluster time when the wall clocks show `wall_us`, if it has slewed ever since the start.
+    pub(super) fn time_at(self, wall_us: i64) -> i64 {
+        let elapsed_us = (wall_us - self.wall_us).max(0);
+        wall_us.min(self.time_us + elapsed_us + elapsed_us / SLEW_DIVISOR)
+    }
+
+    /// After the wall clocks and cluster time have both stepped forward.
+    pub(super) fn shifted(self, step_us: i64) -> HeldBack {
+        HeldBack { time_us: self.time_us + step_us, wall_us: self.wall_us + step_us }
+    }
+
+    /// How far the wall clocks may still be ahead at cluster time `time_us`.
+    pub(super) fn gap_at(self, time_us: i64) -> i64 {
+        let closed_us = (time_us - self.time_us).max(0) / (SLEW_DIVISOR + 1);
+        (self.wall_us - self.time_us - closed_us).max(0)
+    }
+}
