@@ -21,7 +21,7 @@ pub use escape::{is_terminal_control, printable};
 pub use name::Name;
 pub use operation::{MoveOptions, NewShard, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};
-pub use standby::{ClusterAccess, StandbyRole, StandbyStart, StandbyStatus};
+pub use standby::{ClusterAccess, StandbyRole, StandbyStart, StandbyStatus, StandbyVerification};
 pub use status::{
     GroupStatus, ImportStatus, NodeState, NodeStatus, Progress, ReplicaStatus, Resources, Status, Task,
     Warning, group_name,

@@ -15,8 +15,12 @@ pub struct StandbyStart {
     pub standby: ClusterAccess,
     /// Use only the given addresses, and not those that the nodes advertise.
     pub no_discovery: bool,
-    /// Lets a new standby give up its users and functions, and a replaced primary the writes that only it has.
+    /// Lets a new standby give up its users and functions, and a cluster the writes that only it has: a replaced
+    /// primary, or a standby whose primary has lost them.
     pub discard: bool,
+    /// Lets a cluster with several shards become the standby of one with a single shard.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_crossslot_errors: bool,
 }
 
 /// How to reach a cluster.
@@ -82,6 +86,35 @@ pub struct StandbyStatus {
     pub error: Option<String>,
     /// Differences between the clusters that would matter after a promotion.
     pub mismatches: Vec<String>,
+    /// The primary has lost writes that the standby has. The affected shards do not follow until an operator decides.
+    #[serde(default)]
+    pub primary_rolled_back: bool,
+    /// In how many slots and databases the standby's current leaders have found it to differ from the primary.
+    #[serde(default)]
+    pub differences: u64,
+    /// The contents of every slot have been compared since this time on the standby's clock, in Unix milliseconds.
+    #[serde(default)]
+    pub verified_ms: Option<u64>,
+    /// How many shards of the primary have their slots in several shards of the standby.
+    #[serde(default)]
+    pub split_shards: u32,
+}
+
+/// The reply of `WEIR STANDBY VERIFY`. The order of fields is part of the protocol between the clusters.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyVerification {
+    /// Identifies the comparison in the next call.
+    pub since_ms: u64,
+    /// How many of the 16,384 slots have been compared.
+    pub slots_verified: u32,
+    /// The standby's keys in those slots.
+    pub keys: u64,
+    /// Their size in memory and on disk.
+    pub bytes: u64,
+    /// Where the contents differed, such as `slot 12` or `database 3`.
+    pub differences: Vec<String>,
+    /// Why the comparison cannot go on at the moment.
+    pub error: Option<String>,
 }
 
 impl StandbyRole {
@@ -123,6 +156,20 @@ impl StandbyStatus {
         }
     }
 
+    /// What the layout of the standby's shards means for a forced promotion, if anything.
+    pub fn split_note(&self) -> Option<String> {
+        let shards = match self.split_shards {
+            0 => return None,
+            1 => "One shard of the primary is".to_owned(),
+            count => format!("{count} shards of the primary are each"),
+        };
+        Some(format!(
+            "{shards} spread over several shards of the standby, which follow independently. Reads and a forced \
+             promotion may see only a part of a command that spans them: SWAPDB, MOVE, FLUSHDB, FLUSHALL or, on a \
+             primary with one shard, any transaction or command with keys in several slots"
+        ))
+    }
+
     /// What needs an operator: a stable code, and the problem with the next step.
     pub fn problem(&self) -> Option<(&'static str, String)> {
         let cause = self.error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
@@ -149,6 +196,7 @@ impl StandbyStatus {
                 "standby-missing",
                 "there is no standby until `weir standby start` is run on the replaced cluster".to_owned(),
             ),
+            _ if self.primary_rolled_back => ("standby-ahead", self.error.clone().unwrap_or_default()),
             _ => match (&self.error, self.lag_ms.filter(|ms| *ms > BEHIND_MS)) {
                 (Some(error), _) => ("standby-failing", format!("standby replication is failing: {error}")),
                 (None, Some(ms)) => (

@@ -38,6 +38,9 @@ Versions:
 
 The file is one consistent snapshot of all databases. The output lists what the version cannot carry.";
 
+const UNREPLICATED: &str = "The file has the keys that were written or swapped after the new primary got them. It does not \
+                            show deletions: `weir backup create` saves the whole state for a comparison.";
+
 /// The most names that are shown for the users.
 const NAMES_MAX: usize = 20;
 
@@ -116,7 +119,12 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
         format.to_string(),
         format.loaded_by().to_owned(),
     ]);
-    print(&format!("{file}\n\n{}", describe(&omissions)))
+    let description = match unreplicated {
+        true if omissions.is_empty() => UNREPLICATED.to_owned(),
+        true => format!("{}\n\n{UNREPLICATED}", describe(&omissions)),
+        false => describe(&omissions),
+    };
+    print(&format!("{file}\n\n{description}"))
 }
 
 /// The file appears under its name only when it is complete and synced.

@@ -1,26 +1,27 @@
 //! The node's services, and the state that this crate's tasks share.
 
+use crate::error::Error;
 use crate::protocol::{MemberRequest, PlainPort, ShardReport, Summary, encode};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use tokio::sync::watch;
 use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::clock::StampClock;
-use weir_cluster::map::pairing::{Pairing, PairingChange};
+use weir_cluster::map::pairing::{Pairing, PairingChange, Remote};
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_config::settings::Settings;
 use weir_env::time::{Duration, Instant};
-use weir_env::{BoxFuture, Env};
+use weir_env::{BoxFuture, Env, TaskHandle};
 use weir_metrics::Counter;
 use weir_raft::{NodeId, Peers};
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::SlotRange;
-use weir_stream::transfer::Slice;
+use weir_stream::transfer::{Slice, SlotSet};
 
 /// The other cluster counts as unreachable once its last summary is this old.
 const CONTACT_MAX: Duration = Duration::from_secs(4);
@@ -62,6 +63,8 @@ pub struct Services {
     pub space_low: watch::Receiver<bool>,
     /// The preferred size of a log entry.
     pub batch_bytes_max: usize,
+    /// How often a standby compares its contents with the primary's. Zero disables that.
+    pub verify_interval: Duration,
     /// See [`Host`].
     pub host: Box<dyn Host>,
 }
@@ -75,6 +78,8 @@ pub struct Metrics {
     pub received_bytes: Counter,
     /// The feeds that it has opened, each of which starts by comparing the two sides.
     pub resyncs: Counter,
+    /// The slots and databases in which it has found the standby to differ from the primary.
+    pub differences: Counter,
 }
 
 pub(crate) struct Context {
@@ -85,7 +90,11 @@ pub(crate) struct Context {
     /// The latest summary of the other cluster.
     pub(crate) heard: Mutex<Option<Heard>>,
     /// Why the last exchange failed.
-    pub(crate) link_error: Mutex<Option<String>>,
+    pub(crate) link_error: Mutex<Option<Error>>,
+    /// Why the last new connection failed, and the settings that it used.
+    pub(crate) login_error: Mutex<Option<(Remote, Error)>>,
+    /// The memory that only the clones of this node's sources keep alive.
+    pub(crate) retained_bytes: AtomicU64,
     /// The latest report of each shard.
     pub(crate) reports: Mutex<BTreeMap<ShardId, ShardReport>>,
     /// The feeds that this node runs.
@@ -98,7 +107,40 @@ pub(crate) type FeedKey = (ShardId, Vec<SlotRange>);
 #[derive(Default)]
 pub(crate) struct FeedState {
     pub(crate) received_bytes: u64,
-    pub(crate) error: Option<String>,
+    pub(crate) error: Option<Error>,
+    /// The running verification, or the last one.
+    pub(crate) verification: Verification,
+    /// How many differences all verifications have found.
+    pub(crate) differences: u64,
+}
+
+/// A comparison of the contents of one feed's slots.
+#[derive(Clone, Default)]
+pub(crate) struct Verification {
+    /// It compares states that are no older than this wall time.
+    pub(crate) since_ms: u64,
+    pub(crate) is_running: bool,
+    /// Whether an operator waits for it.
+    pub(crate) is_urgent: bool,
+    pub(crate) verified: SlotSet,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    pub(crate) differences: Vec<String>,
+}
+
+impl Verification {
+    pub(crate) fn starting_at(since_ms: u64) -> Verification {
+        Verification { since_ms, is_running: true, ..Verification::default() }
+    }
+}
+
+/// A task that ends with this value.
+pub(crate) struct Task(TaskHandle);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 #[derive(Clone)]
@@ -122,12 +164,6 @@ impl Drop for Pinned {
     }
 }
 
-/// The memory of `keys` that counts towards `maxmemory`.
-pub(crate) fn memory_bytes(keys: &Slice) -> u64 {
-    let stats = keys.stats();
-    stats.memory_bytes - stats.sealed_bytes
-}
-
 impl Context {
     pub(crate) fn new(node: Services) -> Context {
         Context {
@@ -136,6 +172,8 @@ impl Context {
             address: AtomicUsize::new(0),
             heard: Mutex::default(),
             link_error: Mutex::default(),
+            login_error: Mutex::default(),
+            retained_bytes: AtomicU64::new(0),
             reports: Mutex::default(),
             feeds: Mutex::default(),
         }
@@ -156,40 +194,88 @@ impl Context {
         self.heard.lock().clone().filter(|heard| heard.summary.cluster_id == pairing.remote.cluster_id)
     }
 
+    /// Why this node cannot log in to the other cluster with the current settings.
+    pub(crate) fn login_error(&self) -> Option<Error> {
+        let (remote, error) = self.login_error.lock().clone()?;
+        remote.is_link_of(&self.pairing().remote).then_some(error)
+    }
+
+    /// `None` if the feed has been dropped.
+    pub(crate) fn update_feed<R>(
+        &self,
+        key: &FeedKey,
+        update: impl FnOnce(&mut FeedState) -> R,
+    ) -> Option<R> {
+        self.feeds.lock().get_mut(key).map(update)
+    }
+
+    pub(crate) fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Task {
+        Task(self.node.env.spawn.spawn(name, Box::pin(work)))
+    }
+
+    /// See [`Host::propose`].
+    pub(crate) async fn propose(&self, change: PairingChange) -> Result<(), Error> {
+        self.node.host.propose(change).await.map_err(|reply| Error::from_reply(&reply))
+    }
+
     /// Replaces the pairing with the result of `edit`. That is called again after each change, also its own, until it
     /// changes nothing.
     pub(crate) async fn update(
         &self,
-        edit: &(dyn Fn(&Pairing) -> Result<Pairing, String> + Sync),
-    ) -> Result<(), String> {
+        edit: &(dyn Fn(&Pairing) -> Result<Pairing, Error> + Sync),
+    ) -> Result<(), Error> {
         loop {
             let before = self.pairing();
             let pairing = edit(&before)?;
             if pairing == *before {
                 return Ok(());
             }
-            self.node.host.propose(PairingChange { pairing, catalog: None }).await?;
+            self.propose(PairingChange { pairing, catalog: None }).await?;
         }
     }
 
-    /// Returns after `limit`, or once the pairing has a later version than `version`.
+    /// Changes the pairing from `before` to `after`, unless its position has changed in between.
+    pub(crate) async fn replace(&self, before: &Pairing, after: &Pairing) -> Result<(), Error> {
+        self.update(&|now| {
+            if (&now.position, &now.admin) == (&after.position, &after.admin)
+                && now.remote.is_link_of(&after.remote)
+            {
+                Ok(now.clone())
+            } else if now.position == before.position {
+                Ok(Pairing { version: now.version, ..after.clone() })
+            } else {
+                Err(Error::transient("the cluster's role has just changed"))
+            }
+        })
+        .await
+    }
+
+    /// Returns once the pairing has a later version than `version`.
+    pub(crate) async fn changed(&self, version: u64) {
+        let _ = self.node.topology.changed().wait_for(|_| self.pairing().version != version).await;
+    }
+
+    /// As [`Context::changed`], but returns after `limit` at the latest.
     pub(crate) async fn pause(&self, limit: Duration, version: u64) {
-        let mut changed = self.node.topology.changed();
-        let _ = weir_env::time::timeout(limit, changed.wait_for(|_| self.pairing().version != version)).await;
+        let _ = weir_env::time::timeout(limit, self.changed(version)).await;
     }
 
     /// Calls another node of this cluster.
-    pub(crate) async fn call_member(&self, node: NodeId, request: &MemberRequest) -> Result<Bytes, String> {
+    pub(crate) async fn call_member(&self, node: NodeId, request: &MemberRequest) -> Result<Bytes, Error> {
         let (peers, kind, payload) = (&self.node.peers, Rpc::Standby.number(), encode(request));
         let reply = match request {
-            MemberRequest::Report(_) => peers.call(node, kind, payload, REPORT_TIMEOUT).await,
+            MemberRequest::Report(_) | MemberRequest::Verify { .. } => {
+                peers.call(node, kind, payload, REPORT_TIMEOUT).await
+            }
             MemberRequest::Open(..) | MemberRequest::Next(_) => {
                 peers.call_work(node, kind, payload, WORK_TIMEOUT).await
             }
         };
         reply.map_err(|error| match error {
-            weir_raft::Error::Remote { reason, .. } if reason.starts_with("ERR ") => reason,
-            _ => "TRYAGAIN a shard's leader on the primary does not reply".to_owned(),
+            weir_raft::Error::Remote { reason, .. } if reason.starts_with("ERR ") => {
+                Error::from_reply(&reason)
+            }
+            _ => Error::transient("a shard's leader on the primary does not reply"),
         })
     }
 }

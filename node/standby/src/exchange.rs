@@ -2,10 +2,12 @@
 //!
 //! All changes of the pairing are conditional on its version, so it does no harm that several nodes propose them.
 
+use crate::catalog;
 use crate::context::{Context, Heard};
+use crate::error::Error;
 use crate::link::{Link, call_at};
 use crate::progress::Progress;
-use crate::protocol::{Call, CatalogReply, Request, Summary, cause, decode, encode};
+use crate::protocol::{Call, Details, Greeting, Request, Summary, decode, encode};
 use crate::roles::{react, take_over};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -25,7 +27,7 @@ const START_RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(context: &Context) {
     let mut link = Link::new(context);
-    let (mut changed, mut seen) = (context.node.topology.changed(), (context.pairing(), Instant::now()));
+    let mut seen = (context.pairing(), Instant::now());
     loop {
         let pairing = context.pairing();
         if pairing.version != seen.0.version {
@@ -37,15 +39,15 @@ pub(crate) async fn run(context: &Context) {
         }
         if pairing.position.role == Role::Detached {
             (link, *context.link_error.lock()) = (Link::new(context), None);
-            let _ = changed.wait_for(|_| context.pairing().version != pairing.version).await;
+            context.changed(pairing.version).await;
             continue;
         }
         let result = exchange(context, &mut link).await;
         let (role, failed) = (pairing.position.role, result.is_err());
-        let error = result.err().map(|error| cause(&error).to_owned());
+        let error = result.err();
         if std::mem::replace(&mut *context.link_error.lock(), error.clone()) != error {
             match &error {
-                Some(reason) => tracing::warn!(reason, "no contact with the other cluster of the pair"),
+                Some(reason) => tracing::warn!(%reason, "no contact with the other cluster of the pair"),
                 None => tracing::info!("in contact with the other cluster of the pair"),
             }
         }
@@ -62,12 +64,13 @@ pub(crate) async fn run(context: &Context) {
     }
 }
 
-async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), String> {
+async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), Error> {
     let progress = Progress::collect(context).await;
     let pairing = context.pairing();
     if pairing.position.role == Role::Promoting && planted(Bug::TwoPrimaries) {
-        let pairing = take_over(Pairing::clone(&pairing), progress.takeover(false), progress.floors(None), 0);
-        return context.node.host.propose(PairingChange { pairing, catalog: None }).await;
+        let pairing =
+            take_over(Pairing::clone(&pairing), progress.takeover(false), progress.floors(context, false), 0);
+        return context.propose(PairingChange { pairing, catalog: None }).await;
     }
     let theirs = hello(context, link).await?;
     let (at, there) = (&pairing.position, &theirs.position);
@@ -79,43 +82,40 @@ async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), String> 
             Role::Replaced => "save this one's last writes with `weir export --unreplicated`, then retire it",
             _ => "run `weir standby stop` here",
         };
-        return Err(format!("the other cluster has left the pair: {remedy}"));
+        return Err(Error::Failed(format!("the other cluster has left the pair: {remedy}")));
     }
     let is_final = (at.role, there.role, there.attempt) == (Role::Promoting, Role::Yielding, at.attempt)
         && Progress::collect(context).await.is_final();
     let follows =
         matches!(at.role, Role::Standby | Role::Promoting) && (at.pair, at.term) == (there.pair, there.term);
-    if is_final || follows && pairing.catalog_versions < Some(theirs.catalog_versions) {
+    if is_final || follows && catalog::is_news(&pairing, theirs.catalog_versions) {
         copy_catalog(context, link, is_final).await?;
     }
     Ok(())
 }
 
 /// Takes the primary's users and functions. With the primary's final state, the same change promotes this cluster.
-async fn copy_catalog(context: &Context, link: &mut Link<'_>, is_final: bool) -> Result<(), String> {
+async fn copy_catalog(context: &Context, link: &mut Link<'_>, is_final: bool) -> Result<(), Error> {
     let before = context.pairing();
     let at = &before.position;
-    let CatalogReply { position, versions, catalog } =
-        link.call(&before.remote, Request::Catalog { pair: at.pair }).await?;
-    if !matches!(at.role, Role::Standby | Role::Promoting) || position.term != at.term {
-        return Ok(());
-    }
-    let mut pairing = Pairing { catalog_versions: Some(versions), ..Pairing::clone(&before) };
-    let progress = Progress::known(context);
-    let has_yielded =
-        (at.role, position.role, position.attempt) == (Role::Promoting, Role::Yielding, at.attempt);
+    let Some(reply) = catalog::fetch(link, &before).await? else { return Ok(()) };
+    let (mut pairing, progress) = (Pairing::clone(&before), Progress::known(context));
+    let has_yielded = (at.role, reply.position.role, reply.position.attempt)
+        == (Role::Promoting, Role::Yielding, at.attempt);
     // The progress belongs to `before` unless the pairing has changed, and then the proposal does nothing.
     if is_final && has_yielded && progress.is_final() {
-        pairing = take_over(pairing, progress.takeover(false), progress.floors(None), context.now_ms());
-    } else if before.catalog_versions >= Some(versions) {
+        pairing =
+            take_over(pairing, progress.takeover(false), progress.floors(context, false), context.now_ms());
+    } else if !catalog::is_news(&before, reply.versions) {
         return Ok(());
     }
-    context.node.host.propose(PairingChange { pairing, catalog: Some(catalog) }).await
+    catalog::adopt(context, pairing, reply).await
 }
 
 /// Exchanges summaries, and acts on the other cluster's.
-pub(crate) async fn hello(context: &Context, link: &mut Link<'_>) -> Result<Arc<Summary>, String> {
-    let theirs: Summary = link.call_any(&context.pairing().remote, Request::Hello(summary(context))).await?;
+pub(crate) async fn hello(context: &Context, link: &mut Link<'_>) -> Result<Arc<Summary>, Error> {
+    let request = Request::Hello(summary(context).into());
+    let theirs = Summary::from(link.call_any::<Greeting>(&context.pairing().remote, request).await?);
     if !theirs.is_current {
         link.move_on();
     }
@@ -123,7 +123,7 @@ pub(crate) async fn hello(context: &Context, link: &mut Link<'_>) -> Result<Arc<
 }
 
 /// Records a summary, and acts on it, if it is from the cluster that this one is paired with.
-pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summary>, String> {
+pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summary>, Error> {
     let (map, theirs) = (context.node.topology.map(), Arc::new(theirs));
     if map.pairing.remote.cluster_id != theirs.cluster_id {
         return Ok(theirs);
@@ -131,7 +131,9 @@ pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summa
     let known = context.heard();
     // A node that is cut off from its peers knows no leaders, and names no plain port.
     let is_better = |known: &Heard| known.summary.is_current && !theirs.is_current && known.is_recent();
-    if known.as_ref().is_none_or(|known| known.summary.map_epoch <= theirs.map_epoch && !is_better(known)) {
+    // The epoch falls for good if the other cluster was started from an older copy of its data.
+    let is_newer = |known: &Heard| known.summary.map_epoch > theirs.map_epoch && known.is_recent();
+    if known.as_ref().is_none_or(|known| !is_newer(known) && !is_better(known)) {
         *context.heard.lock() = Some(Heard { summary: theirs.clone(), at: Instant::now() });
         let is_news = |known: Heard| {
             !known.is_recent()
@@ -165,10 +167,14 @@ pub(crate) async fn check_at_start(context: &Context) {
     if pairing.position.role != Role::Primary {
         return;
     }
-    let (remote, request) = (&pairing.remote, Request::Hello(summary(context)));
+    let (remote, request) = (&pairing.remote, Request::Hello(summary(context).into()));
     let call = encode(&Call { to: remote.cluster_id.clone(), request });
     let ask = async |address| loop {
-        match call_at(context, remote, address, &call).await.and_then(|reply| decode::<Summary>(&reply)) {
+        match call_at(context, remote, address, &call)
+            .await
+            .and_then(|reply| decode::<Greeting>(&reply))
+            .map(Summary::from)
+        {
             Ok(theirs) if theirs.is_current || theirs.position.term > pairing.position.term => return theirs,
             _ => sleep(START_RETRY).await,
         }
@@ -205,13 +211,20 @@ pub(crate) fn summary(context: &Context) -> Summary {
         settled: progress.unsettled.is_none() && context.pairing().version == map.pairing.version,
         addresses: [false, true].map(|tls| addresses(map, tls)),
         shards: map.shards.iter().map(|shard| shard.slots.clone()).collect(),
-        catalog_versions: (map.users.version(), map.functions.version()),
+        catalog_versions: catalog::versions(map),
         plain_port: context.node.host.plain_port(),
         plain_database: context.node.settings.database_zero().number(),
         now_ms: context.now_ms(),
         arrived_ms: progress.moment_ms(),
         slots_copied: progress.copied.len() as u32,
         received_bytes: progress.received_bytes,
+        details: Some(Details {
+            level: map.level(),
+            login_error: context.login_error().map(|error| error.to_string()),
+            primary_rolled_back: progress.primary_rolled_back,
+            differences: progress.differences,
+            verified_ms: progress.verified_ms(),
+        }),
         error: progress.error,
     }
 }

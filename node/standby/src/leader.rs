@@ -1,11 +1,10 @@
 //! What a node does for the shards that it leads: logs the cluster's role, and on a standby runs the feeds.
 
-use crate::context::{Context, FeedKey, FeedState};
+use crate::context::{Context, FeedKey, FeedState, Task};
 use crate::feed::Feed;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_cluster::map::pairing::Role;
-use weir_env::TaskHandle;
 use weir_env::time::{Duration, timeout};
 use weir_shard::ShardHandle;
 use weir_stream::Command;
@@ -16,14 +15,13 @@ const RECHECK: Duration = Duration::from_millis(250);
 
 /// A feed's task, which ends with this value.
 struct Running {
-    task: TaskHandle,
+    _task: Task,
     context: Arc<Context>,
     key: FeedKey,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.task.abort();
         self.context.feeds.lock().remove(&self.key);
     }
 }
@@ -49,8 +47,11 @@ pub(crate) async fn run(context: &Arc<Context>) {
             running.entry(key).or_insert_with_key(|key| {
                 context.feeds.lock().insert(key.clone(), FeedState::default());
                 let feed = Feed::new(context.clone(), shard.clone(), key.clone());
-                let task = context.node.env.spawn.spawn("standby-feed", Box::pin(feed.run()));
-                Running { task, context: context.clone(), key: key.clone() }
+                Running {
+                    _task: context.spawn("standby-feed", feed.run()),
+                    context: context.clone(),
+                    key: key.clone(),
+                }
             });
         }
         drop(led);
@@ -68,7 +69,7 @@ fn feeds<'a>(context: &Context, led: &'a [ShardHandle]) -> BTreeMap<FeedKey, &'a
     for shard in led {
         let own = shard.machine(|machine| machine.owned_slots());
         for theirs in &heard.summary.shards {
-            let common = own.without(&own.without(&SlotSet::new(theirs.clone())));
+            let common = own.intersection(&SlotSet::new(theirs.clone()));
             feeds.extend((!common.is_empty()).then(|| ((shard.id(), common.ranges().to_vec()), shard)));
         }
     }

@@ -10,30 +10,39 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `service` | the interface to the node, and the replies to the other cluster |
-//! | `operations`, `status` | `start`, `stop`, `promote` and `abort`; what an operator sees |
-//! | `exchange` | contacts the other cluster every second, and acts on its position |
-//! | `leader`, `feed` | a shard leader's duties; pulls the changes of some slots |
+//! | `pairing`, `operations` | `start`; `stop`, `promote` and `abort` |
+//! | `status`, `verification` | what an operator sees; `verify` |
+//! | `exchange`, `login` | contacts the other cluster every second, and acts on its position; checks the stored login |
+//! | `leader`, `feed` | a shard leader's duties; pulls the changes of some slots, and verifies them |
 //! | `source` | the primary's end of a feed |
 //! | `progress` | how far the data has arrived in all shards |
+//! | `catalog`, `hashing` | copies users and functions; computes digests of keys |
 //! | `link`, `context` | calls to the other cluster; the node's services |
-//! | `roles`, `protocol` | the changes of role, as pure functions; the messages |
+//! | `roles`, `protocol`, `error` | the changes of role, as pure functions; the messages; the errors |
 
 #![forbid(unsafe_code)]
 
+mod catalog;
 mod context;
+mod error;
 mod exchange;
 mod feed;
+mod hashing;
 mod leader;
 mod link;
+mod login;
 mod operations;
+mod pairing;
 mod progress;
 mod protocol;
 mod roles;
 mod service;
 mod source;
 mod status;
+mod verification;
 
 pub use context::{Host, Metrics, Services};
 pub use operations::Operation;
 pub use protocol::PlainPort;
 pub use service::Standby;
+pub use status::LinkState;

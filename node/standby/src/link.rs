@@ -1,6 +1,7 @@
-//! A connection to the other cluster, as one of its clients. No error names an address or a credential.
+//! A connection to the other cluster, as one of its clients.
 
 use crate::context::Context;
+use crate::error::Error;
 use crate::protocol::{Call, Request, decode, encode};
 use bytes::Bytes;
 use futures_util::future::select_ok;
@@ -18,7 +19,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const SEND_MAX: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
-const NO_ADDRESS: &str = "ERR no address of the other cluster is known: run `weir standby start`";
+const NO_ADDRESS: &str = "no address of the other cluster is known: run `weir standby start`";
 
 pub(crate) struct Link<'a> {
     context: &'a Context,
@@ -36,7 +37,7 @@ impl<'a> Link<'a> {
         &mut self,
         remote: &Remote,
         request: Request,
-    ) -> Result<T, String> {
+    ) -> Result<T, Error> {
         let payload = encode(&Call { to: remote.cluster_id.clone(), request });
         decode(&self.send(remote, &payload).await?)
     }
@@ -46,11 +47,11 @@ impl<'a> Link<'a> {
         &mut self,
         remote: &Remote,
         request: Request,
-    ) -> Result<T, String> {
+    ) -> Result<T, Error> {
         let payload = encode(&Call { to: remote.cluster_id.clone(), request });
         let mut result = self.send(remote, &payload).await;
         for _ in 1..remote.addresses().len() {
-            if result.as_ref().is_err_and(|error| is_transient(error)) {
+            if result.as_ref().is_err_and(Error::is_transient) {
                 result = self.send(remote, &payload).await;
             }
         }
@@ -65,7 +66,7 @@ impl<'a> Link<'a> {
     }
 
     /// Sends an encoded [`Call`].
-    pub(crate) async fn send(&mut self, remote: &Remote, payload: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn send(&mut self, remote: &Remote, payload: &[u8]) -> Result<Bytes, Error> {
         // Taken out, so that a cancelled call leaves no unread reply behind.
         let open = self.open.take().filter(|(_, _, opened)| opened == remote);
         let at = open.as_ref().map_or_else(|| self.context.address.load(Ordering::Relaxed), |(_, at, _)| *at);
@@ -75,10 +76,10 @@ impl<'a> Link<'a> {
                 None => self.connect(remote, at).await?,
             };
             let reply = exchange(&mut connection, &[b"WEIR", b"STANDBY", b"CALL", payload]).await?;
-            Ok::<_, String>((connection, reply))
+            Ok::<_, Error>((connection, reply))
         };
         let (connection, reply) = called.await.inspect_err(|error| {
-            if is_transient(error) {
+            if error.is_transient() {
                 self.skip_address(at);
             }
         })?;
@@ -91,9 +92,9 @@ impl<'a> Link<'a> {
         let _ = self.context.address.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    async fn connect(&self, remote: &Remote, at: usize) -> Result<Connection<BoxStream>, String> {
+    async fn connect(&self, remote: &Remote, at: usize) -> Result<Connection<BoxStream>, Error> {
         let addresses = remote.addresses();
-        let address = *addresses.get(at % addresses.len().max(1)).ok_or(NO_ADDRESS)?;
+        let address = *addresses.get(at % addresses.len().max(1)).ok_or_else(|| Error::failed(NO_ADDRESS))?;
         connect(self.context, remote, address).await
     }
 }
@@ -104,37 +105,33 @@ pub(crate) async fn call_at(
     remote: &Remote,
     address: &str,
     payload: &[u8],
-) -> Result<Bytes, String> {
+) -> Result<Bytes, Error> {
     exchange(&mut connect(context, remote, address).await?, &[b"WEIR", b"STANDBY", b"CALL", payload]).await
 }
 
 /// Checks that some address replies to `request`. Tries all at once, to finish while its own caller still waits.
-pub(crate) async fn reach_any(context: &Context, remote: &Remote, request: Request) -> Result<(), String> {
+pub(crate) async fn reach_any(context: &Context, remote: &Remote, request: Request) -> Result<(), Error> {
     let call = encode(&Call { to: remote.cluster_id.clone(), request });
     let calls =
         remote.addresses().into_iter().map(|address| Box::pin(call_at(context, remote, address, &call)));
     let calls: Vec<_> = calls.collect();
     if calls.is_empty() {
-        return Err(NO_ADDRESS.to_owned());
+        return Err(Error::failed(NO_ADDRESS));
     }
     timeout(SILENCE_MAX * 2 / 3, select_ok(calls)).await.map_err(|_| unreachable("timed out"))?.map(drop)
 }
 
-pub(crate) fn is_transient(error: &str) -> bool {
-    error.starts_with("TRYAGAIN ")
-}
-
-async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Connection<BoxStream>, String> {
+async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Connection<BoxStream>, Error> {
     let dial = async {
         let stream =
             context.node.env.net.connect(address).await.map_err(|error| unreachable(error.kind()))?;
         if !remote.tls {
             return Ok(stream);
         }
-        let dialer = context.node.host.dialer().ok_or(
-            "ERR a rediss:// link needs TLS on both clusters: set tls-port, and a tls-ca-cert-file that trusts the \
+        let dialer = context.node.host.dialer().ok_or_else(|| Error::failed(
+            "a rediss:// link needs TLS on both clusters: set tls-port, and a tls-ca-cert-file that trusts the \
              other cluster",
-        )?;
+        ))?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         dialer.connect(stream, host).await.map_err(|error| tls_failure(error.reason))
     };
@@ -146,7 +143,7 @@ async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Co
     Ok(connection)
 }
 
-async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> Result<Bytes, String> {
+async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> Result<Bytes, Error> {
     // If the write fails, the read reports why: the server may have sent its reason before it closed.
     let _ = timeout(SEND_MAX, connection.send(command)).await.map_err(|_| unreachable("timed out"))?;
     loop {
@@ -170,11 +167,13 @@ async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> 
     }
 }
 
-fn unreachable(why: impl std::fmt::Display) -> String {
-    format!("TRYAGAIN cannot reach the other cluster ({why}): check its nodes, the network and the addresses")
+fn unreachable(why: impl std::fmt::Display) -> Error {
+    Error::Transient(format!(
+        "cannot reach the other cluster ({why}): check its nodes, the network and the addresses"
+    ))
 }
 
-fn tls_failure(reason: Reason) -> String {
+fn tls_failure(reason: Reason) -> Error {
     unreachable(match reason {
         Reason::UntrustedCertificate => "tls-ca-cert-file does not trust its certificate",
         Reason::WrongName => "its certificate does not have the name in the address",
@@ -185,24 +184,26 @@ fn tls_failure(reason: Reason) -> String {
 }
 
 /// Replaces the errors that repeat a part of the request.
-fn error_reply(reply: &str) -> String {
-    let problem = match reply.split(' ').next().unwrap_or_default() {
-        "NOAUTH" | "WRONGPASS" => {
-            "the other cluster rejects the user or password: run `weir standby start` on the standby, with the right ones"
+fn error_reply(reply: &str) -> Error {
+    match reply.split(' ').next().unwrap_or_default() {
+        "NOAUTH" | "WRONGPASS" => Error::Login(
+            "the other cluster rejects the user or password: run `weir standby start` on either cluster, with the URL of \
+             the other and the current logins",
+        ),
+        "NOPERM" => {
+            Error::Login("the link's user lacks permissions on the other cluster: grant it +weir|standby ~*")
         }
-        "NOPERM" => "the link's user lacks permissions on the other cluster: grant it +weir|standby ~*",
-        "DENIED" => "the other cluster is in protected mode: set a password there",
+        "DENIED" => Error::Login("the other cluster is in protected mode: set a password there"),
         _ if ErrorKind::of(reply) == ErrorKind::UnknownCommand
             || reply.starts_with("ERR unknown subcommand") =>
         {
-            "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
-             or use `weir import --follow` for Redis"
+            Error::failed(
+                "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
+                 or use `weir import --follow` for Redis",
+            )
         }
-        _ if ErrorKind::of(reply) == ErrorKind::TooManyClients => {
-            return unreachable("it has too many clients");
-        }
-        "ERR" | "TRYAGAIN" => return reply.to_owned(),
-        _ => return format!("TRYAGAIN the other cluster replied {reply}"),
-    };
-    format!("ERR {problem}")
+        _ if ErrorKind::of(reply) == ErrorKind::TooManyClients => unreachable("it has too many clients"),
+        "ERR" | "TRYAGAIN" => Error::from_reply(reply),
+        _ => Error::Transient(format!("the other cluster replied {reply}")),
+    }
 }

@@ -1,16 +1,25 @@
 //! How far the primary's data has arrived in all shards, and whether they have logged the cluster's role.
 
 use crate::context::Context;
-use crate::protocol::{MemberRequest, ShardReport, decode};
+use crate::error::Error;
+use crate::protocol::{MemberRequest, ReportDetails, Reports, ShardReport, decode};
 use crate::roles::Floors;
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::pairing::{Origin, Takeover};
+use weir_env::planted::{Bug, planted};
 use weir_shard::ShardHandle;
 use weir_stream::SlotRange;
-use weir_stream::transfer::{Arrival, Mode, SlotSet};
+use weir_stream::transfer::{Arrival, Check, Mode, Provenance, SlotSet};
+
+/// Cluster time runs at most a tenth faster than real time.
+const SLEW_DIVISOR: u64 = 10;
+
+const DIFFERS: &str =
+    "a verification has found that the standby differs from the primary, and the repair has not finished";
 
 /// Everything in it is true of some past state, and so is a lower bound.
 #[derive(Default)]
@@ -19,6 +28,10 @@ pub(crate) struct Progress {
     arrivals: Vec<(SlotRange, Arrival)>,
     /// Stands in for a round of the other slots, if this cluster was the primary.
     origin: Option<Arrival>,
+    /// The source of each slot's newest round, and the shard that has it. Empty below format level 8.
+    provenance: Vec<(SlotRange, (Provenance, ShardId))>,
+    /// The newest verification of each slot that has had one.
+    checks: Vec<(SlotRange, Check)>,
     /// The slots whose final state for the current attempt has arrived.
     fenced: SlotSet,
     pub(crate) copied: SlotSet,
@@ -28,6 +41,10 @@ pub(crate) struct Progress {
     version: u64,
     pub(crate) received_bytes: u64,
     pub(crate) error: Option<String>,
+    pub(crate) primary_rolled_back: bool,
+    pub(crate) differences: u64,
+    /// Some of those have not been repaired yet.
+    pub(crate) differs: bool,
 }
 
 impl Progress {
@@ -41,7 +58,11 @@ impl Progress {
             };
             match reports.get_mut(&shard.id()).filter(|_| !shard.serving()) {
                 Some(known) if newest(&local) <= newest(known) => {}
-                Some(known) => (known.role_epoch, known.arrivals) = (local.role_epoch, local.arrivals),
+                Some(known) => {
+                    (known.role_epoch, known.arrivals) = (local.role_epoch, local.arrivals);
+                    (known.details.provenance, known.details.checks) =
+                        (local.details.provenance, local.details.checks);
+                }
                 None => drop(reports.insert(shard.id(), local)),
             }
         }
@@ -59,7 +80,9 @@ impl Progress {
         }
         let ask = async |(node, shards): (_, Vec<ShardId>)| match node == view.me {
             true => Some(reports(context, &shards)),
-            false => decode(&context.call_member(node, &MemberRequest::Report(shards)).await.ok()?).ok(),
+            false => decode(&context.call_member(node, &MemberRequest::Report(shards)).await.ok()?)
+                .ok()
+                .map(Reports::into_vec),
         };
         let replies = join_all(asked.into_iter().map(ask)).await;
         {
@@ -88,23 +111,54 @@ impl Progress {
                     arrivals.extend(&report.arrivals);
                     progress.received_bytes += report.received_bytes;
                     progress.error = progress.error.or_else(|| report.error.clone());
+                    let details = &report.details;
+                    progress
+                        .provenance
+                        .extend(details.provenance.iter().map(|(range, round)| (*range, (*round, shard.id))));
+                    progress.checks.extend(&details.checks);
+                    progress.primary_rolled_back |= details.primary_rolled_back;
+                    progress.differences += details.differences;
+                    progress.differs |= details.differs;
                 }
                 None if shard.slots.is_empty() => {}
                 None => progress.unsettled = Some(shard.id),
             }
         }
-        arrivals.sort_by_key(|(_, arrival): &(SlotRange, Arrival)| std::cmp::Reverse(arrival.as_of_ms));
-        for (range, arrival) in arrivals {
-            let slots = SlotSet::new(vec![range]);
-            progress
-                .arrivals
-                .extend(slots.without(&progress.copied).ranges().iter().map(|new| (*new, arrival)));
-            progress.copied = progress.copied.with(&slots);
-            if arrival.mode == Mode::Fenced(pairing.position.attempt) {
-                progress.fenced = progress.fenced.with(&slots);
-            }
-        }
+        progress.copied = slots_of(arrivals.iter());
+        let is_final =
+            |(_, arrival): &&(SlotRange, Arrival)| arrival.mode == Mode::Fenced(pairing.position.attempt);
+        progress.fenced = slots_of(arrivals.iter().filter(is_final));
+        progress.arrivals = newest(arrivals, |arrival| arrival.as_of_ms);
+        progress.provenance = newest(progress.provenance, |(round, _)| round.received_ms);
+        progress.checks = newest(progress.checks, |check| check.at_ms);
+        progress.differs |= progress.checks.iter().any(|(_, check)| check.differs);
+        progress.error = match progress.primary_rolled_back {
+            true => Some(Error::RolledBack.to_string()),
+            false => progress.error.or_else(|| progress.differs.then(|| DIFFERS.to_owned())),
+        };
         progress
+    }
+
+    /// The wall time since which every slot has been verified.
+    pub(crate) fn verified_ms(&self) -> Option<u64> {
+        self.checks
+            .iter()
+            .map(|(_, check)| check.at_ms)
+            .min()
+            .filter(|_| slots_of(self.checks.iter()).is_all())
+    }
+
+    /// The number of the primary's shards whose rounds have gone to several shards of this cluster. It needs no contact
+    /// with the primary.
+    pub(crate) fn split_shards(&self) -> usize {
+        let mut receivers = BTreeMap::<u64, BTreeSet<ShardId>>::new();
+        for (_, (round, shard)) in &self.provenance {
+            round
+                .mark
+                .into_iter()
+                .for_each(|mark| _ = receivers.entry(mark.epoch).or_default().insert(*shard));
+        }
+        receivers.values().filter(|shards| shards.len() > 1).count()
     }
 
     /// The time on this cluster's clock before which all writes have arrived.
@@ -132,18 +186,58 @@ impl Progress {
         Takeover { forced, moment_ms: self.moment_ms().unwrap_or(0), versions }
     }
 
-    /// With `now_ms`, the primary is assumed to have gone on writing until then.
-    pub(crate) fn floors(&self, now_ms: Option<u64>) -> Floors {
-        let origin = self.origin.iter().filter(|_| !self.copied.is_all());
-        let stamp_ms =
-            self.arrivals.iter().map(|(_, arrival)| arrival).chain(origin).map(|arrival| match now_ms {
-                Some(now_ms) => {
-                    arrival.stamp_ms.max(arrival.moment_ms) + now_ms.saturating_sub(arrival.as_of_ms) + 1
-                }
-                None => arrival.stamp_ms,
-            });
-        Floors { version: self.version, stamp_ms: stamp_ms.max().unwrap_or(0) }
+    /// Where versions and time continue if this cluster starts to take writes now. If that is `forced`, the primary is
+    /// assumed to have gone on writing, with its clock as fast as it may run.
+    pub(crate) fn floors(&self, context: &Context, forced: bool) -> Floors {
+        let (wall_ms, clock_ms) = (context.now_ms(), context.node.clock.now_ms());
+        let rounds = self.provenance.iter().map(|(_, (round, _))| round);
+        let time_ms = if forced {
+            let reach = |round: &Provenance| {
+                let elapsed_ms = wall_ms.saturating_sub(round.asked_ms);
+                round.primary_ms + elapsed_ms + round.behind_ms.min(elapsed_ms / SLEW_DIVISOR) + 1
+            };
+            rounds.map(reach).max()
+        } else {
+            let latest = rounds.clone().max_by_key(|round| round.received_ms);
+            let estimate = latest.map(|round| round.primary_ms + clock_ms.saturating_sub(round.received_ms));
+            rounds.map(|round| round.primary_ms).chain(estimate).max()
+        };
+        let arrivals = self.arrivals.iter().map(|(_, arrival)| arrival);
+        let stamp_ms = arrivals.clone().map(|arrival| arrival.stamp_ms).max().unwrap_or(0);
+        if let Some(time_ms) = time_ms {
+            let time_ms = if planted(Bug::OwnClockAfterPromotion) { time_ms.max(wall_ms) } else { time_ms };
+            return Floors { version: self.version, stamp_ms: stamp_ms.max(time_ms), wall_ms: Some(wall_ms) };
+        }
+
+        let reach = |arrival: &Arrival| {
+            arrival.stamp_ms.max(arrival.moment_ms) + wall_ms.saturating_sub(arrival.as_of_ms) + 1
+        };
+        // After a switchover, the other cluster has continued this one's time.
+        let origin = self.origin.filter(|_| !self.copied.is_all()).map(|origin| {
+            match context.node.topology.map().level().has(Feature::Level8) {
+                true => clock_ms + wall_ms.saturating_sub(origin.as_of_ms) / SLEW_DIVISOR + 1,
+                false => reach(&origin),
+            }
+        });
+        let reached_ms = arrivals.map(reach).chain(origin).filter(|_| forced).max();
+        Floors { version: self.version, stamp_ms: reached_ms.unwrap_or(stamp_ms), wall_ms: None }
     }
+}
+
+fn slots_of<'a, T: 'a>(values: impl Iterator<Item = &'a (SlotRange, T)>) -> SlotSet {
+    SlotSet::new(values.map(|(range, _)| *range).collect())
+}
+
+/// Keeps the newest value of each slot. A shard still reports those of slots that have left it.
+fn newest<T: Copy>(mut values: Vec<(SlotRange, T)>, time: fn(&T) -> u64) -> Vec<(SlotRange, T)> {
+    values.sort_by_key(|(_, value)| std::cmp::Reverse(time(value)));
+    let (mut kept, mut seen) = (Vec::new(), SlotSet::default());
+    for (range, value) in values {
+        let slots = SlotSet::new(vec![range]);
+        kept.extend(slots.without(&seen).ranges().iter().map(|new| (*new, value)));
+        seen = seen.with(&slots);
+    }
+    kept
 }
 
 /// The reports of those `shards` that this node holds.
@@ -152,18 +246,26 @@ pub(crate) fn reports(context: &Context, shards: &[ShardId]) -> Vec<ShardReport>
 }
 
 fn report(context: &Context, shard: &ShardHandle) -> ShardReport {
-    let (received_bytes, error) = {
-        let feeds = context.feeds.lock();
-        let mut feeds = feeds.iter().filter(|((id, _), _)| *id == shard.id()).map(|(_, feed)| feed);
-        (feeds.clone().map(|feed| feed.received_bytes).sum(), feeds.find_map(|feed| feed.error.clone()))
-    };
-    shard.machine(|machine| ShardReport {
+    let mut report = shard.machine(|machine| ShardReport {
         shard: shard.id(),
         role_epoch: machine.role().epoch,
         keys: machine.stats().keys,
         version: machine.last_version(),
         arrivals: machine.arrivals().to_vec(),
-        received_bytes,
-        error,
-    })
+        received_bytes: 0,
+        error: None,
+        details: ReportDetails {
+            provenance: machine.provenance().to_vec(),
+            checks: machine.checks().to_vec(),
+            ..ReportDetails::default()
+        },
+    });
+    for (_, feed) in context.feeds.lock().iter().filter(|((id, _), _)| *id == shard.id()) {
+        report.received_bytes += feed.received_bytes;
+        report.error = report.error.or_else(|| feed.error.as_ref().map(Error::to_string));
+        report.details.primary_rolled_back |= feed.error == Some(Error::RolledBack);
+        report.details.differences += feed.differences;
+        report.details.differs |= feed.verification.is_running && !feed.verification.differences.is_empty();
+    }
+    report
 }

@@ -12,7 +12,7 @@
 //! for an outdated position of the other cluster, and none depends on time.
 
 use weir_cluster::map::pairing::{Origin, Pairing, Position, Remote, Role, Takeover};
-use weir_stream::transfer::Mode;
+use weir_stream::transfer::{ClockStart, Mode};
 
 /// A forced takeover skips this many key versions, which the other cluster may have used.
 const VERSIONS_SKIPPED: u64 = 1 << 32;
@@ -22,6 +22,8 @@ const VERSIONS_SKIPPED: u64 = 1 << 32;
 pub(crate) struct Floors {
     pub(crate) version: u64,
     pub(crate) stamp_ms: u64,
+    /// If set, `stamp_ms` is the other cluster's time at this wall time, and this cluster's time continues from it.
+    pub(crate) wall_ms: Option<u64>,
 }
 
 /// `pairing` in another role.
@@ -45,6 +47,10 @@ pub(crate) fn above(mut pairing: Pairing, floors: Floors, forced: bool) -> Pairi
     let role = &mut pairing.shard_role;
     role.version_min = role.version_min.max(floors.version + if forced { VERSIONS_SKIPPED } else { 0 });
     role.stamp_min_ms = role.stamp_min_ms.max(floors.stamp_ms);
+    if let Some(wall_ms) = floors.wall_ms {
+        role.stamp_min_ms = floors.stamp_ms;
+        pairing.clock_start = ClockStart { epoch: role.epoch, time_ms: floors.stamp_ms, wall_ms };
+    }
     pairing
 }
 
@@ -58,6 +64,13 @@ pub(crate) fn take_over(pairing: Pairing, takeover: Takeover, floors: Floors, no
     position.term = if takeover.forced { now_ms.max(position.term + 2) } else { position.term + 1 };
     let moment_ms = if takeover.forced { takeover.moment_ms } else { now_ms };
     position.takeover = Some(Takeover { moment_ms, ..takeover });
+    pairing
+}
+
+/// Starts a new term on a primary, so that the standby drops any switchover that it began in an earlier one. A forced
+/// takeover of the standby still has a higher term.
+pub(crate) fn cancel_switchovers(mut pairing: Pairing) -> Pairing {
+    pairing.position.term += 1;
     pairing
 }
 
@@ -191,6 +204,25 @@ mod tests {
         let promoted = take_over(standby, Takeover::default(), Floors::default(), 7500);
         let demoted = react(&yielding, &promoted.position, true, 9100);
         assert_eq!((demoted.since_ms, demoted.position.takeover.unwrap().moment_ms), (9000, 7500));
+    }
+
+    #[test]
+    fn a_primary_cancels_a_switchover_that_it_has_not_heard_of_but_not_a_forced_takeover() {
+        let mut promoting = World::new().clusters[1].clone();
+        promoting.position.attempt = 1;
+        let promoting = with_role(promoting, Role::Promoting);
+        let forced = take_over(
+            promoting.clone(),
+            Takeover { forced: true, ..Takeover::default() },
+            Floors::default(),
+            0,
+        );
+        for (standby, expected) in
+            [(promoting, [Role::Primary, Role::Standby]), (forced, [Role::Replaced, Role::Primary])]
+        {
+            let world = World::new().with(1, standby);
+            assert_eq!(world.with(0, cancel_switchovers(world.clusters[0].clone())).settled(), expected);
+        }
     }
 
     #[test]

@@ -1,21 +1,27 @@
 //! The interface to the node: background work, the operator's commands, and calls from other nodes and clusters.
 
 use crate::context::{Context, Metrics, Services};
+use crate::error::Error;
 use crate::exchange::{self, hear, summary};
-use crate::link::{Link, SILENCE_MAX};
+use crate::link::{Link, SILENCE_MAX, reach_any};
 use crate::operations::{self, Operation};
 use crate::progress::{self, Progress};
-use crate::protocol::{Call, CatalogReply, MemberRequest, PlainPort, Request, Summary, decode, encode};
-use crate::source::{ENDED, Sources, no_leader};
-use crate::{leader, status};
+use crate::protocol::{
+    Call, CatalogReply, Greeting, MemberRequest, PlainPort, Reports, Request, Summary, decode, encode,
+};
+use crate::source::{Sources, no_leader};
+use crate::status::{self, LinkState};
+use crate::{catalog, leader, login, pairing, verification};
 use bytes::Bytes;
 use std::sync::Arc;
-use weir_admin::StandbyStatus;
+use std::sync::atomic::Ordering;
+use weir_admin::{StandbyStatus, StandbyVerification};
 use weir_cluster::level::Feature;
-use weir_cluster::map::pairing::{Catalog, Role};
+use weir_cluster::map::pairing::{Position, Role};
 use weir_env::BoxFuture;
 use weir_env::time::{Duration, timeout};
 use weir_raft::NodeId;
+use weir_stream::Machine;
 
 /// How long a status waits for the latest map, and for the other cluster, before it uses what was last heard.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -48,7 +54,7 @@ impl Standby {
         let service = EndFeeds(self);
         Box::pin(async move {
             let context = &service.0.context;
-            tokio::join!(biased; exchange::run(context), leader::run(context));
+            tokio::join!(biased; exchange::run(context), leader::run(context), login::run(context));
             drop(service);
         })
     }
@@ -61,6 +67,26 @@ impl Standby {
     /// The lag for the metric. While it is unknown, the time since the standby began to follow stands in for it.
     pub fn lag_ms(&self, status: &StandbyStatus) -> u64 {
         status.lag_ms.unwrap_or_else(|| self.context.now_ms().saturating_sub(self.context.pairing().since_ms))
+    }
+
+    /// The time since every slot was last verified, or since the standby began to follow.
+    pub fn unverified_ms(&self, status: &StandbyStatus) -> u64 {
+        self.context
+            .now_ms()
+            .saturating_sub(status.verified_ms.unwrap_or_else(|| self.context.pairing().since_ms))
+    }
+
+    /// On a cluster that follows another, or was replaced: whether it receives the other's changes.
+    pub fn link_state(&self) -> LinkState {
+        status::link_state(&self.context)
+    }
+
+    /// The memory that replication needs on this node besides the data: on a primary, old values that a round still
+    /// refers to, and on a standby, the values that an unfinished round will replace.
+    pub fn memory_bytes(&self) -> u64 {
+        let shards = self.context.node.shards.all();
+        let superseded: u64 = shards.iter().map(|shard| shard.machine(Machine::superseded_bytes)).sum();
+        superseded + self.context.retained_bytes.load(Ordering::Relaxed)
     }
 
     /// This node's counters.
@@ -82,36 +108,41 @@ impl Standby {
         &self,
         operation: Option<Operation>,
     ) -> BoxFuture<'_, Result<Option<StandbyStatus>, String>> {
-        Box::pin(async move {
-            let context = &*self.context;
-            if let Some(operation) = operation {
-                context
-                    .node
-                    .topology
-                    .map()
-                    .level()
-                    .require(Feature::Standby)
-                    .map_err(|why| format!("ERR {why}"))?;
-                // With an outdated map, an operation could seem to be done already.
-                if !context.node.host.catch_up().await {
-                    return Err(
-                        "TRYAGAIN this node cannot reach the metadata group's leader: see `weir status`"
-                            .into(),
-                    );
-                }
-                operations::execute(context, operation).await?;
-            } else {
-                let _ = timeout(STATUS_WAIT_MAX, context.node.host.catch_up()).await;
+        Box::pin(async move { self.run_operation(operation).await.map_err(Error::into_reply) })
+    }
+
+    async fn run_operation(&self, operation: Option<Operation>) -> Result<Option<StandbyStatus>, Error> {
+        let context = &*self.context;
+        if let Some(operation) = operation {
+            context.node.topology.map().level().require(Feature::Standby).map_err(Error::Failed)?;
+            // With an outdated map, an operation could seem to be done already.
+            if !context.node.host.catch_up().await {
+                return Err(Error::transient(
+                    "this node cannot reach the metadata group's leader: see `weir status`",
+                ));
             }
-            let role = context.pairing().position.role;
-            if matches!(role, Role::Primary | Role::Yielding) && context.link_error.lock().is_none() {
-                let _ = timeout(STATUS_WAIT_MAX, exchange::hello(context, &mut Link::new(context))).await;
-            }
-            if role != Role::Detached {
-                Progress::collect(context).await;
-            }
-            Ok(self.status())
-        })
+            operations::execute(context, operation).await?;
+        } else {
+            let _ = timeout(STATUS_WAIT_MAX, context.node.host.catch_up()).await;
+        }
+        let role = context.pairing().position.role;
+        if matches!(role, Role::Primary | Role::Yielding) && context.link_error.lock().is_none() {
+            let _ = timeout(STATUS_WAIT_MAX, exchange::hello(context, &mut Link::new(context))).await;
+        }
+        if role != Role::Detached {
+            Progress::collect(context).await;
+        }
+        Ok(self.status())
+    }
+
+    /// Starts to compare the contents of the two clusters, or returns how far the comparison of `since_ms` is.
+    ///
+    /// # Errors
+    /// No standby follows, or a cluster is below format level 8.
+    pub fn verify(&self, since_ms: Option<u64>) -> BoxFuture<'_, Result<StandbyVerification, String>> {
+        Box::pin(
+            async move { verification::execute(&self.context, since_ms).await.map_err(Error::into_reply) },
+        )
     }
 
     /// Handles `WEIR STANDBY CALL` from the other cluster.
@@ -119,65 +150,81 @@ impl Standby {
     /// # Errors
     /// The call is malformed, is meant for another cluster, or failed.
     pub fn serve_call<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
-        Box::pin(async move {
-            let (Call { to, request }, map) = (decode(payload)?, self.context.node.topology.map());
-            if !to.is_empty() && to != map.cluster_id {
-                return Err("TRYAGAIN an address of the other cluster leads to a different cluster: if the other was \
-                            rebuilt, run `weir standby stop`"
-                    .to_owned());
-            }
-            map.level()
-                .require(Feature::Standby)
-                .map_err(|why| format!("ERR on the other cluster, {why}"))?;
-            self.serve_request(request).await
-        })
+        Box::pin(async move { self.serve_request(payload).await.map_err(Error::into_reply) })
     }
 
-    async fn serve_request(&self, request: Request) -> Result<Bytes, String> {
+    async fn serve_request(&self, payload: &[u8]) -> Result<Bytes, Error> {
         let (context, view) = (&*self.context, self.context.node.topology.view());
-        let (map, in_time) = (&view.map, SILENCE_MAX / 2);
-        let busy = |_| "TRYAGAIN the other cluster's metadata group is slow or has no leader".to_owned();
+        let (Call { to, request }, map, in_time) = (decode(payload)?, &view.map, SILENCE_MAX / 2);
+        if !to.is_empty() && to != map.cluster_id {
+            return Err(Error::transient(
+                "an address of the other cluster leads to a different cluster: if the other was rebuilt, run \
+                 `weir standby stop`",
+            ));
+        }
+        map.level()
+            .require(Feature::Standby)
+            .map_err(|why| Error::Failed(format!("on the other cluster, {why}")))?;
+        let busy = || Error::transient("the other cluster's metadata group is slow or has no leader");
         match request {
-            Request::Hello(theirs)
-                if let Some(earlier) = &map.pairing.forced_earlier
-                    && earlier.pair == theirs.position.pair
-                    && earlier.term > theirs.position.term =>
-            {
-                return Ok(encode(&Summary { position: earlier.clone(), ..summary(context) }));
+            Request::Hello(theirs) => {
+                let theirs = Summary::from(theirs);
+                let at = &theirs.position;
+                let fences = |earlier: &&Position| earlier.pair == at.pair && earlier.term > at.term;
+                if let Some(earlier) = map.pairing.forced_earlier.as_ref().filter(fences) {
+                    return Ok(encode(&Greeting::from(Summary {
+                        position: earlier.clone(),
+                        ..summary(context)
+                    })));
+                }
+                // The sender repeats it every second, so a change that is not logged in time is only late.
+                drop(timeout(in_time, hear(context, theirs)).await);
             }
-            // The sender repeats it every second, so a change that is not logged in time is only late.
-            Request::Hello(theirs) => drop(timeout(in_time, hear(context, theirs)).await),
             Request::Attach { from, remote, admin, check_only } => {
-                let attach = operations::attach(context, &from, (remote, admin), check_only);
-                timeout(in_time + Duration::from_secs(1), attach).await.map_err(busy)??
+                let attach = pairing::attach(context, &from, (remote, admin), check_only);
+                timeout(in_time + Duration::from_secs(1), attach).await.map_err(|_| busy())??
+            }
+            Request::Relink(remote) => {
+                timeout(in_time + Duration::from_secs(1), pairing::relink(context, remote))
+                    .await
+                    .map_err(|_| busy())??
+            }
+            Request::Probe => {
+                let reached =
+                    reach_any(context, &map.pairing.remote, Request::Hello(summary(context).into())).await;
+                reached.map_err(|error| Error::Failed(error.to_string()))?
             }
             Request::Abort(position) => {
-                timeout(in_time, operations::log_abort(context, &position)).await.map_err(busy)??
+                let abort = async {
+                    // An outdated map could hide an attempt, or a takeover.
+                    context.node.host.catch_up().await.then_some(()).ok_or_else(busy)?;
+                    operations::log_abort(context, &position).await
+                };
+                timeout(in_time, abort).await.map_err(|_| busy())??
             }
             Request::Catalog { pair } if pair == map.pairing.position.pair => {
-                let users = map.users.list(context.node.users.required());
-                return Ok(encode(&CatalogReply {
-                    position: map.pairing.position.clone(),
-                    versions: (map.users.version(), map.functions.version()),
-                    catalog: Catalog { users, libraries: map.functions.libraries().clone() },
-                }));
+                let (position, versions) = (map.pairing.position.clone(), catalog::versions(map));
+                return Ok(encode(&CatalogReply { position, versions, catalog: catalog::of(context, map) }));
             }
-            Request::Catalog { .. } => return Err(ENDED.to_owned()),
+            Request::Catalog { .. } => return Err(Error::Ended),
+            Request::Verify { since_ms } => {
+                return Ok(encode(&verification::on_standby(context, since_ms).await?));
+            }
             Request::Open(open) => {
-                let shard = open.ranges.first().and_then(|range| view.shard_of(range.first)).ok_or(ENDED)?.id;
+                let shard =
+                    open.ranges.first().and_then(|range| view.shard_of(range.first)).ok_or(Error::Ended)?.id;
                 // This node may be the one that is cut off, so the caller tries another.
-                let leader =
-                    view.live_leader(shard).ok_or_else(|| no_leader(shard).replacen("ERR", "TRYAGAIN", 1))?;
+                let leader = view.live_leader(shard).ok_or_else(|| Error::Transient(no_leader(shard)))?;
                 return self.forward(leader.number, MemberRequest::Open(shard, open)).await;
             }
             // The feed starts over at once if its node is gone.
-            Request::Next(next) if !view.reachable(next.feed.node) => return Err(ENDED.to_owned()),
+            Request::Next(next) if !view.reachable(next.feed.node) => return Err(Error::Ended),
             Request::Next(next) => return self.forward(next.feed.node, MemberRequest::Next(next)).await,
         }
-        Ok(encode(&summary(context)))
+        Ok(encode(&Greeting::from(summary(context))))
     }
 
-    async fn forward(&self, node: NodeId, request: MemberRequest) -> Result<Bytes, String> {
+    async fn forward(&self, node: NodeId, request: MemberRequest) -> Result<Bytes, Error> {
         match node == self.context.node.topology.view().me {
             true => self.serve_member_request(request).await,
             false => self.context.call_member(node, &request).await,
@@ -189,12 +236,16 @@ impl Standby {
     /// # Errors
     /// The request is malformed or failed.
     pub fn serve_member<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
-        Box::pin(async move { self.serve_member_request(decode(payload)?).await })
+        let serve = async move { self.serve_member_request(decode(payload)?).await };
+        Box::pin(async move { serve.await.map_err(Error::into_reply) })
     }
 
-    async fn serve_member_request(&self, request: MemberRequest) -> Result<Bytes, String> {
+    async fn serve_member_request(&self, request: MemberRequest) -> Result<Bytes, Error> {
         match request {
-            MemberRequest::Report(shards) => Ok(encode(&progress::reports(&self.context, &shards))),
+            MemberRequest::Report(shards) => {
+                Ok(encode(&Reports::new(progress::reports(&self.context, &shards))))
+            }
+            MemberRequest::Verify { since_ms } => Ok(encode(&verification::request(&self.context, since_ms))),
             MemberRequest::Open(shard, open) => {
                 Ok(encode(&self.sources.open(&self.context, shard, open).await?))
             }

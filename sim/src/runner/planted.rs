@@ -58,7 +58,14 @@ impl Bug {
             ServerBug::NoFence => Scenario::StaleCopy,
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => Scenario::Reshard,
             ServerBug::RepeatLoadStep => Scenario::Restore,
-            ServerBug::TwoPrimaries | ServerBug::HalfTransaction => Scenario::Standby,
+            ServerBug::TwoPrimaries
+            | ServerBug::HalfTransaction
+            | ServerBug::PublishBySection
+            | ServerBug::TrustVersions
+            | ServerBug::FollowRollback
+            | ServerBug::LagWithoutCatalog
+            | ServerBug::OwnClockAfterPromotion
+            | ServerBug::StandbyShowsExpired => Scenario::Standby,
             ServerBug::UnsyncedManifest | ServerBug::DeleteReferencedFile => Scenario::ColdStreams,
             ServerBug::IgnoreUnnamedKeys | ServerBug::ForgetDatabase => Scenario::Databases,
             ServerBug::LoseDeadLetter
@@ -161,7 +168,12 @@ impl Bug {
             ServerBug::ForgetAGroup => &["surface"],
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
             ServerBug::TwoPrimaries => &["one_primary_at_a_time"],
-            ServerBug::HalfTransaction => &["standby_shows_whole_transactions"],
+            ServerBug::TrustVersions
+            | ServerBug::FollowRollback
+            | ServerBug::LagWithoutCatalog
+            | ServerBug::OwnClockAfterPromotion
+            | ServerBug::StandbyShowsExpired => &["standby_converges"],
+            ServerBug::HalfTransaction | ServerBug::PublishBySection => &["standby_shows_whole_transactions"],
             ServerBug::IgnoreUnnamedKeys => &["databases_act_as_servers"],
             ServerBug::ForgetDatabase => &["equal_state_at_equal_index", "databases_act_as_servers"],
             ServerBug::RepeatLoadStep => &["restores_are_exact"],

@@ -17,6 +17,7 @@ pub(super) fn page(status: &Status) -> String {
         sections.push(format!("Archiving to {}, {lag_s:.1} s behind", printable(archive.url.as_bytes())));
     }
     sections.extend(status.standby.as_ref().map(|standby| standby.summary()));
+    sections.extend(status.standby.as_ref().and_then(|standby| standby.split_note()));
     for import in &status.imports {
         let source = printable(import.source.as_deref().unwrap_or("its source").as_bytes());
         sections.push(format!(

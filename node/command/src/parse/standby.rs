@@ -17,6 +17,10 @@ pub(crate) fn standby(args: &[Bytes]) -> Parsed {
         (b"abort", rest @ ([] | [_])) if rest.iter().all(is_forced) => {
             StandbyCall::Abort { force: !rest.is_empty() }
         }
+        (b"verify", []) => StandbyCall::Verify { since_ms: None },
+        (b"verify", [since]) => {
+            StandbyCall::Verify { since_ms: Some(weir_stream::parse_u64(since).map_err(|_| SYNTAX)?) }
+        }
         (b"call", [message]) => StandbyCall::Call(message.clone()),
         _ => return Err(SYNTAX.into()),
     }))

@@ -55,6 +55,8 @@ pub enum StandbyCall {
     Abort { force: bool },
     /// CALL, with a message from the other cluster.
     Call(Bytes),
+    /// VERIFY, with the time of the comparison to continue.
+    Verify { since_ms: Option<u64> },
 }
 
 /// A form of `WEIR BACKUP`.

@@ -104,7 +104,7 @@ const WEIR: &[Row] = &[
         -3,
         crate::parse::standby::standby,
         "Controls replication to a standby cluster.",
-        "STATUS | START request | STOP | PROMOTE [FORCE] | ABORT [FORCE] | CALL message",
+        "STATUS | START request | STOP | PROMOTE [FORCE] | ABORT [FORCE] | VERIFY [since] | CALL message",
     ),
     admin("weir|status", 2, |_| call(WeirCall::Status), "Returns the state of the cluster.", ""),
     plain("weir|streams", -2, STANDALONE | READONLY, crate::parse::listing::streams).doc(

@@ -2,18 +2,28 @@
 
 use crate::node::Node;
 use futures_util::future::join_all;
+use weir_admin::StandbyRole;
 use weir_cluster::ShardId;
 use weir_cluster::map::membership::NodeState;
 use weir_cluster::topology::View;
 use weir_env::planted::{Bug, planted};
 use weir_raft::Group;
 
-/// Every slot is served, this node's replicas have caught up, and its disk has room.
+/// Every slot is served, this node's replicas have caught up, and its disk has room. A standby has its first copy.
 pub(super) fn ready(node: &Node) -> Result<(), String> {
     if *node.wal.space_low().borrow() && !planted(Bug::IgnoreFreeSpace) {
         return Err("disk full: delete data or enlarge the volume".to_owned());
     }
-    serving(node)
+    serving(node)?;
+    match node.standby.status() {
+        Some(status)
+            if matches!(status.role, StandbyRole::Joining | StandbyRole::Standby)
+                && status.lag_ms.is_none() =>
+        {
+            Err("the standby's first copy is not complete: see `weir standby status`".to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count,

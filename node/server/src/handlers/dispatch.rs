@@ -31,7 +31,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
     let is_whole = session.client.kind == Kind::Whole;
     Ok(match call {
         Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
-        Control::Role if is_whole && is_secondary(node) => info::secondary_role(),
+        Control::Role if is_whole && is_secondary(node) => info::secondary_role(node),
         Control::Role if is_whole => info::plain_role(node),
         Control::Ping(None) => Reply::Simple("PONG"),
         Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),

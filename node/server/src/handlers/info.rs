@@ -14,6 +14,7 @@ use std::rc::Rc;
 use weir_command::facts::REDIS_VERSION;
 use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
+use weir_standby::LinkState;
 use weir_stream::{Machine, Reply};
 
 /// This program's version.
@@ -157,7 +158,8 @@ fn memory(node: &Node, out: &mut Fields) {
     let cached = node.shards.cache().cached_bytes();
     let data = stats.iter().map(|shard| shard.memory_bytes).sum::<u64>() + cached;
     let startup = startup_bytes(node);
-    let used = startup + data;
+    let standby = node.standby.memory_bytes();
+    let used = startup + data + standby;
     let resident = resident_bytes(node).unwrap_or(used);
     node.metrics.memory_peak.raise(resident);
     let peak = node.metrics.memory_peak.get();
@@ -177,6 +179,7 @@ fn memory(node: &Node, out: &mut Fields) {
     out.put("used_memory_dataset", data);
     out.put("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * data as f64 / resident.max(1) as f64));
     sized(out, "used_memory_pinned", node.shards.pinned_bytes());
+    sized(out, "used_memory_standby", standby);
     sized(out, "used_memory_stream_cache", cached);
     sized(out, "stream_cache_limit", node.shards.cache().budget_bytes());
     sized(out, "used_disk_streams", stats.iter().map(|shard| shard.cold_bytes).sum());
@@ -211,7 +214,8 @@ pub fn memory_total(node: &Node) -> Option<u64> {
 pub fn memory_stats(node: &Node) -> Reply {
     let bulk = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
     let (startup, data) = (startup_bytes(node), node.shards.data_bytes());
-    let used = startup + data;
+    let standby = node.standby.memory_bytes();
+    let used = startup + data + standby;
     let resident = resident_bytes(node).unwrap_or(used);
     node.metrics.memory_peak.raise(resident);
     let peak = node.metrics.memory_peak.get();
@@ -339,11 +343,12 @@ fn replication(node: &Node, out: &mut Fields) {
     let replication = Replication::new(node, &view, out.caller);
     let status = &replication.status;
     if out.whole && view.map.pairing.is_secondary() {
-        let is_up = node.standby.status().is_some_and(|status| status.peer_role.is_some());
+        let link = node.standby.link_state();
         out.put("role", "slave");
         out.put("master_host", "?");
         out.put("master_port", 0);
-        out.put("master_link_status", if is_up { "up" } else { "down" });
+        out.put("master_link_status", if link == LinkState::Up { "up" } else { "down" });
+        out.put("master_sync_in_progress", u8::from(link == LinkState::Syncing));
         out.put("slave_read_only", 1);
         out.put("connected_slaves", 0);
     } else if out.whole
@@ -507,9 +512,14 @@ pub(crate) fn plain_role(node: &Node) -> Reply {
 }
 
 /// ROLE on the plain port of a standby, which does not reveal its primary's address.
-pub(crate) fn secondary_role() -> Reply {
+pub(crate) fn secondary_role(node: &Node) -> Reply {
+    let state = match node.standby.link_state() {
+        LinkState::Down => "connect",
+        LinkState::Syncing => "sync",
+        LinkState::Up => "connected",
+    };
     let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
-    Reply::Array(vec![text("slave"), text("?"), Reply::Int(0), text("connected"), Reply::Int(0)])
+    Reply::Array(vec![text("slave"), text("?"), Reply::Int(0), text(state), Reply::Int(0)])
 }
 
 /// ROLE.

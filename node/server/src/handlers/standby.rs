@@ -8,7 +8,9 @@ use weir_standby::Operation;
 /// Returns the status after the call, or the error line for the client.
 pub(super) async fn execute(node: &Node, call: StandbyCall) -> Result<Option<StandbyStatus>, String> {
     let operation = match call {
-        StandbyCall::Status | StandbyCall::Call(_) => return node.standby.execute(None).await,
+        StandbyCall::Status | StandbyCall::Call(_) | StandbyCall::Verify { .. } => {
+            return node.standby.execute(None).await;
+        }
         // The parser's error could repeat a password.
         StandbyCall::Start(json) => Operation::Start(serde_json::from_slice(&json).map_err(|error| {
             format!(

@@ -22,6 +22,9 @@ pub(super) async fn execute(node: &Arc<Node>, call: WeirCall) -> Reply {
         WeirCall::Standby(StandbyCall::Call(message)) => {
             node.standby.serve_call(&message).await.map_or_else(error, Reply::Bulk)
         }
+        WeirCall::Standby(StandbyCall::Verify { since_ms }) => {
+            node.standby.verify(since_ms).await.map_or_else(error, |verification| json(&verification))
+        }
         WeirCall::Standby(call) => {
             standby::execute(node, call).await.map_or_else(error, |status| json(&status))
         }

@@ -131,6 +131,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         settings: settings.clone(),
         space_low: parts.wal.space_low(),
         batch_bytes_max: config.batch_bytes_max,
+        verify_interval: interval,
         host: Box::new(StandbyHost { metadata: metadata.clone(), tls: parts.tls.clone(), plain_port }),
     });
     scripts.attach(&publisher);

@@ -1,5 +1,7 @@
 //! `weir standby`.
 
+mod verify;
+
 use crate::connection::Failure;
 use crate::endpoint::Endpoint;
 use crate::progress::Meter;
@@ -24,13 +26,17 @@ const FAILING_MAX: Duration = Duration::from_secs(30);
 /// How long a command waits for the other cluster to follow a change of role.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(5);
 
+const TAKEN_OVER: &str =
+    "the standby has taken over by force, so this cluster is read-only: see `weir standby status`";
+
 const START_HELP: &str = "Examples:
   weir standby start redis://:secret@east-1:7001 --url redis://:secret@west-1:7001
   weir standby start rediss://replicator@east-1:7443 --url rediss://admin@west-1:7443 --tls-ca-cert ca.pem
 
 Run it on an empty cluster, named by --url. Each cluster stores the other's addresses and login; the primary gets the
 login of --url. The primary's password may be in WEIR_PRIMARY_PASSWORD. Returns when the first copy is complete.
-Run it again to change addresses or passwords, or to make a replaced primary the standby.";
+Run it again to make a replaced primary the standby. To change addresses or passwords, run it on either cluster, with
+the URL of the other as the argument.";
 
 const STOP_HELP: &str = "Examples:
   weir standby stop --url redis://:secret@west-1:7001
@@ -55,7 +61,8 @@ const ABORT_HELP: &str = "Examples:
   weir standby abort
   weir standby abort --force --url redis://:secret@east-1:7001   # the standby is lost
 
-Run it on either cluster. The primary takes writes again once the standby has logged the abort.";
+Run it on either cluster. The primary takes writes again once the standby has logged the abort.
+On the primary, it also cancels a switchover whose start has not arrived there.";
 
 pub(crate) fn command() -> Command {
     let advertise =
@@ -71,6 +78,10 @@ pub(crate) fn command() -> Command {
             flags::option("advertise", "HOST:PORT", advertise).action(ArgAction::Append),
             flags::switch("no-discovery", "Use only the given addresses, as behind a proxy or NAT")
                 .requires("advertise"),
+            flags::switch(
+                "accept-crossslot-errors",
+                "Follow a primary with one shard although this cluster has several",
+            ),
             flags::switch("no-wait", "Do not wait for the first copy"),
         ])
         .after_help(START_HELP);
@@ -78,6 +89,9 @@ pub(crate) fn command() -> Command {
         Command::new("stop").about("Detach this cluster from its primary or standby").after_help(STOP_HELP);
     let status =
         Command::new("status").about("Show the roles, and what would be lost now").after_help(STATUS_HELP);
+    let verify = Command::new("verify")
+        .about("Compare the contents of the standby with the primary's")
+        .after_help(verify::HELP);
     let promote = Command::new("promote")
         .about("Make the standby the primary")
         .arg(flags::switch(
@@ -96,7 +110,7 @@ pub(crate) fn command() -> Command {
         .about("Replicate to a standby cluster in another region, and switch over to it")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([start, stop, status, promote, abort].map(common))
+        .subcommands([start, stop, status, verify, promote, abort].map(common))
         .after_help(
             "Examples:
   weir standby start redis://east-1:7001 --url redis://west-1:7001
@@ -108,6 +122,11 @@ pub(crate) fn command() -> Command {
 pub(crate) async fn run(name: &str, matches: &ArgMatches) -> Result<()> {
     let mut pair = Pair { session: Session::new(matches)?, matches };
     pair.session.status().await?;
+    if name == "verify" {
+        let next = "the clusters finish the comparison by themselves: see `weir standby status`";
+        let result = bounded(matches, next, Box::pin(verify::compare(&mut pair.session))).await?;
+        return verify::show(&result, matches.get_flag("json"));
+    }
     let before = pair.ask(&["STATUS"]).await?;
     let status = match name {
         "start" => pair.start(before).await?,
@@ -133,7 +152,15 @@ struct Pair<'a> {
 impl Pair<'_> {
     async fn start(&mut self, before: Option<StandbyStatus>) -> Result<Option<StandbyStatus>> {
         let mut request = start_request(self.matches)?;
-        match before.map(|status| status.role) {
+        let role = before.as_ref().map(|status| status.role);
+        match role {
+            Some(StandbyRole::Standby) if before.is_some_and(|status| status.primary_rolled_back) => {
+                self.confirm(
+                    "The primary has lost writes that this standby has. Discard them here too? `weir backup create` \
+                     saves them, and `weir standby promote --force` keeps them.",
+                )?;
+                request.discard = true;
+            }
             Some(StandbyRole::Replaced) => {
                 self.confirm(
                     "Discard the writes that only this cluster has? `weir export --unreplicated` saves their keys, and \
@@ -150,7 +177,12 @@ impl Pair<'_> {
             Some(_) => {}
         }
         let status = self.ask(&["START", &serde_json::to_string(&request)?]).await?;
-        if self.matches.get_flag("no-wait") {
+        if matches!(role, Some(StandbyRole::Primary | StandbyRole::Yielding)) {
+            note(
+                "The addresses and logins of the link are updated. This command does not make a primary the standby.",
+            );
+            return Ok(status);
+        } else if self.matches.get_flag("no-wait") {
             return Ok(status);
         }
         let is_copied = |status: &StandbyStatus| status.slots_copied == u32::from(weir_stream::SLOT_COUNT);
@@ -187,7 +219,7 @@ impl Pair<'_> {
             if let Some(status) = standby {
                 let arrived_ms = status.arrived_ms.context(
                     "the first copy is not complete, or a shard has no leader: see `weir status`. `weir standby stop` \
-                     makes what has arrived writable",
+                     makes the cluster writable without it",
                 )?;
                 note(&format!(
                     "The standby has every write up to {} ({} ago). Later writes of the primary are lost, and jobs \
@@ -195,7 +227,8 @@ impl Pair<'_> {
                     time::format(arrived_ms),
                     seconds(status.lag_ms),
                 ));
-                if status.peer_role.is_some() {
+                status.split_note().into_iter().for_each(|split| note(&format!("warning: {split}.")));
+                if status.peer_role.is_some() && !status.primary_rolled_back {
                     note(
                         "warning: the primary replied a moment ago; if it still runs, a promotion without --force loses nothing",
                     );
@@ -238,7 +271,11 @@ impl Pair<'_> {
 
     async fn abort(&mut self, before: Option<StandbyStatus>) -> Result<Option<StandbyStatus>> {
         let role = before.as_ref().map(|status| status.role);
-        if !matches!(role, Some(StandbyRole::Promoting | StandbyRole::Yielding)) {
+        if role == Some(StandbyRole::Primary) {
+            return self.abort_on_primary().await;
+        } else if role == Some(StandbyRole::Replaced) {
+            bail!(TAKEN_OVER);
+        } else if !matches!(role, Some(StandbyRole::Promoting | StandbyRole::Yielding)) {
             note("No switchover is in progress on this cluster.");
             return Ok(before);
         }
@@ -248,7 +285,9 @@ impl Pair<'_> {
         }
         let after = self.ask(if force { &["ABORT", "FORCE"] } else { &["ABORT"] }).await?;
         let was_standby = role == Some(StandbyRole::Promoting);
-        if after.is_none_or(|status| (status.role == StandbyRole::Standby) != was_standby) {
+        if after.as_ref().is_some_and(|status| status.role == StandbyRole::Replaced) {
+            bail!(TAKEN_OVER);
+        } else if after.is_none_or(|status| (status.role == StandbyRole::Standby) != was_standby) {
             bail!(
                 "the switchover had already finished: run `weir standby promote` on the new standby to switch back"
             );
@@ -262,6 +301,22 @@ impl Pair<'_> {
             );
         }
         Ok(status)
+    }
+
+    /// The standby may have begun a switchover, or taken over, without this cluster knowing.
+    async fn abort_on_primary(&mut self) -> Result<Option<StandbyStatus>> {
+        let after = self.ask(&["ABORT"]).await?;
+        match after.as_ref().map(|status| (status.role, status.peer_role)) {
+            Some((StandbyRole::Primary, Some(_))) | None => note("No switchover is in progress."),
+            Some((StandbyRole::Primary, None)) => note(
+                "The standby cannot be reached. Any switchover that it has begun is cancelled, but not a forced promotion.",
+            ),
+            Some((StandbyRole::Replaced, _)) => bail!(TAKEN_OVER),
+            Some(_) => bail!(
+                "a switchover has just begun or finished: see `weir standby status`, and run the command again"
+            ),
+        }
+        self.settle(|_| true).await
     }
 
     async fn ask(&mut self, words: &[&str]) -> Result<Option<StandbyStatus>, Failure> {
@@ -356,7 +411,9 @@ fn start_request(matches: &ArgMatches) -> Result<StandbyStart> {
     let tls = tls.is_some() || first.tls || advertised.iter().any(|url| url.tls);
     let addresses = advertised.into_iter().map(|url| url.address).collect();
     let standby = ClusterAccess { addresses, tls, user, password };
-    Ok(StandbyStart { primary, standby, no_discovery: matches.get_flag("no-discovery"), discard: false })
+    let (no_discovery, accept_crossslot_errors) =
+        (matches.get_flag("no-discovery"), matches.get_flag("accept-crossslot-errors"));
+    Ok(StandbyStart { primary, standby, no_discovery, discard: false, accept_crossslot_errors })
 }
 
 fn seconds(ms: Option<u64>) -> String {
@@ -385,6 +442,7 @@ fn show(matches: &ArgMatches, status: Option<&StandbyStatus>) -> Result<()> {
             time::format(ms)
         );
     }
+    text.extend(status.split_note().map(|split| format!("\n\nnote: {split}.")));
     for problem in status.problem().map(|(_, problem)| problem).iter().chain(&status.mismatches) {
         text += &format!("\n\nwarning: {}", printable(problem.as_bytes()));
     }

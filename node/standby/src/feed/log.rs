@@ -1,0 +1,126 @@
+//! Logs the steps of a feed in the standby's shard.
+
+use crate::context::Context;
+use crate::error::Error;
+use crate::protocol::Part;
+use weir_env::in_place_if_large;
+use weir_env::planted::{Bug, planted};
+use weir_shard::{Answer, ShardHandle};
+use weir_stream::transfer::{self, Arrival, Fragment, HistoryStep, RoundEnd, SlotSet, StandbyStep, Transfer};
+use weir_stream::{Command, Reply, Rule};
+
+/// The shard's side of an open feed.
+pub(super) struct Log<'a> {
+    context: &'a Context,
+    shard: &'a ShardHandle,
+    pub(super) number: u64,
+    sequence: u64,
+    /// Whether the shard publishes whole rounds, as from format level 8 on.
+    pub(super) has_history: bool,
+    /// What the current round frees.
+    pub(super) frees: Frees,
+}
+
+/// A round that ends with less data than the shard holds is exempt from the limit on that resource, because nothing
+/// else can delete from a standby.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Frees {
+    pub(super) memory: bool,
+    pub(super) disk: bool,
+}
+
+impl<'a> Log<'a> {
+    /// Opens a feed for `slots`, if the shard follows in the role of `epoch`.
+    pub(super) async fn open(
+        context: &'a Context,
+        shard: &'a ShardHandle,
+        epoch: u64,
+        slots: &SlotSet,
+    ) -> Result<Log<'a>, Error> {
+        let mut log =
+            Log { context, shard, number: 0, sequence: 0, has_history: false, frees: Frees::default() };
+        let open = StandbyStep::Open { epoch, ranges: slots.ranges().to_vec() };
+        let Reply::Int(number) = log.commit(open).await? else { return Err(Error::Ended) };
+        log.number = number.unsigned_abs();
+        // A later switch of the rules ends the feed.
+        log.has_history = shard.machine(|machine| machine.rules().has(Rule::StandbyHistory));
+        Ok(log)
+    }
+
+    /// Stages the changes of a part. With `end`, it then publishes the round.
+    pub(super) async fn append(&mut self, part: &Part, end: Option<RoundEnd>) -> Result<(), Error> {
+        let decode = |chunk: &bytes::Bytes| in_place_if_large(chunk.len(), || transfer::decode(chunk));
+        let chunks: Result<Vec<_>, _> = part.chunks.iter().map(decode).collect();
+        let mut chunks = chunks.map_err(Error::failed)?;
+        if planted(Bug::HalfTransaction) {
+            chunks = chunks.into_iter().flatten().map(|fragment| vec![fragment]).collect();
+        }
+        chunks.extend((end.is_some() && chunks.is_empty()).then(Vec::new));
+        let count = chunks.len();
+        for (at, fragments) in chunks.into_iter().enumerate() {
+            self.stage(fragments, part.source, end.filter(|_| at + 1 == count)).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn record(&self, step: HistoryStep) -> Result<(), Error> {
+        self.commit(step.into()).await.map(drop)
+    }
+
+    async fn stage(
+        &mut self,
+        fragments: Vec<Fragment>,
+        source: Arrival,
+        end: Option<RoundEnd>,
+    ) -> Result<(), Error> {
+        let (node, feed, sequence) = (&self.context.node, self.number, self.sequence);
+        if !self.frees.memory
+            && fragments.iter().any(Fragment::grows)
+            && node.shards.out_of_memory(&node.settings)
+        {
+            return Err(self.problem("has reached maxmemory: raise it"));
+        }
+        let publishes_early =
+            end.is_none() && (planted(Bug::PublishBySection) || planted(Bug::HalfTransaction));
+        let step = if self.has_history && !publishes_early {
+            StandbyStep::Stage {
+                feed,
+                sequence,
+                fragments,
+                frees_disk: self.frees.disk,
+                end: end.map(Box::new),
+            }
+        } else {
+            let ends_round = end.is_some() || planted(Bug::HalfTransaction);
+            StandbyStep::Apply {
+                feed,
+                sequence,
+                fragments,
+                source: end.map_or(source, |end| end.arrival),
+                ends_round,
+            }
+        };
+        self.sequence += 1;
+        self.commit(step).await.map(drop)
+    }
+
+    async fn commit(&self, step: StandbyStep) -> Result<Reply, Error> {
+        match self.shard.write(Command::Transfer(Transfer::Standby(step)), None, None).await {
+            Answer::Reply { reply: Reply::Error(refusal), .. } => {
+                Err(self.problem(&format!("refused a change: {}", Error::from_reply(&refusal.to_string()))))
+            }
+            Answer::Reply { reply, .. } => Ok(reply),
+            Answer::OutOfSpace => {
+                Err(self.problem("has a full disk: enlarge its volumes, or delete data on the primary"))
+            }
+            Answer::TooLarge => {
+                Err(self.problem("cannot take an element of this size: delete it on the primary"))
+            }
+            _ => Err(self.problem("is overloaded or has no quorum: see `weir status`")),
+        }
+    }
+
+    fn problem(&self, problem: &str) -> Error {
+        Error::failed(format!("shard {} of the standby {problem}", self.shard.id().0))
+    }
+}

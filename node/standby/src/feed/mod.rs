@@ -1,0 +1,284 @@
+//! The standby's end of a feed: pulls the changes of some slots, and logs them in the shard that this node leads.
+
+mod log;
+mod puller;
+mod verifier;
+
+use crate::context::{Context, FeedKey, Pinned};
+use crate::error::Error;
+use crate::protocol::{Added, Audit, Digests, Open, OpenTerms, Origin, Part, Then};
+use crate::source::CHUNK_WEIGHT_MAX;
+use crate::{catalog, hashing};
+use log::{Frees, Log};
+use puller::Puller;
+use std::convert::Infallible;
+use std::sync::Arc;
+use verifier::Verifier;
+use weir_cluster::map::pairing::{self, Pairing, Role};
+use weir_env::in_place;
+use weir_env::planted::{Bug, planted};
+use weir_env::time::{Duration, Instant};
+use weir_shard::ShardHandle;
+use weir_stream::Machine;
+use weir_stream::transfer::{Arrival, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet};
+
+/// The time between the starts of two rounds: after one with changes, after an empty one, and while an operator waits
+/// for a switchover or a verification.
+const ROUND_BUSY: Duration = Duration::from_millis(250);
+const ROUND_IDLE: Duration = Duration::from_millis(500);
+const ROUND_URGENT: Duration = Duration::from_millis(25);
+const PAGE_BYTES_MAX: usize = 256 << 10;
+
+type Pages<'a> = &'a mut (dyn Iterator<Item = InventoryPage> + Send);
+
+pub(crate) struct Feed {
+    context: Arc<Context>,
+    shard: ShardHandle,
+    key: FeedKey,
+    slots: SlotSet,
+}
+
+/// A feed that is open on both sides.
+struct Session<'a, 'p> {
+    feed: &'a Feed,
+    puller: &'p mut Puller<'a>,
+    log: Log<'a>,
+    verifier: Verifier<'a>,
+    /// The last round of which the standby is known to have the users and functions too.
+    confirmed: Option<Arrival>,
+}
+
+/// What the standby knew just before it asked for a round.
+#[derive(Clone, Copy)]
+struct Asked {
+    at: Instant,
+    wall_ms: u64,
+    catalog: Option<(u64, u64)>,
+}
+
+/// What decides when the next round starts.
+struct Published {
+    asked: Instant,
+    has_changes: bool,
+    mode: Mode,
+    /// Whether both clusters are at format level 8.
+    can_verify: bool,
+}
+
+impl Feed {
+    pub(crate) fn new(context: Arc<Context>, shard: ShardHandle, key: FeedKey) -> Feed {
+        Feed { context, shard, slots: SlotSet::new(key.1.clone()), key }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self) {
+        let mut puller = Puller::new(&self.context, &self.key);
+        loop {
+            let Err(error) = Box::pin(self.follow(&mut puller)).await;
+            puller.fail(error).await;
+        }
+    }
+
+    /// Opens a feed on both sides, and logs its rounds until something fails.
+    async fn follow<'a>(&'a self, puller: &mut Puller<'a>) -> Result<Infallible, Error> {
+        let (context, pairing) = (&*self.context, self.context.pairing());
+        if context.link_error.lock().is_some() {
+            return Err(Error::Ended);
+        }
+        let log = Log::open(context, &self.shard, pairing.shard_role.epoch, &self.slots).await?;
+        let verifier = Verifier::new(context, &self.shard, &self.key);
+        let mut session = Session { feed: self, puller, log, verifier, confirmed: self.oldest_arrival() };
+        let mut round = session.first_round(&pairing).await?;
+        loop {
+            self.wait_for_round(&round, &session.verifier).await;
+            let audit = if round.can_verify { session.verifier.next_audit() } else { None };
+            round = session.round(self.ask(), audit, None).await?;
+            session.verifier.after_round(&session.log).await?;
+        }
+    }
+
+    async fn wait_for_round(&self, last: &Published, verifier: &Verifier<'_>) {
+        loop {
+            let pairing = self.context.pairing();
+            let awaits_fence = pairing.position.role == Role::Promoting
+                && last.mode != Mode::Fenced(pairing.position.attempt);
+            let interval = match (awaits_fence || last.can_verify && verifier.is_urgent(), last.has_changes) {
+                (true, _) => ROUND_URGENT,
+                (false, true) => ROUND_BUSY,
+                (false, false) => ROUND_IDLE,
+            };
+            match interval.checked_sub(last.asked.elapsed()).filter(|left| !left.is_zero()) {
+                Some(left) => self.context.pause(left, pairing.version).await,
+                None => return,
+            }
+        }
+    }
+
+    fn ask(&self) -> Asked {
+        Asked {
+            at: Instant::now(),
+            wall_ms: self.context.now_ms(),
+            catalog: self.context.pairing().catalog_versions,
+        }
+    }
+
+    fn chunk_weight(&self) -> usize {
+        self.context.node.batch_bytes_max.min(CHUNK_WEIGHT_MAX)
+    }
+
+    /// The request for a feed, with the fingerprints of `inventory`.
+    fn request(&self, pairing: &Pairing, machine: &Machine, inventory: &Inventory) -> Open {
+        let is_ours = |range| self.slots.overlaps(&SlotSet::new(vec![range]));
+        let is_copied = SlotSet::new(machine.arrivals().iter().map(|(range, _)| *range).collect());
+        // The operator has given up what was there before the current pairing.
+        let counts = |range| {
+            pairing.origin != pairing::Origin::Discarded || is_copied.covers(&SlotSet::new(vec![range]))
+        };
+        let rounds = machine.provenance().iter().filter(|(range, _)| is_ours(*range) && counts(*range));
+        let (marked, marks): (Vec<_>, Vec<_>) =
+            rounds.filter_map(|(range, round)| Some((*range, round.mark?))).unzip();
+        let differs = machine.checks().iter().any(|(range, check)| check.differs && is_ours(*range));
+        let has_diverged = matches!(pairing.origin, pairing::Origin::Diverged | pairing::Origin::Discarded);
+        let terms = OpenTerms {
+            shard_slots: machine.owned_ranges(),
+            marks,
+            marks_cover_all: SlotSet::new(marked).covers(&self.slots)
+                && !differs
+                && !machine.has_staged(&self.slots),
+            // Without keys, the lists of fingerprints and of digests are both empty.
+            has_digests: inventory.keys().stats().keys == 0,
+        };
+        Open {
+            pair: pairing.position.pair,
+            term: pairing.position.term,
+            ranges: self.key.1.clone(),
+            fingerprints: inventory.fingerprints(),
+            trusts_versions: !differs && (!has_diverged || is_copied.covers(&self.slots)),
+            chunk_weight: self.chunk_weight(),
+            terms: Added(Some(terms)),
+        }
+    }
+
+    /// The oldest round of the feed's slots, if all have had one.
+    fn oldest_arrival(&self) -> Option<Arrival> {
+        let mut arrivals = self.shard.machine(|machine| machine.arrivals().to_vec());
+        arrivals.retain(|(range, _)| self.slots.overlaps(&SlotSet::new(vec![*range])));
+        let is_complete =
+            SlotSet::new(arrivals.iter().map(|(range, _)| *range).collect()).covers(&self.slots);
+        arrivals
+            .into_iter()
+            .map(|(_, arrival)| arrival)
+            .min_by_key(|arrival| arrival.as_of_ms)
+            .filter(|_| is_complete)
+    }
+}
+
+impl Session<'_, '_> {
+    /// Opens the feed on the primary, and logs the round that compares the two sides.
+    async fn first_round(&mut self, pairing: &Pairing) -> Result<Published, Error> {
+        let (feed, machine) = (self.feed, self.feed.shard.machine(Machine::clone));
+        let (mut inventory, mut open, held_memory, held_data) = in_place(move || {
+            let inventory = machine.inventory(&feed.slots);
+            let (served, staged) = (machine.slice(&feed.slots), inventory.keys());
+            let memory = served.pinned_bytes().max(staged.pinned_bytes());
+            let data = served.stats().data_bytes().max(staged.stats().data_bytes());
+            let open = feed.request(pairing, &machine, &inventory);
+            (inventory, open, memory, data)
+        });
+        // The inventory may be the last owner of much data.
+        let _pinned = Pinned(inventory.keys().clone(), feed.shard.clone());
+        let mut asked = feed.ask();
+        let mut opened = self.puller.open(open.clone()).await;
+        if matches!(opened, Err(Error::ContentsNeeded)) {
+            open = with_digests(open, hashing::digests(inventory.keys(), true).await?);
+            asked = feed.ask();
+            opened = self.puller.open(open.clone()).await;
+        }
+        let opened = opened?;
+        inventory.skip(&opened.equal);
+        if opened.data_bytes.get().is_some() && open.terms.get().is_some_and(|terms| terms.has_digests) {
+            let details = self.puller.next(None, None).await?.details.0.ok_or(Error::Unsupported)?;
+            inventory.skip(&details.equal);
+            inventory.use_contents();
+        }
+        let frees_disk = opened.data_bytes.get().is_some_and(|bytes| *bytes < held_data);
+        self.log.frees = Frees { memory: opened.memory_bytes < held_memory, disk: frees_disk };
+        let round = self
+            .round(asked, None, Some(&mut inventory.pages(feed.chunk_weight().min(PAGE_BYTES_MAX))))
+            .await;
+        self.log.frees = Frees::default();
+        drop(inventory);
+        round
+    }
+
+    /// Logs one round, each part while the next is fetched. The first round has the `pages` of the inventory.
+    async fn round(
+        &mut self,
+        asked: Asked,
+        audit: Option<Audit>,
+        mut pages: Option<Pages<'_>>,
+    ) -> Result<Published, Error> {
+        let page = pages.as_mut().and_then(|pages| in_place(|| pages.next()));
+        let mut part = self.puller.next(page, audit).await?;
+        let (received_ms, mut has_changes) = (self.feed.context.node.clock.now_ms(), false);
+        let origin = part.details.get().map(|details| details.origin);
+        if let Some((theirs, ours)) = origin.and_then(|origin| origin.catalog).zip(asked.catalog)
+            && !catalog::covers(theirs, ours)
+            && !planted(Bug::FollowRollback)
+        {
+            return Err(Error::RolledBack);
+        }
+        loop {
+            self.verifier.receive(part.details.0.as_mut().and_then(|details| details.digests.take()));
+            let is_empty = part.chunks.is_empty();
+            has_changes |= !is_empty;
+            if part.then == Then::NextRound {
+                break;
+            }
+            let page = pages
+                .as_mut()
+                .filter(|_| part.then == Then::NextPage)
+                .and_then(|pages| in_place(|| pages.next()));
+            (_, part) = tokio::try_join!(biased; self.log.append(&part, None), self.puller.next(page, None))?;
+            if !is_empty {
+                self.puller.succeed();
+            }
+        }
+        let arrival = self.arrival(&part, origin, asked).await?;
+        let provenance = provenance(&part.source, origin, asked.wall_ms, received_ms);
+        self.log.append(&part, Some(RoundEnd { arrival, provenance })).await?;
+        self.puller.succeed();
+        let can_verify = self.log.has_history && provenance.mark.is_some();
+        Ok(Published { asked: asked.at, has_changes, mode: arrival.mode, can_verify })
+    }
+
+    /// How recent the round of `part` is. A moment is reported only with its users and functions, so this fetches those.
+    async fn arrival(&mut self, part: &Part, origin: Option<Origin>, asked: Asked) -> Result<Arrival, Error> {
+        let arrival = Arrival { as_of_ms: asked.wall_ms, ..part.source };
+        match origin.filter(|_| !planted(Bug::LagWithoutCatalog)).map(|origin| origin.catalog) {
+            None => {}
+            Some(Some(versions)) => catalog::reach(&self.feed.context, versions).await?,
+            Some(None) => {
+                let no_leader = || {
+                    Error::transient("the primary's metadata group has no leader: see `weir status` there")
+                };
+                let Arrival { as_of_ms, moment_ms, .. } = self.confirmed.ok_or_else(no_leader)?;
+                return Ok(Arrival { as_of_ms, moment_ms, ..arrival });
+            }
+        }
+        Ok(*self.confirmed.insert(arrival))
+    }
+}
+
+fn with_digests(open: Open, digests: Digests) -> Open {
+    let terms = Added(open.terms.0.map(|terms| OpenTerms { has_digests: true, ..terms }));
+    Open { fingerprints: digests, trusts_versions: false, terms, ..open }
+}
+
+/// A primary of an earlier release tells no `origin`. Its time is then the later of its last stamp and its wall time.
+fn provenance(source: &Arrival, origin: Option<Origin>, asked_ms: u64, received_ms: u64) -> Provenance {
+    let primary_ms = origin.map_or_else(|| source.stamp_ms.max(source.moment_ms), |origin| origin.time_ms);
+    let (mark, behind_ms) =
+        (origin.and_then(|origin| origin.mark), source.moment_ms.saturating_sub(primary_ms));
+    Provenance { mark, primary_ms, behind_ms, asked_ms, received_ms }
+}

@@ -1,0 +1,91 @@
+//! Fetches the parts of a feed, and reports the failures that last.
+
+use crate::context::{Context, FeedKey};
+use crate::error::Error;
+use crate::link::Link;
+use crate::protocol::{Added, Audit, Call, FeedId, Next, Open, Opened, Part, Request, decode, encode};
+use weir_env::in_place_if_large;
+use weir_env::time::{Duration, Instant, sleep};
+use weir_stream::transfer::InventoryPage;
+
+/// A part is requested again for this long, at the other addresses too, before the feed starts over.
+const RESEND_MAX: Duration = Duration::from_secs(20);
+/// The pause after a failure doubles between these bounds.
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+/// Failures are reported once they have lasted this long. An election takes less.
+const FAILING_MIN: Duration = Duration::from_secs(3);
+
+/// It outlasts the feeds that it opens.
+pub(super) struct Puller<'a> {
+    context: &'a Context,
+    key: &'a FeedKey,
+    link: Link<'a>,
+    /// The open feed, and the number of its next part.
+    feed: Option<(FeedId, u64)>,
+    failing_since: Option<Instant>,
+    pause: Duration,
+}
+
+impl<'a> Puller<'a> {
+    pub(super) fn new(context: &'a Context, key: &'a FeedKey) -> Puller<'a> {
+        Puller { context, key, link: Link::new(context), feed: None, failing_since: None, pause: RETRY_MIN }
+    }
+
+    pub(super) async fn open(&mut self, open: Open) -> Result<Opened, Error> {
+        let opened: Opened = self.link.call(&self.context.pairing().remote, Request::Open(open)).await?;
+        self.feed = Some((opened.feed, 0));
+        self.context.metrics.resyncs.inc();
+        Ok(opened)
+    }
+
+    pub(super) async fn next(
+        &mut self,
+        page: Option<InventoryPage>,
+        audit: Option<Audit>,
+    ) -> Result<Part, Error> {
+        let (context, (feed, sequence)) = (self.context, self.feed.ok_or(Error::Ended)?);
+        let request = Request::Next(Next { feed, sequence, page, audit: Added(Some(audit)) });
+        let call = encode(&Call { to: context.pairing().remote.cluster_id.clone(), request });
+        let mut replied = Instant::now();
+        loop {
+            match self.link.send(&context.pairing().remote, &call).await {
+                Ok(reply) => {
+                    context.metrics.received_bytes.add(reply.len() as u64);
+                    context.update_feed(self.key, |state| state.received_bytes += reply.len() as u64);
+                    if let Some(part) = in_place_if_large(reply.len(), || decode(&reply))? {
+                        self.feed = Some((feed, sequence + 1));
+                        return Ok(part);
+                    }
+                    replied = Instant::now();
+                }
+                Err(error) if error.is_transient() && replied.elapsed() < RESEND_MAX => {
+                    self.fail(error).await
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Call it when changes, or the end of a round, have been logged.
+    pub(super) fn succeed(&mut self) {
+        self.pause = RETRY_MIN;
+        if self.failing_since.take().is_some() {
+            self.context.update_feed(self.key, |state| state.error = None);
+        }
+    }
+
+    /// Returns when it is time for the next attempt.
+    pub(super) async fn fail(&mut self, error: Error) {
+        let is_lasting = self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MIN;
+        if is_lasting && error != Error::Ended || error == Error::RolledBack {
+            self.context.update_feed(self.key, |state| {
+                if state.error.replace(error.clone()).as_ref() != Some(&error) {
+                    tracing::warn!(shard = self.key.0.0, reason = %error, "standby replication is interrupted; retrying");
+                }
+            });
+        }
+        sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(RETRY_MAX);
+    }
+}

@@ -1,0 +1,279 @@
+//! `weir standby start`: pairs two clusters, or updates how they reach each other. It can be run again.
+
+use crate::context::Context;
+use crate::error::Error;
+use crate::exchange::{hear, summary};
+use crate::link::{Link, reach_any};
+use crate::progress::Progress;
+use crate::protocol::{Greeting, Request, Summary};
+use crate::roles::with_role;
+use std::sync::atomic::Ordering;
+use weir_admin::{ClusterAccess, StandbyStart};
+use weir_cluster::acl::directory::Users;
+use weir_cluster::level::Feature;
+use weir_cluster::map::pairing::{Origin, Pairing, Position, Remote, Role};
+use weir_env::time::{Duration, Instant, sleep};
+
+const SETTLE_MAX: Duration = Duration::from_secs(10);
+const SETTLE_POLL: Duration = Duration::from_millis(25);
+const ADDRESSES_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 1024;
+
+const NOT_EMPTY: &str = "a new standby must be empty, and the cluster of --url has keys. --url names the standby, and \
+                         the argument the primary: are the two swapped? If not, delete the keys";
+const IS_PRIMARY: &str = "this cluster is a primary, so the command can only update the link to its own standby. To follow \
+                          another cluster, run `weir standby stop` first";
+const CROSS_SLOT: &str = "the primary has one shard, and this cluster has several. After a switchover, a command, transaction \
+                          or script in database 0 of the plain port would fail with CROSSSLOT if its keys are in different \
+                          slots, and a forced promotion could keep half of one. Celery, RQ and arq send such commands. Run \
+                          `weir rebalance --shards 1` here, or add --accept-crossslot-errors";
+
+pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(), Error> {
+    let before = context.pairing();
+    let role = before.position.role;
+    match role {
+        Role::Primary | Role::Yielding => return update_link(context, request).await,
+        Role::Replaced if !request.discard => {
+            return Err(Error::failed(
+                "this cluster may have writes that the primary lacks: confirm that they are discarded",
+            ));
+        }
+        Role::Detached if Progress::collect(context).await.keys > 0 => return Err(Error::failed(NOT_EMPTY)),
+        _ => {}
+    }
+    let mut mine = summary(context);
+    let (mut remote, reverse) = remotes(request, &mine)?;
+    let attach = |from: &Summary, check_only| Request::Attach {
+        from: from.clone(),
+        remote: reverse.clone(),
+        admin: user(&request.primary),
+        check_only,
+    };
+
+    // Nothing changes before both directions are known to work.
+    let mut link = Link::new(context);
+    let theirs =
+        Summary::from(link.call_any::<Greeting>(&remote, attach(&mine, true)).await.map_err(permanent)?);
+    if role != Role::Detached && role != Role::Joining && theirs.cluster_id != before.remote.cluster_id {
+        return Err(Error::failed(
+            "this cluster is paired with another one: check the URL, or run `weir standby stop` first",
+        ));
+    }
+    let is_new = role == Role::Detached || theirs.cluster_id != before.remote.cluster_id;
+    if is_new && theirs.shards.len() == 1 && mine.shards.len() > 1 && !request.accept_crossslot_errors {
+        return Err(Error::failed(CROSS_SLOT));
+    }
+    if role == Role::Detached && !request.discard && has_own_catalog(context, &user(&request.standby)) {
+        return Err(Error::failed(
+            "the primary's users and functions would replace those of the standby at once, including the \
+                    password of `default`: add --yes to accept that",
+        ));
+    }
+    learn(&mut remote, &theirs);
+    let mut next = Pairing { remote: remote.clone(), ..Pairing::clone(&before) };
+    // A standby keeps its first administrator, whose password the primary's users would otherwise replace.
+    if !matches!(role, Role::Standby | Role::Promoting) {
+        next.admin = user(&request.standby);
+    }
+    let gives_up_writes = request.discard
+        && role == Role::Standby
+        && context.node.topology.map().level().has(Feature::Level8)
+        && Progress::collect(context).await.primary_rolled_back;
+    let is_paired = role != Role::Detached
+        && theirs.position.pair == before.position.pair
+        && theirs.position.role != Role::Detached;
+    if !is_paired || role == Role::Replaced || gives_up_writes {
+        let (pair, term) = match is_paired {
+            true => (theirs.position.pair, theirs.position.term),
+            false => (context.node.env.rng.u64(), 1),
+        };
+        let attempt = before.position.attempt.max(theirs.position.attempt);
+        next.position = Position { pair, term, attempt, ..Position::default() };
+        (next.since_ms, next.catalog_versions) = (context.now_ms(), None);
+        next.origin = match role {
+            Role::Detached => Origin::Empty,
+            Role::Joining => before.origin,
+            _ if gives_up_writes => Origin::Discarded,
+            _ => Origin::Diverged,
+        };
+        // What has arrived so far says nothing about the new pair.
+        next.shard_role.epoch += 1;
+        next = with_role(next, Role::Joining);
+    }
+    context.replace(&before, &next).await?;
+    context.address.store(0, Ordering::Relaxed);
+
+    if next.position.role == Role::Joining && next.origin == Origin::Empty && settle(context).await?.keys > 0
+    {
+        // A client wrote between the first check and the change of role.
+        let joining = context.pairing();
+        if joining.position.role == Role::Joining {
+            context.replace(&joining, &with_role(Pairing::clone(&joining), Role::Detached)).await?;
+            return Err(Error::failed(NOT_EMPTY));
+        }
+    }
+    mine = summary(context);
+    hear(context, link.call_any::<Greeting>(&remote, attach(&mine, false)).await?.into()).await.map(drop)
+}
+
+/// On a primary, the argument of `start` names its standby. No role changes, unless the other cluster has taken over.
+async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Error> {
+    let (mut link, mine) = (Link::new(context), summary(context));
+    let (mut remote, reverse) = remotes(request, &mine)?;
+    let greeting = link.call_any::<Greeting>(&remote, Request::Hello(mine.into())).await;
+    let theirs = Summary::from(greeting.map_err(|error| Error::Failed(format!("{error} ({IS_PRIMARY})")))?);
+    if theirs.cluster_id != context.pairing().remote.cluster_id {
+        return Err(Error::failed(IS_PRIMARY));
+    }
+    learn(&mut remote, &theirs);
+    set_remote(context, &remote).await?;
+    hear(context, theirs).await?;
+    match link.call_any::<Greeting>(&remote, Request::Relink(reverse)).await {
+        Ok(theirs) => hear(context, theirs.into()).await.map(drop),
+        // It has left the pair, or its release updates the login only by a `start` of its own.
+        Err(Error::Ended | Error::Unsupported) => Ok(()),
+        Err(error) => Err(permanent(error)),
+    }
+}
+
+/// The other cluster's side of [`update_link`].
+pub(crate) async fn relink(context: &Context, remote: Remote) -> Result<(), Error> {
+    if context.pairing().remote.cluster_id != remote.cluster_id {
+        return Err(Error::Ended);
+    }
+    reach_any(context, &remote, Request::Hello(summary(context).into())).await.map_err(|error| {
+        Error::Failed(format!(
+            "the other cluster cannot reach this one, and reports: {error}; pass the addresses at which it can with \
+             --advertise"
+        ))
+    })?;
+    set_remote(context, &remote).await
+}
+
+async fn set_remote(context: &Context, remote: &Remote) -> Result<(), Error> {
+    let is_outdated = |known: &Remote| known.cluster_id == remote.cluster_id && !known.is_link_of(remote);
+    let update = |mine: &Pairing| {
+        Ok(Pairing {
+            remote: if is_outdated(&mine.remote) { remote } else { &mine.remote }.clone(),
+            ..mine.clone()
+        })
+    };
+    context.update(&update).await?;
+    context.address.store(0, Ordering::Relaxed);
+    Ok(())
+}
+
+/// How this cluster reaches the other, and how the other reaches this one.
+fn remotes(request: &StandbyStart, mine: &Summary) -> Result<(Remote, Remote), Error> {
+    let (forward, mut reverse) = (remote(&request.primary, request)?, remote(&request.standby, request)?);
+    learn(&mut reverse, mine);
+    Ok((forward, reverse))
+}
+
+fn learn(remote: &mut Remote, cluster: &Summary) {
+    remote.cluster_id.clone_from(&cluster.cluster_id);
+    remote.learned = (cluster.addresses[usize::from(remote.tls)].clone(), cluster.map_epoch);
+}
+
+fn user(access: &ClusterAccess) -> Vec<u8> {
+    access.user.as_deref().unwrap_or("default").as_bytes().to_vec()
+}
+
+/// Whether following a primary would discard functions, or a user other than `admin`.
+fn has_own_catalog(context: &Context, admin: &[u8]) -> bool {
+    let (map, initial) = (context.node.topology.map(), Users::default().list(None));
+    let users = map.users.list(context.node.users.required());
+    !map.functions.libraries().is_empty()
+        || users.iter().any(|(name, user)| name != admin && initial.get(name) != Some(user))
+}
+
+/// The primary's side of `start`.
+pub(crate) async fn attach(
+    context: &Context,
+    from: &Summary,
+    (remote, admin): (Remote, Vec<u8>),
+    check_only: bool,
+) -> Result<(), Error> {
+    if from.cluster_id == context.node.topology.map().cluster_id {
+        return Err(Error::failed(
+            "the primary's URL leads to this cluster: run the command with the --url of the standby",
+        ));
+    }
+    let now_ms = context.now_ms();
+    let attach = |mine: &Pairing| {
+        let (at, is_known) = (&mine.position, mine.remote.cluster_id == from.cluster_id);
+        let remote = if mine.remote.is_link_of(&remote) { &mine.remote } else { &remote };
+        let mut next = Pairing { remote: remote.clone(), admin: admin.clone(), ..mine.clone() };
+        match at.role {
+            Role::Primary | Role::Yielding if is_known && at.pair == from.position.pair => return Ok(next),
+            // A late call of an earlier `start` must not bring its pair back.
+            Role::Primary if is_known && from.map_epoch >= mine.remote.learned.1 => {}
+            Role::Detached if at.takeover.as_ref().is_some_and(|takeover| takeover.forced) => {
+                next.forced_earlier = Some(at.clone());
+            }
+            Role::Detached => {}
+            Role::Primary | Role::Yielding => {
+                return Err(Error::failed(
+                    "the primary already has a standby: run `weir standby stop` on the primary first",
+                ));
+            }
+            _ => {
+                return Err(Error::failed(
+                    "the other cluster is not a primary: see `weir standby status` there",
+                ));
+            }
+        }
+        let attempt = at.attempt.max(from.position.attempt);
+        next.position = Position { attempt, takeover: None, ..from.position.clone() };
+        next.remote.learned = (from.addresses[usize::from(next.remote.tls)].clone(), from.map_epoch);
+        next.since_ms = now_ms;
+        Ok(with_role(next, Role::Primary))
+    };
+    attach(&context.pairing())?;
+    if !check_only {
+        context.update(&attach).await?;
+        context.address.store(0, Ordering::Relaxed);
+        return Ok(());
+    }
+    reach_any(context, &remote, Request::Hello(summary(context).into())).await.map_err(|error| {
+        Error::Failed(format!(
+            "the primary cannot reach this cluster, which it must for a switchover: {error}; pass the addresses at \
+             which it can with --advertise"
+        ))
+    })
+}
+
+/// Waits until all shards have logged the cluster's role.
+async fn settle(context: &Context) -> Result<Progress, Error> {
+    let deadline = Instant::now() + SETTLE_MAX;
+    loop {
+        let progress = Progress::collect(context).await;
+        match progress.unsettled {
+            None => return Ok(progress),
+            Some(shard) if Instant::now() > deadline => {
+                return Err(Error::Transient(format!("shard {} has no leader: see `weir status`", shard.0)));
+            }
+            Some(_) => sleep(SETTLE_POLL).await,
+        }
+    }
+}
+
+fn remote(access: &ClusterAccess, request: &StandbyStart) -> Result<Remote, Error> {
+    let ClusterAccess { addresses, tls, user, password } = access.clone();
+    let mut texts = addresses.iter().chain(&user).chain(&password);
+    if addresses.len() > ADDRESSES_MAX || texts.any(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(Error::Failed(format!(
+            "at most {ADDRESSES_MAX} addresses, and {TEXT_BYTES_MAX} bytes for each name or password"
+        )));
+    } else if addresses.is_empty() && request.no_discovery {
+        return Err(Error::failed("without discovery, both clusters need addresses: pass --advertise"));
+    }
+    let login = (user.is_some() || password.is_some())
+        .then(|| (user.unwrap_or_else(|| "default".to_owned()), password.unwrap_or_default()));
+    Ok(Remote { given: addresses, discovers: !request.no_discovery, tls, login, ..Remote::default() })
+}
+
+/// An operator should not wait for retries when an address is wrong.
+fn permanent(error: Error) -> Error {
+    Error::Failed(error.to_string())
+}

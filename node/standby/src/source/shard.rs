@@ -1,0 +1,134 @@
+//! Takes the states that a feed sends from a shard of the primary, and decides how the first one is compared.
+
+use crate::catalog;
+use crate::context::{Context, Pinned};
+use crate::error::Error;
+use crate::protocol::{Open, Origin};
+use std::sync::Arc;
+use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
+use weir_cluster::map::pairing::Role;
+use weir_config::Durability;
+use weir_env::planted::{Bug, planted};
+use weir_shard::{Answer, ShardHandle};
+use weir_stream::transfer::{Arrival, HistoryStep, Mode, Relation, Slice, SlotSet, Transfer};
+use weir_stream::{Command, Machine};
+
+/// What the first round of a feed takes as proof that a key is the same on both sides.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    Versions,
+    Contents,
+    /// For a standby of an earlier release, which cannot compare contents.
+    Nothing,
+}
+
+/// The slots of a shard that one feed carries.
+pub(super) struct SourceShard {
+    pub(super) context: Arc<Context>,
+    pub(super) shard: ShardHandle,
+    pub(super) slots: SlotSet,
+    /// All slots of the standby's shard. A standby of an earlier release does not tell.
+    standby_slots: Option<SlotSet>,
+    /// The pair and its term.
+    position: (u64, u64),
+    /// Whether each state must be part of an epoch.
+    has_marks: bool,
+}
+
+/// Describes a state of the shard.
+#[derive(Clone, Copy)]
+pub(super) struct Description {
+    pub(super) arrival: Arrival,
+    pub(super) origin: Origin,
+}
+
+impl SourceShard {
+    pub(super) async fn new(context: &Arc<Context>, id: ShardId, open: &Open) -> Result<SourceShard, Error> {
+        let source = SourceShard {
+            context: context.clone(),
+            shard: context.node.shards.get(id).ok_or_else(|| Error::Failed(no_leader(id)))?,
+            slots: SlotSet::new(open.ranges.clone()),
+            standby_slots: open.terms.get().map(|terms| SlotSet::new(terms.shard_slots.clone())),
+            position: (open.pair, open.term),
+            has_marks: open.terms.get().is_some() && context.node.topology.map().level().has(Feature::Level8),
+        };
+        source.check_role()?;
+        if source.has_marks {
+            source.begin_epoch().await?;
+        }
+        Ok(source)
+    }
+
+    /// The shard's state, with every write that was acknowledged before the call.
+    pub(super) async fn clone_state(&self) -> Result<(Machine, Description), Error> {
+        self.check_role()?;
+        let (node, moment_ms) = (&self.context.node, self.context.now_ms());
+        let (machine, has_latest_map) =
+            tokio::join!(biased; self.shard.clone_as_leader(), node.host.catch_up());
+        let machine = machine.ok_or_else(|| Error::Failed(no_leader(self.shard.id())))?;
+        let (mode, owned, mark) = (machine.role().mode, machine.owned_slots(), machine.mark());
+        // One log entry can change all slots of the shard, so a feed must carry all that the two shards share.
+        let shared = owned.intersection(self.standby_slots.as_ref().unwrap_or(&self.slots));
+        if mode == Mode::Following || shared != self.slots || self.has_marks && mark.is_none() {
+            return Err(Error::Ended);
+        }
+        let (stamp_ms, version) = (machine.last_stamp_ms(), machine.last_version());
+        let arrival = Arrival { as_of_ms: 0, moment_ms, stamp_ms, version, mode };
+        let catalog = has_latest_map.then(|| catalog::versions(&node.topology.map()));
+        let origin = Origin { mark, time_ms: node.clock.now_ms().max(stamp_ms), catalog };
+        Ok((machine, Description { arrival, origin }))
+    }
+
+    /// Decides how `machine` is compared with the standby's copy.
+    pub(super) fn proof(&self, machine: &Machine, open: &Open) -> Result<Proof, Error> {
+        // Without a sync before each reply, a power cut can take back versions that are then used again.
+        let is_durable = self.context.node.topology.map().settings.durability == Durability::Always;
+        let Some(terms) = open.terms.get() else {
+            return Ok(if open.trusts_versions && is_durable { Proof::Versions } else { Proof::Nothing });
+        };
+        match terms.marks.iter().map(|mark| machine.relation_to(*mark)).max() {
+            Some(Relation::RolledBack) if !planted(Bug::FollowRollback) => Err(Error::RolledBack),
+            _ if terms.has_digests => Ok(Proof::Contents),
+            Some(Relation::Descendant) if terms.marks_cover_all && is_durable => Ok(Proof::Versions),
+            _ if planted(Bug::TrustVersions) && open.trusts_versions => Ok(Proof::Versions),
+            _ => Err(Error::ContentsNeeded),
+        }
+    }
+
+    pub(super) fn pin(&self, keys: Slice) -> Pinned {
+        Pinned(keys, self.shard.clone())
+    }
+
+    fn check_role(&self) -> Result<(), Error> {
+        let at = &self.context.pairing().position;
+        match (at.pair, at.term) == self.position && matches!(at.role, Role::Primary | Role::Yielding) {
+            true => Ok(()),
+            false => Err(Error::failed(
+                "the other cluster is not this one's primary: see `weir standby status` there",
+            )),
+        }
+    }
+
+    /// Logs the start of this leader's epoch, unless an earlier feed has.
+    async fn begin_epoch(&self) -> Result<(), Error> {
+        let (id, term) = (self.context.node.env.rng.u64(), self.shard.group().status().borrow().term);
+        if self.shard.machine(Machine::epoch_term) == Some(term) {
+            return Ok(());
+        }
+        let begin = Command::Transfer(Transfer::Standby(HistoryStep::BeginEpoch { id, term }.into()));
+        match self.shard.write(begin, None, None).await {
+            Answer::Reply { .. } => Ok(()),
+            Answer::OutOfSpace => Err(disk_full()),
+            _ => Err(Error::Failed(no_leader(self.shard.id()))),
+        }
+    }
+}
+
+pub(crate) fn no_leader(shard: ShardId) -> String {
+    format!("shard {} of the primary has no leader: see `weir status` there", shard.0)
+}
+
+pub(super) fn disk_full() -> Error {
+    Error::failed("a node of the primary has a full disk: enlarge its volume")
+}
