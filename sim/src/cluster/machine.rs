@@ -16,6 +16,8 @@ use weir_server::{
     runtime::{RunningNode, start_node},
 };
 
+use super::pair::states::Recorder;
+
 /// The state that the simulator shares with the machine's process.
 pub(crate) struct Machine {
     /// The settings of the next start.
@@ -28,6 +30,8 @@ pub(crate) struct Machine {
     pub(crate) blocks_damaged: Cell<bool>,
     /// How often a node has started here.
     pub(super) starts: Cell<u32>,
+    /// Runs in each of its processes.
+    pub(super) recorder: RefCell<Option<Recorder>>,
     /// Weak, because a crash must drop everything that the process held.
     node: RefCell<Weak<Node>>,
     transfers: RefCell<Option<mpsc::UnboundedSender<(u32, NodeId)>>>,
@@ -41,6 +45,7 @@ impl Machine {
             tampered: Cell::default(),
             blocks_damaged: Cell::default(),
             starts: Cell::default(),
+            recorder: RefCell::default(),
             node: RefCell::default(),
             transfers: RefCell::default(),
         })
@@ -76,6 +81,8 @@ impl Machine {
     async fn serve(&self, running: &RunningNode) -> Result<(), String> {
         self.node.replace(Arc::downgrade(running.node()));
         self.starts.set(self.starts.get() + 1);
+        let recorder = self.recorder.borrow().clone();
+        let _recording = recorder.map(|recorder| recorder.start(running.node()));
         let (sender, transfers) = mpsc::unbounded_channel();
         self.transfers.replace(Some(sender));
         tokio::select! {

@@ -18,8 +18,11 @@ use weir_raft::{Group, NodeId};
 use weir_server::node::Node;
 use weir_shard::ShardHandle;
 
-pub(crate) use self::config::{ClusterConfig, Layout};
 use self::machine::Machine;
+pub(crate) use self::{
+    config::{ClusterConfig, Layout},
+    pair::states::Recording,
+};
 use crate::{
     invariants::{
         block_files_are_intact, bounds_are_kept,

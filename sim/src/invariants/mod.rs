@@ -13,6 +13,7 @@ pub(crate) mod databases_act_as_servers;
 pub(crate) mod drills;
 pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
+pub(crate) mod failing_logins_are_reported;
 pub(crate) mod followers_catch_up;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
@@ -22,6 +23,7 @@ pub(crate) mod keyed_jobs_end;
 pub(crate) mod keys_keep_order;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
+pub(crate) mod locks_last_their_ttl;
 pub(crate) mod log_matching;
 pub(crate) mod membership_converges;
 pub(crate) mod migrations_leave_nothing;
@@ -50,6 +52,7 @@ pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
 pub(crate) mod retention_follows_acks;
 pub(crate) mod retries_are_not_early;
+pub(crate) mod rollbacks_need_confirmation;
 pub(crate) mod search;
 pub(crate) mod series_fire_once;
 pub(crate) mod settings_converge;
@@ -57,12 +60,15 @@ pub(crate) mod shards_serve_soon;
 pub(crate) mod space_is_reclaimed;
 pub(crate) mod stale_copies_are_fenced;
 pub(crate) mod standby_converges;
+pub(crate) mod standby_has_functions_and_users;
+pub(crate) mod standby_shows_source_states;
 pub(crate) mod standby_shows_whole_transactions;
 pub(crate) mod surface;
 pub(crate) mod switchovers_repeat_no_timer;
 pub(crate) mod time_follows_clocks;
 pub(crate) mod timers_fire_once;
 pub(crate) mod trims_are_exact;
+pub(crate) mod verification_finds_nothing;
 pub(crate) mod voters_are_caught_up;
 pub(crate) mod wait_converges;
 pub(crate) mod wait_is_on_disk;
@@ -74,7 +80,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 71] = [
+pub(crate) const WORDS: [(&str, &str); 77] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -210,6 +216,30 @@ pub(crate) const WORDS: [(&str, &str); 71] = [
     (switchovers_repeat_no_timer::NAME, "a timer fires on one cluster of a pair only"),
     (standby_shows_whole_transactions::NAME, "a reader of a standby never sees half of a transaction"),
     (standby_converges::NAME, "every operation on a pair ends, and the standby then equals the primary"),
+    (
+        standby_shows_source_states::NAME,
+        "the slots that a standby's shard shares with a shard of the primary are as they once were there",
+    ),
+    (
+        verification_finds_nothing::NAME,
+        "verification never finds a difference between a standby and its primary",
+    ),
+    (
+        standby_has_functions_and_users::NAME,
+        "a standby has every function and user that was acknowledged before its reported moment",
+    ),
+    (
+        rollbacks_need_confirmation::NAME,
+        "after a rollback of the primary, the standby keeps and reports its newer data until the operator confirms",
+    ),
+    (
+        failing_logins_are_reported::NAME,
+        "a failing login between the clusters is reported on both, and stops a switchover",
+    ),
+    (
+        locks_last_their_ttl::NAME,
+        "a key or hash field lasts for its TTL on both clusters of a pair, whatever their clocks show",
+    ),
     (LOG, "the WAL recovers all synced entries in order, or reports corruption"),
     (RAFT_GROUP, "all replicas apply the same sequence, and each proposal's reported outcome is correct"),
 ];

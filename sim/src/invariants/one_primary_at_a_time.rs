@@ -14,6 +14,11 @@ impl Writable {
         *known = if applied > known.0 { (applied, takes_writes) } else { *known };
     }
 
+    /// The logs of `side` go back to earlier indexes.
+    pub(crate) fn forget(&mut self, side: usize) {
+        self.0[side].clear();
+    }
+
     pub(crate) fn on(&self, side: usize) -> Option<u32> {
         self.0[side].iter().find(|(_, (_, takes_writes))| *takes_writes).map(|(group, _)| *group)
     }

@@ -1,6 +1,6 @@
 //! What the clients of a primary and its standby observed. Times are simulated time.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use weir_checker::history::Id;
 
@@ -29,16 +29,35 @@ pub(crate) struct Takeover {
     pub(crate) lost_side: usize,
     /// When the operator first asked for it.
     pub(crate) asked: Duration,
+    /// When the operator got the reply.
+    pub(crate) promoted: Duration,
     /// The reported moment up to which data had arrived.
     pub(crate) moment: Duration,
     /// When the replaced cluster became the standby.
     pub(crate) rejoined: Duration,
 }
 
+/// A time whose writes the operator has discarded, with FLUSHALL or a rollback.
+#[derive(Debug, Clone)]
+pub(crate) struct Loss {
+    pub(crate) side: usize,
+    pub(crate) during: Range<Duration>,
+}
+
+/// A function library or a user.
+#[derive(Debug, Clone)]
+pub(crate) struct Definition {
+    pub(crate) name: String,
+    pub(crate) side: usize,
+    pub(crate) acknowledged: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) writes: Vec<Write>,
     pub(crate) takeover: Option<Takeover>,
+    pub(crate) losses: Vec<Loss>,
+    pub(crate) definitions: Vec<Definition>,
     /// The IDs under which workers received each timer's token, with the cluster and the time.
     pub(crate) fired: BTreeMap<usize, Vec<(Id, usize, Duration)>>,
     /// How often each token is in the streams of the last primary.
@@ -46,9 +65,20 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Whether something that `side` did at `time` may have been left behind by the forced promotion.
+    /// Whether something that `side` did at `time` may have been discarded, or left behind by the forced promotion.
     pub(crate) fn may_be_lost(&self, side: usize, time: Duration) -> bool {
         self.takeover.is_some_and(|one| side == one.lost_side && (one.moment..one.rejoined).contains(&time))
+            || self.losses.iter().any(|loss| side == loss.side && loss.during.contains(&time))
+    }
+
+    /// Whether a key that `side` wrote at the start of `span` may have been lost by its end, or its time may have jumped.
+    pub(crate) fn is_broken_during(&self, side: usize, span: &Range<Duration>) -> bool {
+        let overlaps = |from, until| from <= span.end && span.start <= until;
+        let is_taken_over = |one: Takeover| {
+            overlaps(one.asked, if side == one.lost_side { one.rejoined } else { one.promoted })
+        };
+        self.takeover.is_some_and(is_taken_over)
+            || self.losses.iter().any(|loss| overlaps(loss.during.start, loss.during.end))
     }
 }
 
@@ -67,6 +97,9 @@ impl History {
     /// Side 0 was replaced at second 20 with the data of second 10, and rejoined at second 30.
     pub(crate) fn with_takeover(self) -> History {
         let [moment, asked, rejoined] = [10, 20, 30].map(Duration::from_secs);
-        History { takeover: Some(Takeover { lost_side: 0, asked, moment, rejoined }), ..self }
+        History {
+            takeover: Some(Takeover { lost_side: 0, asked, promoted: asked, moment, rejoined }),
+            ..self
+        }
     }
 }

@@ -123,6 +123,7 @@ impl Run {
             nodes: (0..cluster.nodes())
                 .map(|node| (cluster.address(node), cluster.world.nodes[node].disk.clone()))
                 .collect(),
+            primary_name: None,
             keys,
             scratch: keys_of_every_shard("x", plan.shards.min(2), 1),
             surface: match plan.crowd.surface {

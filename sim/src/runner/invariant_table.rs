@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 87] = [
+const TOPICS: [(&str, &str); 93] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -70,6 +70,12 @@ const TOPICS: [(&str, &str); 87] = [
     ("switchovers_repeat_no_timer", "standby"),
     ("standby_shows_whole_transactions", "standby"),
     ("standby_converges", "standby"),
+    ("standby_shows_source_states", "standby"),
+    ("verification_finds_nothing", "standby"),
+    ("standby_has_functions_and_users", "standby"),
+    ("rollbacks_need_confirmation", "standby"),
+    ("failing_logins_are_reported", "standby"),
+    ("locks_last_their_ttl", "standby"),
     ("heals_in_time", "recovery"),
     ("shards_serve_soon", "recovery"),
     ("replicas_converge", "recovery"),

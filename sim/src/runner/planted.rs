@@ -168,12 +168,13 @@ impl Bug {
             ServerBug::ForgetAGroup => &["surface"],
             ServerBug::TwoOwners | ServerBug::ThawOnTimeout => &["one_owner_per_slot"],
             ServerBug::TwoPrimaries => &["one_primary_at_a_time"],
-            ServerBug::TrustVersions
-            | ServerBug::FollowRollback
-            | ServerBug::LagWithoutCatalog
-            | ServerBug::OwnClockAfterPromotion
-            | ServerBug::StandbyShowsExpired => &["standby_converges"],
-            ServerBug::HalfTransaction | ServerBug::PublishBySection => &["standby_shows_whole_transactions"],
+            ServerBug::HalfTransaction => {
+                &["standby_shows_source_states", "standby_shows_whole_transactions"]
+            }
+            ServerBug::PublishBySection | ServerBug::TrustVersions => &["standby_shows_source_states"],
+            ServerBug::FollowRollback => &["rollbacks_need_confirmation"],
+            ServerBug::LagWithoutCatalog => &["standby_has_functions_and_users"],
+            ServerBug::OwnClockAfterPromotion | ServerBug::StandbyShowsExpired => &["locks_last_their_ttl"],
             ServerBug::IgnoreUnnamedKeys => &["databases_act_as_servers"],
             ServerBug::ForgetDatabase => &["equal_state_at_equal_index", "databases_act_as_servers"],
             ServerBug::RepeatLoadStep => &["restores_are_exact"],

@@ -8,7 +8,8 @@ use weir_cluster::level::Level;
 use weir_stream::Database;
 
 use super::{
-    builder::{Builder, GROW, SHRINK, name},
+    Scenario,
+    builder::{Builder, GROW, SHRINK, light_crowd, name},
     plan::Plan,
     replace, reshard, restore, retries,
 };
@@ -75,6 +76,33 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
         _ => (crowd.scratchers, crowd.quitters) = (1, 1),
     }
     crowd
+}
+
+/// A random part of this scenario's clients, for a run that cannot afford all of them.
+pub(crate) fn few_of_all_features(rng: &mut StdRng) -> Crowd {
+    let mut few = crowd(light_crowd(Plan::calm(Scenario::AllFeatures, 0, rng).crowd), rng);
+    // The kinds that only some runs have are all kept.
+    for count in [
+        &mut few.producers,
+        &mut few.repeaters,
+        &mut few.consumers,
+        &mut few.takers,
+        &mut few.readers,
+        &mut few.waiters,
+        &mut few.surface,
+        &mut few.tenants,
+        &mut few.restorers,
+        &mut few.pipeliners,
+        &mut few.trimmers,
+        &mut few.queues,
+        &mut few.keyed_workers,
+        &mut few.drills,
+        &mut few.cachers,
+        &mut few.cross_checkers,
+    ] {
+        *count *= usize::from(rng.random_ratio(1, 4));
+    }
+    few
 }
 
 fn move_queue(script: &mut Builder) {

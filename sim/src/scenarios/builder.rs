@@ -39,19 +39,16 @@ pub(super) struct Builder<'a> {
     power_losses_left: Option<u32>,
 }
 
+/// Fewer and slower clients than `usual`.
+pub(super) fn light_crowd(usual: Crowd) -> Crowd {
+    Crowd { producers: 1, consumers: 1, takers: 0, quitters: 0, scratchers: 0, pause_ms_max: 400, ..usual }
+}
+
 impl<'a> Builder<'a> {
     /// Starts a short run with a light workload, frequent snapshots and frequent checksums.
     pub(super) fn new(plan: &'a mut Plan, rng: &'a mut StdRng, founders: usize) -> Self {
         (plan.nodes, plan.shards, plan.keys_per_shard) = (founders, rng.random_range(1..=2), 1);
-        plan.crowd = Crowd {
-            producers: 1,
-            consumers: 1,
-            takers: 0,
-            quitters: 0,
-            scratchers: 0,
-            pause_ms_max: 400,
-            ..plan.crowd
-        };
+        plan.crowd = light_crowd(plan.crowd);
         plan.set("snapshot-log-bytes", pick(rng, &[1024, 4096, 32768]));
         plan.set("checksum-interval-ms", 1000);
         if rng.random_bool(0.25) {

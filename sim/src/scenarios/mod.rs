@@ -49,6 +49,7 @@ use clap::ValueEnum;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::all_features::few_of_all_features;
 use crate::{
     faults::{Crash, Cut, Fault, Planned, Who},
     scenarios::plan::Plan,
@@ -148,7 +149,7 @@ pub(crate) enum Scenario {
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
-    /// Two clusters: switchovers, aborts, forced promotions and resharding, while nodes and the link fail.
+    /// Two clusters: switchovers, forced promotions, breaks, rollbacks and resharding, while nodes and the link fail.
     Standby,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
     Raft,

@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use turmoil::net::TcpStream;
 use weir_checker::reply::{Fate, is_passing, parse_moved};
 use weir_client::key_slot;
@@ -36,6 +39,8 @@ pub(crate) struct Client {
     plain: bool,
     /// Selected on every connection, unless it is 0.
     database: u8,
+    /// The nodes of the primary, if there are two clusters.
+    primary_name: Option<watch::Receiver<Vec<String>>>,
 }
 
 impl Client {
@@ -55,6 +60,7 @@ impl Client {
             silent: None,
             plain: false,
             database: 0,
+            primary_name: None,
         }
     }
 
@@ -75,6 +81,12 @@ impl Client {
         if std::mem::replace(&mut self.database, database) != database {
             self.disconnect();
         }
+    }
+
+    /// Uses the nodes in `primary_name`, also after they change. It then reports `READONLY` as `TRYAGAIN`.
+    pub(crate) fn follow_primary(&mut self, mut primary_name: watch::Receiver<Vec<String>>) {
+        primary_name.mark_changed();
+        self.primary_name = Some(primary_name);
     }
 
     /// Whether it speaks to plain ports.
@@ -226,6 +238,10 @@ impl Client {
     }
 
     fn choose(&mut self, key: &str) -> String {
+        if let Some(name) = self.primary_name.as_mut().filter(|name| name.has_changed().unwrap_or(false)) {
+            self.nodes.clone_from(&name.borrow_and_update());
+            self.leaders.clear();
+        }
         let known = self.leaders.get(&key_slot(key));
         match known {
             Some(at) if !(self.readonly || self.strays && self.rng.random_ratio(1, 40)) => at.clone(),
@@ -315,7 +331,12 @@ impl Client {
                 if answer.is_err() {
                     self.connections.remove(at);
                 }
-                Fate::of(answer.map_err(ReadError::into_io))
+                match Fate::of(answer.map_err(ReadError::into_io)) {
+                    Fate::Refused(error) if self.primary_name.is_some() && error.starts_with("READONLY") => {
+                        Fate::Refused(format!("TRYAGAIN {error}"))
+                    }
+                    fate => fate,
+                }
             }
             Err(_) => {
                 self.connections.remove(at);

@@ -45,7 +45,7 @@ use std::{
 };
 
 use rand::Rng;
-use tokio::{task::spawn_local, time::sleep};
+use tokio::{sync::watch, task::spawn_local, time::sleep};
 use weir_checker::{
     history::{Op, Outcome, What},
     reply::{Fate, is_passing, read_outcome, time_limit},
@@ -106,6 +106,8 @@ pub(crate) struct Stage {
     pub(crate) grid: Grid,
     /// `host:port` of every node, and its disk.
     pub(crate) nodes: Vec<(String, SimDisk)>,
+    /// The nodes that take writes, if `nodes` are two clusters.
+    pub(crate) primary_name: Option<watch::Receiver<Vec<String>>>,
     pub(crate) keys: Vec<String>,
     /// Keys that are deleted and made again.
     pub(crate) scratch: Vec<String>,
@@ -142,12 +144,7 @@ pub(crate) struct Stage {
 impl Stage {
     /// The clients' whole life.
     pub(crate) async fn run(self) -> turmoil::Result {
-        let mut first = Worker::new(&self, 0);
-        first.client.patience = Duration::from_millis(600) + self.write_time;
-        first.make_streams().await;
-        first.make_surface().await;
-        first.pad_journals().await;
-        self.trace.line("c0", "every key has its groups and was written");
+        let mut first = self.prepare().await;
         self.phase.set(Phase::Ready);
         while self.phase.get() < Phase::Work {
             sleep(Duration::from_millis(1)).await;
@@ -172,6 +169,17 @@ impl Stage {
         first.finish().await;
         self.phase.set(Phase::Finished);
         Ok(())
+    }
+
+    /// Creates the keys that the clients expect. Returns the client that did it.
+    async fn prepare(&self) -> Worker {
+        let mut first = Worker::new(self, 0);
+        first.client.patience = Duration::from_millis(600) + self.write_time;
+        first.make_streams().await;
+        first.make_surface().await;
+        first.pad_journals().await;
+        self.trace.line("c0", "every key has its groups and was written");
+        first
     }
 
     fn start(&self) -> Vec<tokio::task::JoinHandle<()>> {
@@ -291,6 +299,9 @@ impl Worker {
         client.patience = client.patience.min(stage.patience_max) + stage.write_time;
         if stage.crowd.plain {
             client.set_plain();
+        }
+        if let Some(primary_name) = &stage.primary_name {
+            client.follow_primary(primary_name.clone());
         }
         Self { stage: stage.clone(), client, number, name: format!("c{number}"), cuts_seen: stage.cuts.get() }
     }

@@ -105,7 +105,17 @@ fn keys_rates_pauses_and_series_survive_faults() {
 fn switchovers_and_forced_promotions_survive_faults() {
     exercises(
         "standby",
-        &["aborted switchovers", "forced promotions", "reshardings", "standby reads", "fired timers"],
+        &[
+            "forced promotions",
+            "breaks",
+            "rollbacks",
+            "password changes",
+            "standby reads",
+            "fired timers",
+            "lock reads on the other cluster",
+            "cross-slot writes",
+            "verified keys",
+        ],
     );
 }
 

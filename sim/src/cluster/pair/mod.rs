@@ -1,5 +1,7 @@
 //! A second cluster in the same world, which can become the standby of the first.
 
+pub(super) mod states;
+
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use weir_cluster::{ShardId, map::ClusterMap};
@@ -10,6 +12,7 @@ use weir_stream::{
 };
 
 use super::{Cluster, ClusterConfig, Machine, PORT};
+use crate::world::disk::SimDisk;
 
 /// The checks number the groups of the second cluster from here.
 const SECOND_GROUPS: u32 = 1000;
@@ -69,18 +72,42 @@ impl Cluster {
                 machine.slice(&SlotSet::all()).chunks(usize::MAX).next().transpose().ok()?.unwrap_or_default()
             {
                 let lines = contents.entry((fragment.database(), fragment.key)).or_default();
-                lines.extend(fragment.changes.into_iter().flat_map(lines_of));
+                lines.extend(fragment.changes.into_iter().flat_map(parts_of).map(|part| format!("{part:?}")));
                 lines.sort();
             }
         }
         served.is_all().then_some(contents)
     }
+
+    /// The function libraries and users of a side's newest map, each with its definition.
+    pub(crate) fn catalog(&self, side: usize) -> BTreeMap<String, String> {
+        let map = self.map_of(side);
+        let libraries =
+            map.functions.libraries().iter().map(|(name, library)| (name.clone(), format!("{library:?}")));
+        let users = map.users.list(None).into_iter();
+        libraries
+            .chain(
+                users.map(|(name, user)| (String::from_utf8_lossy(&name).into_owned(), format!("{user:?}"))),
+            )
+            .collect()
+    }
+
+    /// Kills the nodes of `side`, and replaces their disks with `copies`.
+    pub(crate) fn roll_back(&mut self, side: usize, copies: &[SimDisk]) {
+        for (index, copy) in self.side(side).zip(copies) {
+            self.world.kill(index);
+            self.world.nodes[index].disk.restore(copy);
+        }
+        // Terms and indexes will be used again.
+        (self.leaders, self.states, self.watermarks) = Default::default();
+        (self.leading, self.configured, self.hashed) = Default::default();
+    }
 }
 
-/// The order in which a sorted set is sent depends on its history.
-fn lines_of(change: Change) -> Vec<String> {
+/// Splits a change into parts that can be compared. The order in which a sorted set is sent depends on its history.
+fn parts_of(change: Change) -> Vec<Change> {
     match change {
-        Change::Scores(scores) => scores.iter().map(|score| format!("{score:?}")).collect(),
-        other => vec![format!("{other:?}")],
+        Change::Scores(scores) => scores.into_iter().map(|score| Change::Scores(vec![score])).collect(),
+        other => vec![other],
     }
 }

@@ -1,62 +1,54 @@
-//! The `standby` scenario: two clusters in two regions, an operator, and faults that are drawn as the run goes.
+//! The `standby` scenario: two clusters in two regions, an operator, and [`faults`] that are drawn as the run goes.
 
-use std::{collections::BTreeSet, rc::Rc, time::Duration};
+mod faults;
+mod layout;
+
+use std::{
+    collections::BTreeSet,
+    rc::Rc,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use rand::Rng;
 use weir_checker::check::Violation;
 use weir_cluster::map::pairing::Role;
 
+use self::faults::Faults;
 use crate::{
-    cluster::{Cluster, ClusterConfig},
-    faults::{Cut, Who, coverage::Coverage, hold::Hold, planted::Bug},
+    cluster::{Cluster, Recording},
+    faults::{coverage::Coverage, planted::Bug},
     invariants::{
         damaged_nodes_stop,
         one_primary_at_a_time::{self, Writable},
-        promotions_keep_writes, standby_converges, standby_shows_whole_transactions,
-        switchovers_repeat_no_timer,
+        promotions_keep_writes, standby_converges, standby_has_functions_and_users,
+        standby_shows_source_states, switchovers_repeat_no_timer,
     },
     runner::{Options, Verdict},
-    workload::pair::{Pair, Progress},
-    world::{LinkTime, Loss, World, pick, trace::Trace},
+    workload::pair::{Pair, Progress, Region},
+    world::{World, disk::medium::lock, trace::Trace},
 };
 
-const NAMES: [[&str; 3]; 2] = [["n1", "n2", "n3"], ["n4", "n5", "n6"]];
-/// Faults stop here even if the operator has not finished.
-const FAULTS_UNTIL: Duration = Duration::from_secs(25);
 const RUN_MAX: Duration = Duration::from_secs(70);
 const CONVERGING_MAX: Duration = Duration::from_secs(15);
-const COMPARE_EVERY: Duration = Duration::from_millis(300);
-
-/// How a fault ends.
-enum Undo {
-    Start(usize),
-    Resume(usize, u64),
-    Mend(u64),
-    /// The stages of a hold with a pause. Each one ends at its own time, and then the next begins.
-    BeforePause {
-        hold: u64,
-        node: usize,
-        until: Duration,
-        end: Duration,
-    },
-    Paused {
-        hold: u64,
-        node: usize,
-        pause: u64,
-        end: Duration,
-    },
-}
+const COMPARE_EVERY: Duration = Duration::from_millis(150);
 
 struct Run {
     cluster: Cluster,
     pair: Rc<Pair>,
     writable: Writable,
+    recording: Arc<Mutex<Recording>>,
+    catalogs: [Catalog; 2],
     coverage: Coverage,
-    next_fault: Duration,
-    /// At most one on each cluster, and one on the link.
-    faults: [Option<(Duration, Undo)>; 3],
-    /// What ends the operator's outage.
-    outage: Vec<Undo>,
+    faults: Faults,
+}
+
+/// The libraries and users that a cluster has had. Clients delete none, and the nodes that have the newest may be down.
+#[derive(Default)]
+struct Catalog {
+    /// The epoch of the last map that was read, and the versions of its users and functions.
+    read: (u64, u64, u64),
+    names: BTreeSet<String>,
 }
 
 /// Runs one seed on the calling thread. A process runs only one.
@@ -65,8 +57,11 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
     let mut run = Run::new(World::new(seed, trace.clone()));
     bug.into_iter().for_each(Bug::plant);
     let violations = Vec::from_iter(run.execute().err());
-    for (name, count) in run.pair.events.borrow().iter() {
-        run.coverage.count_events(name, *count);
+    for (name, count) in run.pair.recorder.events() {
+        run.coverage.count_events(&name, count);
+    }
+    for kind in &lock(&run.recording).copied {
+        run.coverage.count_events(&format!("runs that copied {kind}"), 1);
     }
     trace.mark_traffic();
     let verdict = Verdict {
@@ -85,36 +80,24 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
 }
 
 impl Run {
-    fn new(mut world: World) -> Self {
-        let configs = [0, 1].map(|_| {
-            let mut config = ClusterConfig::new(3, world.rng.random_range(1..=3));
-            (config.plain_port, config.cache_seed) = (true, Some(world.derived_seed()));
-            let batch_bytes = *pick(&mut world.rng, &[600, 4096, 1 << 20]);
-            config.settings.push(("batch-bytes-max".to_owned(), batch_bytes.to_string()));
-            config
+    fn new(world: World) -> Self {
+        let (mut cluster, clocks) = layout::draw(world);
+        let regions = [0, 1].map(|side| {
+            let node = |index| (cluster.address(index), cluster.world.nodes[index].disk.clone());
+            let shards = cluster.machines[cluster.side(side).start].config.borrow().shards;
+            Region { nodes: cluster.side(side).map(node).collect(), shards }
         });
-        let mut cluster = Cluster::with_names(world, &configs[0], &NAMES[0]);
-        cluster.add_second(&configs[1], &NAMES[1]);
-
         let world = &mut cluster.world;
-        let ms = *pick(&mut world.rng, &[2.0, 15.0, 40.0]);
-        let link = |(a, b)| LinkTime { a, b, ms, jitter_ms: 1.0 };
-        world.set_link_times(between_regions().into_iter().filter(|(a, b)| a < b).map(link).collect());
-        let skews_ms = [0, *pick(&mut world.rng, &[0, 0, -1500, 1500])];
-        (3..6).for_each(|node| world.set_skew(node, skews_ms[1]));
-
-        let nodes = [0, 1].map(|side| cluster.side(side).map(|node| cluster.address(node)).collect());
-        let world = &mut cluster.world;
-        let pair = Pair::new(nodes, skews_ms, world.grid.clone(), world.trace.clone(), world.derived_seed());
+        let pair = Pair::new(regions, clocks, world.grid.clone(), world.trace.clone(), world.derived_seed());
         world.add_client("c", pair.clone().run());
         Self {
+            recording: cluster.record_states(),
             cluster,
             pair,
             writable: Writable::default(),
+            catalogs: Default::default(),
             coverage: Coverage::default(),
-            next_fault: Duration::from_secs(2),
-            faults: Default::default(),
-            outage: Vec::new(),
+            faults: Faults::default(),
         }
     }
 
@@ -138,11 +121,7 @@ impl Run {
     fn converge(&mut self) -> Result<(), Violation> {
         let end = self.cluster.world.now() + CONVERGING_MAX;
         loop {
-            let compared = match (self.cluster.contents(0), self.cluster.contents(1)) {
-                (Some(first), Some(second)) => standby_converges::check(&first, &second),
-                _ => Err(format!("some slots are not served: {}", self.cluster.progress())),
-            };
-            let now = self.cluster.world.now();
+            let (compared, now) = (self.compare(), self.cluster.world.now());
             if compared.is_ok() || now > end {
                 return compared.map_err(|text| self.cluster.violation(standby_converges::NAME, text));
             }
@@ -152,15 +131,33 @@ impl Run {
         }
     }
 
+    fn compare(&self) -> Result<(), String> {
+        let (Some(first), Some(second)) = (self.cluster.contents(0), self.cluster.contents(1)) else {
+            return Err(format!("some slots are not served: {}", self.cluster.progress()));
+        };
+        standby_converges::check(&first, &second)?;
+        let [first, second] = [0, 1].map(|side| {
+            let mut catalog = self.cluster.catalog(side);
+            catalog.retain(|name, _| !Pair::is_link_user(name));
+            catalog
+        });
+        standby_converges::check(&first, &second)
+    }
+
     fn step(&mut self) -> Result<(), Violation> {
         if let Some((node, said)) = self.cluster.step()?.first() {
             let text = format!("{} exited unexpectedly: {said}", self.cluster.world.nodes[*node].name);
             return Err(self.cluster.violation(damaged_nodes_stop::NAME, text));
         }
-        if let Some(text) = self.pair.torn.take() {
-            return Err(self.cluster.violation(standby_shows_whole_transactions::NAME, text));
+        if let Some(text) = lock(&self.recording).violation.take() {
+            return Err(self.cluster.violation(standby_shows_source_states::NAME, text));
+        }
+        if let Some((invariant, text)) = self.pair.violation.take() {
+            return Err(self.cluster.violation(invariant, text));
         }
         self.watch_writable().map_err(|text| self.cluster.violation(one_primary_at_a_time::NAME, text))?;
+        self.watch_catalogs()
+            .map_err(|text| self.cluster.violation(standby_has_functions_and_users::NAME, text))?;
         self.follow_roles();
         self.inject();
         Ok(())
@@ -184,158 +181,46 @@ impl Run {
         if self.pair.may_both_write.get() { Ok(()) } else { self.writable.check() }
     }
 
-    /// Publishes the roles, and aims every other fault at a switchover that has just begun.
+    fn watch_catalogs(&mut self) -> Result<(), String> {
+        for (side, catalog) in self.catalogs.iter_mut().enumerate() {
+            let map = self.cluster.map_of(side);
+            let newest = (map.epoch, map.users.version(), map.functions.version());
+            if std::mem::replace(&mut catalog.read, newest) != newest {
+                catalog.names.extend(self.cluster.catalog(side).into_keys());
+            }
+        }
+        let history = self.pair.history.borrow();
+        self.pair.reported_moments.take().into_iter().try_for_each(|(standby, moment)| {
+            standby_has_functions_and_users::check(&history, standby, moment, &self.catalogs[standby].names)
+        })
+    }
+
+    /// Publishes the roles, and aims every third fault at a switchover that has just begun.
     fn follow_roles(&mut self) {
         let before = self.pair.roles.get();
-        let roles = [0, 1].map(|side| match self.cluster.map_of(side) {
+        let roles = [0, 1].map(|side| {
+            let nodes = self.cluster.side(side);
+            let running = nodes.clone().filter_map(|node| self.cluster.node(node)).count();
             // A node that has just started may have an old map.
-            map if self.cluster.side(side).filter_map(|node| self.cluster.node(node)).count() >= 2 => {
-                map.pairing.position.role
+            if 2 * running > nodes.len() {
+                self.cluster.map_of(side).pairing.position.role
+            } else {
+                before[side]
             }
-            _ => before[side],
         });
         if roles != before {
             let world = &mut self.cluster.world;
             world.trace.line("world", format_args!("the roles are {roles:?}"));
             if roles.contains(&Role::Promoting) && world.rng.random_ratio(1, 3) {
-                self.next_fault = world.now() + Duration::from_millis(world.rng.random_range(0..200));
+                self.faults.next = world.now() + Duration::from_millis(world.rng.random_range(0..200));
             }
-            self.pair.roles.set(roles);
+            self.pair.set_roles(roles);
         }
     }
 
-    fn inject(&mut self) {
-        let now = self.cluster.world.now();
-        let may_strike = self.pair.progress.get() == Progress::Working && now < FAULTS_UNTIL;
-        let lost = self.pair.outage.get();
-        for place in 0..self.faults.len() {
-            let is_cut_short = !may_strike || lost == Some(place);
-            match self.faults[place].take_if(|(end, _)| now >= *end || is_cut_short) {
-                Some((_, undo)) if is_cut_short => self.undo(undo),
-                Some((_, undo)) => self.faults[place] = self.next_stage(undo),
-                None => {}
-            }
-        }
-        match lost {
-            Some(side) if self.outage.is_empty() => self.take_away(side),
-            Some(_) => {}
-            None => std::mem::take(&mut self.outage).into_iter().for_each(|undo| self.undo(undo)),
-        }
-        if may_strike && now >= self.next_fault {
-            let rng = &mut self.cluster.world.rng;
-            self.next_fault = now + Duration::from_millis(rng.random_range(500..3000));
-            let (place, lasts) = (rng.random_range(0..3), Duration::from_millis(rng.random_range(100..2000)));
-            if self.faults[place].is_none() && lost != Some(place) {
-                self.faults[place] = Some(if self.cluster.world.rng.random_ratio(1, 3) {
-                    self.hold(place, lasts)
-                } else {
-                    (now + lasts, self.strike(place))
-                });
-            }
-        }
+    /// Tells the checks that the logs of `side` go back to earlier indexes.
+    fn allow_rollback(&mut self, side: usize) {
+        self.writable.forget(side);
+        lock(&self.recording).states.allow_rollback(side);
     }
-
-    /// The column of the coverage table.
-    fn moment(&self) -> &'static str {
-        match self.pair.roles.get() {
-            roles if roles.contains(&Role::Promoting) || roles.contains(&Role::Yielding) => "switchover",
-            _ => "replication",
-        }
-    }
-
-    /// Makes messages late: those of a node of cluster `place`, or those on the link. Returns when its first stage ends.
-    fn hold(&mut self, place: usize, lasts: Duration) -> (Duration, Undo) {
-        self.coverage.count(if place == 2 { "link between regions held" } else { "hold" }, self.moment());
-        let world = &mut self.cluster.world;
-        let node = world.rng.random_range(if place == 2 { 0..6 } else { 3 * place..3 * place + 3 });
-        let plan = Hold::around(Who::Node(node), lasts.as_millis() as u64, &mut world.rng);
-        let mut links = if place == 2 { between_regions() } else { world.links_of(node, true, false) };
-        let is_near = |host: &String| match place {
-            2 => NAMES[node / 3].contains(&host.as_str()),
-            _ => *host == world.nodes[node].name,
-        };
-        links.retain(|(from, to)| match plan.cut {
-            Cut::Deaf(_) => is_near(to),
-            Cut::Mute(_) => is_near(from),
-            _ => true,
-        });
-        let (now, ms) = (world.now(), Duration::from_millis);
-        let (hold, end) = (world.hold(&links, ms(plan.delay_ms)), now + lasts);
-        match plan.pause {
-            Some(pause) => (
-                now + ms(pause.from_ms),
-                Undo::BeforePause { hold, node, until: now + ms(pause.until_ms), end },
-            ),
-            None => (end, Undo::Mend(hold)),
-        }
-    }
-
-    /// Ends the current stage of a fault, and returns its next one.
-    fn next_stage(&mut self, undo: Undo) -> Option<(Duration, Undo)> {
-        let world = &mut self.cluster.world;
-        match undo {
-            Undo::BeforePause { hold, node, until, end } => {
-                Some((until, Undo::Paused { hold, node, pause: world.pause(node), end }))
-            }
-            Undo::Paused { hold, node, pause, end } => {
-                world.resume(node, pause);
-                Some((end, Undo::Mend(hold)))
-            }
-            undo => {
-                self.undo(undo);
-                None
-            }
-        }
-    }
-
-    /// Strikes a node of cluster `place`, or the link.
-    fn strike(&mut self, place: usize) -> Undo {
-        let moment = self.moment();
-        let world = &mut self.cluster.world;
-        let (node, how) = (3 * place + world.rng.random_range(0..3), Loss::draw(&mut world.rng));
-        let (name, undo) = match world.rng.random_range(0..4) {
-            _ if place == 2 => ("link between regions cut", Undo::Mend(world.cut(between_regions(), how))),
-            0 => ("pause", Undo::Resume(node, world.pause(node))),
-            1 => ("node cut off", Undo::Mend(world.cut(world.links_of(node, true, false), how))),
-            2 => {
-                world.kill(node);
-                ("kill", Undo::Start(node))
-            }
-            _ => {
-                world.power_off(node);
-                ("power off", Undo::Start(node))
-            }
-        };
-        self.coverage.count(name, moment);
-        undo
-    }
-
-    /// The region loses power, or keeps serving its clients without the link.
-    fn take_away(&mut self, side: usize) {
-        let (nodes, world) = (self.cluster.side(side), &mut self.cluster.world);
-        if world.rng.random() {
-            return self.outage.push(Undo::Mend(world.cut(between_regions(), Loss::Lost)));
-        }
-        nodes.clone().for_each(|node| world.power_off(node));
-        self.outage.extend(nodes.map(Undo::Start));
-    }
-
-    fn undo(&mut self, undo: Undo) {
-        let world = &mut self.cluster.world;
-        match undo {
-            Undo::Start(node) => world.start(node),
-            Undo::Resume(node, cut) => world.resume(node, cut),
-            Undo::Mend(cut) | Undo::BeforePause { hold: cut, .. } => world.mend(cut),
-            Undo::Paused { hold, node, pause, .. } => {
-                world.resume(node, pause);
-                world.mend(hold);
-            }
-        }
-    }
-}
-
-/// All links between the two clusters, in both directions.
-fn between_regions() -> BTreeSet<(String, String)> {
-    let pairs = NAMES[0].into_iter().flat_map(|a| NAMES[1].into_iter().flat_map(move |b| [(a, b), (b, a)]));
-    pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect()
 }

@@ -66,6 +66,16 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
     }
 }
 
+/// Cancels the recurring timers of a queue whose manager was stopped.
+pub(super) async fn cancel_series(mut me: Worker) -> Result<(), String> {
+    me.client.set_database(me.stage.crowd.queue_database);
+    let queue = Queue::new(&me.stage.keys[0], false, me.client.rng());
+    for series in queue.series {
+        me.client.insist(&queue.key, &protocol::encode(&queue, Op::Cancel(series))).await?;
+    }
+    Ok(())
+}
+
 /// With `long_window`, RATE is usually used up, so that a clock step falls into a full window.
 fn random_limits(long_window: bool, rng: &mut StdRng) -> Limits {
     let mut rate = |count_max: usize, each_ms: u64| {

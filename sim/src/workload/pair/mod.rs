@@ -1,57 +1,105 @@
 //! The clients of a primary and its standby, and their [`operator`].
 //!
-//! A writer follows `READONLY` to the other cluster, and now and then tries the one that it believes to be the standby.
+//! The clients in this module follow `READONLY` to the other cluster, and now and then try the one that they believe to
+//! be the standby. Those of the single-cluster scenarios run beside them as the [`crowd`].
 
+mod catalog;
+mod churn;
+mod crowd;
+mod episodes;
+mod locks;
 mod operator;
+mod tokens;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
     rc::Rc,
     time::Duration,
 };
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::{task::spawn_local, time::sleep};
-use weir_checker::{history::Id, reply::Fate};
+use tokio::{
+    sync::{Notify, watch},
+    task::spawn_local,
+    time::sleep,
+};
+use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;
-use weir_resp::Value;
 
-use super::{client::Client, command, values};
+use self::operator::Operator;
+use super::{Violation, client::Client, recorder::Recorder};
 use crate::{
-    invariants::{
-        pair::{History, Outcome, Write},
-        standby_shows_whole_transactions,
-    },
-    world::{net::Grid, trace::Trace},
+    invariants::pair::History,
+    world::{clock::EPOCH_MS, disk::SimDisk, net::Grid, trace::Trace},
 };
 
-/// The hash tag and database of each set of keys that transactions change together.
-const TAGS: [(&str, u8); 4] = [("a", 0), ("b", 0), ("c", 0), ("d", 3)];
-const JOBS: &str = "{b}jobs";
-/// Makes a round of changes span several log entries.
-const PADDING: usize = 300;
+/// The user with which the other cluster logs in to each one.
+const LINK_USERS: [&str; 2] = ["link0", "link1"];
+/// The cluster's clock is the median of estimates.
+const CLOCK_ERROR: Duration = Duration::from_millis(20);
 
 /// What the clients, the operator and the runner share.
 pub(crate) struct Pair {
     pub(crate) history: RefCell<History>,
     /// From the newest map of each cluster. The runner keeps it current.
     pub(crate) roles: Cell<[Role; 2]>,
-    /// The cluster that the runner has to take away.
-    pub(crate) outage: Cell<Option<usize>>,
+    /// What the runner has to do to the clusters, for as long as it is set.
+    pub(crate) disruption: Cell<Option<Disruption>>,
+    /// When a node was last started again.
+    pub(crate) last_restart: Cell<Duration>,
     /// Whether both clusters may take writes: before they are paired, and during a forced promotion.
     pub(crate) may_both_write: Cell<bool>,
     pub(crate) progress: Cell<Progress>,
     /// What the operator waits for.
     pub(crate) waiting_for: Cell<&'static str>,
-    pub(crate) torn: RefCell<Option<String>>,
-    pub(crate) events: RefCell<BTreeMap<&'static str, u64>>,
-    nodes: [Vec<String>; 2],
-    /// What is added to each cluster's wall clocks.
-    skews_ms: [i64; 2],
+    /// The first one that a client has found.
+    pub(crate) violation: RefCell<Option<Violation>>,
+    /// For the runner to check: a standby, and the time up to which it has reported all writes.
+    pub(crate) reported_moments: RefCell<Vec<(usize, Duration)>>,
+    /// Counts events. The histories and violations of the crowd in it are ignored.
+    pub(crate) recorder: Recorder,
+    pub(crate) clocks: Clocks,
+    regions: [Region; 2],
+    /// The addresses of the primary, like a DNS name that is changed after a promotion.
+    primary_name: watch::Sender<Vec<String>>,
+    /// Ends the current crowd, whose clients give up once they miss data.
+    data_lost: Notify,
     grid: Grid,
     trace: Trace,
     seed: u64,
+}
+
+/// One of the two clusters.
+pub(crate) struct Region {
+    /// `host:port` of every node, and its disk.
+    pub(crate) nodes: Vec<(String, SimDisk)>,
+    /// The number of shards at bootstrap.
+    pub(crate) shards: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Clocks {
+    /// What is added to each cluster's wall clocks.
+    pub(crate) skews_ms: [i64; 2],
+    /// The first cluster's clocks are far ahead until [`Disruption::ClocksCorrected`], and its time stays ahead.
+    pub(crate) starts_ahead: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disruption {
+    /// No random faults.
+    Calm,
+    ClocksCorrected,
+    /// The region loses its power or its link.
+    Outage(usize),
+    PowerLoss(usize),
+    /// The link is cut. When it returns, the leader of the primary's first shard restarts, which ends its feeds.
+    Break {
+        primary: usize,
+    },
+    DisksCopied(usize),
+    /// The nodes are down, and their disks are replaced with the copies.
+    Rollback(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,24 +121,24 @@ struct Both {
 }
 
 impl Pair {
-    pub(crate) fn new(
-        nodes: [Vec<String>; 2],
-        skews_ms: [i64; 2],
-        grid: Grid,
-        trace: Trace,
-        seed: u64,
-    ) -> Rc<Self> {
+    pub(crate) fn new(regions: [Region; 2], clocks: Clocks, grid: Grid, trace: Trace, seed: u64) -> Rc<Self> {
+        let unread = Trace::default();
+        unread.keep_nothing();
         Rc::new(Self {
             history: RefCell::default(),
             roles: Cell::default(),
-            outage: Cell::default(),
+            disruption: Cell::default(),
+            last_restart: Cell::default(),
             may_both_write: Cell::new(true),
             progress: Cell::new(Progress::Forming),
             waiting_for: Cell::new("the clusters to form"),
-            torn: RefCell::default(),
-            events: RefCell::default(),
-            nodes,
-            skews_ms,
+            violation: RefCell::default(),
+            reported_moments: RefCell::default(),
+            recorder: Recorder::new(unread, Default::default()),
+            clocks,
+            primary_name: watch::Sender::new(regions[0].addresses()),
+            regions,
+            data_lost: Notify::new(),
             grid,
             trace,
             seed,
@@ -98,33 +146,48 @@ impl Pair {
     }
 
     pub(crate) async fn run(self: Rc<Self>) -> turmoil::Result {
-        let mut both = self.both(0, 0);
-        let policy = format!("XGROUP POLICY {JOBS} g ACKWAIT 400 KEYFIELD customer");
-        for line in [format!("XGROUP CREATE {JOBS} g 0 MKSTREAM"), policy] {
-            // A repeat of CREATE finds the group.
-            let _ = both.clients[0].insist(JOBS, &command(&line)).await;
-        }
+        let mut operator = Operator::new(&self);
+        let episodes = operator.prepare().await?;
         self.progress.set(Progress::Working);
-        let mut writers = Vec::new();
-        for number in 0..TAGS.len() {
-            writers.push(spawn_local(self.clone().transact(number)));
-            spawn_local(self.clone().read(number));
-        }
-        writers.extend([spawn_local(self.clone().schedule()), spawn_local(self.clone().churn())]);
+        let mut writers = self.start_token_clients();
+        writers.push(spawn_local(churn::run(self.clone())));
+        let crowd = spawn_local(crowd::run(self.clone()));
         let worker = spawn_local(self.clone().work());
-        operator::run(&self).await;
+        spawn_local(catalog::define(self.clone()));
+        spawn_local(catalog::poll_status(self.clone()));
+        spawn_local(locks::run(self.clone()));
+        operator.run(&episodes).await?;
+
         self.progress.set(Progress::Draining);
+        self.data_lost.notify_one();
         self.waiting_for.set("the timers to fire, and the final reads");
         futures_util::future::try_join_all(writers).await?;
         self.read_back().await?;
         worker.abort();
+        operator.verify().await;
+        self.waiting_for.set("the recurring timers to be cancelled");
+        crowd::cancel_series(&self, crowd.await?).await?;
         self.progress.set(Progress::Finished);
         Ok(())
     }
 
+    pub(crate) fn set_roles(&self, roles: [Role; 2]) {
+        let before = self.roles.replace(roles);
+        for side in
+            [0, 1].into_iter().filter(|side| roles[*side] == Role::Primary && before[*side] != Role::Primary)
+        {
+            self.primary_name.send_replace(self.regions[side].addresses());
+        }
+    }
+
+    /// Each cluster keeps its own link user, so these may differ between the two.
+    pub(crate) fn is_link_user(name: &str) -> bool {
+        LINK_USERS.contains(&name)
+    }
+
     fn client(&self, side: usize, id: u64) -> Client {
         let seed = self.seed ^ (2 * id + side as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut client = Client::new(self.nodes[side].clone(), self.grid.clone(), seed);
+        let mut client = Client::new(self.regions[side].addresses(), self.grid.clone(), seed);
         client.patience = client.patience.min(Duration::from_millis(1500));
         client
     }
@@ -139,27 +202,23 @@ impl Pair {
         self.progress.get() == Progress::Working
     }
 
-    fn count(&self, event: &'static str) {
-        *self.events.borrow_mut().entry(event).or_default() += 1;
+    fn now(&self) -> Duration {
+        self.trace.precise_now()
     }
 
-    /// Sends the commands that `make` returns for a new token, and records the outcome.
-    async fn write(&self, both: &mut Both, key: &str, make: impl FnOnce(usize) -> Vec<Vec<String>>) {
-        let (side, began) = (self.pick_side(both), self.trace.precise_now());
-        let token = {
-            let writes = &mut self.history.borrow_mut().writes;
-            writes.push(Write { side, began, ended: began, outcome: Outcome::Unknown });
-            writes.len() - 1
-        };
-        let fate = both.send(side, key, &make(token)).await;
-        let outcome = match &fate {
-            Fate::Done(reply) => Outcome::Acknowledged(reply.items().get(1).and_then(values::id)),
-            Fate::Refused(_) | Fate::Unreachable => Outcome::Refused,
-            Fate::Unknown(_) => Outcome::Unknown,
-        };
-        self.trace.line("c", format_args!("cluster {side} {key} t {token} {outcome:?}"));
-        self.history.borrow_mut().writes[token] =
-            Write { side, began, ended: self.trace.precise_now(), outcome };
+    fn count(&self, event: &str) {
+        self.recorder.count_events(event, 1);
+    }
+
+    fn check(&self, invariant: &'static str, result: Result<(), String>) {
+        if let Err(text) = result {
+            self.violation.borrow_mut().get_or_insert((invariant, text));
+        }
+    }
+
+    /// The cluster that is or will be the standby, outside of promotions.
+    fn standby(&self) -> usize {
+        usize::from(matches!(self.roles.get()[0], Role::Detached | Role::Primary | Role::Yielding))
     }
 
     /// A cluster that is not yet a standby would take any write.
@@ -168,121 +227,16 @@ impl Pair {
         if matches!(self.roles.get()[1], Role::Detached | Role::Joining) { 0 } else { side }
     }
 
-    async fn transact(self: Rc<Self>, number: usize) {
-        let ((tag, database), padding) = (TAGS[number], "x".repeat(PADDING));
-        let mut both = self.both(10 + number as u64, database);
-        while self.is_working() {
-            let commands = |token| {
-                let append = format!("XADD {{{tag}}}log * t {token} padding {padding}");
-                [format!("INCR {{{tag}}}first"), append, format!("INCR {{{tag}}}second")]
-                    .map(|line| command(&line))
-                    .into()
-            };
-            self.write(&mut both, tag, commands).await;
-            both.rest(200).await;
-        }
+    /// The earliest simulated time at which the clock of cluster `side` can have shown `unix_ms`.
+    fn simulated_time(&self, side: usize, unix_ms: u64) -> Duration {
+        let ms = unix_ms.saturating_add_signed(-self.clocks.skews_ms[side]).saturating_sub(EPOCH_MS);
+        Duration::from_millis(ms).saturating_sub(CLOCK_ERROR)
     }
+}
 
-    async fn read(self: Rc<Self>, number: usize) {
-        let (tag, database) = TAGS[number];
-        let mut both = self.both(20 + number as u64, database);
-        let reads =
-            [format!("GET {{{tag}}}first"), format!("XLEN {{{tag}}}log"), format!("GET {{{tag}}}second")];
-        let reads = reads.map(|line| command(&line));
-        while self.is_working() {
-            let side = usize::from(self.roles.get()[0] == Role::Primary);
-            if let Fate::Done(Value::Array(replies)) = both.clients[side].transact(tag, &reads).await {
-                let count = |at: usize| {
-                    values::count(&replies[at]).or_else(|| values::parse(&replies[at])).unwrap_or(0)
-                };
-                let seen = standby_shows_whole_transactions::check(tag, [0, 1, 2].map(count));
-                self.torn.replace_with(|earlier| earlier.take().or_else(|| seen.err()));
-                self.count("standby reads");
-            }
-            both.rest(120).await;
-        }
-    }
-
-    async fn schedule(self: Rc<Self>) {
-        let mut both = self.both(30, 0);
-        while self.is_working() {
-            let (delay_ms, customer) = (both.rng.random_range(0..900), both.rng.random_range(0..3));
-            let add = |token| {
-                vec![command(&format!(
-                    "XSCHEDULE ADD {JOBS} {token} IN {delay_ms} t {token} customer {customer}"
-                ))]
-            };
-            self.write(&mut both, JOBS, add).await;
-            both.rest(250).await;
-        }
-    }
-
-    /// Reads the jobs that timers append, and leaves some to be retried.
-    async fn work(self: Rc<Self>) {
-        let mut both = self.both(31, 0);
-        let read = [command(&format!("XREADGROUP GROUP g w COUNT 3 BLOCK 300 STREAMS {JOBS} >"))];
-        loop {
-            let side = self.pick_side(&mut both);
-            let Fate::Done(reply) = both.send(side, JOBS, &read).await else {
-                both.rest(100).await;
-                continue;
-            };
-            let entries =
-                reply.items().first().and_then(|stream| stream.items().get(1)).map_or(&[][..], Value::items);
-            for (id, token) in entries.iter().filter_map(parse_entry) {
-                self.history.borrow_mut().fired.entry(token).or_default().push((
-                    id,
-                    side,
-                    self.trace.precise_now(),
-                ));
-                self.count("fired timers");
-                if both.rng.random_ratio(4, 5) {
-                    both.send(side, JOBS, &[command(&format!("XACK {JOBS} g {id}"))]).await;
-                }
-            }
-        }
-    }
-
-    /// Changes keys of all types. Only the final comparison checks them.
-    async fn churn(self: Rc<Self>) {
-        let mut both = self.both(32, 0);
-        while self.is_working() {
-            let (n, size) = (both.rng.random_range(0..40u32), both.rng.random_range(1..600));
-            let (key, value) = (format!("k{}", both.rng.random_range(0..4u32)), "v".repeat(size));
-            let line = match both.rng.random_range(0..12u32) {
-                0 => format!("SETRANGE {key}s {} {value}", n * 100),
-                1 => format!("SET {key}s {value} PX {}", 1 + n * 30),
-                2 => format!("HSET {key}h {n} {value}"),
-                3 => format!("ZADD {key}z {size} {n}{value}"),
-                4 => format!("LPUSH {key}l {value} {value}"),
-                5 => format!("RPOP {key}l"),
-                6 => format!("SADD {key}e {n}{value}"),
-                7 => format!("DEL {key}{}", ["s", "h", "z", "x"][n as usize % 4]),
-                8 => format!("XADD {key}x IDMP p {n} * f {value}"),
-                9 => format!("XTRIM {key}x MAXLEN {}", n / 4),
-                _ => format!("XADD {key}x * f {value}{value}{value}{value}"),
-            };
-            let (side, line) = (self.pick_side(&mut both), command(&line));
-            both.send(side, &line[1].clone(), &[line]).await;
-            both.rest(60).await;
-        }
-    }
-
-    async fn read_back(&self) -> Result<(), String> {
-        let primary = usize::from(self.roles.get()[0] != Role::Primary);
-        let mut client = self.client(primary, 40);
-        while client.insist(JOBS, &command(&format!("XSCHEDULE LEN {JOBS}"))).await? != Value::Int(0) {
-            sleep(Duration::from_millis(100)).await;
-        }
-        let logs = TAGS.map(|(tag, database)| (format!("{{{tag}}}log"), database));
-        for (key, database) in logs.into_iter().chain([(JOBS.to_owned(), 0)]) {
-            client.set_database(database);
-            let entries = client.insist(&key, &command(&format!("XRANGE {key} - +"))).await?;
-            for (_, token) in entries.items().iter().filter_map(parse_entry) {
-                *self.history.borrow_mut().stored.entry(token).or_default() += 1;
-            }
-        }
-        Ok(())
+impl Region {
+    fn addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|(address, _)| address.clone()).collect()
     }
 }
 
@@ -304,10 +258,4 @@ impl Both {
     async fn rest(&mut self, ms_max: u64) {
         sleep(Duration::from_millis(self.rng.random_range(1..ms_max))).await;
     }
-}
-
-/// The ID of an entry, and its first value.
-fn parse_entry(entry: &Value) -> Option<(Id, usize)> {
-    let [id, fields] = entry.items() else { return None };
-    Some((values::id(id)?, values::parse(fields.items().get(1)?)?))
 }

@@ -1,88 +1,176 @@
-//! Pairs the clusters, and then switches over, aborts, reshards and recovers from a lost region in random order.
+//! Pairs the clusters, goes through a few [`episodes`](super::episodes), and has the standby verified.
 
 use std::time::Duration;
 
 use rand::Rng;
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
-use weir_admin::{ClusterAccess, StandbyStart, StandbyStatus};
+use weir_admin::{ClusterAccess, StandbyStart, StandbyStatus, StandbyVerification};
 use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;
+use weir_resp::Value;
+use weir_stream::SLOT_COUNT;
 
-use super::{Both, Pair};
-use crate::{invariants::pair::Takeover, workload::words, world::clock::EPOCH_MS};
+use super::{Both, Disruption, LINK_USERS, Pair, episodes::Episode, tokens};
+use crate::{
+    invariants::verification_finds_nothing,
+    workload::{client::Client, command, words},
+};
 
-const POLL: Duration = Duration::from_millis(50);
+pub(super) const POLL: Duration = Duration::from_millis(50);
 /// `standby start` takes several round trips between the regions.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The cluster's clock is the median of estimates.
-const CLOCK_ERROR: Duration = Duration::from_millis(20);
+/// The nodes of a cluster read each other's clocks once a second.
+const CLOCKS_KNOWN_WITHIN: Duration = Duration::from_millis(1200);
 
-struct Operator<'a> {
-    pair: &'a Pair,
-    both: Both,
+pub(super) struct Operator<'a> {
+    pub(super) pair: &'a Pair,
+    pub(super) both: Both,
+    /// The password of each cluster's link user.
+    passwords: [String; 2],
 }
 
-pub(super) async fn run(pair: &Pair) {
-    let mut operator = Operator { pair, both: pair.both(1, 0) };
-    operator.both.clients.iter_mut().for_each(|client| client.patience = TIMEOUT);
-    operator.both.rest(1500).await;
-    operator.start(1).await;
-    for _ in 0..operator.both.rng.random_range(3..=4) {
-        operator.both.rest(900).await;
-        let standby = operator.wait_for_roles().await;
-        let is_first_outage = pair.history.borrow().takeover.is_none();
-        match operator.both.rng.random_range(0..8) {
-            0 | 1 => operator.reshard().await,
-            2 if is_first_outage => operator.lose_primary(standby).await,
-            draw => operator.switch_over(standby, draw == 3 || draw == 4).await,
-        }
+/// Sends a form of `WEIR STANDBY` once, and parses its reply.
+pub(super) async fn ask<T: DeserializeOwned>(client: &mut Client, arguments: &[&str]) -> Result<T, Fate> {
+    let fate = client.attempt("", &words(&[&["WEIR", "STANDBY"], arguments].concat())).await;
+    let reply = if let Fate::Done(reply) = &fate { reply.bytes() } else { None };
+    reply.and_then(|reply| serde_json::from_slice(reply).ok()).ok_or(fate)
+}
+
+impl<'a> Operator<'a> {
+    pub(super) fn new(pair: &'a Pair) -> Self {
+        let mut both = pair.both(1, 0);
+        both.clients.iter_mut().for_each(|client| client.patience = TIMEOUT);
+        Self { pair, both, passwords: Default::default() }
     }
-    operator.wait_for_roles().await;
-}
 
-impl Operator<'_> {
+    /// Does what must precede the clients' first writes. Returns the episodes of the run.
+    pub(super) async fn prepare(&mut self) -> Result<Vec<Episode>, String> {
+        let episodes = Episode::draw(&mut self.both.rng, self.pair.regions[0].shards);
+        if episodes.contains(&Episode::SwapTwins) {
+            self.create_twins().await?;
+        }
+        tokens::create_jobs(&mut self.both.clients[0]).await;
+        for side in [0, 1] {
+            self.change_password(side).await?;
+        }
+        if self.pair.clocks.starts_ahead {
+            self.disrupt(Some(Disruption::ClocksCorrected)).await;
+            sleep(CLOCKS_KNOWN_WITHIN).await;
+            self.disrupt(None).await;
+        }
+        Ok(episodes)
+    }
+
+    pub(super) async fn run(&mut self, episodes: &[Episode]) -> Result<(), String> {
+        self.both.rest(800).await;
+        self.follow(1).await;
+        for episode in episodes {
+            self.both.rest(700).await;
+            let standby = self.wait_for_roles().await;
+            self.pair
+                .trace
+                .line("world", format_args!("operator: {episode:?}, cluster {standby} is the standby"));
+            self.play(*episode, standby).await?;
+        }
+        self.both.rest(700).await;
+        self.wait_for_roles().await;
+        Ok(())
+    }
+
+    /// Runs `WEIR STANDBY VERIFY` on either cluster until all slots have been compared.
+    pub(super) async fn verify(&mut self) {
+        self.pair.waiting_for.set("`standby verify` to finish");
+        let side = self.both.rng.random_range(0..2);
+        let mut found: StandbyVerification = self.insist(side, &["VERIFY"]).await;
+        let since_ms = found.since_ms.to_string();
+        while found.differences.is_empty() && found.slots_verified < u32::from(SLOT_COUNT) {
+            sleep(POLL * 2).await;
+            found = self.insist(side, &["VERIFY", &since_ms]).await;
+        }
+        self.pair.check(verification_finds_nothing::NAME, verification_finds_nothing::check(&found));
+        self.pair.recorder.count_events("verified keys", found.keys);
+    }
+
     /// Repeats a form of `WEIR STANDBY` until it succeeds.
-    async fn insist(&mut self, side: usize, arguments: &[&str]) -> Option<StandbyStatus> {
-        self.pair.trace.line("world", format_args!("operator: {} on cluster {side}", arguments[0]));
+    pub(super) async fn insist<T: DeserializeOwned>(&mut self, side: usize, arguments: &[&str]) -> T {
         loop {
-            if let Some(status) = self.ask(side, arguments).await {
-                return status;
+            match ask(&mut self.both.clients[side], arguments).await {
+                Ok(reply) => return reply,
+                Err(fate) => {
+                    self.pair.trace.line("c", format_args!("{} on cluster {side}: {fate:?}", arguments[0]))
+                }
             }
             sleep(POLL * 3).await;
         }
     }
 
-    async fn ask(&mut self, side: usize, arguments: &[&str]) -> Option<Option<StandbyStatus>> {
-        match self.both.clients[side].attempt("", &words(&[&["WEIR", "STANDBY"], arguments].concat())).await {
-            Fate::Done(reply) => serde_json::from_slice(reply.bytes()?).ok(),
-            fate => {
-                self.pair.trace.line("c", format_args!("{} on cluster {side}: {fate:?}", arguments[0]));
-                None
-            }
+    pub(super) async fn status(&mut self, side: usize) -> StandbyStatus {
+        self.insist(side, &["STATUS"]).await
+    }
+
+    pub(super) async fn wait_for_status(&mut self, side: usize, is_wanted: impl Fn(&StandbyStatus) -> bool) {
+        while !is_wanted(&self.status(side).await) {
+            sleep(POLL * 2).await;
         }
     }
 
-    async fn start(&mut self, side: usize) {
+    /// Waits until the standby reports every write that has been acknowledged so far.
+    pub(super) async fn wait_for_standby(&mut self, standby: usize) {
+        let (pair, now) = (self.pair, self.pair.now());
+        pair.waiting_for.set("the standby to catch up");
+        let is_recent = |ms| pair.simulated_time(1 - standby, ms) >= now;
+        self.wait_for_status(standby, |status| status.arrived_ms.is_some_and(is_recent)).await;
+    }
+
+    /// Repeats another command until it succeeds or fails for good.
+    pub(super) async fn execute(&mut self, side: usize, line: &str) -> Result<Value, String> {
+        let words = command(line);
+        let reply = self.both.clients[side].insist(words.get(1).map_or("", String::as_str), &words).await;
+        reply.map_err(|error| format!("{line} on cluster {side}: {error}"))
+    }
+
+    pub(super) async fn change_password(&mut self, side: usize) -> Result<(), String> {
+        self.passwords[side] = format!("password{}", self.pair.recorder.token());
+        let line =
+            format!("ACL SETUSER {} on resetpass >{} +weir ~*", LINK_USERS[side], self.passwords[side]);
+        self.execute(side, &line).await.map(drop)
+    }
+
+    /// Runs `standby start` on `side` with the current passwords. `confirms` answers all of its questions with yes.
+    pub(super) async fn start(&mut self, side: usize, confirms: bool) {
         self.pair.waiting_for.set("`standby start` to succeed");
-        let primary =
-            ClusterAccess { addresses: self.pair.nodes[1 - side][..1].to_vec(), ..ClusterAccess::default() };
-        let request = StandbyStart { primary, discard: true, ..StandbyStart::default() };
-        self.insist(side, &["START", &serde_json::to_string(&request).expect("plain data")]).await;
+        self.pair.trace.line("world", format_args!("operator: START on cluster {side}"));
+        let login = |side: usize| ClusterAccess {
+            user: Some(LINK_USERS[side].to_owned()),
+            password: Some(self.passwords[side].clone()),
+            ..ClusterAccess::default()
+        };
+        let request = StandbyStart {
+            primary: ClusterAccess {
+                addresses: self.pair.regions[1 - side].addresses()[..1].to_vec(),
+                ..login(1 - side)
+            },
+            standby: login(side),
+            discard: confirms,
+            accept_crossslot_errors: confirms,
+            ..StandbyStart::default()
+        };
+        let request = serde_json::to_string(&request).expect("plain data");
+        self.insist::<Option<StandbyStatus>>(side, &["START", &request]).await;
+    }
+
+    /// Makes `side` the standby, and waits for its first copy.
+    pub(super) async fn follow(&mut self, side: usize) {
+        self.start(side, true).await;
         self.pair.waiting_for.set("the first copy");
         // Before that, a shard of this cluster may still be writable.
-        while !self
-            .ask(side, &["STATUS"])
-            .await
-            .flatten()
-            .is_some_and(|status| status.settled && status.lag_ms.is_some())
-        {
-            sleep(POLL * 2).await;
-        }
+        self.wait_for_status(side, |status| status.settled && status.lag_ms.is_some()).await;
         self.pair.may_both_write.set(false);
     }
 
     /// Returns the standby, once there is one primary and one standby.
-    async fn wait_for_roles(&mut self) -> usize {
+    pub(super) async fn wait_for_roles(&mut self) -> usize {
         self.pair.waiting_for.set("a primary and a standby");
         loop {
             match self.pair.roles.get() {
@@ -93,57 +181,9 @@ impl Operator<'_> {
         }
     }
 
-    async fn switch_over(&mut self, standby: usize, aborts: bool) {
-        self.pair.waiting_for.set("`standby promote` to succeed");
-        self.insist(standby, &["PROMOTE"]).await;
-        if aborts {
-            self.both.rest(250).await;
-            let side = self.both.rng.random_range(0..2);
-            self.pair.trace.line("world", format_args!("operator: ABORT on cluster {side}"));
-            self.ask(side, &["ABORT"]).await;
-        }
-        sleep(POLL).await;
-        let is_aborted = self.wait_for_roles().await == standby;
-        self.pair.count(if is_aborted { "aborted switchovers" } else { "switchovers" });
-    }
-
-    /// Only starts it, so that the next step runs into the migrations.
-    async fn reshard(&mut self) {
-        let (side, shards) =
-            (self.both.rng.random_range(0..2), self.both.rng.random_range(1..=3u32).to_string());
-        self.pair.trace.line("world", format_args!("operator: {shards} shards on cluster {side}"));
-        let command = words(&["WEIR", "REBALANCE", "SHARDS", &shards, "ACCEPT-CROSSSLOT-ERRORS"]);
-        if let Fate::Done(_) = self.both.clients[side].attempt("", &command).await {
-            self.pair.count("reshardings");
-        }
-    }
-
-    async fn lose_primary(&mut self, standby: usize) {
-        let (pair, lost_side) = (self.pair, 1 - standby);
-        pair.outage.set(Some(lost_side));
-        self.both.rest(1500).await;
-        pair.may_both_write.set(true);
-        pair.waiting_for.set("`standby promote --force` to succeed");
-        let asked = pair.trace.precise_now();
-        let status = self.insist(standby, &["PROMOTE", "FORCE"]).await;
-        // If an earlier request has completed a switchover instead, nothing may be lost.
-        let moment_ms = status.and_then(|status| status.lost_after_ms);
-        let since_start = |ms: u64| {
-            Duration::from_millis(
-                ms.saturating_add_signed(-pair.skews_ms[lost_side]).saturating_sub(EPOCH_MS),
-            )
-        };
-        let moment = moment_ms.map_or(Duration::MAX, |ms| since_start(ms).saturating_sub(CLOCK_ERROR));
-        self.both.rest(700).await;
-        pair.outage.set(None);
-        pair.waiting_for.set("the old primary to be fenced");
-        while !matches!(pair.roles.get()[lost_side], Role::Replaced | Role::Standby) {
-            sleep(POLL).await;
-        }
-        self.start(lost_side).await;
-        let rejoined = pair.trace.precise_now();
-        pair.history.borrow_mut().takeover =
-            moment_ms.map(|_| Takeover { lost_side, asked, moment, rejoined });
-        pair.count("forced promotions");
+    /// Returns once the runner has ended the previous disruption and started this one.
+    pub(super) async fn disrupt(&mut self, disruption: Option<Disruption>) {
+        self.pair.disruption.set(disruption);
+        sleep(Duration::from_millis(5)).await;
     }
 }
