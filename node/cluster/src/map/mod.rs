@@ -45,7 +45,8 @@ const VERSION_DATA_MOVEMENT: u8 = 6;
 const VERSION_LEVEL_4: u8 = 7;
 /// Format level 7. Adds [`Pairing`], and is written only by a cluster that has been paired.
 const VERSION_PAIRING: u8 = 8;
-/// Format level 8. Adds [`Pairing::clock_start`], and is written only if the pairing needs that level.
+/// Format level 8. Adds [`Pairing::clock_start`] and the users that a primary's have displaced. It is written only if
+/// the map needs that level.
 const VERSION_PAIR_HISTORY: u8 = 9;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
@@ -323,12 +324,13 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
         let details: Vec<_> = map.nodes.iter().map(|node| &node.details).collect();
         let parts = (map, more, &*map.scripts, &*map.functions, &map.membership, details);
         let mut bytes = match map.level().has(Feature::DataMovement) {
+            true if map.pairing.has_history() || !map.users.displaced.is_empty() => {
+                let level_7 = (parts, &map.resharding, &map.archive, &map.shared_settings, &*map.pairing);
+                encode(VERSION_PAIR_HISTORY, &(level_7, map.pairing.clock_start, &map.users.displaced))
+            }
             true if map.pairing.version > 0 => {
                 let level_4 = (parts, &map.resharding, &map.archive, &map.shared_settings);
-                match map.pairing.has_history() {
-                    true => encode(VERSION_PAIR_HISTORY, &(level_4, &*map.pairing, map.pairing.clock_start)),
-                    false => encode(VERSION_PAIRING, &(level_4, &*map.pairing)),
-                }
+                encode(VERSION_PAIRING, &(level_4, &*map.pairing))
             }
             true if map.level().has(Feature::OneServer) => {
                 encode(VERSION_LEVEL_4, &(parts, &map.resharding, &map.archive, &map.shared_settings))
@@ -336,10 +338,6 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
             true => encode(VERSION_DATA_MOVEMENT, &(parts, &map.resharding, &map.archive)),
             false => encode(VERSION_MEMBERSHIP, &parts),
         };
-        // Format level 8. An optional last part, whatever the version.
-        if !map.users.displaced.is_empty() {
-            bytes.extend(&encode(VERSION, &map.users.displaced)[1..]);
-        }
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         return bytes;
     }
@@ -400,12 +398,10 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
     }
     if version >= VERSION_PAIR_HISTORY {
         Arc::make_mut(&mut map.pairing).clock_start = take(&mut rest)?;
+        Arc::make_mut(&mut map.users).displaced = take(&mut rest)?;
     }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
         return Err("cluster map is unreadable: trailing bytes".to_owned());
-    }
-    if map.level().has(Feature::Level8) && rest.len() > size_of::<u32>() {
-        Arc::make_mut(&mut map.users).displaced = take(&mut rest)?;
     }
     Ok(map)
 }
