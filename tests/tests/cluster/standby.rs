@@ -1,14 +1,18 @@
 //! Two clusters as a primary and its standby, driven by `weir standby`.
 
 mod access;
+mod contents;
 mod following;
+mod health;
 mod late;
 mod operators;
+mod resources;
 mod takeover;
+mod time;
 
 use serde_json::Value as Json;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -31,16 +35,25 @@ impl Pair {
     }
 
     async fn unpaired(arguments: &str) -> Pair {
-        let east = start(1, &format!("{PLAIN} --shards 2 {arguments}")).await;
-        Pair { east, west: start(1, &format!("{PLAIN} --shards 3 {arguments}")).await }
+        Pair::with_shards([2, 3], arguments).await
+    }
+
+    async fn with_shards(shards: [u32; 2], arguments: &str) -> Pair {
+        let [east, west] = shards.map(|shards| format!("{PLAIN} --shards {shards} {arguments}"));
+        Pair { east: start(1, &east).await, west: start(1, &west).await }
     }
 
     /// As [`Pair::start`], with a link that can be cut or held.
     async fn behind_a_link(arguments: &str) -> (Pair, Link) {
-        let (pair, mut link) = (Pair::unpaired(arguments).await, Link::default());
-        link.addresses = [link.listen(&pair.east, 0).await, link.listen(&pair.west, 1).await];
-        run_weir(&pair.west, 0, &link.start_command(0), 0).await;
-        (pair, link)
+        Pair::unpaired(arguments).await.link().await
+    }
+
+    async fn link(self) -> (Pair, Link) {
+        let mut link = Link::default();
+        link.set_cut(false);
+        link.addresses = [link.listen(&self.east, 0).await, link.listen(&self.west, 1).await];
+        run_weir(&self.west, 0, &link.start_command(0), 0).await;
+        (self, link)
     }
 }
 
@@ -48,7 +61,8 @@ impl Pair {
 #[derive(Default)]
 struct Link {
     addresses: [String; 2],
-    is_cut: Arc<AtomicBool>,
+    /// The link is cut once it has delivered this many bytes.
+    bytes_left: Arc<AtomicU64>,
     /// East is node 0, and west node 1.
     gates: Gates,
     proxies: JoinSet<()>,
@@ -58,9 +72,14 @@ impl Link {
     async fn listen(&mut self, cluster: &Cluster, side: usize) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, server) = (listener.local_addr().unwrap(), cluster.address(0).parse().unwrap());
-        let (is_cut, gates) = (self.is_cut.clone(), self.gates.clone());
-        let rule =
-            move |_| if is_cut.load(Relaxed) { Action::Close } else { Action::DeliverAt(Instant::now()) };
+        let (bytes_left, gates) = (self.bytes_left.clone(), self.gates.clone());
+        let rule = move |bytes: usize| {
+            let spend = |left: u64| Some(left.saturating_sub(bytes as u64));
+            match bytes_left.fetch_update(Relaxed, Relaxed, spend) {
+                Ok(0) => Action::Close,
+                _ => Action::DeliverAt(Instant::now()),
+            }
+        };
         let rules = move || [rule.clone(), rule.clone()];
         self.proxies.spawn(async move {
             proxy::serve_gated(&listener, server, 64, &gates, (1 - side, side), rules).await
@@ -69,7 +88,13 @@ impl Link {
     }
 
     fn set_cut(&self, is_cut: bool) {
-        self.is_cut.store(is_cut, Relaxed);
+        self.bytes_left.store(if is_cut { 0 } else { u64::MAX }, Relaxed);
+    }
+
+    /// Returns when the link has delivered `bytes`, and is cut.
+    async fn deliver_only(&self, bytes: u64) {
+        self.bytes_left.store(bytes, Relaxed);
+        wait_until("the link has delivered its bytes", async || self.bytes_left.load(Relaxed) == 0).await;
     }
 
     fn start_command(&self, primary: usize) -> String {
@@ -80,6 +105,13 @@ impl Link {
 
 async fn status(cluster: &Cluster) -> Json {
     serde_json::from_str(&cluster.weir(0, "standby status --json").await.unwrap().stdout).unwrap()
+}
+
+/// Waits until the standby reports a moment after this call. The primary must have the real time.
+async fn caught_up(standby: &Cluster) {
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let has_arrived = async || status(standby).await["arrived_ms"].as_u64().is_some_and(|ms| ms > now_ms);
+    wait_until("the standby has caught up", has_arrived).await;
 }
 
 async fn wait_for_role(cluster: &Cluster, role: &str) {

@@ -16,7 +16,20 @@ struct Pair {
     /// The open feed, the number of its next step, and the state that it has delivered.
     feed: Option<(u64, u64, Slice)>,
     weight_max: usize,
-    trusts_versions: bool,
+    proof: Proof,
+    /// Whether the shards are at format level 8.
+    has_history: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Proof {
+    Versions,
+    Contents,
+    Nothing,
+}
+
+fn standby_step(step: impl Into<StandbyStep>) -> Command {
+    Command::Transfer(Transfer::Standby(step.into()))
 }
 
 impl Pair {
@@ -24,7 +37,16 @@ impl Pair {
         let (mut primary, mut standby) = (Shard::new(), Shard::new());
         primary.run(Command::correct_rules());
         assert_eq!(standby.step(Transfer::Standby(StandbyStep::SetRole(FOLLOWING))), "OK");
-        Pair { primary, standby, feed: None, weight_max, trusts_versions: true }
+        Pair { primary, standby, feed: None, weight_max, proof: Proof::Versions, has_history: false }
+    }
+
+    fn at_level_8(weight_max: usize) -> Pair {
+        let mut pair = Pair { has_history: true, ..Pair::new(weight_max) };
+        for shard in [&mut pair.primary, &mut pair.standby] {
+            shard.run(Command::switch_rules(Rules::Level8));
+        }
+        assert_eq!(pair.primary.run(standby_step(HistoryStep::BeginEpoch { id: 7, term: 1 })), "OK");
+        pair
     }
 
     /// Continues from a snapshot, unless that would bring cold blocks back into memory.
@@ -46,13 +68,22 @@ impl Pair {
         let open = StandbyStep::Open { epoch: FOLLOWING.epoch, ranges: all.ranges().to_vec() };
         self.feed = Some((self.log(open).parse().unwrap(), 0, now));
         let (mut inventory, mut unequal) = (self.standby.machine.inventory(&all), self.primary.keys());
-        if self.trusts_versions {
-            inventory.skip(&unequal.skip_equal(&inventory.fingerprints()));
+        match self.proof {
+            Proof::Versions => inventory.skip(&unequal.skip_equal(&inventory.fingerprints())),
+            Proof::Contents => inventory.use_contents(),
+            Proof::Nothing => {}
         }
-        let changes = |page| {
-            Vec::from_iter(
-                unequal.changes_from(&page, self.trusts_versions, self.weight_max).map(Result::unwrap),
-            )
+        let (proof, weight_max) = (self.proof, self.weight_max);
+        let changes = |page| -> Vec<_> {
+            match proof {
+                Proof::Contents => {
+                    unequal.changes_by_contents(&page, weight_max).map(Result::unwrap).collect()
+                }
+                _ => unequal
+                    .changes_from(&page, proof == Proof::Versions, weight_max)
+                    .map(Result::unwrap)
+                    .collect(),
+            }
         };
         inventory.pages(self.weight_max).flat_map(changes).collect()
     }
@@ -60,7 +91,14 @@ impl Pair {
     fn apply(&mut self, fragments: Vec<Fragment>, ends_round: bool) {
         let (feed, next, _) = self.feed.as_mut().unwrap();
         let source = Arrival { version: self.primary.machine.last_version(), ..Arrival::default() };
-        let step = StandbyStep::Apply { feed: *feed, sequence: *next, fragments, source, ends_round };
+        let (mark, primary_ms, received_ms) =
+            (self.primary.machine.mark(), self.primary.now_ms, self.standby.now_ms);
+        let provenance = Provenance { mark, primary_ms, received_ms, ..Provenance::default() };
+        let end = ends_round.then(|| Box::new(RoundEnd { arrival: source, provenance }));
+        let step = match self.has_history {
+            true => StandbyStep::Stage { feed: *feed, sequence: *next, fragments, frees_disk: false, end },
+            false => StandbyStep::Apply { feed: *feed, sequence: *next, fragments, source, ends_round },
+        };
         *next += 1;
         for _ in 0..2 {
             assert_eq!(self.log(step.clone()), "OK");
@@ -74,14 +112,19 @@ impl Pair {
         chunks.into_iter().for_each(|chunk| self.apply(chunk, false));
         self.apply(Vec::new(), true);
         assert_eq!(contents(&self.standby.keys()), contents(&self.primary.keys()));
+        assert_eq!(self.standby.keys().digests(), self.primary.keys().digests());
         bytes
     }
 
-    /// Delivers some chunks of a round, and loses the feed. Each slot is then as it was, or as on the primary.
+    /// Delivers some chunks of a round, and loses the feed. At level 8 the standby is then as it was. Before, each slot
+    /// is as it was, or as on the primary.
     fn broken_round(&mut self, count: usize) {
         let before = self.standby.machine.clone();
         self.chunks().into_iter().take(count).for_each(|chunk| self.apply(chunk, false));
         self.feed = None;
+        if self.has_history {
+            return assert_eq!(contents(&self.standby.keys()), contents(&before.served()));
+        }
         let fragments = self.primary.keys().chunks(usize::MAX).flat_map(Result::unwrap).collect::<Vec<_>>();
         for slot in fragments.iter().map(|one| one.database().slot_of(&one.key)) {
             let slots = SlotSet::new(vec![SlotRange { first: slot, last: slot }]);
@@ -137,9 +180,10 @@ proptest! {
         steps in prop::collection::vec(any_step(any_command()), 1..250),
         later in prop::collection::vec(any_command(), 0..30),
         weight_max in 1..1000usize,
-        trusts_versions in any::<bool>(),
+        proof in prop::sample::select(&[Proof::Versions, Proof::Contents, Proof::Nothing]),
+        has_history in prop::bool::weighted(0.7),
     ) {
-        let mut pair = Pair { trusts_versions, ..Pair::new(weight_max) };
+        let mut pair = Pair { proof, ..if has_history { Pair::at_level_8(weight_max) } else { Pair::new(weight_max) } };
         pair.primary.run(Command::Configure(Settings { stream_node_max_entries: 3, stream_node_max_bytes: 0 }));
         play(&mut pair, steps);
         let Pair { mut primary, mut standby, .. } = pair;
@@ -160,7 +204,7 @@ proptest! {
 
     #[test]
     fn large_values_reach_a_standby_through_breaks(steps in prop::collection::vec(any_step(large_edit()), 1..60)) {
-        play(&mut Pair::new(40_000), steps);
+        play(&mut Pair { proof: Proof::Contents, ..Pair::at_level_8(40_000) }, steps);
     }
 }
 
@@ -246,17 +290,89 @@ fn a_new_role_ends_the_feed_and_discards_its_unfinished_round() {
 }
 
 #[test]
-fn a_staged_database_does_not_count_twice() {
-    let mut pair = Pair::new(1000);
+fn a_staged_database_counts_and_is_stored_only_for_its_changes() {
+    let mut pair = Pair::at_level_8(10_000);
     let write = |pair: &mut Pair, keys, value: &str| {
         let sets = (0..keys)
-            .map(|n| set(&format!("k{n}"), &value.repeat(100)).in_database(Database::new(1).unwrap()));
+            .map(|n| set(&format!("k{n}"), &value.repeat(1000)).in_database(Database::new(1).unwrap()));
         sets.for_each(|command| drop(pair.primary.run(command)));
+    };
+    let snapshot_bytes = |machine: &Machine| {
+        let (mut snapshot, mut bytes) = (machine.snapshot(), Vec::new());
+        while snapshot.next_chunk(usize::MAX, &mut bytes) {}
+        bytes.len()
     };
     write(&mut pair, 200, "a");
     pair.round();
-    let before = pair.standby.machine.stats().memory_bytes;
+    let before = pair.standby.machine.clone();
     write(&mut pair, 50, "b");
-    pair.broken_round(1);
-    assert_eq!(pair.standby.machine.stats().memory_bytes, before);
+    pair.broken_round(usize::MAX);
+    let machine = &pair.standby.machine;
+    assert_eq!(machine.stats().memory_bytes, before.stats().memory_bytes);
+    assert!((50_000..60_000).contains(&machine.superseded_bytes()), "{}", machine.superseded_bytes());
+    assert!((50_000..60_000).contains(&(snapshot_bytes(machine) - snapshot_bytes(&before))));
+    pair.round();
+    assert_eq!(pair.standby.machine.superseded_bytes(), 0);
+}
+
+#[test]
+fn a_clone_retains_only_what_has_changed_since() {
+    let mut shard = Shard::new();
+    (0..100).for_each(|n| drop(shard.run(set(&format!("k{n}"), &"a".repeat(1000)))));
+    shard.append("s", 1..10_000, &format!("f {:0100}", 0));
+    let old = shard.keys();
+    (0..10).for_each(|n| drop(shard.run(set(&format!("k{n}"), "b"))));
+    shard.run(xadd("s", "*", "f v"));
+    assert!(
+        (10_000..20_000).contains(&old.bytes_not_in(&shard.keys())),
+        "{}",
+        old.bytes_not_in(&shard.keys())
+    );
+    shard.run(xtrim("s", maxlen(1)));
+    assert!(old.bytes_not_in(&shard.keys()) > 1_000_000);
+}
+
+#[test]
+fn a_primary_knows_whether_it_descends_from_a_state_that_it_sent() {
+    let Pair { primary: mut shard, .. } = Pair::at_level_8(1);
+    let write = |shard: &mut Shard, count| {
+        shard.wait_ms(10);
+        (0..count).for_each(|_| drop(shard.run(set("k", "v"))));
+        shard.machine.mark()
+    };
+    let (early, copy) = (write(&mut shard, 1).unwrap(), shard.machine.clone());
+    let late = write(&mut shard, 1).unwrap();
+    let relations = |shard: &Shard| [early, late].map(|mark| shard.machine.relation_to(mark));
+    assert_eq!(relations(&shard), [Relation::Descendant; 2]);
+    let databases = [1, 2].map(|number| Database::new(number).unwrap());
+    shard.run(Command::SwapDatabases(databases[0], databases[1]));
+    assert_eq!(relations(&shard), [Relation::Rearranged; 2]);
+
+    // The copy gets a new leader, and then overtakes the lost state.
+    shard.machine = copy;
+    shard.run(standby_step(HistoryStep::EndEpoch { term: 2, end: shard.machine.point() }));
+    assert_eq!(write(&mut shard, 10), None);
+    assert_eq!(relations(&shard), [Relation::Descendant, Relation::RolledBack]);
+
+    let mut destination = Shard::new();
+    destination.run(Command::switch_rules(Rules::Level8));
+    destination.step(Transfer::Standby(shard.machine.history_of(SlotSet::all().ranges()).unwrap().into()));
+    assert_eq!(relations(&destination), [Relation::Descendant, Relation::RolledBack]);
+}
+
+#[test]
+fn a_standby_has_the_time_of_its_primary_and_hides_expired_keys_by_it() {
+    let mut pair = Pair::at_level_8(1000);
+    pair.standby.wait_ms(600_000);
+    pair.primary.run(set("lock", "v"));
+    pair.primary.run(pexpire("lock", 1000));
+    pair.round();
+    let standby = &mut pair.standby;
+    let read =
+        |standby: &mut Shard| standby.run(Command::Exec(vec![Op::Query(Query::Get { key: key("lock") })]));
+    standby.wait_ms(1000 - 1);
+    assert_eq!(read(standby), "[v]");
+    standby.wait_ms(1);
+    assert_eq!((read(standby), standby.machine.stats().keys), ("[nil]".to_owned(), 1));
+    assert_eq!(standby.machine.last_stamp_ms(), pair.primary.now_ms);
 }

@@ -56,7 +56,7 @@ async fn without_its_primary_a_standby_fires_nothing_and_reports_its_lag() {
         assert_has(&run_weir(cluster, 0, "standby status", 1).await.stdout, "cannot reach the other cluster");
         assert_has(&cluster.weir(0, "status").await.unwrap().stdout, "s behind");
     }
-    script(&mut standby, "XLEN s => 0\n GET {s}brief => v").await;
+    script(&mut standby, "XLEN s => 0\n GET {s}brief => nil\n DBSIZE => 2").await;
 
     link.set_cut(false);
     script_eventually(&mut standby, "XLEN s => 1\n GET {s}brief => nil").await;
@@ -151,5 +151,5 @@ async fn a_wrong_command_names_its_cause_and_changes_nothing() {
     let third = start(1, "").await;
     assert_has(&refusal(&third, &follow).await, "already has a standby");
     assert_has(&refusal(&third, &format!("standby start {}", west.url(0))).await, "not a primary");
-    assert_has(&refusal(east, &format!("standby start {}", west.url(0))).await, "is a primary");
+    assert_has(&refusal(east, &format!("standby start {}", third.url(0))).await, "is a primary");
 }

@@ -40,6 +40,8 @@ async fn a_pair_of_level_7_upgrades_standby_first_and_switches_over_between_leve
     script_eventually(&mut plain(&west, 0).await, "ZRANGEBYLEX both-old [b (c => [b]").await;
     check_replication(&east, &west, "finalized-standby", 0).await;
 
+    assert_has(&run_weir(&west, 0, "standby verify", 1).await.stderr, "level 8 on both clusters");
+
     // A release at level 7 can follow a primary at level 8.
     run_weir(&west, 0, "standby promote", 0).await;
     check_replication(&west, &east, "finalized-primary", 1).await;
@@ -48,6 +50,7 @@ async fn a_pair_of_level_7_upgrades_standby_first_and_switches_over_between_leve
     finalize_twice(&east).await?;
     script_eventually(&mut plain(&east, 0).await, "ZRANGEBYLEX both-old [b (c => [b]").await;
     check_replication(&west, &east, "both-finalized", 1).await;
+    run_weir(&east, 0, "standby verify", 0).await;
     run_weir(&east, 0, "standby promote", 0).await;
     check_replication(&east, &west, "switched-back", 1).await;
     Ok(())

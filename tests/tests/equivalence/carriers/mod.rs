@@ -121,13 +121,14 @@ async fn an_archive_carries_all_keys_in_its_log_and_in_a_base() -> Result<()> {
 async fn a_standby_carries_everything_in_its_first_copy_and_in_later_rounds() -> Result<()> {
     for follows_first in [false, true] {
         let (primary, standby) = (single_node(1).await, single_node(2).await);
-        let follow = format!("standby start {}", primary.url(0));
+        let follow = format!("standby start {} --accept-crossslot-errors", primary.url(0));
         let mut output = if follows_first { weir(&standby, &follow).await? } else { String::new() };
         let state = populate(&primary, 0).await;
         if !follows_first {
             save(&primary).await;
             output = weir(&standby, &follow).await?;
         }
+        weir(&standby, "standby verify").await?;
         weir(&standby, "standby promote").await?;
         let copy = State::capture(&standby, 0).await;
         let mut differences = state.compare_cluster(&copy, "a standby", &NOT_IN_BACKUPS, &output);

@@ -1,0 +1,93 @@
+//! Time continues across a switchover, whatever the clocks of the two clusters show.
+
+use super::*;
+use std::time::Duration;
+use weir_harness::connection::Connection;
+
+fn set_clock(cluster: &Cluster, offset_ms: i64) {
+    std::fs::write(cluster.log(0).with_extension("clock"), offset_ms.to_string()).unwrap();
+}
+
+async fn pair_with_clocks(offsets_ms: [i64; 2]) -> Pair {
+    let start = async |offset_ms| {
+        let mut cluster = prepare(1, &format!("{PLAIN} --shards 2"));
+        let file = cluster.log(0).with_extension("clock");
+        cluster.set_variable(0, "WEIR_TEST_CLOCK", &file.display().to_string());
+        set_clock(&cluster, offset_ms);
+        cluster.start_all().await.unwrap();
+        cluster
+    };
+    let (east, west) = tokio::join!(start(offsets_ms[0]), start(offsets_ms[1]));
+    run_weir(&west, 0, &format!("standby start {}", east.url(0)), 0).await;
+    Pair { east, west }
+}
+
+/// Checks that a lock of 100 s, which was taken within `taken`, has run down with real time, give or take the slew.
+async fn assert_runs(connection: &mut Connection, taken: (Instant, Instant)) {
+    let least = taken.1.elapsed().as_millis() as i64;
+    let spent = 100_000 - ask(connection, "PTTL lock").await.parse::<i64>().unwrap();
+    let most = taken.0.elapsed().as_millis() as i64;
+    // A standby's estimate of the primary's time is late by up to the duration of a round.
+    assert!((least / 2 - 2000..most * 12 / 10 + 100).contains(&spent), "{spent} ms of {least} to {most}");
+}
+
+#[tokio::test]
+async fn locks_and_timers_run_on_after_a_promotion_whichever_clock_is_ahead() {
+    let case = async |offsets_ms: [i64; 2], promote: &str| {
+        let Pair { mut east, mut west } = pair_with_clocks(offsets_ms).await;
+        // The primary's clock is corrected, but its cluster time cannot go back.
+        set_clock(&east, 0);
+        let (mut primary, before) = (plain(&east, 0).await, Instant::now());
+        script(&mut primary, "SET lock v PX 100000 => OK").await;
+        let (taken, old_id) = ((before, Instant::now()), ask(&mut primary, "XADD s * f v").await);
+        script_eventually(&mut plain(&west, 0).await, "XLEN s => 1\n EXISTS lock => 1").await;
+        assert_runs(&mut plain(&west, 0).await, taken).await;
+        if promote.ends_with("--force") {
+            east.kill(0).await.unwrap();
+        }
+        west.operate(0, promote).await.unwrap();
+        for _ in 0..2 {
+            let mut primary = plain(&west, 0).await;
+            assert!(ask(&mut primary, "XADD {s}2 * f v").await > old_id);
+            // Longer than the clock takes to confirm a step.
+            script(&mut primary, "SET brief v PX 1500 => OK\n XSCHEDULE ADD timer t REPLACE IN 100 f v => 1")
+                .await;
+            script_eventually(&mut primary, "XLEN timer => 1\n EXISTS brief => 0").await;
+            assert_runs(&mut primary, taken).await;
+            script(&mut primary, "DEL timer => 1").await;
+            west.kill(0).await.unwrap();
+            if promote.ends_with("--force") {
+                break;
+            }
+            west.start_node(0).await.unwrap();
+        }
+    };
+    tokio::join!(
+        case([600_000, 0], "standby promote"),
+        case([0, 600_000], "standby promote"),
+        case([0, -30_000], "standby promote --force"),
+        case([0, 600_000], "standby promote --force"),
+    );
+}
+
+#[tokio::test]
+async fn a_standby_without_its_primary_hides_what_has_expired_on_the_primary_s_clock() {
+    let Pair { mut east, west } = pair_with_clocks([0, -600_000]).await;
+    let (mut primary, mut standby) = (plain(&east, 0).await, plain(&west, 0).await);
+    script(&mut primary, "SET {k}1 v => OK\n HSET {k}2 brief 1 lasting 2 => 2").await;
+    caught_up(&west).await;
+    script(
+        &mut primary,
+        "MULTI => OK\n PEXPIRE {k}1 3000 => QUEUED\n HPEXPIRE {k}2 3000 FIELDS 1 brief => QUEUED",
+    )
+    .await;
+    script(&mut primary, "SET {k}3 marker => QUEUED\n EXEC => [1, [1], OK]").await;
+    script_eventually(&mut standby, "GET {k}3 => marker").await;
+    east.kill(0).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    script_eventually(&mut standby, "GET {k}1 => nil").await;
+    let hidden = "EXISTS {k}1 => 0\n TTL {k}1 => -2\n HKEYS {k}2 => [lasting]\n HLEN {k}2 => 1\n KEYS {k}1 => []\n \
+                  EVAL_RO return(redis.call('GET',KEYS[1])) 1 {k}1 => nil\n \
+                  MULTI => OK\n GET {k}1 => QUEUED\n HGET {k}2 brief => QUEUED\n EXEC => [nil, nil]";
+    script(&mut standby, hidden).await;
+}
