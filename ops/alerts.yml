@@ -69,6 +69,9 @@ groups:
       # The writes that would be lost with the primary's region.
       - record: weir:threshold:standby_lag_seconds
         expr: 10
+      # The time since the standby's contents were compared with the primary's.
+      - record: weir:threshold:standby_unverified_seconds
+        expr: 6 * 3600
       # The age of the newest `weir backup create`.
       - record: weir:threshold:backup_age_seconds
         expr: 26 * 3600
@@ -218,6 +221,28 @@ groups:
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind, which would be lost with the primary; see weir standby status"
           runbook_url: docs/runbooks.md#weirstandbybehind
+      - alert: WeirStandbyFailing
+        expr: max without (instance, pod, container, endpoint, node, host, zone) (weir_standby_failing) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Standby replication has an error, such as an outdated login; see weir standby status"
+          runbook_url: docs/runbooks.md#weirstandbyfailing
+      - alert: WeirStandbyDiffered
+        expr: increase(weir_standby_differences_total[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} found that the standby differed from its primary; run weir standby verify"
+          runbook_url: docs/runbooks.md#weirstandbydiffered
+      - alert: WeirStandbyUnverified
+        expr: |
+          min without (instance, pod, container, endpoint, node, host, zone) (weir_standby_unverified_seconds)
+            > scalar(weir:threshold:standby_unverified_seconds)
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby has not been compared with its primary for {{ $value | humanizeDuration }}; run weir standby verify"
+          runbook_url: docs/runbooks.md#weirstandbyunverified
       - alert: WeirStandbyRoleUnfinished
         expr: |
           max without (instance, pod, container, endpoint, node, host, zone)

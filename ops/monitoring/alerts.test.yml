@@ -745,3 +745,40 @@ tests:
             exp_annotations:
               summary: "The cluster is yielding, and so is neither a primary nor a standby; see weir standby status"
               runbook_url: docs/runbooks.md#weirstandbyroleunfinished
+
+  - interval: 1m
+    input_series:
+      - { series: 'weir_standby_failing{instance="n1"}', values: 0x9 1x90 }
+      - { series: 'weir_standby_differences_total{instance="n1"}', values: 0x9 3x90 }
+      - { series: 'weir_standby_unverified_seconds{instance="n1"}', values: 600x9 25200x90 }
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: WeirStandbyFailing
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: WeirStandbyFailing
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Standby replication has an error, such as an outdated login; see weir standby status"
+              runbook_url: docs/runbooks.md#weirstandbyfailing
+      - eval_time: 9m
+        alertname: WeirStandbyDiffered
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: WeirStandbyDiffered
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: n1 }
+            exp_annotations:
+              summary: "n1 found that the standby differed from its primary; run weir standby verify"
+              runbook_url: docs/runbooks.md#weirstandbydiffered
+      - eval_time: 69m
+        alertname: WeirStandbyUnverified
+        exp_alerts: []
+      - eval_time: 71m
+        alertname: WeirStandbyUnverified
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The standby has not been compared with its primary for 7h 0m 0s; run weir standby verify"
+              runbook_url: docs/runbooks.md#weirstandbyunverified
