@@ -238,19 +238,17 @@ impl Run<'_> {
     async fn pass_role_on(&self) -> Result<(), Failure> {
         let (source, ranges) = (self.source.machine(Machine::clone), &self.migration.ranges);
         let role = source.role();
-        if role.epoch == 0 {
-            return Ok(());
-        }
         let moving = |(range, arrival): &(_, _)| {
             let slots = SlotSet::new(vec![*range]).intersection(&SlotSet::new(ranges.clone()));
             Vec::from_iter(slots.ranges().iter().map(|range| (*range, *arrival)))
         };
-        let inherit =
-            StandbyStep::Inherit { role, arrivals: source.arrivals().iter().flat_map(moving).collect() };
+        let arrivals = source.arrivals().iter().flat_map(moving).collect();
+        // A primary that has always been writable has logged no role, but it has a history.
+        let inherit = (role.epoch > 0).then_some(StandbyStep::Inherit { role, arrivals });
         let history = source.history_of(ranges).map(StandbyStep::from);
         drop(source);
         // The history comes first: it is refused if the destination is not ready for the role.
-        for step in history.into_iter().chain([inherit]) {
+        for step in history.into_iter().chain(inherit) {
             let answer = self.link.submit(self.migration.to, vec![Transfer::Standby(step)]).await.pop();
             reply(self.migration.to, answer.ok_or("the destination did not reply")?)?;
         }
