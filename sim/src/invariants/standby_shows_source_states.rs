@@ -62,7 +62,13 @@ impl States {
         let earlier = if before.role.epoch == after.role.epoch { &before.arrivals[..] } else { &[] };
         let mut unchanged = kept.clone();
         for (slots, arrival) in new_rounds(earlier, &after.arrivals) {
-            self.check_round(primary, after, &slots.intersection(&kept), arrival)?;
+            // A late step of a migration can bring an older arrival, but no keys.
+            let is_older = earlier.iter().any(|(range, known)| {
+                known.as_of_ms > arrival.as_of_ms && slots.overlaps(&SlotSet::new(vec![*range]))
+            });
+            if !is_older || first_difference(before, after, &slots.intersection(&kept)).is_some() {
+                self.check_round(primary, after, &slots.intersection(&kept), arrival)?;
+            }
             unchanged = unchanged.without(&slots);
         }
         if before.role.mode != Mode::Writable
@@ -98,11 +104,11 @@ impl States {
     }
 }
 
-/// The slots for which `now` has a later round than `earlier`, by round.
+/// The slots for which `now` has another round than `earlier`, by round.
 fn new_rounds(earlier: &[(SlotRange, Arrival)], now: &[(SlotRange, Arrival)]) -> Vec<(SlotSet, Arrival)> {
     let mut rounds: Vec<(SlotSet, Arrival)> = Vec::new();
     for (range, arrival) in now {
-        let known = earlier.iter().filter(|(_, known)| known == arrival || known.as_of_ms > arrival.as_of_ms);
+        let known = earlier.iter().filter(|(_, known)| known == arrival);
         let slots =
             SlotSet::new(vec![*range]).without(&SlotSet::new(known.map(|(range, _)| *range).collect()));
         match rounds.iter_mut().find(|(_, other)| other == arrival) {

@@ -106,7 +106,7 @@ pub(crate) struct Stage {
     pub(crate) grid: Grid,
     /// `host:port` of every node, and its disk.
     pub(crate) nodes: Vec<(String, SimDisk)>,
-    /// The nodes that take writes, if `nodes` are two clusters.
+    /// If there are two clusters, the nodes of the one that takes writes.
     pub(crate) primary_name: Option<watch::Receiver<Vec<String>>>,
     pub(crate) keys: Vec<String>,
     /// Keys that are deleted and made again.

@@ -48,7 +48,7 @@ fn draw_stage(pair: &Pair, number: usize, rng: &mut StdRng) -> Stage {
         recorder: pair.recorder.clone(),
         trace: pair.trace.clone(),
         grid: pair.grid.clone(),
-        nodes: pair.regions.iter().flat_map(|region| region.nodes.clone()).collect(),
+        nodes: primary.nodes.clone(),
         primary_name: Some(pair.primary_name.subscribe()),
         keys: keys("s"),
         scratch: keys("x"),

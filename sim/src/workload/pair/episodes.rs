@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::sleep;
 use weir_admin::{MoveOptions, Operation, StandbyStatus};
 use weir_checker::reply::{Fate, is_passing};
@@ -110,22 +110,28 @@ impl Operator<'_> {
     async fn reshard(&mut self) {
         let shards = self.both.rng.random_range(1..=3u32).to_string();
         let command = words(&["WEIR", "REBALANCE", "SHARDS", &shards, "ACCEPT-CROSSSLOT-ERRORS"]);
-        self.start_migration(&command, "reshardings").await;
+        self.start_migration(&[command], "reshardings").await;
     }
 
     /// Moves the slot of some transactions or of the timers.
     async fn move_slot(&mut self) {
         let slot = key_slot(pick(&mut self.both.rng, &MARKERS).as_bytes()).0;
-        let command = move_command(slot, *pick(&mut self.both.rng, &[Some(0), Some(1), None]));
-        self.start_migration(&command, "slot moves").await;
+        let mut commands = [Some(0), Some(1), None].map(|to| move_command(slot, to));
+        commands.shuffle(&mut self.both.rng);
+        self.start_migration(&commands, "slot moves").await;
     }
 
-    /// Does not wait, so that the next episode runs into the migration.
-    async fn start_migration(&mut self, command: &[String], event: &str) {
+    /// Tries `commands` until one is accepted. Does not wait, so that the next episode runs into the migration.
+    async fn start_migration(&mut self, commands: &[Vec<String>], event: &str) {
         let side = self.both.rng.random_range(0..2);
-        self.pair.trace.line("world", format_args!("operator: {} on cluster {side}", command.join(" ")));
-        if let Fate::Done(_) = self.both.clients[side].attempt("", command).await {
-            self.pair.count(event);
+        for command in commands {
+            let fate = self.both.clients[side].attempt("", command).await;
+            self.pair
+                .trace
+                .line("world", format_args!("operator: {} on cluster {side}: {fate:?}", command.join(" ")));
+            if let Fate::Done(_) = fate {
+                return self.pair.count(event);
+            }
         }
     }
 

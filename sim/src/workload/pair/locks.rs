@@ -61,8 +61,10 @@ impl Holder {
     async fn read(&mut self, side: usize) {
         let forms = ["GET KEY", "PTTL KEY", "HGET KEYh f", "HPTTL KEYh FIELDS 1 f"];
         let (pair, line) = (&self.pair, pick(&mut self.both.rng, &forms).replace("KEY", &self.key));
-        // A standby may not have received it yet.
-        let must_have_it = side == self.side || pair.roles.get()[side] == Role::Primary;
+        // A standby may not have received it yet, and a primary may not know that it was replaced.
+        let has_taken_over =
+            pair.roles.get()[side] == Role::Primary && pair.roles.get()[1 - side] != Role::Primary;
+        let must_have_it = side == self.side || has_taken_over;
         let began = pair.now();
         let Ok(reply) = self.both.clients[side].insist(&self.key, &command(&line)).await else { return };
         let seen = match reply.items().first().unwrap_or(&reply) {
