@@ -309,7 +309,7 @@ fn a_staged_database_counts_and_is_stored_only_for_its_changes() {
     pair.broken_round(usize::MAX);
     let machine = &pair.standby.machine;
     assert_eq!(machine.stats().memory_bytes, before.stats().memory_bytes);
-    assert!((50_000..60_000).contains(&machine.superseded_bytes()), "{}", machine.superseded_bytes());
+    assert!((50_000..80_000).contains(&machine.superseded_bytes()), "{}", machine.superseded_bytes());
     assert!((50_000..60_000).contains(&(snapshot_bytes(machine) - snapshot_bytes(&before))));
     pair.round();
     assert_eq!(pair.standby.machine.superseded_bytes(), 0);

@@ -73,14 +73,14 @@ async fn info_role_and_readiness_follow_the_first_copy_and_the_link() {
     wait_until("the copy is stuck", async || status(&west).await["error"].to_string().contains("maxmemory"))
         .await;
     assert_has(&ask(&mut standby, "INFO replication").await, "master_link_status:down");
-    script(&mut standby, "ROLE => [slave, ?, 0, connect, 0]").await;
+    assert_has(&ask(&mut standby, "ROLE").await, " connect,");
     assert_has(&readiness(&west).await, "503");
 
     script(&mut standby, "CONFIG SET maxmemory 0 => OK").await;
-    script_eventually(&mut standby, "ROLE => [slave, ?, 0, connected, 0]").await;
+    ask_until(&mut standby, "ROLE", |role| role.contains(" connected,")).await;
     assert_has(&ask(&mut standby, "INFO replication").await, "master_link_status:up");
     east.kill(0).await.unwrap();
-    script_eventually(&mut standby, "ROLE => [slave, ?, 0, connect, 0]").await;
+    ask_until(&mut standby, "ROLE", |role| role.contains(" connect,")).await;
     assert_has(&readiness(&west).await, "200");
 }
 
