@@ -221,6 +221,7 @@ impl Session<'_, '_> {
         let page = pages.as_mut().and_then(|pages| in_place(|| pages.next()));
         let mut part = self.puller.next(page, audit).await?;
         let (received_ms, mut has_changes) = (self.feed.context.node.clock.now_ms(), false);
+        let round_trip = asked.at.elapsed();
         let origin = part.details.get().map(|details| details.origin);
         if let Some((theirs, ours)) = origin.and_then(|origin| origin.catalog).zip(asked.catalog)
             && !catalog::covers(theirs, ours)
@@ -245,7 +246,10 @@ impl Session<'_, '_> {
             }
         }
         let arrival = self.arrival(&part, origin, asked).await?;
-        let provenance = provenance(&part.source, origin, asked.wall_ms, received_ms);
+        let mut provenance = provenance(&part.source, origin, asked.wall_ms, received_ms);
+        provenance.received_ms = self.feed.shard.machine(|machine| {
+            read_by_ms(&provenance, round_trip, machine.provenance().iter().map(|(_, earlier)| earlier))
+        });
         self.log.append(&part, Some(RoundEnd { arrival, provenance })).await?;
         self.puller.succeed();
         let can_verify = self.log.has_history && provenance.mark.is_some();
@@ -281,4 +285,36 @@ fn provenance(source: &Arrival, origin: Option<Origin>, asked_ms: u64, received_
     let (mark, behind_ms) =
         (origin.and_then(|origin| origin.mark), source.moment_ms.saturating_sub(primary_ms));
     Provenance { mark, primary_ms, behind_ms, asked_ms, received_ms }
+}
+
+/// The time on this cluster's clock by which the primary had read its own for `round`.
+///
+/// A late reply would set the estimate of the primary's time back by its delay, and prolong every lock after a
+/// switchover. Earlier rounds bound that delay, because the primary's time runs at nine tenths of real time or faster.
+fn read_by_ms<'a>(
+    round: &Provenance,
+    round_trip: Duration,
+    earlier: impl Iterator<Item = &'a Provenance>,
+) -> u64 {
+    let bounds = earlier.filter_map(|earlier| {
+        Some(earlier.received_ms + (round.primary_ms.checked_sub(earlier.primary_ms)? * 10).div_ceil(9))
+    });
+    let asked_ms = round.received_ms.saturating_sub(round_trip.as_millis() as u64);
+    bounds.fold(round.received_ms, u64::min).max(asked_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_reply_does_not_set_the_time_of_the_primary_back() {
+        let round = |primary_ms, received_ms| Provenance { primary_ms, received_ms, ..Provenance::default() };
+        let (earlier, round_trip) = ([round(50_000, 1000)], Duration::from_secs(1));
+        let read_by = |round: Provenance| read_by_ms(&round, round_trip, earlier.iter());
+        assert_eq!(read_by(round(50_900, 2900)), 2000);
+        assert_eq!(read_by(round(50_900, 1900)), 1900, "the reply was quick");
+        assert_eq!(read_by(round(50_000, 9000)), 8000, "the primary's time has stalled");
+        assert_eq!(read_by(round(40_000, 2900)), 2900, "the primary's time has gone back");
+    }
 }
