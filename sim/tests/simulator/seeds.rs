@@ -212,6 +212,7 @@ mod system {
         expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "all_features", "--seeds", "2..3"]);
+        expect_status(0, &["meta", "--scenario", "standby", "--seeds", "11..12"]);
     }
 
     #[test]
@@ -229,8 +230,24 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn standby_bugs_are_detected() {
-        catches("two-primaries");
-        catches("half-transaction");
+        // The seed determines the episodes and the clocks, so each search starts at one that suits its bug.
+        for (bug, first_seed, invariant) in [
+            ("two-primaries", 1, "one_primary_at_a_time"),
+            ("half-transaction", 1, "standby_shows_"),
+            ("publish-by-section", 1, "standby_shows_source_states"),
+            ("trust-versions", 8, "standby_shows_source_states"),
+            ("follow-rollback", 4, "rollbacks_need_confirmation"),
+            ("lag-without-catalog", 4, "standby_has_functions_and_users"),
+            ("own-clock-after-promotion", 21, "locks_last_their_ttl"),
+            ("standby-shows-expired", 1, "locks_last_their_ttl"),
+        ] {
+            let is_caught = (first_seed..first_seed + 200).any(|seed| {
+                let output =
+                    crate::weir_sim(&["run", "standby", "--seed", &seed.to_string(), "--break", bug]);
+                String::from_utf8_lossy(&output.stdout).contains(&format!("violation: {invariant}"))
+            });
+            assert!(is_caught, "{bug} was not caught by {invariant}");
+        }
     }
 
     #[test]

@@ -205,8 +205,11 @@ impl Run {
         let world = &mut self.cluster.world;
         match undo {
             Undo::Start(node) => {
-                world.start(node);
-                self.pair.last_restart.set(world.now());
+                let side = usize::from(self.cluster.side(1).contains(&node));
+                if !self.cluster.side(side).any(|other| self.cluster.world.is_up(other)) {
+                    self.pair.last_restarts[side].set(self.cluster.world.now());
+                }
+                self.cluster.world.start(node);
             }
             Undo::Restart(node) => {
                 world.kill(node);

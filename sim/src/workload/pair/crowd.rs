@@ -9,16 +9,13 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::task::LocalSet;
 
 use super::Pair;
-use crate::{
-    scenarios::few_of_all_features,
-    workload::{Phase, Stage, Worker, keyed, keys_of_every_shard},
-};
+use crate::workload::{Crowd, Phase, Stage, Worker, keyed, keys_of_every_shard};
 
 /// Returns the stage of each crowd when the work is over.
-pub(super) async fn run(pair: Rc<Pair>) -> Vec<Stage> {
+pub(super) async fn run(pair: Rc<Pair>, draw_crowd: fn(&mut StdRng) -> Crowd) -> Vec<Stage> {
     let (mut rng, mut stages) = (StdRng::seed_from_u64(pair.seed ^ 35), Vec::new());
     while pair.is_working() {
-        let stage = draw_stage(&pair, stages.len(), &mut rng);
+        let stage = new_stage(&pair, stages.len(), draw_crowd(&mut rng), rng.random());
         stages.push(stage.clone());
         // Dropping the set also ends the tasks that the clients have spawned.
         let clients = LocalSet::new();
@@ -40,8 +37,8 @@ pub(super) async fn cancel_series(pair: &Pair, stages: Vec<Stage>) -> Result<(),
     Ok(())
 }
 
-fn draw_stage(pair: &Pair, number: usize, rng: &mut StdRng) -> Stage {
-    let (crowd, primary) = (few_of_all_features(rng), &pair.regions[1 - pair.standby()]);
+fn new_stage(pair: &Pair, number: usize, crowd: Crowd, seed: u64) -> Stage {
+    let primary = &pair.regions[1 - pair.standby()];
     let keys = |prefix: &str| keys_of_every_shard(&format!("{prefix}{number}-"), 2, 1);
     Stage {
         phase: Rc::new(Cell::new(Phase::Work)),
@@ -68,6 +65,6 @@ fn draw_stage(pair: &Pair, number: usize, rng: &mut StdRng) -> Stage {
         calls_max: None,
         repeat_plainly: false,
         cuts: Rc::default(),
-        seed: rng.random(),
+        seed,
     }
 }

@@ -1,6 +1,6 @@
 //! Sets keys and hash fields with a TTL, and reads each on both clusters until it must have expired.
 
-use std::{ops::Range, rc::Rc, time::Duration};
+use std::rc::Rc;
 
 use rand::Rng;
 use tokio::task::spawn_local;
@@ -8,7 +8,7 @@ use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;
 use weir_resp::Value;
 
-use super::{Both, Pair};
+use super::{Both, Clocks, Pair};
 use crate::{
     invariants::locks_last_their_ttl::{Lock, NAME, Seen, check},
     workload::command,
@@ -74,7 +74,8 @@ impl Holder {
         };
         let read = began..pair.now();
         pair.trace.line("c", format_args!("cluster {side}: {line} > {seen:?}"));
-        if (must_have_it || seen != Seen::Expired) && !self.is_exempt(&read) {
+        let is_judged = if seen == Seen::Expired { must_have_it } else { !self.may_have_stalled() };
+        if is_judged && !pair.history.borrow().is_broken_during(self.side, &(self.lock.set.start..read.end)) {
             pair.check(
                 NAME,
                 check(&self.lock, &read, seen).map_err(|text| format!("{line} on cluster {side}: {text}")),
@@ -83,11 +84,15 @@ impl Holder {
         }
     }
 
-    fn is_exempt(&self, read: &Range<Duration>) -> bool {
-        // On one cluster too, time that is ahead of the wall clocks resumes from its last timestamp after a restart.
-        let may_have_stalled =
-            self.pair.clocks.starts_ahead && self.pair.last_restart.get() > self.lock.set.start;
-        may_have_stalled
-            || self.pair.history.borrow().is_broken_during(self.side, &(self.lock.set.start..read.end))
+    /// Cluster time that is ahead of the wall clocks resumes from its last timestamp after a restart of all nodes, which
+    /// prolongs the lock. See `docs/guarantees.md`.
+    fn may_have_stalled(&self) -> bool {
+        let (Clocks { skews_ms, starts_ahead }, takeover) =
+            (self.pair.clocks, self.pair.history.borrow().takeover);
+        [0, 1].into_iter().any(|side| {
+            let was_forced = takeover.is_some_and(|takeover| takeover.lost_side != side);
+            let may_be_ahead = starts_ahead || was_forced || skews_ms[side] < skews_ms[1 - side];
+            may_be_ahead && self.pair.last_restarts[side].get() > self.lock.set.start
+        })
     }
 }

@@ -27,7 +27,7 @@ use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;
 
 use self::operator::Operator;
-use super::{Violation, client::Client, recorder::Recorder};
+use super::{Crowd, Violation, client::Client, recorder::Recorder};
 use crate::{
     invariants::pair::History,
     world::{clock::EPOCH_MS, disk::SimDisk, net::Grid, trace::Trace},
@@ -45,8 +45,8 @@ pub(crate) struct Pair {
     pub(crate) roles: Cell<[Role; 2]>,
     /// What the runner has to do to the clusters, for as long as it is set.
     pub(crate) disruption: Cell<Option<Disruption>>,
-    /// When a node was last started again.
-    pub(crate) last_restart: Cell<Duration>,
+    /// When each cluster was last started after all its nodes were down.
+    pub(crate) last_restarts: [Cell<Duration>; 2],
     /// Whether both clusters may take writes: before they are paired, and during a forced promotion.
     pub(crate) may_both_write: Cell<bool>,
     pub(crate) progress: Cell<Progress>,
@@ -128,7 +128,7 @@ impl Pair {
             history: RefCell::default(),
             roles: Cell::default(),
             disruption: Cell::default(),
-            last_restart: Cell::default(),
+            last_restarts: Default::default(),
             may_both_write: Cell::new(true),
             progress: Cell::new(Progress::Forming),
             waiting_for: Cell::new("the clusters to form"),
@@ -145,13 +145,13 @@ impl Pair {
         })
     }
 
-    pub(crate) async fn run(self: Rc<Self>) -> turmoil::Result {
+    pub(crate) async fn run(self: Rc<Self>, draw_crowd: fn(&mut StdRng) -> Crowd) -> turmoil::Result {
         let mut operator = Operator::new(&self);
         let episodes = operator.prepare().await?;
         self.progress.set(Progress::Working);
         let mut writers = self.start_token_clients();
         writers.push(spawn_local(churn::run(self.clone())));
-        let crowd = spawn_local(crowd::run(self.clone()));
+        let crowd = spawn_local(crowd::run(self.clone(), draw_crowd));
         let worker = spawn_local(self.clone().work());
         spawn_local(catalog::define(self.clone()));
         spawn_local(catalog::poll_status(self.clone()));
