@@ -237,7 +237,7 @@ impl Operator<'_> {
         self.disrupt(Some(Disruption::Calm)).await;
         self.watch_rollback(standby).await?;
         self.disrupt(None).await;
-        self.start(standby, true).await;
+        self.follow(standby).await;
         pair.waiting_for.set("the standby to follow the older primary");
         self.wait_for_status(standby, |status| !status.primary_rolled_back && status.error.is_none()).await;
         self.end_loss();
