@@ -28,7 +28,7 @@ pub struct Context {
     pub shards: Shards,
     /// The group of the cluster map.
     pub meta: Group,
-    /// The clock of batch timestamps.
+    /// The clock of batch timestamps. All times in the archive are its log times.
     pub clock: Arc<StampClock>,
     /// The users.
     pub users: Arc<Directory>,

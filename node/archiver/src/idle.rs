@@ -96,7 +96,7 @@ impl Idle {
     /// The ends of the paused shards, advanced to the present.
     pub(crate) async fn ends(&self, context: &Context, board: &Board) -> Vec<(Timeline, SegmentId)> {
         // Read before leadership is confirmed, as for a segment.
-        let until_ms = context.clock.now_ms().saturating_sub(1);
+        let until_ms = context.clock.log_now_ms().saturating_sub(1);
         self.observe(context, board);
         let confirm = |Paused { timeline, end, changes, .. }| async move {
             let shard = context.shards.get(ShardId(timeline.shard))?;
@@ -122,6 +122,6 @@ impl Idle {
 
 pub(crate) fn lag(context: &Context, board: &Board, shard: ShardId) -> Duration {
     Duration::from_millis(
-        context.clock.now_ms().saturating_sub(board.get(Some(shard)).archived_ms.unwrap_or(0)),
+        context.clock.log_now_ms().saturating_sub(board.get(Some(shard)).archived_ms.unwrap_or(0)),
     )
 }

@@ -28,7 +28,7 @@ impl Uploaded {
 
     /// Uploads what has changed.
     pub(crate) async fn update(&mut self, context: &Context, writer: &Writer) -> Result<(), Error> {
-        let (map, now_ms) = (context.topology.map(), context.clock.now_ms());
+        let (map, now_ms) = (context.topology.map(), context.clock.log_now_ms());
         let current = Uploaded::of(&map);
         if self.catalog != current.catalog {
             writer.put_catalog(now_ms, &catalog(&map, context.users.required())).await?;

@@ -95,7 +95,8 @@ impl Archiver {
 
     /// `None` if the cluster has no archive.
     pub fn status(&self) -> Option<ArchiveStatus> {
-        let (run, map, now_ms) = (self.current()?, self.context.topology.map(), self.context.clock.now_ms());
+        let (run, map, now_ms) =
+            (self.current()?, self.context.topology.map(), self.context.clock.log_now_ms());
         let shard = |id: ShardId| {
             let Progress { index, archived_ms, base_ms, log_error, base_error, .. } = run.board.get(Some(id));
             let waited = run.seen.lock().get(&id).map_or(Duration::ZERO, Instant::elapsed);
@@ -150,7 +151,7 @@ impl Archiver {
                 .await?;
             Ok(Archive {
                 url,
-                started_ms: self.context.clock.now_ms(),
+                started_ms: self.context.clock.log_now_ms(),
                 base_interval_ms: base_interval_ms.unwrap_or(DEFAULT_BASE_INTERVAL_MS),
                 first_added: self.context.topology.map().next_shard(),
                 released: BTreeMap::new(),

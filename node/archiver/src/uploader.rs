@@ -201,7 +201,7 @@ impl Uploader<'_> {
             let vacant = is_retired(&map, id)
                 && self.shard.machine(|m| m.owned_slots().is_empty() && !m.is_migrating());
             // Read before leadership is confirmed, so a deposed leader cannot claim a time that it has no entries for.
-            let until_ms = self.context.clock.now_ms().saturating_sub(1);
+            let until_ms = self.context.clock.log_now_ms().saturating_sub(1);
             let committed = self.committed().await?;
             loop {
                 let (mut segment, bytes) = self.read_segment(session.timeline, end, committed).await?;
@@ -302,7 +302,7 @@ impl Uploader<'_> {
         let interval_ms =
             self.context.topology.map().archive.as_ref().map_or(u64::MAX, |now| now.base_interval_ms);
         base.at_ms < self.archive.started_ms
-            || self.context.clock.now_ms().saturating_sub(base.at_ms) >= interval_ms
+            || self.context.clock.log_now_ms().saturating_sub(base.at_ms) >= interval_ms
             || log_bytes >= BASE_LOG_BYTES && log_bytes / 2 >= self.shard.machine(|m| m.stats().data_bytes())
     }
 
@@ -310,7 +310,7 @@ impl Uploader<'_> {
         let _permit = self.base_permit.acquire().await;
         let Some(state) = self.shard.clone_state() else { return Ok(()) };
         let base =
-            BaseId { index: state.index(), at_ms: self.context.clock.now_ms().max(state.last_stamp_ms()) };
+            BaseId { index: state.index(), at_ms: self.context.clock.log_now_ms().max(state.last_log_ms()) };
         let log_bytes = session.base.lock().1;
         session.writer.put_base(session.timeline, base, state.snapshot()).await?;
         let mut shared = session.base.lock();

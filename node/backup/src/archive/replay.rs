@@ -9,7 +9,7 @@ use crate::object::Kind;
 use crate::{Error, Fault, Store, parts, time};
 use futures_util::{StreamExt, stream};
 use weir_stream::transfer::{Fragment, Slice, SlotSet};
-use weir_stream::{Batch, Machine};
+use weir_stream::{Batch, Command, Machine};
 
 /// The weight of the chunks that a restore point yields.
 const CHUNK_WEIGHT: usize = 512 << 10;
@@ -174,11 +174,15 @@ impl RestorePoint {
 
 /// Returns `false` at the first command that is later than `at_ms`, without applying it.
 fn apply_until(machine: &mut Machine, batch: &Batch, at_ms: u64) -> bool {
-    if batch.stamp.now_ms > at_ms {
+    // The batch that starts the clock has a timestamp from after that start.
+    let start = batch.commands.iter().find_map(Command::clock_start).unwrap_or_else(|| machine.clock_start());
+    if start.log_time_ms(batch.stamp.now_ms) > at_ms {
         return false;
     }
     for command in &batch.commands {
-        if command.stamp_floor_ms() > at_ms {
+        // A standby's shards hand over the primary's time, which is unrelated to their logs.
+        let floor_ms = command.stamp_floor_ms();
+        if floor_ms > 0 && !machine.has_primary_time() && start.log_time_ms(floor_ms) > at_ms {
             return false;
         }
         machine.apply(batch.stamp, command, false);

@@ -58,6 +58,7 @@ struct State {
     value_us: i64,
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
+    start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
     /// From and to which time it last stepped forward, in milliseconds.
@@ -127,6 +128,7 @@ impl StampClock {
             at: clock.mono(),
             value_us: micros_of(clock.wall_ms()),
             settled: false,
+            start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
             stepped: Vec::new(),
@@ -228,13 +230,18 @@ impl StampClock {
     }
 
     /// Continues the time of the cluster that this one has taken over from, unless the clock has had this start or a
-    /// later one. Only this sets the clock back.
+    /// later one. Only this sets the clock back. Of the same start, it takes only a correction of the wall time.
     pub fn start_at(&self, start: ClockStart) {
-        if start.epoch <= self.start_epoch() {
+        if start.epoch < self.start_epoch().max(1) {
             return;
         }
         let mut state = self.state.lock();
-        if self.start_epoch.fetch_max(start.epoch, Ordering::AcqRel) < start.epoch {
+        if start.epoch == state.start.epoch && start.wall_ms < state.start.wall_ms {
+            let correction_us =
+                micros_of(std::mem::replace(&mut state.start.wall_ms, start.wall_ms) - start.wall_ms);
+            state.held_back = state.held_back.and_then(|held| held.corrected(correction_us));
+        } else if self.start_epoch.fetch_max(start.epoch, Ordering::AcqRel) < start.epoch {
+            state.start = start;
             (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
             let wall_us = self.target_us(&state, self.own_us(), state.at);
             state.value_us =
@@ -242,6 +249,29 @@ impl StampClock {
             state.stepped.clear();
             state.steps.forget();
             self.floor_ms.store(start.time_ms, Ordering::Relaxed);
+        }
+    }
+
+    /// How far all known wall clocks have been set back since the last start, as far as that matters. `None` unless the
+    /// clock is still closing a gap to them.
+    pub fn correction_ms(&self) -> Option<u64> {
+        let (now_us, own_us) = (micros_of(self.now_ms()), self.own_us());
+        let state = self.state.lock();
+        let expected_us = state.held_back.map(|held| held.gap_at(now_us)).filter(|gap_us| *gap_us > 0)?;
+        let latest_us =
+            state.heard.values().map(|heard| heard.offset_us).fold(own_us, i64::max) + self.mono_us();
+        let correction_us = if self.is_known() { expected_us - (latest_us - now_us).max(0) } else { 0 };
+        Some((correction_us.max(0) / 1000).unsigned_abs())
+    }
+
+    /// [`StampClock::now_ms`] as a [log time](ClockStart::log_time_ms), which a promotion does not set back.
+    pub fn log_now_ms(&self) -> u64 {
+        loop {
+            let (epoch, now_ms) = (self.start_epoch(), self.now_ms());
+            let start = self.state.lock().start;
+            if start.epoch == epoch {
+                return start.log_time_ms(now_ms);
+            }
         }
     }
 
@@ -577,13 +607,18 @@ mod tests {
             let hands = Hands::at(NOW_MS);
             let clock = StampClock::new(hands.clone(), 500, 0);
             clock.saw(clock.stamp_ms());
-            let start =
-                ClockStart { epoch: 2, time_ms: NOW_MS.saturating_add_signed(offset_ms), wall_ms: NOW_MS };
+            let start = ClockStart {
+                epoch: 2,
+                time_ms: NOW_MS.saturating_add_signed(offset_ms),
+                wall_ms: NOW_MS,
+                log_ms: NOW_MS,
+            };
             clock.start_at(start);
             clock.saw_since(0, NOW_MS + HOUR_MS);
             assert_eq!(clock.stamp_ms(), start.time_ms);
             assert_eq!(run(&clock, &hands, &[0], 0, 60), after_a_minute_ms);
             assert_eq!(clock.steps_between(0, u64::MAX), []);
+            assert_eq!(clock.log_now_ms(), clock.now_ms().max(NOW_MS + 60_000));
 
             let restarted = StampClock::new(hands.clone(), 500, 0);
             restarted.start_at(start);
@@ -594,11 +629,32 @@ mod tests {
     }
 
     #[test]
+    fn a_correction_of_the_wall_clocks_ends_the_offset_of_a_promotion_across_restarts() {
+        let hands = Hands::at(NOW_MS + HOUR_MS);
+        let (clock, restarted) =
+            (StampClock::new(hands.clone(), 500, 0), StampClock::new(hands.clone(), 500, 0));
+        let mut start = ClockStart { epoch: 1, time_ms: NOW_MS, wall_ms: NOW_MS + HOUR_MS, log_ms: 0 };
+        clock.start_at(start);
+        clock.stamp_ms();
+        assert_eq!(clock.correction_ms(), Some(0));
+        run(&clock, &hands, &[0], 0, 60);
+        restarted.start_at(start);
+        start.wall_ms -= clock.correction_ms().unwrap();
+        restarted.start_at(start);
+        assert_eq!(restarted.stamp_ms(), NOW_MS + 60_000);
+    }
+
+    #[test]
     fn a_clock_that_is_held_back_follows_corrections_and_further_steps_of_the_wall_clocks() {
         for (wall_ms, expected_ms) in [(0, 0), (2 * HOUR_MS, HOUR_MS as i64 + 1000)] {
             let hands = Hands::at(NOW_MS + HOUR_MS);
             let clock = StampClock::new(hands.clone(), 500, 0);
-            clock.start_at(ClockStart { epoch: 2, time_ms: NOW_MS, wall_ms: NOW_MS + HOUR_MS });
+            clock.start_at(ClockStart {
+                epoch: 2,
+                time_ms: NOW_MS,
+                wall_ms: NOW_MS + HOUR_MS,
+                log_ms: NOW_MS,
+            });
             clock.stamp_ms();
             let ahead_ms = run(&clock, &hands, &[wall_ms], 0, 10);
             assert!((ahead_ms - expected_ms).abs() < 10, "{ahead_ms}");

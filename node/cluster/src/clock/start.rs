@@ -30,6 +30,12 @@ impl HeldBack {
         HeldBack { time_us: self.time_us + step_us, wall_us: self.wall_us + step_us }
     }
 
+    /// After the wall clocks were set back.
+    pub(super) fn corrected(self, correction_us: i64) -> Option<HeldBack> {
+        Some(HeldBack { wall_us: self.wall_us - correction_us, ..self })
+            .filter(|held| held.time_us < held.wall_us)
+    }
+
     /// How far the wall clocks may still be ahead at cluster time `time_us`.
     pub(super) fn gap_at(self, time_us: i64) -> i64 {
         let closed_us = (time_us - self.time_us).max(0) / (SLEW_DIVISOR + 1);

@@ -26,6 +26,11 @@ impl Checkpoint {
         self.current.machine.last_stamp_ms()
     }
 
+    /// See [`Machine::last_log_ms`](weir_stream::Machine::last_log_ms).
+    pub fn last_log_ms(&self) -> u64 {
+        self.current.machine.last_log_ms()
+    }
+
     /// Waits for the next marker and moves there. Returns `false` if a newer checkpoint of the replica exists.
     pub async fn advance(&mut self) -> bool {
         let Some(next) = self.markers.recv().await else { return false };

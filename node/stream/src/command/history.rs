@@ -96,10 +96,21 @@ pub struct Check {
 /// Where the time of a promoted cluster starts, so that it continues the time of the old primary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStart {
-    /// The epoch of the role that the cluster took. It is 0 if the cluster was never promoted.
+    /// Counts the cluster's promotions.
     pub epoch: u64,
     /// The cluster time at the promotion.
     pub time_ms: u64,
-    /// The cluster's wall time at that moment.
+    /// The cluster's wall time at that moment. It is lowered if the wall clocks are set back later.
     pub wall_ms: u64,
+    /// The [log time](ClockStart::log_time_ms) just before the promotion.
+    pub log_ms: u64,
+}
+
+impl ClockStart {
+    /// A time that orders all of a shard's log, for a timestamp that was given since this start. If cluster time went
+    /// back at the start, it goes on from where it was before, until cluster time has slewed up to it. Archives use it.
+    pub fn log_time_ms(&self, stamp_ms: u64) -> u64 {
+        let elapsed_ms = stamp_ms.saturating_sub(self.time_ms);
+        stamp_ms.max(self.log_ms + elapsed_ms - elapsed_ms / 11)
+    }
 }

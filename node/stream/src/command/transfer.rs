@@ -2,6 +2,7 @@
 
 use super::format::newest;
 use super::fragment::Fragment;
+use super::history::{ClockStart, HistoryStep};
 use super::{Command, Format, Rules, StandbyStep};
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
@@ -127,6 +128,12 @@ impl Transfer {
 }
 
 impl Command {
+    /// The start of the clock that this command logs, if any.
+    pub fn clock_start(&self) -> Option<ClockStart> {
+        let Command::Transfer(Transfer::Standby(StandbyStep::History(step))) = self else { return None };
+        if let HistoryStep::StartClock(start) = **step { Some(start) } else { None }
+    }
+
     /// The time to which this command raises the shard's clock, whatever the timestamp of its batch.
     ///
     /// A handover carries each shard's time to the other, so that its steps are in order at any point in time.

@@ -111,6 +111,11 @@ impl Machine {
         self.provenance().iter().map(|(_, round)| round.received_ms).max().unwrap_or(self.last_stamp_ms)
     }
 
+    /// The [log time](ClockStart::log_time_ms) that this state is known to have reached.
+    pub fn last_log_ms(&self) -> u64 {
+        self.clock_start().log_time_ms(self.clock_floor_ms())
+    }
+
     /// Records a round that has just been published.
     pub(super) fn record_round(&mut self, slots: &SlotSet, round: Provenance) {
         self.set_provenance(slots, slots.ranges().iter().map(|range| (*range, round)).collect());
