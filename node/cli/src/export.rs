@@ -39,7 +39,8 @@ Versions:
 The file is one consistent snapshot of all databases. The output lists what the version cannot carry.";
 
 const UNREPLICATED: &str = "The file has the keys that were written or swapped after the new primary got them. It does not \
-                            show deletions: `weir backup create` saves the whole state for a comparison.";
+                            show deletions, and may lack keys if this cluster was started from an older copy of its data. \
+                            `weir backup create` saves its whole state.";
 
 /// The most names that are shown for the users.
 const NAMES_MAX: usize = 20;

@@ -55,14 +55,20 @@ pub(super) async fn keys(node: &Arc<Node>, pattern: &[u8], scope: &Scope) -> Rep
 /// The first key behind a place drawn at random, or the first of all.
 pub(super) async fn random_key(node: &Arc<Node>, scope: &Scope) -> Reply {
     let drawn = (node.env.rng.u64() >> 2).max(1);
-    for cursor in [drawn, 0] {
-        match stretch(node, cursor, 1, scope).await {
-            Err(refused) => return refused,
-            Ok(stretch) => {
-                if let Some((key, _)) = stretch.keys.into_iter().next() {
-                    return Reply::Bulk(key);
-                }
+    for mut cursor in [drawn, 0] {
+        // A stretch is empty if its keys have expired, and on a standby all may stay for long.
+        let mut count = 1;
+        loop {
+            let stretch = match stretch(node, cursor, count, scope).await {
+                Ok(stretch) => stretch,
+                Err(refused) => return refused,
+            };
+            if let Some((key, _)) = stretch.keys.into_iter().next() {
+                return Reply::Bulk(key);
+            } else if stretch.next == 0 {
+                break;
             }
+            (cursor, count) = (stretch.next, COUNT_MAX.min(count * 4));
         }
     }
     Reply::NilBulk

@@ -3,12 +3,15 @@
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::doctor::report::{Case, Report};
 
-const KNOWN: [(&str, Severity, &str); 19] = [
+const KNOWN: [(&str, Severity, &str); 27] = [
     ("no-quorum", Critical, "A Raft group has lost its majority"),
     ("no-leader", Critical, "A Raft group has no leader"),
     ("checksum-mismatch", Critical, "Replicas hold different data"),
     ("disk-full", Critical, "A node refuses writes for lack of disk space"),
     ("no-peer-credential", Critical, "Any machine can join the cluster"),
+    ("standby-replaced", Critical, "The other cluster has taken over by force"),
+    ("standby-ahead", Critical, "The primary has lost writes that its standby has"),
+    ("standby-switchover", Critical, "A switchover is unfinished"),
     ("node-down", Warning, "A node does not reply"),
     ("stale-map", Warning, "The reporting node has missed a membership change"),
     ("damaged-blocks", Warning, "A node has a damaged block file"),
@@ -20,6 +23,11 @@ const KNOWN: [(&str, Severity, &str); 19] = [
     ("not-finalized", Warning, "An upgrade is unfinished"),
     ("archive-failing", Warning, "The archive cannot be written"),
     ("archive-behind", Warning, "The archive is behind"),
+    ("standby-joining", Warning, "The cluster is read-only, but not yet a standby"),
+    ("standby-missing", Warning, "The primary has no standby"),
+    ("standby-failing", Warning, "Standby replication has an error"),
+    ("standby-behind", Warning, "The standby is behind"),
+    ("standby-mismatch", Warning, "The two clusters of the pair differ in clocks or settings"),
     ("idle-node", Note, "A node holds no replicas"),
     ("drained-node", Note, "A node is drained"),
     ("empty-shard", Note, "A shard has no slots"),
@@ -39,6 +47,7 @@ pub(super) fn add(warning: &weir_admin::Warning, report: &mut Report) {
         "checksum-mismatch" => {
             (message, "run `weir verify`, and follow \"Checksum alarm\" in docs/failures.md")
         }
+        "standby-ahead" => (message, "follow \"The primary has lost writes\" in docs/standby.md"),
         // The other known messages end with the next step.
         _ => known.and_then(|_| message.rsplit_once(": ")).unwrap_or((message, "see `weir status`")),
     };

@@ -146,7 +146,10 @@ async fn without_keys(
     bytes: usize,
     until: Instant,
 ) -> Done {
-    let (scripts, running, now_ms) = (node.scripts.clone(), job.clone(), node.stamp_clock.now_ms());
+    // On a standby, the shards have the primary's time.
+    let shard = node.topology.map().pairing.is_secondary().then(|| node.shards.all().pop()).flatten();
+    let now_ms = shard.map_or_else(|| node.stamp_clock.now_ms(), |shard| shard.now_ms());
+    let (scripts, running) = (node.scripts.clone(), job.clone());
     let steps_max = steps_max(node.settings.busy_reply_threshold.size());
     let run = move || {
         let progress = Progress::up_to(steps_max);
