@@ -206,9 +206,7 @@ impl Run {
         match undo {
             Undo::Start(node) => {
                 let side = usize::from(self.cluster.side(1).contains(&node));
-                if !self.cluster.side(side).any(|other| self.cluster.world.is_up(other)) {
-                    self.pair.last_restarts[side].set(self.cluster.world.now());
-                }
+                self.pair.last_restarts[side].set(self.cluster.world.now());
                 self.cluster.world.start(node);
             }
             Undo::Restart(node) => {

@@ -74,7 +74,8 @@ impl Holder {
         };
         let read = began..pair.now();
         pair.trace.line("c", format_args!("cluster {side}: {line} > {seen:?}"));
-        let is_judged = if seen == Seen::Expired { must_have_it } else { !self.may_have_stalled() };
+        let may_be_late = !must_have_it && began < pair.first_round_until.get() || self.may_have_stalled();
+        let is_judged = if seen == Seen::Expired { must_have_it } else { !may_be_late };
         if is_judged && !pair.history.borrow().is_broken_during(self.side, &(self.lock.set.start..read.end)) {
             pair.check(
                 NAME,
@@ -84,7 +85,7 @@ impl Holder {
         }
     }
 
-    /// Cluster time that is ahead of the wall clocks resumes from its last timestamp after a restart of all nodes, which
+    /// Cluster time that is ahead of the wall clocks resumes from its last timestamp if a restarted node leads, which
     /// prolongs the lock. See `docs/guarantees.md`.
     fn may_have_stalled(&self) -> bool {
         let (Clocks { skews_ms, starts_ahead }, takeover) =

@@ -162,10 +162,12 @@ impl<'a> Operator<'a> {
 
     /// Makes `side` the standby, and waits for its first copy.
     pub(super) async fn follow(&mut self, side: usize) {
+        self.pair.first_round_until.set(Duration::MAX);
         self.start(side, true).await;
         self.pair.waiting_for.set("the first copy");
         // Before that, a shard of this cluster may still be writable.
         self.wait_for_status(side, |status| status.settled && status.lag_ms.is_some()).await;
+        self.pair.first_round_until.set(self.pair.now() + Duration::from_secs(2));
         self.pair.may_both_write.set(false);
     }
 
