@@ -20,8 +20,8 @@ use weir_env::{BoxFuture, Env, TaskHandle};
 use weir_metrics::Counter;
 use weir_raft::{NodeId, Peers};
 use weir_shard::{ShardHandle, Shards};
-use weir_stream::SlotRange;
 use weir_stream::transfer::{Slice, SlotSet};
+use weir_stream::{Slot, SlotRange};
 
 /// The other cluster counts as unreachable once its last summary is this old.
 const CONTACT_MAX: Duration = Duration::from_secs(4);
@@ -95,6 +95,8 @@ pub(crate) struct Context {
     pub(crate) login_error: Mutex<Option<(Remote, Error)>>,
     /// The memory that only the clones of this node's sources keep alive.
     pub(crate) retained_bytes: AtomicU64,
+    /// Since when the bound on that memory has kept a feed from catching up, by the feed's first slot.
+    pub(crate) starved_since: Mutex<BTreeMap<Slot, Instant>>,
     /// The latest report of each shard.
     pub(crate) reports: Mutex<BTreeMap<ShardId, ShardReport>>,
     /// The feeds that this node runs.
@@ -174,6 +176,7 @@ impl Context {
             link_error: Mutex::default(),
             login_error: Mutex::default(),
             retained_bytes: AtomicU64::new(0),
+            starved_since: Mutex::default(),
             reports: Mutex::default(),
             feeds: Mutex::default(),
         }

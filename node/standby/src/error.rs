@@ -13,9 +13,13 @@ pub(crate) enum Error {
     ContentsNeeded,
     #[error(
         "the primary has lost writes that the standby has, as after a start from an older copy of its data. To keep them, \
-         stop the primary and run `weir standby promote --force`. To discard them, run `weir standby start` on the standby"
+         stop the primary and run `weir standby promote --force`. To discard them, run `weir standby start PRIMARY_URL` on the standby"
     )]
     RolledBack,
+    #[error(
+        "the primary has too little room under maxmemory for the old values of a slow transfer: raise it, or speed up the link"
+    )]
+    PrimaryMemory,
     #[error("unreadable standby message: upgrade the standby before the primary")]
     Unsupported,
     /// The other cluster does not accept the stored login.
@@ -52,7 +56,13 @@ impl Error {
             return Error::transient(cause);
         }
         let cause = reply.strip_prefix("ERR ").unwrap_or(reply);
-        let known = [Error::Ended, Error::ContentsNeeded, Error::RolledBack, Error::Unsupported];
+        let known = [
+            Error::Ended,
+            Error::ContentsNeeded,
+            Error::RolledBack,
+            Error::PrimaryMemory,
+            Error::Unsupported,
+        ];
         known.into_iter().find(|known| known.to_string() == cause).unwrap_or_else(|| Error::failed(cause))
     }
 }

@@ -13,6 +13,7 @@
 //! | `pairing`, `operations` | `start`; `stop`, `promote` and `abort` |
 //! | `status`, `verification` | what an operator sees; `verify` |
 //! | `exchange`, `login` | contacts the other cluster every second, and acts on its position; checks the stored login |
+//! | `time` | notices a correction of the wall clocks after a promotion |
 //! | `leader`, `feed` | a shard leader's duties; pulls the changes of some slots, and verifies them |
 //! | `source` | the primary's end of a feed |
 //! | `progress` | how far the data has arrived in all shards |
@@ -39,6 +40,7 @@ mod roles;
 mod service;
 mod source;
 mod status;
+mod time;
 mod verification;
 
 pub use context::{Host, Metrics, Services};

@@ -187,8 +187,8 @@ fn tls_failure(reason: Reason) -> Error {
 fn error_reply(reply: &str) -> Error {
     match reply.split(' ').next().unwrap_or_default() {
         "NOAUTH" | "WRONGPASS" => Error::Login(
-            "the other cluster rejects the user or password: run `weir standby start` on either cluster, with the URL of \
-             the other and the current logins",
+            "the other cluster rejects the user or password: on either cluster, run `weir standby start OTHER_URL --url \
+             OWN_URL` with the current logins in both URLs",
         ),
         "NOPERM" => {
             Error::Login("the link's user lacks permissions on the other cluster: grant it +weir|standby ~*")

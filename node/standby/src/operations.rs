@@ -87,10 +87,7 @@ async fn promote(context: &Context) -> Result<(), Error> {
         return Err(Error::RolledBack);
     } else if progress.differs {
         return Err(Error::transient("the standby is repairing a difference: see `weir standby status`"));
-    } else if progress
-        .as_of_ms()
-        .is_none_or(|as_of_ms| context.now_ms().saturating_sub(as_of_ms) > SWITCHOVER_LAG_MS_MAX)
-    {
+    } else if progress.lag_ms(context).is_none_or(|lag_ms| lag_ms > SWITCHOVER_LAG_MS_MAX) {
         return Err(Error::transient("the standby is more than 2 s behind: see `weir standby status`"));
     }
     let mut next = Pairing::clone(&before);

@@ -121,7 +121,7 @@ async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Er
     let (mut link, mine) = (Link::new(context), summary(context));
     let (mut remote, reverse) = remotes(request, &mine)?;
     let greeting = link.call_any::<Greeting>(&remote, Request::Hello(mine.into())).await;
-    let theirs = Summary::from(greeting.map_err(|error| Error::Failed(format!("{error} ({IS_PRIMARY})")))?);
+    let theirs = Summary::from(greeting.map_err(permanent)?);
     if theirs.cluster_id != context.pairing().remote.cluster_id {
         return Err(Error::failed(IS_PRIMARY));
     }

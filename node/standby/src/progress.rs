@@ -13,10 +13,12 @@ use weir_cluster::map::pairing::{Origin, Takeover};
 use weir_env::planted::{Bug, planted};
 use weir_shard::ShardHandle;
 use weir_stream::SlotRange;
-use weir_stream::transfer::{Arrival, Check, Mode, Provenance, SlotSet};
+use weir_stream::transfer::{Arrival, Check, ClockStart, Mode, Provenance, SlotSet};
 
-/// Cluster time runs at most a tenth faster than real time.
+/// Cluster time runs at most a tenth faster or slower than real time.
 const SLEW_DIVISOR: u64 = 10;
+/// Allows for the link, and for the difference between the clocks of two nodes.
+const ROUND_TRIP_MS_MAX: u64 = 1000;
 
 const DIFFERS: &str =
     "a verification has found that the standby differs from the primary, and the repair has not finished";
@@ -139,6 +141,20 @@ impl Progress {
         progress
     }
 
+    /// The age of the oldest write that this cluster may lack.
+    pub(crate) fn lag_ms(&self, context: &Context) -> Option<u64> {
+        let (wall_ms, clock_ms) = (context.now_ms(), context.node.clock.now_ms());
+        let ages = self.provenance.iter().map(|(_, (round, _))| age_ms(round, wall_ms, clock_ms));
+        Some(ages.fold(wall_ms.saturating_sub(self.as_of_ms()?), u64::max))
+    }
+
+    /// The primary's estimated time when this cluster's clock shows `clock_ms`.
+    pub(crate) fn primary_ms(&self, clock_ms: u64) -> Option<u64> {
+        let latest =
+            self.provenance.iter().map(|(_, (round, _))| round).max_by_key(|round| round.received_ms)?;
+        Some(latest.primary_ms + clock_ms.saturating_sub(latest.received_ms))
+    }
+
     /// The wall time since which every slot has been verified.
     pub(crate) fn verified_ms(&self) -> Option<u64> {
         self.checks
@@ -182,7 +198,9 @@ impl Progress {
     }
 
     pub(crate) fn takeover(&self, forced: bool) -> Takeover {
-        let versions = self.arrivals.iter().map(|(range, arrival)| (*range, arrival.version)).collect();
+        // A primary that has gone back uses the same versions again, so all of its keys may be unreplicated.
+        let version = |arrival: &Arrival| if self.primary_rolled_back { 0 } else { arrival.version };
+        let versions = self.arrivals.iter().map(|(range, arrival)| (*range, version(arrival))).collect();
         Takeover { forced, moment_ms: self.moment_ms().unwrap_or(0), versions }
     }
 
@@ -193,20 +211,20 @@ impl Progress {
         let rounds = self.provenance.iter().map(|(_, (round, _))| round);
         let time_ms = if forced {
             let reach = |round: &Provenance| {
-                let elapsed_ms = wall_ms.saturating_sub(round.asked_ms);
+                let elapsed_ms = age_ms(round, wall_ms, clock_ms);
                 round.primary_ms + elapsed_ms + round.behind_ms.min(elapsed_ms / SLEW_DIVISOR) + 1
             };
             rounds.map(reach).max()
         } else {
-            let latest = rounds.clone().max_by_key(|round| round.received_ms);
-            let estimate = latest.map(|round| round.primary_ms + clock_ms.saturating_sub(round.received_ms));
-            rounds.map(|round| round.primary_ms).chain(estimate).max()
+            rounds.map(|round| round.primary_ms).chain(self.primary_ms(clock_ms)).max()
         };
         let arrivals = self.arrivals.iter().map(|(_, arrival)| arrival);
         let stamp_ms = arrivals.clone().map(|arrival| arrival.stamp_ms).max().unwrap_or(0);
         if let Some(time_ms) = time_ms {
             let time_ms = if planted(Bug::OwnClockAfterPromotion) { time_ms.max(wall_ms) } else { time_ms };
-            return Floors { version: self.version, stamp_ms: stamp_ms.max(time_ms), wall_ms: Some(wall_ms) };
+            let (time_ms, log_ms) = (stamp_ms.max(time_ms), context.node.clock.log_now_ms());
+            let start = Some(ClockStart { epoch: 0, time_ms, wall_ms, log_ms });
+            return Floors { version: self.version, stamp_ms: time_ms, start };
         }
 
         let reach = |arrival: &Arrival| {
@@ -220,8 +238,19 @@ impl Progress {
             }
         });
         let reached_ms = arrivals.map(reach).chain(origin).filter(|_| forced).max();
-        Floors { version: self.version, stamp_ms: reached_ms.unwrap_or(stamp_ms), wall_ms: None }
+        Floors { version: self.version, stamp_ms: reached_ms.unwrap_or(stamp_ms), start: None }
     }
+}
+
+/// An upper bound of the time since the primary took the state of `round`.
+fn age_ms(round: &Provenance, wall_ms: u64, clock_ms: u64) -> u64 {
+    let (by_wall_ms, by_clock_ms) =
+        (wall_ms.saturating_sub(round.asked_ms), clock_ms.saturating_sub(round.received_ms));
+    if by_clock_ms <= by_wall_ms + by_wall_ms / SLEW_DIVISOR + ROUND_TRIP_MS_MAX {
+        return by_wall_ms.max(by_clock_ms);
+    }
+    // The wall clocks have been set back, and cluster time has run slow since.
+    by_clock_ms + by_clock_ms / (SLEW_DIVISOR - 1) + ROUND_TRIP_MS_MAX
 }
 
 fn slots_of<'a, T: 'a>(values: impl Iterator<Item = &'a (SlotRange, T)>) -> SlotSet {

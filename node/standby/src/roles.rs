@@ -22,8 +22,8 @@ const VERSIONS_SKIPPED: u64 = 1 << 32;
 pub(crate) struct Floors {
     pub(crate) version: u64,
     pub(crate) stamp_ms: u64,
-    /// If set, `stamp_ms` is the other cluster's time at this wall time, and this cluster's time continues from it.
-    pub(crate) wall_ms: Option<u64>,
+    /// If set, `stamp_ms` is the other cluster's time now, and this cluster's time continues from it.
+    pub(crate) start: Option<ClockStart>,
 }
 
 /// `pairing` in another role.
@@ -47,9 +47,9 @@ pub(crate) fn above(mut pairing: Pairing, floors: Floors, forced: bool) -> Pairi
     let role = &mut pairing.shard_role;
     role.version_min = role.version_min.max(floors.version + if forced { VERSIONS_SKIPPED } else { 0 });
     role.stamp_min_ms = role.stamp_min_ms.max(floors.stamp_ms);
-    if let Some(wall_ms) = floors.wall_ms {
+    if let Some(start) = floors.start {
         role.stamp_min_ms = floors.stamp_ms;
-        pairing.clock_start = ClockStart { epoch: role.epoch, time_ms: floors.stamp_ms, wall_ms };
+        pairing.clock_start = ClockStart { epoch: pairing.clock_start.epoch + 1, ..start };
     }
     pairing
 }

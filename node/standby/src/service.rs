@@ -11,7 +11,7 @@ use crate::protocol::{
 };
 use crate::source::{Sources, no_leader};
 use crate::status::{self, LinkState};
-use crate::{catalog, leader, login, pairing, verification};
+use crate::{catalog, leader, login, pairing, time, verification};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,7 +54,7 @@ impl Standby {
         let service = EndFeeds(self);
         Box::pin(async move {
             let context = &service.0.context;
-            tokio::join!(biased; exchange::run(context), leader::run(context), login::run(context));
+            tokio::join!(biased; exchange::run(context), leader::run(context), login::run(context), time::run(context));
             drop(service);
         })
     }

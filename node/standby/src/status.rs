@@ -67,11 +67,21 @@ pub(crate) fn status(context: &Context) -> Option<StandbyStatus> {
     let standby = heard.as_ref().map(|heard| &heard.summary).filter(|theirs| {
         theirs.position.term == at.term && matches!(theirs.position.role, Role::Standby | Role::Promoting)
     });
+    let clock_ms = context.node.clock.now_ms();
+    let time_ms = progress.primary_ms(clock_ms).unwrap_or(clock_ms);
+    if time_ms.abs_diff(now_ms) > CLOCK_DIFFERENCE_MS_MAX {
+        let (seconds, direction) =
+            (time_ms.abs_diff(now_ms) / 1000, if time_ms > now_ms { "ahead of" } else { "behind" });
+        status.mismatches.push(format!(
+            "the primary's cluster time is {seconds} s {direction} this cluster's clocks, which shifts entry IDs and \
+             absolute times such as EXPIREAT: check the clocks, and allow ten times as long for it to agree with them"
+        ));
+    }
     let own_shards =
         Vec::from_iter(context.node.topology.map().shards.iter().map(|shard| shard.slots.clone()));
     match (at.role, standby) {
         (Role::Standby | Role::Promoting, _) => {
-            status.lag_ms = progress.as_of_ms().map(|as_of_ms| now_ms.saturating_sub(as_of_ms));
+            status.lag_ms = progress.lag_ms(context);
             (status.arrived_ms, status.slots_copied) = (progress.moment_ms(), progress.copied.len() as u32);
             (status.primary_rolled_back, status.differences) =
                 (progress.primary_rolled_back, progress.differences);

@@ -242,7 +242,7 @@ impl Session<'_, '_> {
                 .and_then(|pages| in_place(|| pages.next()));
             (_, part) = tokio::try_join!(biased; self.log.append(&part, None), self.puller.next(page, None))?;
             if !is_empty {
-                self.puller.succeed();
+                self.puller.succeed(false);
             }
         }
         let arrival = self.arrival(&part, origin, asked).await?;
@@ -251,7 +251,7 @@ impl Session<'_, '_> {
             read_by_ms(&provenance, round_trip, machine.provenance().iter().map(|(_, earlier)| earlier))
         });
         self.log.append(&part, Some(RoundEnd { arrival, provenance })).await?;
-        self.puller.succeed();
+        self.puller.succeed(true);
         let can_verify = self.log.has_history && provenance.mark.is_some();
         Ok(Published { asked: asked.at, has_changes, mode: arrival.mode, can_verify })
     }

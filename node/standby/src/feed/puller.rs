@@ -25,11 +25,21 @@ pub(super) struct Puller<'a> {
     feed: Option<(FeedId, u64)>,
     failing_since: Option<Instant>,
     pause: Duration,
+    /// How often the primary has run out of memory for the current round.
+    restarts: u32,
 }
 
 impl<'a> Puller<'a> {
     pub(super) fn new(context: &'a Context, key: &'a FeedKey) -> Puller<'a> {
-        Puller { context, key, link: Link::new(context), feed: None, failing_since: None, pause: RETRY_MIN }
+        Puller {
+            context,
+            key,
+            link: Link::new(context),
+            feed: None,
+            failing_since: None,
+            pause: RETRY_MIN,
+            restarts: 0,
+        }
     }
 
     pub(super) async fn open(&mut self, open: Open) -> Result<Opened, Error> {
@@ -67,24 +77,31 @@ impl<'a> Puller<'a> {
         }
     }
 
-    /// Call it when changes, or the end of a round, have been logged.
-    pub(super) fn succeed(&mut self) {
-        self.pause = RETRY_MIN;
-        if self.failing_since.take().is_some() {
-            self.context.update_feed(self.key, |state| state.error = None);
-        }
+    /// Call it when changes have been logged, or a round `has_ended`.
+    pub(super) fn succeed(&mut self, has_ended: bool) {
+        (self.pause, self.failing_since) = (RETRY_MIN, None);
+        self.restarts = if has_ended { 0 } else { self.restarts };
+        self.context.update_feed(self.key, |state| {
+            state.error.take_if(|error| has_ended || *error != Error::PrimaryMemory)
+        });
     }
 
     /// Returns when it is time for the next attempt.
     pub(super) async fn fail(&mut self, error: Error) {
         let is_lasting = self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MIN;
-        if is_lasting && error != Error::Ended || error == Error::RolledBack {
-            self.context.update_feed(self.key, |state| {
-                if state.error.replace(error.clone()).as_ref() != Some(&error) {
-                    tracing::warn!(shard = self.key.0.0, reason = %error, "standby replication is interrupted; retrying");
-                }
-            });
-        }
+        self.restarts += u32::from(error == Error::PrimaryMemory);
+        let is_reported = match error {
+            Error::Ended => false,
+            Error::RolledBack => true,
+            Error::PrimaryMemory => self.restarts > 1,
+            _ => is_lasting,
+        };
+        self.context.update_feed(self.key, |state| {
+            // A loss stays known when the operator stops the primary, to force the promotion.
+            if is_reported && state.error != Some(Error::RolledBack) && state.error.replace(error.clone()).as_ref() != Some(&error) {
+                tracing::warn!(shard = self.key.0.0, reason = %error, "standby replication is interrupted; retrying");
+            }
+        });
         sleep(self.pause).await;
         self.pause = (self.pause * 2).min(RETRY_MAX);
     }

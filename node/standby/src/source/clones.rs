@@ -8,52 +8,65 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant, sleep};
 use weir_shard::ShardHandle;
-use weir_stream::Machine;
-use weir_stream::transfer::SlotSet;
+use weir_stream::transfer::{Slice, SlotSet};
+use weir_stream::{Machine, Slot};
 
-/// Younger clones are not measured, so a standby that keeps up costs nothing here.
-const AGE_MIN: Duration = Duration::from_millis(400);
+/// A standby that keeps up fetches a round within the first time, and asks for the next within the second. Only the
+/// clones of a slower one are measured.
+const SENDING_MAX: Duration = Duration::from_millis(250);
+const IDLE_MAX: Duration = Duration::from_millis(1500);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The pause after a measurement, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 10;
 /// The clones of a node may use what is left of `maxmemory`, and at least this share of it.
 const MAXMEMORY_DIVISOR: u64 = 4;
+/// A feed that this bound has kept behind for so long may use all of `maxmemory` until it has caught up. A first round
+/// holds at most one copy of the data, so it then always finishes.
+const STARVED_MAX: Duration = Duration::from_secs(30);
 
 /// The clones that one feed holds.
 pub(super) struct Clones {
     context: Arc<Context>,
     shard: ShardHandle,
-    /// The state that the standby has, and the one that it is being sent, each with the time when it was taken.
-    rounds: Mutex<Vec<(Arc<Pinned>, Instant)>>,
+    slots: SlotSet,
+    rounds: Mutex<Rounds>,
     /// Slots of an earlier state that are being hashed.
     audited: Mutex<Option<(SlotSet, Pinned)>>,
     /// This feed's share of [`Context::retained_bytes`].
     counted_bytes: AtomicU64,
 }
 
+struct Rounds {
+    /// The state that the standby has, and the one that it is being sent.
+    states: Vec<Arc<Pinned>>,
+    /// When the feed counts as slow, unless it takes its next step before.
+    slow_from: Instant,
+}
+
 impl Clones {
-    pub(super) fn new(context: Arc<Context>, shard: ShardHandle) -> Clones {
-        Clones {
-            context,
-            shard,
-            rounds: Mutex::default(),
-            audited: Mutex::default(),
-            counted_bytes: AtomicU64::new(0),
-        }
+    pub(super) fn new(context: Arc<Context>, shard: ShardHandle, slots: SlotSet) -> Clones {
+        let rounds = Mutex::new(Rounds { states: Vec::new(), slow_from: Instant::now() });
+        Clones { context, shard, slots, rounds, audited: Mutex::default(), counted_bytes: AtomicU64::new(0) }
     }
 
     /// Adds the state that a new round leads to.
-    pub(super) fn add(&self, machine: &Machine) -> Arc<Pinned> {
-        let keys = Arc::new(Pinned(machine.served(), self.shard.clone()));
-        self.rounds.lock().push((keys.clone(), Instant::now()));
+    pub(super) fn begin_round(&self, machine: &Machine) -> Arc<Pinned> {
+        let keys = Arc::new(Pinned(self.keys_of(machine), self.shard.clone()));
+        let mut rounds = self.rounds.lock();
+        rounds.states.push(keys.clone());
+        rounds.slow_from = Instant::now() + SENDING_MAX;
         keys
     }
 
     /// The standby has been sent the newest state.
-    pub(super) fn release_older(&self) {
+    pub(super) fn end_round(&self) {
         let mut rounds = self.rounds.lock();
-        let older = rounds.len().saturating_sub(1);
-        rounds.drain(..older);
+        let older = rounds.states.len().saturating_sub(1);
+        rounds.states.drain(..older);
+        if older > 0 && Instant::now() < rounds.slow_from {
+            self.context.starved_since.lock().remove(&self.first_slot());
+        }
+        rounds.slow_from = Instant::now() + IDLE_MAX;
     }
 
     pub(super) fn set_audited(&self, audited: Option<(SlotSet, Pinned)>) {
@@ -63,13 +76,12 @@ impl Clones {
     /// Keeps the node's count up to date. Returns once this feed has to end, because the count exceeds its bound.
     pub(super) async fn watch(&self) -> Error {
         loop {
-            let age = self.rounds.lock().first().map_or(Duration::ZERO, |(_, taken)| taken.elapsed());
-            if age < AGE_MIN && self.audited.lock().is_none() {
+            let (began, slow_from) = (Instant::now(), self.rounds.lock().slow_from);
+            if began < slow_from && self.audited.lock().is_none() {
                 self.count(0);
-                sleep(AGE_MIN - age).await;
+                sleep(SENDING_MAX.min(slow_from - began)).await;
                 continue;
             }
-            let began = Instant::now();
             let own_bytes = in_place(|| self.measure());
             let (retained_bytes, limit_bytes) = (self.count(own_bytes), self.limit_bytes());
             if own_bytes > 0 && retained_bytes > limit_bytes {
@@ -80,16 +92,26 @@ impl Clones {
                     limit_bytes,
                     "the standby is too slow for maxmemory; restarting its feed"
                 );
-                return Error::Ended;
+                self.context.starved_since.lock().entry(self.first_slot()).or_insert(began);
+                return Error::PrimaryMemory;
             }
             sleep(INTERVAL_MIN.max(began.elapsed() * PAUSE_FACTOR)).await;
         }
     }
 
+    /// Taking a part of the shard takes time for each slot, and taking all of it none.
+    fn keys_of(&self, machine: &Machine) -> Slice {
+        if self.slots.covers(&machine.owned_slots()) { machine.served() } else { machine.slice(&self.slots) }
+    }
+
+    fn first_slot(&self) -> Slot {
+        self.slots.ranges().first().map_or(Slot(0), |range| range.first)
+    }
+
     fn measure(&self) -> u64 {
         let live = self.shard.machine(Machine::clone);
-        let mut states: Vec<_> = self.rounds.lock().iter().map(|(keys, _)| keys.0.clone()).collect();
-        states.push(live.served());
+        let mut states: Vec<_> = self.rounds.lock().states.iter().map(|keys| keys.0.clone()).collect();
+        states.push(self.keys_of(&live));
         let audited = self.audited.lock().as_ref().map(|(slots, keys)| (keys.0.clone(), live.slice(slots)));
         let rounds = states.windows(2).map(|pair| pair[0].bytes_not_in(&pair[1]));
         rounds.chain(audited.map(|(old, new)| old.bytes_not_in(&new))).sum()
@@ -102,8 +124,10 @@ impl Clones {
     }
 
     fn limit_bytes(&self) -> u64 {
+        let starved_since = self.context.starved_since.lock().get(&self.first_slot()).copied();
         match self.context.node.settings.maxmemory.get() as u64 {
             0 => u64::MAX,
+            max if starved_since.is_some_and(|since| since.elapsed() > STARVED_MAX) => max,
             max => max.saturating_sub(self.context.node.shards.pinned_bytes()).max(max / MAXMEMORY_DIVISOR),
         }
     }

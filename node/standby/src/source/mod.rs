@@ -98,9 +98,9 @@ impl Sources {
             feeds.retain(|_, (others, sender)| !sender.is_closed() && !others.overlaps(&shard.slots));
             feeds.insert(number, (shard.slots.clone(), sender));
         }
-        let clones = Arc::new(Clones::new(context.clone(), shard.shard.clone()));
+        let clones = Arc::new(Clones::new(context.clone(), shard.shard.clone(), shard.slots.clone()));
         let first = FirstRound {
-            state: clones.add(&machine),
+            state: clones.begin_round(&machine),
             description,
             unequal,
             proof,
@@ -149,18 +149,28 @@ impl Source {
             Err(error) = Box::pin(self.serve(first)) => error,
             error = clones.watch() => error,
         };
-        if let Some(waiting) = self.waiting.take() {
-            let _ = waiting.send(Err(error));
+        let Source { waiting, mut calls, .. } = { self };
+        drop(clones);
+        // The standby reports this cause, so its next call gets it if none is waiting.
+        let reply = match waiting.filter(|waiting| !waiting.is_closed()) {
+            None if error == Error::PrimaryMemory => {
+                timeout(IDLE_MAX, calls.recv()).await.ok().flatten().map(|asked| asked.reply)
+            }
+            waiting => waiting,
+        };
+        if let Some(reply) = reply {
+            let _ = reply.send(Err(error));
         }
     }
 
     async fn serve(&mut self, first: FirstRound) -> Result<Infallible, Error> {
         let mut sent = self.first_round(first).await?;
         loop {
+            self.clones.end_round();
             let audit = self.next_call().await?.audit.0.flatten();
             (self.round_began, self.is_first_round) = (Instant::now(), false);
             let (machine, description) = self.shard.clone_state().await?;
-            let (keys, slots) = (self.clones.add(&machine), self.shard.slots.clone());
+            let (keys, slots) = (self.clones.begin_round(&machine), self.shard.slots.clone());
             if let Some(Audit { ranges, is_urgent }) = audit {
                 let slots = SlotSet::new(ranges).intersection(&slots);
                 let audited = machine.slice(&slots);
@@ -176,7 +186,6 @@ impl Source {
             )
             .await?;
             sent = keys;
-            self.clones.release_older();
         }
     }
 

@@ -32,8 +32,6 @@ pub(super) struct SourceShard {
     standby_slots: Option<SlotSet>,
     /// The pair and its term.
     position: (u64, u64),
-    /// Whether each state must be part of an epoch.
-    has_marks: bool,
 }
 
 /// Describes a state of the shard.
@@ -51,10 +49,9 @@ impl SourceShard {
             slots: SlotSet::new(open.ranges.clone()),
             standby_slots: open.terms.get().map(|terms| SlotSet::new(terms.shard_slots.clone())),
             position: (open.pair, open.term),
-            has_marks: open.terms.get().is_some() && context.node.topology.map().level().has(Feature::Level8),
         };
         source.check_role()?;
-        if source.has_marks {
+        if source.needs_marks() {
             source.begin_epoch().await?;
         }
         Ok(source)
@@ -70,7 +67,7 @@ impl SourceShard {
         let (mode, owned, mark) = (machine.role().mode, machine.owned_slots(), machine.mark());
         // One log entry can change all slots of the shard, so a feed must carry all that the two shards share.
         let shared = owned.intersection(self.standby_slots.as_ref().unwrap_or(&self.slots));
-        if mode == Mode::Following || shared != self.slots || self.has_marks && mark.is_none() {
+        if mode == Mode::Following || shared != self.slots || self.needs_marks() && mark.is_none() {
             return Err(Error::Ended);
         }
         let (stamp_ms, version) = (machine.last_stamp_ms(), machine.last_version());
@@ -98,6 +95,11 @@ impl SourceShard {
 
     pub(super) fn pin(&self, keys: Slice) -> Pinned {
         Pinned(keys, self.shard.clone())
+    }
+
+    /// Whether each state must be part of an epoch. That begins to hold when the cluster's upgrade is finalized.
+    fn needs_marks(&self) -> bool {
+        self.standby_slots.is_some() && self.context.node.topology.map().level().has(Feature::Level8)
     }
 
     fn check_role(&self) -> Result<(), Error> {

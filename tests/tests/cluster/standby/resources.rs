@@ -48,6 +48,20 @@ async fn old_values_count_as_used_memory_and_a_primary_gives_them_up_at_its_limi
 }
 
 #[tokio::test]
+async fn small_changes_of_a_string_above_the_primary_s_bound_keep_arriving() {
+    let Pair { east, west } = &Pair::with_shards([1, 1], "--maxmemory 16mb").await;
+    let mut primary = plain(east, 0).await;
+    script(&mut primary, "SETRANGE bits 11999999 x => 12000000").await;
+    run_weir(west, 0, &format!("standby start {}", east.url(0)), 0).await;
+    for bit in 0..3 {
+        script(&mut primary, &format!("SETBIT bits {bit} 1 => 0")).await;
+        script_eventually(&mut plain(west, 0).await, &format!("GETBIT bits {bit} => 1")).await;
+        caught_up(west).await;
+    }
+    assert_eq!(status(west).await["error"], Json::Null);
+}
+
+#[tokio::test]
 #[ignore = "system: run by `just test-system`"]
 async fn a_standby_with_a_full_disk_goes_on_once_the_primary_has_deleted_its_data() {
     let arguments = format!("{PLAIN} --shards 1 --wal-segment-bytes 1048576");

@@ -91,3 +91,35 @@ async fn a_standby_without_its_primary_hides_what_has_expired_on_the_primary_s_c
                   MULTI => OK\n GET {k}1 => QUEUED\n HGET {k}2 brief => QUEUED\n EXEC => [nil, nil]";
     script(&mut standby, hidden).await;
 }
+
+#[tokio::test]
+async fn the_archive_of_a_standby_continues_through_a_promotion_whichever_clock_is_ahead() {
+    let case = async |offsets_ms: [i64; 2]| {
+        let Pair { east, west } = &pair_with_clocks(offsets_ms).await;
+        let (archive, scratch) = (west.dir.path().join("archive"), start(1, PLAIN).await);
+        script(&mut plain(east, 0).await, "SET k before => OK").await;
+        run_weir(west, 0, &format!("backup start {} --timeout 30s", archive.display()), 0).await;
+        run_weir(west, 0, "standby promote", 0).await;
+        script(&mut plain(west, 0).await, "SET k after => OK\n ACL SETUSER ann => OK").await;
+        west.operate(0, "backup stop").await.unwrap();
+        scratch.operate(0, &format!("backup restore {}", archive.display())).await.unwrap();
+        script(&mut plain(&scratch, 0).await, "GET k => after").await;
+    };
+    tokio::join!(case([600_000, 0]), case([0, 600_000]));
+}
+
+#[tokio::test]
+async fn correcting_the_standby_s_clock_during_an_outage_does_not_shorten_its_lag() {
+    let Pair { mut east, west } = pair_with_clocks([0, 600_000]).await;
+    assert_has(&status(&west).await["mismatches"].to_string(), "behind this cluster's clocks");
+    let lost_id = ask(&mut plain(&east, 0).await, "XADD s * f lost").await;
+    east.kill(0).await.unwrap();
+    let lag_ms = async || status(&west).await["lag_ms"].as_u64().unwrap();
+    wait_until("the lag grows", async || lag_ms().await > 1500).await;
+    set_clock(&west, 0);
+    wait_until("the clock is corrected", async || status(&west).await["mismatches"] == serde_json::json!([]))
+        .await;
+    assert!(lag_ms().await > 1000);
+    west.operate(0, "standby promote --force").await.unwrap();
+    assert!(ask(&mut plain(&west, 0).await, "XADD {s}2 * f new").await > lost_id);
+}

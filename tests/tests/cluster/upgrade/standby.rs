@@ -55,3 +55,22 @@ async fn a_pair_of_level_7_upgrades_standby_first_and_switches_over_between_leve
     check_replication(&east, &west, "switched-back", 1).await;
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "long: run by `just test-long`"]
+async fn a_pair_is_verified_as_soon_as_the_primary_is_finalized() -> Result<()> {
+    let (old, new) = (release_binary(&LEVEL_7)?, weir_binary()?);
+    let (mut east, mut west) = (prepare(1, PLAIN), prepare(1, PLAIN));
+    for cluster in [&mut east, &mut west] {
+        cluster.set_binary(0, &old);
+        cluster.start_all().await?;
+    }
+    run_weir(&west, 0, &format!("standby start {}", east.url(0)), 0).await;
+    restart_with(&mut west, &new).await?;
+    finalize_twice(&west).await?;
+    restart_with(&mut east, &new).await?;
+    check_replication(&east, &west, "before-the-finalize", 0).await;
+    finalize_twice(&east).await?;
+    run_weir(&east, 0, "standby verify --timeout 30s", 0).await;
+    Ok(())
+}
