@@ -56,6 +56,13 @@ struct Asked {
     catalog: Option<(u64, u64)>,
 }
 
+/// When the first reply for a round arrived. The primary had read its clock by then.
+#[derive(Clone, Copy)]
+struct Answered {
+    at: Instant,
+    clock_ms: u64,
+}
+
 /// What decides when the next round starts.
 struct Published {
     asked: Instant,
@@ -120,6 +127,10 @@ impl Feed {
             wall_ms: self.context.now_ms(),
             catalog: self.context.pairing().catalog_versions,
         }
+    }
+
+    fn answered(&self) -> Answered {
+        Answered { at: Instant::now(), clock_ms: self.context.node.clock.now_ms() }
     }
 
     fn chunk_weight(&self) -> usize {
@@ -194,7 +205,7 @@ impl Session<'_, '_> {
             asked = feed.ask();
             opened = self.puller.open(open.clone()).await;
         }
-        let opened = opened?;
+        let (opened, answered) = (opened?, feed.answered());
         inventory.skip(&opened.equal);
         if opened.data_bytes.get().is_some() && open.terms.get().is_some_and(|terms| terms.has_digests) {
             let details = self.puller.next(None, None).await?.details.0.ok_or(Error::Unsupported)?;
@@ -203,25 +214,26 @@ impl Session<'_, '_> {
         }
         let frees_disk = opened.data_bytes.get().is_some_and(|bytes| *bytes < held_data);
         self.log.frees = Frees { memory: opened.memory_bytes < held_memory, disk: frees_disk };
-        let round = self
-            .round(asked, None, Some(&mut inventory.pages(feed.chunk_weight().min(PAGE_BYTES_MAX))))
-            .await;
+        let page_bytes = feed.chunk_weight().min(PAGE_BYTES_MAX);
+        let round = self.round(asked, None, Some((answered, &mut inventory.pages(page_bytes)))).await;
         self.log.frees = Frees::default();
         drop(inventory);
         round
     }
 
-    /// Logs one round, each part while the next is fetched. The first round has the `pages` of the inventory.
+    /// Logs one round, each part while the next is fetched. The `first` round began when the feed was opened, and has
+    /// the pages of the inventory.
     async fn round(
         &mut self,
         asked: Asked,
         audit: Option<Audit>,
-        mut pages: Option<Pages<'_>>,
+        first: Option<(Answered, Pages<'_>)>,
     ) -> Result<Published, Error> {
+        let (answered, mut pages) = first.unzip();
         let page = pages.as_mut().and_then(|pages| in_place(|| pages.next()));
         let mut part = self.puller.next(page, audit).await?;
-        let (received_ms, mut has_changes) = (self.feed.context.node.clock.now_ms(), false);
-        let round_trip = asked.at.elapsed();
+        let (answered, mut has_changes) = (answered.unwrap_or_else(|| self.feed.answered()), false);
+        let round_trip = answered.at.duration_since(asked.at);
         let origin = part.details.get().map(|details| details.origin);
         if let Some((theirs, ours)) = origin.and_then(|origin| origin.catalog).zip(asked.catalog)
             && !catalog::covers(theirs, ours)
@@ -246,7 +258,7 @@ impl Session<'_, '_> {
             }
         }
         let arrival = self.arrival(&part, origin, asked).await?;
-        let mut provenance = provenance(&part.source, origin, asked.wall_ms, received_ms);
+        let mut provenance = provenance(&part.source, origin, asked.wall_ms, answered.clock_ms);
         provenance.received_ms = self.feed.shard.machine(|machine| {
             read_by_ms(&provenance, round_trip, machine.provenance().iter().map(|(_, earlier)| earlier))
         });
