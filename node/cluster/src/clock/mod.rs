@@ -58,6 +58,7 @@ struct State {
     value_us: i64,
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
+    has_stamped: bool,
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
@@ -128,6 +129,7 @@ impl StampClock {
             at: clock.mono(),
             value_us: micros_of(clock.wall_ms()),
             settled: false,
+            has_stamped: false,
             start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
@@ -240,6 +242,15 @@ impl StampClock {
             let correction_us =
                 micros_of(std::mem::replace(&mut state.start.wall_ms, start.wall_ms) - start.wall_ms);
             state.held_back = state.held_back.and_then(|held| held.corrected(correction_us));
+            if !state.has_stamped {
+                // After a restart, the clock has resumed too early by the uncorrected start that its shards have logged.
+                let mono = self.clock.mono();
+                let wall_us = self.target_us(&state, self.own_us(), mono);
+                let free_us = state.value_us + mono.saturating_sub(state.at).as_micros() as i64;
+                state.value_us = state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(free_us);
+                state.at = mono;
+                state.steps.forget();
+            }
         } else if self.start_epoch.fetch_max(start.epoch, Ordering::AcqRel) < start.epoch {
             state.start = start;
             (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
@@ -375,6 +386,7 @@ impl StampClock {
         };
         let was_settled = state.settled;
         state.settled |= stamp;
+        state.has_stamped |= stamp;
         state.at = mono.max(state.at);
         // Time does not stand still until a clock that is behind has caught up with what was stamped before.
         state.value_us = (free_us + step).max(micros_of(self.floor_ms.load(Ordering::Relaxed)));
@@ -639,6 +651,7 @@ mod tests {
         assert_eq!(clock.correction_ms(), Some(0));
         run(&clock, &hands, &[0], 0, 60);
         restarted.start_at(start);
+        assert_eq!(restarted.now_ms(), NOW_MS);
         start.wall_ms -= clock.correction_ms().unwrap();
         restarted.start_at(start);
         assert_eq!(restarted.stamp_ms(), NOW_MS + 60_000);
