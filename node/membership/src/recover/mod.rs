@@ -12,6 +12,7 @@ mod report;
 mod source;
 mod stage;
 mod swap;
+mod time;
 
 pub use report::{Condition, Report, ShardReport, State};
 

@@ -6,6 +6,7 @@
 use crate::recover::plan::Plan;
 use crate::recover::replay::replay;
 use crate::recover::report::{Condition, Report};
+use crate::recover::time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use weir_cluster::level::Feature;
@@ -36,6 +37,7 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
     if plan.map.resharding.last_id == 0 && states.iter().all(untouched) {
         return Ok(());
     }
+    plan.clock_start = time::clock_start(plan.map.pairing.clock_start, &states);
     let (mut held, missing) = holders(&plan.map, &states);
     for (shard, entry) in plan.map.shards.iter_mut().zip(&mut report.shards) {
         let before = SlotSet::new(std::mem::take(&mut shard.slots));

@@ -12,6 +12,7 @@ use weir_env::Env;
 use weir_raft::offline::Replica;
 use weir_store::LogPosition;
 use weir_stream::Machine;
+use weir_stream::transfer::ClockStart;
 
 const POSSIBLE_LOSS: &str = "acknowledged writes that only other nodes had stored are lost, and acknowledged stream \
     entries may be delivered again. Writes that were never acknowledged may take effect";
@@ -31,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) shards: BTreeMap<ShardId, Replica>,
     /// The corrected states that replace the logs of these shards.
     pub(crate) states: BTreeMap<ShardId, Machine>,
+    /// Where the new cluster's time starts, if the old one has been a standby.
+    pub(crate) clock_start: ClockStart,
 }
 
 /// Plans the recovery of the first source. There is no plan if it has been recovered already.
@@ -71,6 +74,7 @@ pub(crate) fn make(
         origin: identity.origin,
         shards,
         states: BTreeMap::new(),
+        clock_start: ClockStart::default(),
     };
     Ok((report, Some(plan)))
 }

@@ -11,6 +11,7 @@ use weir_cluster::key::Key;
 use weir_cluster::level::Level;
 use weir_cluster::local::{Contact, Local};
 use weir_cluster::map::membership::{Floor, Membership, NodeState};
+use weir_cluster::map::pairing::Pairing;
 use weir_cluster::map::{ClusterMap, NodeEntry, encode_map};
 use weir_env::Env;
 use weir_raft::NodeId;
@@ -116,7 +117,7 @@ fn new_map(plan: &Plan, node: NodeEntry) -> ClusterMap {
             ..Membership::default()
         },
         // The shards forget their roles too.
-        pairing: Default::default(),
+        pairing: Pairing { clock_start: plan.clock_start, ..Pairing::default() }.into(),
         ..plan.map.clone()
     };
     map.shards.iter_mut().for_each(|shard| shard.replicas = vec![ME]);

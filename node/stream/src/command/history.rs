@@ -113,4 +113,37 @@ impl ClockStart {
         let elapsed_ms = stamp_ms.saturating_sub(self.time_ms);
         stamp_ms.max(self.log_ms + elapsed_ms - elapsed_ms / 11)
     }
+
+    /// The inverse of [`ClockStart::log_time_ms`].
+    pub fn stamp_at(&self, log_ms: u64) -> u64 {
+        let elapsed_ms = log_ms.saturating_sub(self.log_ms);
+        log_ms.min(self.time_ms.saturating_add(elapsed_ms).saturating_add(elapsed_ms / 10))
+    }
+
+    /// An equivalent start at a later timestamp, with what is then left of the gap to the wall clocks.
+    pub fn advanced_to(&self, stamp_ms: u64) -> ClockStart {
+        let elapsed_ms = stamp_ms.saturating_sub(self.time_ms);
+        let time_ms = self.time_ms + elapsed_ms;
+        let wall_ms = time_ms.max(self.wall_ms + elapsed_ms - elapsed_ms / 11);
+        ClockStart { time_ms, wall_ms, log_ms: self.log_time_ms(time_ms), ..*self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_gives_the_same_log_times_when_advanced_and_they_lead_back_to_the_timestamps() {
+        let start = ClockStart { epoch: 1, time_ms: 1000, wall_ms: 1100, log_ms: 1100 };
+        let advanced = start.advanced_to(1110);
+        assert_eq!(advanced, ClockStart { epoch: 1, time_ms: 1110, wall_ms: 1200, log_ms: 1200 });
+        for (stamp_ms, log_ms) in [(1110, 1200), (1220, 1300), (2100, 2100), (9000, 9000)] {
+            for start in [start, advanced] {
+                assert_eq!((start.log_time_ms(stamp_ms), start.stamp_at(log_ms)), (log_ms, stamp_ms));
+            }
+        }
+        assert_eq!(start.advanced_to(9000).wall_ms, 9000);
+        assert_eq!(ClockStart::default().stamp_at(9000), 9000);
+    }
 }

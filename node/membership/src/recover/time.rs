@@ -1,0 +1,26 @@
+//! Continues the time of a cluster that is, or has been, a standby. Its wall clocks may be far from that time.
+
+use std::collections::BTreeMap;
+use weir_cluster::ShardId;
+use weir_stream::Machine;
+use weir_stream::transfer::ClockStart;
+
+/// The start of the recovered cluster's clock. `last` is the one in the old map.
+///
+/// It is derived from the data alone, because the recovery may run on another machine than the node.
+pub(super) fn clock_start(last: ClockStart, states: &BTreeMap<ShardId, Machine>) -> ClockStart {
+    // The other shards have yet to log the last promotion, which has already continued their time.
+    let current = || states.values().filter(|state| state.clock_start().epoch >= last.epoch);
+    let rounds = current().flat_map(Machine::provenance).map(|(_, round)| round);
+    let start = match rounds.max_by_key(|round| round.primary_ms) {
+        Some(round) => ClockStart {
+            epoch: 0,
+            time_ms: round.primary_ms,
+            wall_ms: round.asked_ms,
+            log_ms: last.log_time_ms(round.received_ms),
+        },
+        None if last.epoch == 0 => return last,
+        None => last.advanced_to(current().map(Machine::last_stamp_ms).max().unwrap_or(0)),
+    };
+    ClockStart { epoch: last.epoch + 1, ..start }
+}
