@@ -53,10 +53,17 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Claims the destination. `random` keeps the IDs of simultaneous backups apart.
-    pub async fn start(store: &Store, cluster_id: &str, at_ms: u64, random: u16) -> Result<Writer, Error> {
+    /// Claims the destination. The ID shows `log_ms`, which is `at_ms` in the time of the cluster's archive.
+    /// `random` keeps the IDs of simultaneous backups apart.
+    pub async fn start(
+        store: &Store,
+        cluster_id: &str,
+        at_ms: u64,
+        log_ms: u64,
+        random: u16,
+    ) -> Result<Writer, Error> {
         store.claim(cluster_id, DIRECTORY).await?;
-        let id = format!("{}-{random:04x}", id_prefix(at_ms));
+        let id = format!("{}-{random:04x}", id_prefix(log_ms));
         let parts = parts::Writer::new(store, format!("{DIRECTORY}/{id}/"), Kind::Keys);
         let manifest = Manifest {
             cluster_id: cluster_id.to_owned(),

@@ -79,15 +79,16 @@ impl RestorePoint {
         read_catalog(store, self.catalog_ms.ok_or_else(|| Fault::Missing.of("archive/catalog"))?).await
     }
 
-    /// Passes all keys to `visit` in chunks. Holds the state of one shard at a time. `progress` gets the size of each piece
-    /// of a base or log that has been replayed.
+    /// Passes all keys to `visit` in chunks, with the time that their deadlines go by. That differs from `at_ms` in the
+    /// archive of a standby. Holds the state of one shard at a time. `progress` gets the size of each piece of a base or
+    /// log that has been replayed.
     ///
     /// The result is known to be complete only when this returns `Ok`.
     pub async fn read<E: From<Error>>(
         &self,
         store: &Store,
         progress: impl Fn(u64),
-        mut visit: impl AsyncFnMut(Vec<Fragment>) -> Result<(), E>,
+        mut visit: impl AsyncFnMut(Vec<Fragment>, u64) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut unowned, mut frozen) = (SlotSet::all(), Vec::new());
         for shard in &self.shards {
@@ -98,7 +99,7 @@ impl RestorePoint {
             }
             unowned = unowned.without(&owned);
             frozen.extend(machine.frozen().map(|(slots, _)| (shard, slots)));
-            yield_keys(&machine.slice(&owned), &owned, &mut visit).await?;
+            yield_keys(&machine.slice(&owned), &owned, self.time_of(&machine), &mut visit).await?;
         }
         // Slots that no shard owns were being handed over. Their source still has them.
         let handed_over = unowned.clone();
@@ -108,8 +109,9 @@ impl RestorePoint {
                 return Err(self.ambiguous().into());
             }
             unowned = unowned.without(&slots);
-            if let Some((_, slice)) = self.replay(store, shard, &progress).await?.frozen() {
-                yield_keys(&slice, &slots, &mut visit).await?;
+            let machine = self.replay(store, shard, &progress).await?;
+            if let Some((_, slice)) = machine.frozen() {
+                yield_keys(&slice, &slots, self.time_of(&machine), &mut visit).await?;
             }
         }
         if !unowned.is_empty() {
@@ -133,6 +135,10 @@ impl RestorePoint {
             }
         }
         Ok(missing)
+    }
+
+    fn time_of(&self, machine: &Machine) -> u64 {
+        machine.time_at(machine.clock_start().stamp_at(self.at_ms))
     }
 
     fn ambiguous(&self) -> Error {
@@ -193,13 +199,14 @@ fn apply_until(machine: &mut Machine, batch: &Batch, at_ms: u64) -> bool {
 async fn yield_keys<E: From<Error>>(
     slice: &Slice,
     slots: &SlotSet,
-    visit: &mut impl AsyncFnMut(Vec<Fragment>) -> Result<(), E>,
+    time_ms: u64,
+    visit: &mut impl AsyncFnMut(Vec<Fragment>, u64) -> Result<(), E>,
 ) -> Result<(), E> {
     for chunk in slice.chunks(CHUNK_WEIGHT) {
         let mut chunk =
             chunk.map_err(|_| Error::Refused("cannot read the temporary file: check TMPDIR".into()))?;
         chunk.retain(|fragment| slots.contains(fragment.slot()));
-        visit(chunk).await?;
+        visit(chunk, time_ms).await?;
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ async fn indexed(until_index: u64) -> (TempDir, Store, Shard) {
 
 async fn count_keys(store: &Store, point: Result<archive::RestorePoint, Error>) -> Result<usize, Error> {
     let mut keys = 0;
-    let count = async |chunk: Vec<Fragment>| {
+    let count = async |chunk: Vec<Fragment>, _| {
         keys += chunk.len();
         Ok::<_, Error>(())
     };

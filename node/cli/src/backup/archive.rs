@@ -10,12 +10,15 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Command};
 use weir_admin::ArchiveStatus;
 use weir_backup::time;
+use weir_env::Env;
 use weir_env::time::{Duration, Instant, sleep};
 
 /// `start` gives up waiting once uploads have failed for this long.
 const FAILING_MAX: Duration = Duration::from_secs(30);
 /// How long `stop` waits for the latest writes to be archived.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// A larger difference between the archive's time and this machine's clock is reported.
+const OFFSET_MS_MAX: u64 = 10_000;
 
 const START_HELP: &str = "Examples:
   weir backup start s3://bucket/weir
@@ -134,6 +137,15 @@ pub(super) async fn stop(matches: &ArgMatches) -> Result<()> {
 pub(super) async fn status(matches: &ArgMatches) -> Result<()> {
     let status = ask(&mut connect(matches).await?, &["STATUS"]).await?;
     show(matches, status.as_ref())?;
+    let wall_ms = Env::system().clock.wall_ms();
+    if let Some(status) = status.as_ref().filter(|status| status.now_ms.abs_diff(wall_ms) > OFFSET_MS_MAX) {
+        note(&format!(
+            "warning: the archive's time is {}, which is {} s {} this machine's clock. `restore --at` goes by the archive's time",
+            time::format(status.now_ms),
+            status.now_ms.abs_diff(wall_ms) / 1000,
+            if status.now_ms > wall_ms { "ahead of" } else { "behind" }
+        ));
+    }
     match status {
         Some(status) if status.first_error().is_some() => Err(CheckFailed("the archive is failing").into()),
         Some(status) if status.is_behind() => Err(CheckFailed("the archive is behind").into()),

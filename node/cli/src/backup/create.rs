@@ -42,7 +42,8 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
     let written = target.guard(async {
         let exporter = Exporter::open(&target).await?;
         let at_ms = exporter.cut().shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
-        let writer = Writer::start(&store, target.cluster_id(), at_ms, env.rng.u64() as u16).await?;
+        let log_ms = exporter.log_ms().unwrap_or(at_ms);
+        let writer = Writer::start(&store, target.cluster_id(), at_ms, log_ms, env.rng.u64() as u16).await?;
         copy(exporter, started.insert(writer)).await
     });
     let (id, manifest) = match Box::pin(written).await {

@@ -12,8 +12,6 @@ const EXAMPLES_MAX: usize = 20;
 
 /// Examines whole keys, fragment by fragment.
 pub(super) struct Expiry {
-    /// The moment of the source. What had expired by then is not brought back.
-    source_ms: u64,
     now_ms: u64,
     keep: bool,
     key: KeyState,
@@ -23,7 +21,9 @@ pub(super) struct Expiry {
 #[derive(Default)]
 struct KeyState {
     database: Database,
-    /// It had expired at the source's moment.
+    /// The moment of the source. What had expired by then is not brought back.
+    source_ms: u64,
+    /// It had expired at that moment.
     gone: bool,
     listed: bool,
     first_entry_ms: Option<u64>,
@@ -43,20 +43,20 @@ struct Example {
 }
 
 impl Expiry {
-    /// With `keep`, deadlines between the two times are removed, and so is an age limit that would trim a stream.
-    pub(super) fn new(source_ms: u64, now_ms: u64, keep: bool) -> Expiry {
-        Expiry { source_ms, now_ms, keep, key: KeyState::default(), report: Report::default() }
+    /// With `keep`, deadlines between the source's moment and `now_ms` are removed, and so is an age limit that would trim a stream.
+    pub(super) fn new(now_ms: u64, keep: bool) -> Expiry {
+        Expiry { now_ms, keep, key: KeyState::default(), report: Report::default() }
     }
 
     /// Returns `false` if the key had expired at the source's moment, and must not be restored.
-    pub(super) fn examine(&mut self, fragment: &mut Fragment) -> bool {
+    pub(super) fn examine(&mut self, fragment: &mut Fragment, source_ms: u64) -> bool {
         let database = fragment.database();
         let Fragment { key, changes } = fragment;
         for change in changes {
             match change {
                 Change::Create(header, _) => {
-                    let gone = header.deadline_ms.is_some_and(|ms| ms <= self.source_ms);
-                    self.key = KeyState { database, gone, ..KeyState::default() };
+                    let gone = header.deadline_ms.is_some_and(|ms| ms <= source_ms);
+                    self.key = KeyState { database, source_ms, gone, ..KeyState::default() };
                     self.deadline(key, &mut header.deadline_ms, "the key");
                 }
                 _ if self.key.gone => {}
@@ -85,7 +85,7 @@ impl Expiry {
     }
 
     fn deadline(&mut self, key: &Bytes, deadline_ms: &mut Option<u64>, what: &str) {
-        if let Some(ms) = deadline_ms.filter(|ms| self.source_ms < *ms && *ms <= self.now_ms) {
+        if let Some(ms) = deadline_ms.filter(|ms| self.key.source_ms < *ms && *ms <= self.now_ms) {
             self.list(key, || format!("{what}, due at {}", time::format(ms)));
             deadline_ms.take_if(|_| self.keep);
         }
@@ -133,10 +133,10 @@ mod tests {
     fn every_fragment_of_a_key_that_had_expired_is_skipped() {
         let field = HashField { name: "f".into(), value: "v".into(), deadline_ms: None };
         let mut rest = Fragment { key: "k".into(), changes: vec![Change::Fields(vec![field])] };
-        let mut expiry = Expiry::new(2000, 9000, false);
+        let mut expiry = Expiry::new(9000, false);
         for (deadline_ms, restored) in [(Some(1999), false), (None, true)] {
-            assert_eq!(expiry.examine(&mut key(deadline_ms, Initial::Hash, vec![])), restored);
-            assert_eq!(expiry.examine(&mut rest), restored);
+            assert_eq!(expiry.examine(&mut key(deadline_ms, Initial::Hash, vec![]), 2000), restored);
+            assert_eq!(expiry.examine(&mut rest, 2000), restored);
         }
     }
 
@@ -166,8 +166,8 @@ mod tests {
             (stream(8), None),
         ] {
             for keep in [false, true] {
-                let (mut expiry, mut edited) = (Expiry::new(2000, 9000, keep), given.clone());
-                assert_eq!(expiry.examine(&mut edited), given != string(Some(2000)), "{given:?}");
+                let (mut expiry, mut edited) = (Expiry::new(9000, keep), given.clone());
+                assert_eq!(expiry.examine(&mut edited, 2000), given != string(Some(2000)), "{given:?}");
                 assert_eq!(expiry.report.keys, u64::from(kept.is_some()), "{given:?}");
                 assert_eq!(&edited, kept.as_ref().filter(|_| keep).unwrap_or(&given));
             }

@@ -215,11 +215,11 @@ impl Restore<'_> {
         verb: &'static str,
         total: Option<u64>,
     ) -> Result<(u64, u64, expiry::Report)> {
-        let mut expiry = Expiry::new(self.source.at_ms, self.now_ms, self.matches.get_flag("keep-expired"));
+        let mut expiry = Expiry::new(self.now_ms, self.matches.get_flag("keep-expired"));
         let (mut keys, mut weight) = (0, 0);
-        let read = self.source.read(Throughput::new(verb, total), async |mut fragment| {
+        let read = self.source.read(Throughput::new(verb, total), async |mut fragment, source_ms| {
             weight += fragment.weight() as u64;
-            if !expiry.examine(&mut fragment) {
+            if !expiry.examine(&mut fragment, source_ms) {
                 return Ok(());
             }
             keys += u64::from(starts_key(&fragment));

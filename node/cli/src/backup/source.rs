@@ -25,7 +25,7 @@ pub(super) struct Source {
     patterns: Vec<String>,
     /// `None` for all databases.
     database: Option<Database>,
-    cache: Option<Vec<Fragment>>,
+    cache: Option<Vec<(Fragment, u64)>>,
     /// The moment that it shows, in Unix milliseconds.
     pub(super) at_ms: u64,
     pub(super) cluster_id: Option<String>,
@@ -78,11 +78,12 @@ impl Source {
         !self.patterns.is_empty() || self.database.is_some()
     }
 
-    /// Passes the selected keys to `visit`. Checks all of the source, whatever is selected.
+    /// Passes the selected keys to `visit`, with the time that their deadlines go by. Checks all of the source,
+    /// whatever is selected.
     pub(super) async fn read(
         &mut self,
         meter: Throughput,
-        mut visit: impl AsyncFnMut(Fragment) -> Result<()>,
+        mut visit: impl AsyncFnMut(Fragment, u64) -> Result<()>,
     ) -> Result<()> {
         let meter = RefCell::new(meter);
         let wanted = |fragment: &Fragment| {
@@ -91,22 +92,28 @@ impl Source {
                 && (self.patterns.is_empty() || self.patterns.iter().any(matches))
         };
         let (mut cache, mut weight) = (Some(Vec::new()), 0);
-        let mut select = async |fragments: Vec<Fragment>| -> Result<()> {
+        let mut select = async |fragments: Vec<Fragment>, time_ms: u64| -> Result<()> {
             for fragment in fragments {
                 let (bytes, selected) = (fragment.weight(), wanted(&fragment));
                 meter.borrow_mut().advance(bytes as u64, u64::from(selected && starts_key(&fragment)));
                 if selected {
                     weight += bytes;
                     cache.take_if(|_| weight > CACHE_WEIGHT_MAX);
-                    cache.iter_mut().for_each(|cache| cache.push(fragment.clone()));
-                    visit(fragment).await?;
+                    cache.iter_mut().for_each(|cache| cache.push((fragment.clone(), time_ms)));
+                    visit(fragment, time_ms).await?;
                 }
             }
             Ok(())
         };
         match (self.cache.take(), &self.origin) {
-            (Some(cached), _) => select(cached).await?,
-            (None, Origin::Backup(backup, manifest)) => backup.read(&self.store, manifest, select).await?,
+            (Some(cached), _) => {
+                for (fragment, time_ms) in cached {
+                    select(vec![fragment], time_ms).await?;
+                }
+            }
+            (None, Origin::Backup(backup, manifest)) => {
+                backup.read(&self.store, manifest, async |chunk| select(chunk, manifest.at_ms).await).await?;
+            }
             (None, Origin::Archive(point)) => {
                 point.read(&self.store, |bytes| meter.borrow_mut().advance(bytes, 0), select).await?;
             }

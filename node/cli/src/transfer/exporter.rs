@@ -17,6 +17,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 pub(crate) struct Exporter {
     target: Target,
     opened: Opened,
+    log_ms: Option<u64>,
     _keep_alive: JoinSet<()>,
 }
 
@@ -39,7 +40,9 @@ impl Exporter {
 
     async fn open_with(target: &Target, command: &str) -> Result<Exporter> {
         let reply: Bytes = typed(target.ask(&Request::new(command, [])).await?)?;
-        let opened: Opened = export::decode(&reply).map_err(anyhow::Error::msg)?;
+        let (opened, log_ms): (Opened, _) = export::decode(&reply)
+            .or_else(|_| export::decode(&reply).map(|opened| (opened, None)))
+            .map_err(anyhow::Error::msg)?;
         target.end_later(&end_command(opened.id));
         let mut link = target.link(Prefer::Any);
         let touch = Request::new(&format!("WEIR EXPORT TOUCH {}", opened.id), []);
@@ -51,11 +54,16 @@ impl Exporter {
                 let _ = link.call(&touch, REQUEST_TIMEOUT).await;
             }
         });
-        Ok(Exporter { target: target.clone(), opened, _keep_alive: keep_alive })
+        Ok(Exporter { target: target.clone(), opened, log_ms, _keep_alive: keep_alive })
     }
 
     pub(crate) fn cut(&self) -> &Cut {
         &self.opened.cut
+    }
+
+    /// The moment of the cut in the time of the cluster's archive. `None` unless the cluster is or has been a standby.
+    pub(crate) fn log_ms(&self) -> Option<u64> {
+        self.log_ms
     }
 
     /// Each shard of the cut can be read once.

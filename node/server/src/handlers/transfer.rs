@@ -53,7 +53,13 @@ pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, Strin
     require_level(node)?;
     let exports = &node.exports;
     match call {
-        ExportCall::Open => return Ok(Reply::Bulk(export::encode(&exports.open().await?))),
+        ExportCall::Open => {
+            let opened = exports.open().await?;
+            let differs = node.topology.map().pairing.is_read_only() || node.stamp_clock.start_epoch() > 0;
+            // The tools of earlier releases ignore what follows `opened`.
+            let log_ms = differs.then(|| node.stamp_clock.log_now_ms());
+            return Ok(Reply::Bulk(export::encode(&(opened, log_ms))));
+        }
         ExportCall::OpenUnreplicated => {
             return Ok(Reply::Bulk(export::encode(&exports.open_unreplicated().await?)));
         }

@@ -109,6 +109,61 @@ async fn the_archive_of_a_standby_continues_through_a_promotion_whichever_clock_
 }
 
 #[tokio::test]
+async fn a_restore_takes_the_later_of_backup_and_archive_and_keeps_live_keys_whichever_clock_is_ahead() {
+    let case = async |offset_ms: i64| {
+        let Pair { east, west } = &pair_with_clocks([0, offset_ms]).await;
+        let (folder, scratch) = (west.dir.path().join("archive"), start(1, PLAIN).await);
+        let backup =
+            async |verb: &str| run_weir(west, 0, &format!("backup {verb} {}", folder.display()), 0).await;
+        let restores = async |expected: &str| {
+            scratch.operate(0, &format!("backup restore {} --replace", folder.display())).await.unwrap();
+            script(&mut plain(&scratch, 0).await, &format!("GET k => {expected}\n DEL k => 1")).await;
+        };
+        backup("start").await;
+        assert_has(&west.weir(0, "backup status").await.unwrap().to_string(), "this machine's clock");
+        backup("create").await;
+        script(&mut plain(east, 0).await, "SET k archived EX 300 => OK").await;
+        script_eventually(&mut plain(west, 0).await, "GET k => archived").await;
+        west.operate(0, "backup stop").await.unwrap();
+        restores("archived").await;
+
+        run_weir(west, 0, "standby promote", 0).await;
+        script(&mut plain(west, 0).await, "SET k saved EX 300 => OK").await;
+        backup("create").await;
+        restores("saved").await;
+
+        backup("start").await;
+        script(&mut plain(west, 0).await, "SET k promoted EX 300 => OK").await;
+        west.operate(0, "backup stop").await.unwrap();
+        restores("promoted").await;
+    };
+    tokio::join!(case(600_000), case(-600_000));
+}
+
+#[tokio::test]
+async fn a_recovery_keeps_the_locks_of_a_standby_whose_clock_is_ahead() {
+    let case = async |promotes: bool| {
+        let Pair { east, mut west } = pair_with_clocks([0, 600_000]).await;
+        let before = Instant::now();
+        script(&mut plain(&east, 0).await, "SET lock v PX 100000 => OK").await;
+        let taken = (before, Instant::now());
+        script_eventually(&mut plain(&west, 0).await, "GET lock => v").await;
+        if promotes {
+            run_weir(&west, 0, "standby promote", 0).await;
+        }
+        west.end_all();
+        west.operate(0, &format!("recover --dir {}", west.data(0).display())).await.unwrap();
+        west.start_node(0).await.unwrap();
+        let mut recovered = plain(&west, 0).await;
+        // Longer than the clock takes to confirm a step.
+        script(&mut recovered, "SET brief v PX 1500 => OK").await;
+        script_eventually(&mut recovered, "EXISTS brief => 0").await;
+        assert_runs(&mut recovered, taken).await;
+    };
+    tokio::join!(case(false), case(true));
+}
+
+#[tokio::test]
 async fn correcting_the_standby_s_clock_during_an_outage_does_not_shorten_its_lag() {
     let Pair { mut east, west } = pair_with_clocks([0, 600_000]).await;
     assert_has(&status(&west).await["mismatches"].to_string(), "behind this cluster's clocks");
