@@ -33,6 +33,7 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
             && !state.is_migrating()
             && state.last_closed() == 0
             && state.role().epoch == 0
+            && state.clock_start().epoch == 0
     };
     if plan.map.resharding.last_id == 0 && states.iter().all(untouched) {
         return Ok(());

@@ -69,12 +69,12 @@ pub(crate) fn make(
     report.warnings.push(POSSIBLE_LOSS.to_owned());
     let plan = Plan {
         cluster_id: report.cluster_id.clone(),
+        clock_start: map.pairing.clock_start,
         map,
         node,
         origin: identity.origin,
         shards,
         states: BTreeMap::new(),
-        clock_start: ClockStart::default(),
     };
     Ok((report, Some(plan)))
 }

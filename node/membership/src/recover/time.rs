@@ -5,10 +5,15 @@ use weir_cluster::ShardId;
 use weir_stream::Machine;
 use weir_stream::transfer::ClockStart;
 
-/// The start of the recovered cluster's clock. `last` is the one in the old map.
+/// The start of the recovered cluster's clock. `mapped` is the one in the old map.
 ///
 /// It is derived from the data alone, because the recovery may run on another machine than the node.
-pub(super) fn clock_start(last: ClockStart, states: &BTreeMap<ShardId, Machine>) -> ClockStart {
+pub(super) fn clock_start(mapped: ClockStart, states: &BTreeMap<ShardId, Machine>) -> ClockStart {
+    // The surviving map may be older than the shards.
+    let last = states
+        .values()
+        .map(Machine::clock_start)
+        .fold(mapped, |last, logged| if logged.epoch > last.epoch { logged } else { last });
     // The other shards have yet to log the last promotion, which has already continued their time.
     let current = || states.values().filter(|state| state.clock_start().epoch >= last.epoch);
     let rounds = current().flat_map(Machine::provenance).map(|(_, round)| round);
