@@ -269,8 +269,12 @@ impl StampClock {
         let (now_us, own_us) = (micros_of(self.now_ms()), self.own_us());
         let state = self.state.lock();
         let expected_us = state.held_back.map(|held| held.gap_at(now_us)).filter(|gap_us| *gap_us > 0)?;
-        let latest_us =
-            state.heard.values().map(|heard| heard.offset_us).fold(own_us, i64::max) + self.mono_us();
+        // A node that is down does not hold up the correction.
+        let mono = self.clock.mono();
+        let fresh = state.heard.values().filter(|heard| heard.is_fresh(mono)).count();
+        let counted =
+            state.heard.values().filter(|heard| heard.is_fresh(mono) || (fresh + 1) * 2 <= state.nodes);
+        let latest_us = counted.map(|heard| heard.offset_us).fold(own_us, i64::max) + self.mono_us();
         let correction_us = if self.is_known() { expected_us - (latest_us - now_us).max(0) } else { 0 };
         Some((correction_us.max(0) / 1000).unsigned_abs())
     }
@@ -655,6 +659,18 @@ mod tests {
         start.wall_ms -= clock.correction_ms().unwrap();
         restarted.start_at(start);
         assert_eq!(restarted.stamp_ms(), NOW_MS + 60_000);
+    }
+
+    #[test]
+    fn a_correction_needs_a_majority_of_the_clocks_but_not_those_of_nodes_that_are_down() {
+        for (up, is_recorded) in [(1, false), (2, true)] {
+            let hands = Hands::at(NOW_MS + HOUR_MS);
+            let clock = StampClock::new(hands.clone(), 500, 2);
+            clock.start_at(ClockStart { epoch: 1, time_ms: NOW_MS, wall_ms: NOW_MS + HOUR_MS, log_ms: 0 });
+            run(&clock, &hands, &[HOUR_MS; 3], 0, 2);
+            run(&clock, &hands, &vec![0; up], 0, 7);
+            assert_eq!(clock.correction_ms().unwrap() > HOUR_MS / 2, is_recorded, "{up} nodes are up");
+        }
     }
 
     #[test]
