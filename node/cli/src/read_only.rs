@@ -2,6 +2,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::session::Session;
+use crate::terminal::note;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,20 @@ impl NotPrimary {
             }
         }
     }
+}
+
+/// Warns if the cluster is a standby whose data is not current.
+pub(crate) fn warn_if_behind(status: &Status) {
+    const LAG_MS_MAX: u64 = 10_000;
+    let Some(pair) = &status.standby else { return };
+    let lag = match (pair.role, pair.lag_ms) {
+        (StandbyRole::Standby, Some(lag_ms)) if lag_ms > LAG_MS_MAX => {
+            format!("is {} s behind its primary", lag_ms / 1000)
+        }
+        (StandbyRole::Standby, None) => "has no complete copy of its primary yet".to_owned(),
+        _ => return,
+    };
+    note(&format!("warning: this standby {lag}, so recent writes are missing: see `weir standby status`"));
 }
 
 impl fmt::Display for NotPrimary {

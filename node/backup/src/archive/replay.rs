@@ -137,8 +137,13 @@ impl RestorePoint {
         Ok(missing)
     }
 
+    /// A standby's data is as old as its last round.
     fn time_of(&self, machine: &Machine) -> u64 {
-        machine.time_at(machine.clock_start().stamp_at(self.at_ms))
+        if machine.has_primary_time() {
+            machine.last_stamp_ms()
+        } else {
+            machine.clock_start().stamp_at(self.at_ms)
+        }
     }
 
     fn ambiguous(&self) -> Error {

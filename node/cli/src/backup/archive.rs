@@ -2,6 +2,7 @@
 
 use super::destination;
 use crate::progress::Meter;
+use crate::read_only::warn_if_behind;
 use crate::session::{POLL, Session};
 use crate::table::Table;
 use crate::terminal::{CheckFailed, note, print, print_json, printable, unless_interrupted};
@@ -135,7 +136,9 @@ pub(super) async fn stop(matches: &ArgMatches) -> Result<()> {
 }
 
 pub(super) async fn status(matches: &ArgMatches) -> Result<()> {
-    let status = ask(&mut connect(matches).await?, &["STATUS"]).await?;
+    let mut session = Session::new(matches)?;
+    warn_if_behind(&session.status().await?);
+    let status = ask(&mut session, &["STATUS"]).await?;
     show(matches, status.as_ref())?;
     let wall_ms = Env::system().clock.wall_ms();
     if let Some(status) = status.as_ref().filter(|status| status.now_ms.abs_diff(wall_ms) > OFFSET_MS_MAX) {

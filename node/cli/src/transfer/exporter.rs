@@ -2,6 +2,7 @@
 
 use super::link::{LONG_TIMEOUT, Prefer, REQUEST_TIMEOUT, Request};
 use super::target::{Target, typed};
+use crate::read_only::warn_if_behind;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use std::time::Duration;
@@ -30,7 +31,11 @@ pub(crate) struct Chunks {
 
 impl Exporter {
     pub(crate) async fn open(target: &Target) -> Result<Exporter> {
-        Exporter::open_with(target, "WEIR EXPORT OPEN").await
+        let exporter = Exporter::open_with(target, "WEIR EXPORT OPEN").await?;
+        if exporter.log_ms.is_some() {
+            warn_if_behind(&target.status().await?);
+        }
+        Ok(exporter)
     }
 
     /// Only the keys that a replaced primary has changed since its standby got them.

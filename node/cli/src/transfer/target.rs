@@ -86,12 +86,15 @@ impl Target {
         self.0.level
     }
 
+    pub(super) async fn status(&self) -> Result<Status> {
+        Ok(serde_json::from_slice(&typed::<Bytes>(self.call(&["WEIR", "STATUS"]).await?)?)?)
+    }
+
     /// Fails if the cluster is not the primary of its pair, once a switchover in progress has ended.
     pub(crate) async fn ensure_primary(&self) -> Result<()> {
         let began = Instant::now();
         loop {
-            let status: Status =
-                serde_json::from_slice(&typed::<Bytes>(self.call(&["WEIR", "STATUS"]).await?)?)?;
+            let status = self.status().await?;
             if let Some(cause) = NotPrimary::of(&status) {
                 return Err(cause.into());
             }

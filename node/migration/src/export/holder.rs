@@ -60,7 +60,8 @@ impl Holder {
         let cut = ShardCut {
             shard: number.0,
             slots: slots.ranges().to_vec(),
-            time_ms: shard.now_ms(),
+            // A standby's data is as old as its last round, and the primary may have renewed keys since.
+            time_ms: if machine.has_primary_time() { machine.last_stamp_ms() } else { shard.now_ms() },
             keys: stats.keys,
             bytes: stats.data_bytes(),
         };

@@ -109,7 +109,9 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
         // Slots move atomically, so there is no ASK redirect to follow.
         Control::Asking => Reply::Ok,
         Control::Time => {
-            let now = node.env.clock.wall_ms();
+            // Clients compute deadlines from it, and a promoted cluster's time may be far from its wall clocks.
+            let is_promoted = node.stamp_clock.start_epoch() > 0;
+            let now = if is_promoted { node.stamp_clock.now_ms() } else { node.env.clock.wall_ms() };
             Reply::Array(vec![bulk((now / 1000).to_string()), bulk((now % 1000 * 1000).to_string())])
         }
         Control::ConfigGet(patterns) => config::get(node, &patterns, is_whole),

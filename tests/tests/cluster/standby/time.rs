@@ -76,6 +76,7 @@ async fn a_standby_without_its_primary_hides_what_has_expired_on_the_primary_s_c
     let (mut primary, mut standby) = (plain(&east, 0).await, plain(&west, 0).await);
     script(&mut primary, "SET {k}1 v => OK\n HSET {k}2 brief 1 lasting 2 => 2").await;
     caught_up(&west).await;
+    let began = Instant::now();
     script(
         &mut primary,
         "MULTI => OK\n PEXPIRE {k}1 3000 => QUEUED\n HPEXPIRE {k}2 3000 FIELDS 1 brief => QUEUED",
@@ -84,12 +85,19 @@ async fn a_standby_without_its_primary_hides_what_has_expired_on_the_primary_s_c
     script(&mut primary, "SET {k}3 marker => QUEUED\n EXEC => [1, [1], OK]").await;
     script_eventually(&mut standby, "GET {k}3 => marker").await;
     east.kill(0).await.unwrap();
+    let was_live = began.elapsed() < Duration::from_millis(2500);
     tokio::time::sleep(Duration::from_secs(2)).await;
     script_eventually(&mut standby, "GET {k}1 => nil").await;
     let hidden = "EXISTS {k}1 => 0\n TTL {k}1 => -2\n HKEYS {k}2 => [lasting]\n HLEN {k}2 => 1\n KEYS {k}1 => []\n \
                   EVAL_RO return(redis.call('GET',KEYS[1])) 1 {k}1 => nil\n \
                   MULTI => OK\n GET {k}1 => QUEUED\n HGET {k}2 brief => QUEUED\n EXEC => [nil, nil]";
     script(&mut standby, hidden).await;
+
+    // The primary may have renewed the key since, so a backup has the time of the data.
+    let (folder, scratch) = (west.dir.path().join("backups"), start(1, PLAIN).await);
+    run_weir(&west, 0, &format!("backup create {}", folder.display()), 0).await;
+    scratch.operate(0, &format!("backup restore {} --keep-expired", folder.display())).await.unwrap();
+    assert!(ask(&mut plain(&scratch, 0).await, "GET {k}1").await == "v" || !was_live);
 }
 
 #[tokio::test]
@@ -131,6 +139,9 @@ async fn a_restore_takes_the_later_of_backup_and_archive_and_keeps_live_keys_whi
         script(&mut plain(west, 0).await, "SET k saved EX 300 => OK").await;
         backup("create").await;
         restores("saved").await;
+        script(&mut plain(west, 0).await, "DEL k => 1").await;
+        west.operate(0, &format!("backup restore {} --keep-expired", folder.display())).await.unwrap();
+        script(&mut plain(west, 0).await, "PERSIST k => 1").await;
 
         backup("start").await;
         script(&mut plain(west, 0).await, "SET k promoted EX 300 => OK").await;
@@ -151,14 +162,21 @@ async fn a_recovery_keeps_the_locks_of_a_standby_whose_clock_is_ahead() {
         if promotes {
             run_weir(&west, 0, "standby promote", 0).await;
         }
-        west.end_all();
-        west.operate(0, &format!("recover --dir {}", west.data(0).display())).await.unwrap();
-        west.start_node(0).await.unwrap();
-        let mut recovered = plain(&west, 0).await;
-        // Longer than the clock takes to confirm a step.
-        script(&mut recovered, "SET brief v PX 1500 => OK").await;
-        script_eventually(&mut recovered, "EXISTS brief => 0").await;
-        assert_runs(&mut recovered, taken).await;
+        for _ in 0..2 {
+            west.end_all();
+            west.operate(0, &format!("recover --dir {}", west.data(0).display())).await.unwrap();
+            for path in std::fs::read_dir(west.data(0)).unwrap().map(|entry| entry.unwrap().path()) {
+                if path.to_string_lossy().contains("before-recovery") {
+                    std::fs::remove_dir_all(path).unwrap();
+                }
+            }
+            west.start_node(0).await.unwrap();
+            let mut recovered = plain(&west, 0).await;
+            // Longer than the clock takes to confirm a step.
+            script(&mut recovered, "SET brief v PX 1500 => OK").await;
+            script_eventually(&mut recovered, "EXISTS brief => 0").await;
+            assert_runs(&mut recovered, taken).await;
+        }
     };
     tokio::join!(case(false), case(true));
 }
