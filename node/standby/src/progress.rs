@@ -65,7 +65,7 @@ impl Progress {
                     (known.details.provenance, known.details.checks) =
                         (local.details.provenance, local.details.checks);
                 }
-                None => drop(reports.insert(shard.id(), local)),
+                None => store(&mut reports, local),
             }
         }
         Progress::of(&context.node.topology.map(), &reports)
@@ -90,7 +90,7 @@ impl Progress {
         {
             let mut reports = context.reports.lock();
             reports.retain(|shard, _| view.map.shard(*shard).is_some());
-            reports.extend(replies.into_iter().flatten().flatten().map(|report| (report.shard, report)));
+            replies.into_iter().flatten().flatten().for_each(|report| store(&mut reports, report));
         }
         Progress::known(context)
     }
@@ -272,6 +272,19 @@ fn newest<T: Copy>(mut values: Vec<(SlotRange, T)>, time: fn(&T) -> u64) -> Vec<
 /// The reports of those `shards` that this node holds.
 pub(crate) fn reports(context: &Context, shards: &[ShardId]) -> Vec<ShardReport> {
     shards.iter().filter_map(|shard| Some(report(context, &context.node.shards.get(*shard)?))).collect()
+}
+
+/// A new leader learns of a rollback only when it reaches the primary. Until the next round or the operator's decision,
+/// the earlier report still holds.
+fn store(reports: &mut BTreeMap<ShardId, ShardReport>, mut report: ShardReport) {
+    let rounds_ms =
+        |report: &ShardReport| report.details.provenance.iter().map(|(_, round)| round.received_ms).max();
+    report.details.primary_rolled_back |= reports.get(&report.shard).is_some_and(|earlier| {
+        earlier.details.primary_rolled_back
+            && earlier.role_epoch == report.role_epoch
+            && rounds_ms(&report) <= rounds_ms(earlier)
+    });
+    reports.insert(report.shard, report);
 }
 
 fn report(context: &Context, shard: &ShardHandle) -> ShardReport {
