@@ -658,7 +658,10 @@ mod tests {
         assert_eq!(restarted.now_ms(), NOW_MS);
         start.wall_ms -= clock.correction_ms().unwrap();
         restarted.start_at(start);
-        assert_eq!(restarted.stamp_ms(), NOW_MS + 60_000);
+        assert!(
+            restarted.stamp_ms().abs_diff(NOW_MS + 60_000) <= 1,
+            "the correction is in whole milliseconds"
+        );
     }
 
     #[test]

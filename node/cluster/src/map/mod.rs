@@ -719,8 +719,8 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = MetaCommand::Bootstrap(map()).encode();
-        bytes[0] = 9;
-        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 9, this build reads 8"));
+        bytes[0] = 10;
+        assert!(MetaCommand::decode(&bytes).unwrap_err().contains("format version 10, this build reads 9"));
     }
 
     #[test]

@@ -385,7 +385,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn steady_writes_do_not_keep_a_dead_connection_open() {
-        assert!(open_for(0).await < Duration::from_secs(6));
+        // Only the writes before the first ping may delay its reply.
+        assert!(open_for(0).await < window_time() / 10);
         assert!(open_for(1 << 20).await > transfer_time(1 << 20), "a large message may still be draining");
     }
 }
