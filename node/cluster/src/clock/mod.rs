@@ -256,7 +256,7 @@ impl StampClock {
             (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
             let wall_us = self.target_us(&state, self.own_us(), state.at);
             state.value_us =
-                state.held_back.map_or(0, |held| held.time_at(wall_us)).max(micros_of(start.time_ms));
+                state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(micros_of(start.time_ms));
             state.stepped.clear();
             state.steps.forget();
             self.floor_ms.store(start.time_ms, Ordering::Relaxed);
@@ -642,6 +642,14 @@ mod tests {
             assert_eq!(restarted.stamp_ms(), clock.stamp_ms());
             assert_eq!(run(&clock, &hands, &[0], 0, 6000), 0);
         }
+    }
+
+    #[test]
+    fn a_restarted_clock_does_not_go_back_to_an_old_start() {
+        let clock = StampClock::new(Hands::at(NOW_MS + HOUR_MS), 500, 0);
+        clock.now_ms();
+        clock.start_at(ClockStart { epoch: 1, time_ms: NOW_MS + 300, wall_ms: NOW_MS, log_ms: NOW_MS });
+        assert_eq!(clock.stamp_ms(), NOW_MS + HOUR_MS);
     }
 
     #[test]
