@@ -59,6 +59,9 @@ struct State {
     /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
     settled: bool,
     has_stamped: bool,
+    /// When an unsettled clock saw the latest stamp, by the monotonic clock. `None` if that was before it had heard its
+    /// peers: the stamp then came from the node's own log, and the cluster's time may have stood still since.
+    floor_seen_at: Option<Duration>,
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
@@ -130,6 +133,7 @@ impl StampClock {
             value_us: micros_of(clock.wall_ms()),
             settled: false,
             has_stamped: false,
+            floor_seen_at: None,
             start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
@@ -219,16 +223,33 @@ impl StampClock {
 
     /// Takes note of a stamp that a leader gave.
     pub fn saw(&self, stamp_ms: u64) {
-        self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed);
+        self.raise_floor(&mut self.state.lock(), stamp_ms);
     }
 
     /// As [`StampClock::saw`], unless the stamp was given before the clock's last start. `start_epoch` is that of the
     /// last start in the stamp's log.
     pub fn saw_since(&self, start_epoch: u64, stamp_ms: u64) {
-        let _no_start_meanwhile = self.state.lock();
+        let mut state = self.state.lock();
         if start_epoch >= self.start_epoch() {
-            self.saw(stamp_ms);
+            self.raise_floor(&mut state, stamp_ms);
         }
+    }
+
+    fn raise_floor(&self, state: &mut State, stamp_ms: u64) {
+        let has_risen = self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed) < stamp_ms;
+        if has_risen && !state.settled {
+            state.floor_seen_at = self.is_known().then(|| self.clock.mono());
+        }
+    }
+
+    /// The earliest that cluster time can be at `mono`.
+    ///
+    /// A clock does not settle while cluster time is far ahead of the wall clocks, unless it leads. It then knows the
+    /// time only from the stamps of others, whose clocks have since run at nine tenths of real time or faster.
+    fn floor_us(&self, state: &State, mono: Duration) -> i64 {
+        let seen_at = state.floor_seen_at.filter(|_| !state.settled);
+        let elapsed_us = seen_at.map_or(0, |at| mono.saturating_sub(at).as_micros() as i64);
+        micros_of(self.floor_ms.load(Ordering::Relaxed)) + elapsed_us - elapsed_us / SLEW_DIVISOR
     }
 
     /// Continues the time of the cluster that this one has taken over from, unless the clock has had this start or a
@@ -259,6 +280,7 @@ impl StampClock {
                 state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(micros_of(start.time_ms));
             state.stepped.clear();
             state.steps.forget();
+            state.floor_seen_at = None;
             self.floor_ms.store(start.time_ms, Ordering::Relaxed);
         }
     }
@@ -388,12 +410,12 @@ impl StampClock {
             _ if !state.settled => apart,
             _ => apart.clamp(-most, most),
         };
-        let was_settled = state.settled;
+        let (was_settled, floor_us) = (state.settled, self.floor_us(&state, mono));
         state.settled |= stamp;
         state.has_stamped |= stamp;
         state.at = mono.max(state.at);
         // Time does not stand still until a clock that is behind has caught up with what was stamped before.
-        state.value_us = (free_us + step).max(micros_of(self.floor_ms.load(Ordering::Relaxed)));
+        state.value_us = (free_us + step).max(floor_us);
         if apart.abs() > STEP_US_MIN / 2 || !state.settled || state.steps.is_pending() {
             self.compare_with_majority(&mut state, own_us, mono);
         }

@@ -185,6 +185,22 @@ fn a_clock_behind_what_was_stamped_goes_on_from_there() {
 }
 
 #[test]
+fn a_restarted_follower_keeps_a_time_running_that_is_ahead_of_the_wall_clocks() {
+    let (hands, ahead_ms) = (Hands::at(NOW_MS), NOW_MS + HOUR_MS);
+    let clock = StampClock::new(hands.clone(), 500, 1);
+    clock.saw(ahead_ms);
+    hands.pass(5_000);
+    clock.heard(2, Reading::Measured(NOW_MS + 5_000));
+    assert_eq!(clock.now_ms(), ahead_ms, "a peer that restarts later resumes at this stamp too");
+    clock.saw(ahead_ms + 100);
+    hands.pass(1_000);
+    assert_eq!(clock.now_ms(), ahead_ms + 1_000);
+    clock.saw(ahead_ms + 200);
+    hands.pass(1_000);
+    assert_eq!(clock.stamp_ms(), ahead_ms + 1_100, "it continues from the leader's latest stamp");
+}
+
+#[test]
 fn a_promoted_cluster_continues_the_old_time_in_either_direction_and_slews_to_its_own() {
     for (offset_ms, after_a_minute_ms) in [(-600_000, -594_000), (600_000, 594_000)] {
         let hands = Hands::at(NOW_MS);
