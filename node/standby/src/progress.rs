@@ -311,3 +311,37 @@ fn report(context: &Context, shard: &ShardHandle) -> ShardReport {
     }
     report
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use weir_stream::Slot;
+
+    fn report(role_epoch: u64, round_ms: u64, primary_rolled_back: bool) -> ShardReport {
+        let round = Provenance { received_ms: round_ms, ..Provenance::default() };
+        let provenance = vec![(SlotRange { first: Slot(0), last: Slot(0) }, round)];
+        ShardReport {
+            shard: ShardId(0),
+            role_epoch,
+            keys: 0,
+            version: 0,
+            arrivals: Vec::new(),
+            received_bytes: 0,
+            error: None,
+            details: ReportDetails { provenance, primary_rolled_back, ..ReportDetails::default() },
+        }
+    }
+
+    #[test]
+    fn a_rollback_is_reported_until_the_next_round_or_role_change() {
+        let is_still_reported = |next: ShardReport| {
+            let mut reports = BTreeMap::new();
+            store(&mut reports, report(1, 100, true));
+            store(&mut reports, next);
+            reports[&ShardId(0)].details.primary_rolled_back
+        };
+        assert!(is_still_reported(report(1, 100, false)), "a new leader has not reached the primary yet");
+        assert!(!is_still_reported(report(1, 101, false)));
+        assert!(!is_still_reported(report(2, 100, false)));
+    }
+}

@@ -75,6 +75,8 @@ async fn info_role_and_readiness_follow_the_first_copy_and_the_link() {
     assert_has(&ask(&mut standby, "INFO replication").await, "master_link_status:down");
     assert_has(&ask(&mut standby, "ROLE").await, " connect,");
     assert_has(&readiness(&west).await, "503");
+    let export = format!("export {}/early.rdb", west.dir.path().display());
+    assert_has(&run_weir(&west, 0, &export, 0).await.stderr, "has no complete copy of its primary yet");
 
     script(&mut standby, "CONFIG SET maxmemory 0 => OK").await;
     ask_until(&mut standby, "ROLE", |role| role.contains(" connected,")).await;
