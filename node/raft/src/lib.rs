@@ -70,5 +70,5 @@ pub use status::GroupStatus;
 // Connecting nodes.
 pub use group::registry::Registry;
 pub use server::listener::serve_peers;
-pub use transport::handler::{CallFrom, PeerHandler};
+pub use transport::handler::{CallFrom, PeerHandler, RemoteError};
 pub use transport::peers::{PeerIdentity, Peers};

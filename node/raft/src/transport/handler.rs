@@ -26,3 +26,20 @@ pub struct CallFrom {
     /// The cluster the caller belongs to; empty before it has one.
     pub cluster_id: String,
 }
+
+/// The text of an error, as it travels between nodes.
+///
+/// It is encoded as a plain string, so every release can read it. The text is for people: a receiver that must act on
+/// the cause of an error needs a field for it in the reply.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{0}")]
+pub struct RemoteError(pub String);
+
+impl RemoteError {
+    /// Prepares a local error for sending.
+    pub fn new(error: impl std::fmt::Display) -> Self {
+        RemoteError(error.to_string())
+    }
+}
