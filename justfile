@@ -163,21 +163,11 @@ report *args:
 probe *args:
     cargo run --profile {{profile}} -p weir-sim --bin weir-sim -- probe {{args}}
 
-# Inject faults into three processes and check the clients' history
-[private, group("faults")]
-process-test seconds="60" *args: build
-    {{target}}/process-test --seconds {{seconds}} {{args}}
-
-# Check a million exactly-once appends through twenty failovers (--appends N, --failovers N)
-[private, group("faults")]
-exactly-once *args: build
-    {{target}}/exactly-once {{args}}
-
-# Run steady load with restarts on 1 GiB volumes, as root: just soak --minutes 30 (--weir PATH, --json)
-[private, group("faults")]
-soak *args: build
-    ops/setup soak >&2
-    {{target}}/soak {{args}}
+# Run a drill, or list them: just drill standby
+[group("faults")]
+[positional-arguments]
+drill *args:
+    @ops/task drill {{profile}} "$@"
 
 # Replay the conformance corpus against three processes
 [private, group("compatibility")]
@@ -210,36 +200,6 @@ compat-and-clients: build
 client-lives *args: build
     ops/client-lives --weir {{target}}/weir {{args}}
 
-# Test the topology and replica reads of cluster clients: just replica-reads --cluster default ioredis
-[private, group("compatibility")]
-replica-reads *args: build
-    ops/setup lives
-    ops/drills/replica-reads --weir {{target}}/weir {{args}}
-
-# Test Java and Go libraries through a leader's failure and return: just libraries --server six-shards redisson (--json)
-[private, group("compatibility")]
-libraries *args: build
-    ops/setup libraries >&2
-    ops/drills/libraries --weir {{target}}/weir {{args}}
-
-# Run Sentinel clients against a dead, a frozen and an isolated node: just sentinels --fault freeze node-redis (--json)
-[private, group("compatibility")]
-sentinels *args: build
-    ops/setup libraries >&2
-    ops/drills/sentinels --weir {{target}}/weir {{args}}
-
-# Run BullMQ, Celery, Sidekiq and others on database 1 through a kill -9: just frameworks --jobs 1000 celery (--json)
-[private, group("compatibility")]
-frameworks *args: build
-    ops/setup frameworks >&2
-    ops/drills/frameworks --weir {{target}}/weir {{args}}
-
-# Test BullMQ's drain() on 8,500 and 85,000 jobs
-[private, group("compatibility")]
-bullmq-drain: build
-    ops/setup soak
-    ops/cluster run --weir {{target}}/weir --quiet -- node tests/clients/node/bullmq_drain.mjs
-
 # Compare replies to random commands with those of Redis: just differential --commands 20000 --seed 7
 [private, group("compatibility")]
 differential *args: build
@@ -264,104 +224,11 @@ differential-night commands="350000" cold="100000": build
 differential-database commands="1000000" *args: build
     python3 tests/compat/differential --database --weir {{target}}/weir --commands {{commands}} --reference $(ops/references | head -1) {{args}}
 
-# Replace all disks, then grow and shrink a cluster, under three client libraries (--preload-mb N, --json)
-[private, group("drills")]
-membership-load *args: build
-    ops/drills/membership-load --weir {{target}}/weir --writers {{target}}/writers {{args}}
-
-# Go from 3 to 6 to 2 shards under three client libraries (--preload-mb N, --json)
-[private, group("drills")]
-reshard-load *args: build
-    ops/drills/reshard-load --weir {{target}}/weir --writers {{target}}/writers {{args}}
-
-# Check retries and dead letters under plain redis-py and ioredis loops, through kills and slot moves (--jobs N, --json)
-[private, group("drills")]
-retry-drill *args: build
-    ops/drills/retry-drill --weir {{target}}/weir {{args}}
-
-# Check order per key under 50 plain loops in four libraries, through kills and slot moves (--jobs N, --json)
-[private, group("drills")]
-key-drill *args: build
-    ops/setup libraries >&2
-    ops/drills/key-drill --weir {{target}}/weir {{args}}
-
-# Run a primary and its standby 80 ms apart: lag, switchovers, faults and bytes on the link (--only PART, --json)
-[private, group("drills")]
-standby-drill *args: build
-    ops/setup soak >&2
-    ops/drills/standby-drill --weir {{target}}/weir {{args}}
-
-# Move BullMQ and a consumer group from Redis with `weir import --follow`, and time the pause (--mb N, --json)
-[private, group("drills")]
-cutover *args: build
-    ops/setup soak
-    ops/drills/cutover --weir {{target}}/weir {{args}}
-
-# Archive to S3 under load, destroy the cluster, restore it and compare (--seconds N, --json)
-[private, group("drills")]
-backup-drill *args: build
-    ops/drills/backup-drill --weir {{target}}/weir {{args}}
-
-# Check the dashboard and the alerts with Prometheus, through a dead node and a full disk, as root (--no-faults, --json)
-[private, group("drills")]
-monitoring-drill *args: build
-    ops/drills/monitoring-drill --weir {{target}}/weir {{args}}
-
-# Compare with Redis, Valkey and NATS
-[group("benchmarks")]
+# Run a benchmark: just bench --list
+[group("measure")]
+[positional-arguments]
 bench *args:
-    ops/setup bench
-    ops/measure {{args}}
-
-# Measure keys, fairness and rates: just key-bench --only fairness,rates (--json FILE)
-[private, group("benchmarks")]
-key-bench *args: build
-    {{target}}/weir-bench keys --weir {{target}}/weir {{args}}
-
-# Simulate growing clusters: just scale --sizes 3/9,30/90 (--json)
-[private, group("benchmarks")]
-scale *args: build
-    {{target}}/weir-sim scale {{args}}
-
-# Measure the idle cost of up to 30 real nodes on this machine: just idle-cost --sizes 3/9 30/90 (--json)
-[private, group("benchmarks")]
-idle-cost *args: build
-    ops/bench/idle-cost --weir {{target}}/weir {{args}}
-
-# Compare the simulator's predictions with real nodes behind delayed links: just calibrate --rtt-ms 2 80 (--json)
-[private, group("benchmarks")]
-calibrate *args: build
-    ops/bench/calibrate --weir {{target}}/weir --weir-sim {{target}}/weir-sim {{args}}
-
-# Measure WEIR STREAMS over many streams: just stream-listing --streams 100000 (--json)
-[private, group("benchmarks")]
-stream-listing *args: build
-    ops/bench/stream-listing --weir {{target}}/weir {{args}}
-
-# Time the replacement of a node against the full sync of a Redis replica (--mb N, --json)
-[private, group("benchmarks")]
-replace-bench *args: build
-    ops/bench/replace-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
-
-# Time a slot migration against that of Redis 8.8 (--mb N, --one-stream, --json)
-[private, group("benchmarks")]
-migrate-bench *args: build
-    ops/bench/migrate-bench --weir {{target}}/weir --writers {{target}}/writers {{args}}
-
-# Measure the time and memory of import, export, backup and restore at several sizes (--mb 200 2000, --json)
-[private, group("benchmarks")]
-transfer-bench *args: build
-    ops/bench/transfer-bench --weir {{target}}/weir {{args}}
-
-# Measure the throughput that an open console costs (--streams N, --rounds N, --json)
-[private, group("benchmarks")]
-console-cost *args: build
-    ops/cluster run --weir {{target}}/weir --quiet -- node tests/clients/node/console/cost.mjs {{args}}
-
-# Measure the cost of /metrics with many streams (--streams N, --keys N, --json)
-[private, group("benchmarks")]
-scrape-bench *args: build
-    ops/bench/scrape-bench --weir {{target}}/weir {{args}}
+    @ops/task bench {{profile}} "$@"
 
 # Test, then build the packages
 [group("release")]

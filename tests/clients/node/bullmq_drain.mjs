@@ -1,4 +1,4 @@
-// BullMQ's drain() handles every waiting job in one Lua script. Run with `just bullmq-drain`.
+// BullMQ's drain() handles every waiting job in one Lua script. Run with `just drill bullmq-drain`.
 import assert from "node:assert/strict";
 import { Queue } from "bullmq";
 

@@ -1,4 +1,4 @@
-// The application of `just cutover`: a BullMQ queue and a consumer group, each with a producer and a worker.
+// The application of `just drill cutover`: a BullMQ queue and a consumer group, each with a producer and a worker.
 //
 // It reads commands from standard input, one per line, and replies to each with a line of JSON:
 //   start PORT   connects and works

@@ -1,4 +1,4 @@
-// The application of `just standby-drill`: keyed queues, timers and BullMQ, all through the sentinels of two clusters.
+// The application of `just drill standby`: keyed queues, timers and BullMQ, all through the sentinels of two clusters.
 //
 // Usage: standby_app.mjs JOBS_PER_SECOND SENTINEL_PORTS STREAMS, with commas in the lists.
 // It reads commands from standard input, one per line, and replies to each with a line of JSON:

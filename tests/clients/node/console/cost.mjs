@@ -2,8 +2,8 @@
 // It records the requests of each page in Chromium, and replays them without the browser, whose rendering would compete
 // with the nodes for this machine. The cost of one console is below the noise, so the replay stands for several.
 //
-//   just console-cost
-//   just console-cost --streams 1000000 --rounds 20 --json
+//   just bench console
+//   just bench console --streams 1000000 --rounds 20 --json
 
 import { spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";

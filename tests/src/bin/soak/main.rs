@@ -30,9 +30,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 #[command(
     name = "soak",
     after_help = "Examples:
-  just soak --minutes 30
-  just soak --minutes 2 --weir /usr/local/bin/weir
-  just soak --volume-mib 512 --json > soak.json
+  just drill soak --minutes 30
+  just drill soak --minutes 2 --weir /usr/local/bin/weir
+  just drill soak --volume-mib 512 --json > soak.json
 
 Needs root on Linux: the volumes are tmpfs mounts in a private namespace.
 Progress goes to stderr and the result to stdout. Exits with 1 if a check fails."

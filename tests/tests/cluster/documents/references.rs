@@ -80,15 +80,24 @@ fn missing_paths(page: &Page) -> Vec<String> {
 }
 
 fn missing_recipes(page: &Page) -> Vec<String> {
-    let justfile = read("justfile");
-    let defined = |recipe: &str| {
+    let (justfile, tasks) = (read("justfile"), read("ops/lib/tasks.py"));
+    let (drills, benchmarks) = tasks.split_once("\nBENCHMARKS =").expect("the benchmarks follow the drills");
+    let is_name = |word: &str| word.starts_with(char::is_lowercase);
+    let has_recipe = |recipe: &str| {
         justfile.lines().filter_map(|line| line.strip_prefix(recipe)).any(|rest| rest.starts_with([':', ' ']))
     };
-    page.code()
-        .flat_map(|code| code.split_whitespace().zip(code.split_whitespace().skip(1)))
-        .filter(|&(program, recipe)| {
-            program == "just" && recipe.starts_with(char::is_lowercase) && !defined(recipe)
-        })
-        .map(|(_, recipe)| recipe.to_owned())
-        .collect()
+    let exists = |words: &[&str]| match *words {
+        ["just", "drill", name, ..] if is_name(name) => drills.contains(&format!("Task(\"{name}\"")),
+        ["just", "bench", name, ..] if is_name(name) => benchmarks.contains(&format!("Task(\"{name}\"")),
+        ["just", recipe, ..] if is_name(recipe) => has_recipe(recipe),
+        _ => true,
+    };
+    let mut missing = Vec::new();
+    for line in page.code().flat_map(str::lines) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        if (0..words.len()).any(|start| !exists(&words[start..])) {
+            missing.push(line.to_owned());
+        }
+    }
+    missing
 }
