@@ -11,6 +11,9 @@ target := justfile_directory() / "target" / (if profile == "dev" { "debug" } els
 with_hooks := if profile == "release" { justfile_directory() / "target/ci" } else { target }
 # --examples turns on the features of dev-dependencies, so that this build and `cargo test` share their results.
 programs := if profile == "dev" { "--bins --examples" } else { "--bins" }
+# Checks that link no program. Their own target directory keeps other cargo commands from waiting for its lock, nothing in it
+# needs optimizing, and any existing file can stand in for jemalloc.
+unlinked := "CARGO_TARGET_DIR=target/lint CARGO_PROFILE_DEV_OPT_LEVEL=0 JEMALLOC_OVERRIDE=/dev/null"
 # An election unblocks readers and redirects transactions, so a pause of the machine must not start one during the corpus.
 stable_leaders := "--election-timeout-ms-min 3000 --election-timeout-ms-max 4000"
 
@@ -74,7 +77,7 @@ test *args:
 lint:
     cargo fmt --all --check
     ops/lint-scripts
-    cargo clippy --profile {{ if profile == "release" { "dev" } else { profile } }} --workspace --all-targets -- -D warnings
+    {{unlinked}} cargo clippy --workspace --all-targets -- -D warnings
 
 # Run the checks for each commit
 [group("check")]
@@ -103,7 +106,7 @@ test-long *args:
 # Check the API documentation for broken links
 [private, group("check")]
 lint-docs:
-    RUSTDOCFLAGS="-D warnings" cargo doc --profile {{ if profile == "release" { "dev" } else { profile } }} --workspace --no-deps --quiet
+    {{unlinked}} RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
 
 # Type-check the server and the client for macOS, and the client for Windows
 [private, group("check")]
@@ -259,7 +262,7 @@ release-test *args:
 # Check that code written against each release still compiles
 [private, group("release")]
 released-api *args:
-    ops/release/released-api {{args}}
+    {{unlinked}} ops/release/released-api {{args}}
 
 # Package the crates, then install and test the server from its package
 [private, group("release")]

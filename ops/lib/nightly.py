@@ -14,7 +14,6 @@ class Step(NamedTuple):
     command: str
 
 
-UNLINKED = "CARGO_TARGET_DIR=target/lint CARGO_PROFILE_DEV_OPT_LEVEL=0 JEMALLOC_OVERRIDE=/dev/null"
 INSTALL_TEST = "the_readme_installs"
 # These run only when --only names them.
 ON_REQUEST = {"coverage"}
@@ -28,9 +27,9 @@ def steps(first_seed: int) -> list[Step]:
     """The time limits assume that `build` has run."""
     return [
         step("deny", 5, "licences, bans, sources and advisories of dependencies", "just deny"),
-        step("docs", 10, "rustdoc gives no warnings", f"{UNLINKED} just lint-docs"),
+        step("docs", 10, "rustdoc gives no warnings", "just lint-docs"),
         step("targets", 10, "type checks for macOS and Windows", "just check-targets"),
-        step("api", 20, "code written against each release compiles", f"{UNLINKED} just released-api"),
+        step("api", 20, "code written against each release compiles", "just released-api"),
         step("build", 70, "the shared builds", "just build build-hooks", "just profile=dev build",
              "cargo test --workspace --tests --no-run"),
         step("miscompiled", 15, "a known compiler bug does not affect the release build",
