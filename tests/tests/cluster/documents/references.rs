@@ -35,11 +35,11 @@ fn every_recipe_exists() {
 #[test]
 fn missing_references_are_reported() {
     let text = "[a](README.md#limits) [b](README.md#gone) [c](gone.md) `ops/ci` `ops/gone --flag`\n\
-                ```sh\njust lint && just gone\n```";
+                ```sh\njust lint && just gone\njust drill keys\njust bench standby\n```";
     let page = Page::parse(text).unwrap();
     assert_eq!(broken_links(&root().join("page.md"), &page), ["README.md#gone", "gone.md"]);
     assert_eq!(missing_paths(&page), ["ops/gone"]);
-    assert_eq!(missing_recipes(&page), ["gone"]);
+    assert_eq!(missing_recipes(&page), ["just gone", "just bench standby"]);
 }
 
 fn assert_none_missing(check: impl Fn(&Path, &Page) -> Vec<String>) {
@@ -95,9 +95,8 @@ fn missing_recipes(page: &Page) -> Vec<String> {
     let mut missing = Vec::new();
     for line in page.code().flat_map(str::lines) {
         let words: Vec<&str> = line.split_whitespace().collect();
-        if (0..words.len()).any(|start| !exists(&words[start..])) {
-            missing.push(line.to_owned());
-        }
+        let commands = (0..words.len()).map(|start| &words[start..words.len().min(start + 3)]);
+        missing.extend(commands.filter(|command| !exists(command)).map(|command| command.join(" ")));
     }
     missing
 }
