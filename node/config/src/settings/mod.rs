@@ -286,12 +286,12 @@ mod tests {
 
     #[test]
     fn the_manual_gives_the_scope_of_every_setting() {
-        let manual = include_str!("../../../../docs/clients.md");
+        let manual = include_str!("../../../../docs/reference/plain-port.md");
         for (name, scope) in Settings::SCOPES {
             let row = if *scope == Scope::Cluster { "| All nodes |" } else { "| One node |" };
             let listed =
                 manual.lines().any(|line| line.starts_with(row) && line.contains(&format!("`{name}`")));
-            assert!(listed, "add {name} to the row {row} in docs/clients.md");
+            assert!(listed, "add {name} to the row {row} in docs/reference/plain-port.md");
         }
     }
 
