@@ -8,7 +8,7 @@ mod exec;
 mod key_events;
 mod preflight;
 
-use crate::command::{Command, Key, Stamp, Touch, Visitor};
+use crate::command::{Command, Key, Rule, Stamp, Touch, Visitor};
 use crate::machine::{EventClass, Machine, Outcome, Unit};
 use crate::reply::{Refusal, Reply, ReplyLimit};
 use crate::values::{Collection, Hash};
@@ -124,7 +124,7 @@ impl Machine {
             let (settings, awaits_restore) = (self.settings, self.awaits_restore(stream));
             self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings));
             self.settle_removal(unit, key, &[]);
-            if awaits_restore && self.rules.is_corrected() {
+            if awaits_restore && self.rules.has(Rule::ExpiryKeepsRestoreHold) {
                 self.keyspace.mark_as_loaded(key);
             }
             return unit.event(EventClass::Stream, "xtrim", key);

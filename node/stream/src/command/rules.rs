@@ -17,25 +17,94 @@ pub enum Rules {
     Original,
     /// Format level 7, which corrects queues and loads.
     Corrected,
-    /// Format level 8. [`Rule`] lists its corrections.
+    /// Format level 8, which corrects ranges by member and adds the history of a standby pair.
     Level8,
 }
 
-/// A correction of format level 8 or later. Those of level 7 share [`Rules::is_corrected`].
+/// One change to the behavior of a shard. [`Rule::since`] gives the format level that introduced it.
+///
+/// Rules are never stored or sent, so their order does not matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
-    /// A range of a sorted set by member finds its bounds among all members, not only those with the lowest score.
+    // Format level 7.
+    /// A queue has a ledger that records which entries its groups have finished and which they have only skipped, and
+    /// RETAIN-UNACKED drops only the finished ones. Before, it dropped every entry that no group needed, including
+    /// those that a cursor had jumped over.
+    QueueLedger,
+    /// A trim or XDEL also updates the stream's queue state: it drops the released pending entries of the removed
+    /// entries, applies RETAIN-UNACKED and wakes readers. Before, it only removed the entries.
+    SettleAfterRemoval,
+    /// A new policy drops the released pending entries whose stream entries are gone, and every policy change updates
+    /// the stream's queue state. Before, XGROUP POLICY did neither.
+    SettleAfterPolicyChange,
+    /// XACK counts an ID as finished only if it was pending. Before, RETAIN-UNACKED examined every ID that XACK
+    /// named.
+    AckFinishesOnlyPending,
+    /// An entry that XACKDEL acknowledges but keeps for another group counts as finished. Before, XACKDEL reported no
+    /// acknowledgements to RETAIN-UNACKED.
+    AckDelFinishesKept,
+    /// XINFO POLICY has the field `skipped`. Before, the reply lacked it.
+    PolicyReportsSkipped,
+    /// The retry of a timed-out delivery goes to another consumer first. Before, the consumer that timed out could
+    /// get it again at once.
+    RetryPrefersOtherConsumer,
+    /// After XNACK SILENT, an entry is due at once. Before, it waited for the policy's BACKOFF.
+    SilentNackSkipsBackoff,
+    /// XSCHEDULE CANCEL also frees the token of a timer that has fired. Before, the token stayed in use, so an ADD
+    /// after the CANCEL was ignored.
+    CancelFreesFiredToken,
+    /// A `MAXLEN ~` trim that would leave more than twice the requested length becomes exact. Before, it removed only
+    /// whole blocks.
+    SmallApproximateTrimIsExact,
+    /// A deduplication record that is dated in the future, as after a restore from a faster clock, is moved back to
+    /// the shard's time. Before, it kept its time and expired late.
+    ClampDeduplicationTimes,
+    /// Expiry does not count as a client's change to a stream that a running restore has loaded, so the stream's
+    /// timers keep waiting for the restore. Before, expiring entries or deduplication records ended that wait.
+    ExpiryKeepsRestoreHold,
+    /// A group read that finds nothing needs no log entry. In return, an idle consumer is removed a sixteenth later
+    /// than its CONSUMERTTL. Before, every group read was logged.
+    UnloggedEmptyPolls,
+    /// Ordering keys, rates, pauses and recurring timers are available. Before, their commands fail with `TRYAGAIN`.
+    FlowControl,
+    /// The leader logs steps of the cluster clock, so that rates do not count them as elapsed time. Before, it logged
+    /// no steps.
+    RatesSkipClockSteps,
+    /// While the leader is out of memory or disk space, its sweeps fire no recurring timers. Before, sweeps did not
+    /// depend on either.
+    FullNodeHoldsSeries,
+
+    // Format level 8.
+    /// A range of a sorted set by member finds its bounds among all members. Before, it searched only those with the
+    /// lowest score.
     MemberRangesSpanScores,
     /// The shards of a pair keep a history of their rounds, in which SWAPDB takes a version, and snapshots store only
-    /// the staged keys that have changed.
+    /// the staged keys that have changed. Before, there was no history, and snapshots stored all staged keys.
     StandbyHistory,
 }
 
 impl Rule {
-    /// The oldest rules that include it.
+    /// The oldest set of rules that includes this rule.
+    #[inline]
     pub const fn since(self) -> Rules {
         match self {
+            Rule::QueueLedger
+            | Rule::SettleAfterRemoval
+            | Rule::SettleAfterPolicyChange
+            | Rule::AckFinishesOnlyPending
+            | Rule::AckDelFinishesKept
+            | Rule::PolicyReportsSkipped
+            | Rule::RetryPrefersOtherConsumer
+            | Rule::SilentNackSkipsBackoff
+            | Rule::CancelFreesFiredToken
+            | Rule::SmallApproximateTrimIsExact
+            | Rule::ClampDeduplicationTimes
+            | Rule::ExpiryKeepsRestoreHold
+            | Rule::UnloggedEmptyPolls
+            | Rule::FlowControl
+            | Rule::RatesSkipClockSteps
+            | Rule::FullNodeHoldsSeries => Rules::Corrected,
             Rule::MemberRangesSpanScores | Rule::StandbyHistory => Rules::Level8,
         }
     }
@@ -54,12 +123,13 @@ impl Rules {
         }
     }
 
-    /// Whether the corrections of format level 7 apply.
+    /// Whether all rules of format level 7 apply. New code names the rule that it depends on, with [`Rules::has`].
     pub fn is_corrected(self) -> bool {
         self >= Rules::Corrected
     }
 
     /// Whether `rule` applies.
+    #[inline]
     pub fn has(self, rule: Rule) -> bool {
         self >= rule.since()
     }

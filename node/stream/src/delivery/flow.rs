@@ -1,6 +1,6 @@
 //! The options of XGROUP POLICY for keys and rates, XGROUP PAUSE and RESUME, and steps of the clock.
 
-use crate::command::{Key, Limits, LimitsChange, PolicyChange, Rate};
+use crate::command::{Key, Limits, LimitsChange, PolicyChange, Rate, Rule};
 use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -56,9 +56,9 @@ pub(super) fn changed_limits(
 }
 
 impl Machine {
-    /// Flow control and series exist only under the corrected rules. A long script can delay the switch to them.
-    pub(super) fn require_corrected_rules(&self) -> Result<(), Refusal> {
-        if self.rules.is_corrected() { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
+    /// Fails unless the shard has flow control and recurring timers. A long script can delay the switch to those rules.
+    pub(super) fn require_flow_control(&self) -> Result<(), Refusal> {
+        if self.rules.has(Rule::FlowControl) { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
     }
 
     /// `until_ms` 0 resumes.
@@ -69,7 +69,7 @@ impl Machine {
         value: Option<&[u8]>,
         until_ms: u64,
     ) -> Result<Reply, Refusal> {
-        self.require_corrected_rules()?;
+        self.require_flow_control()?;
         let (_, group) = self.group(key, name)?;
         if value.is_some() {
             let flow = group.flow.as_ref().filter(|flow| flow.is_keyed());

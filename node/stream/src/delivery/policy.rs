@@ -1,7 +1,7 @@
 //! Sets or removes the policy of a group.
 
 use super::flow::changed_limits;
-use crate::command::{Key, LimitsChange, Policy, PolicyChange};
+use crate::command::{Key, LimitsChange, Policy, PolicyChange, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::released_without_entries;
@@ -38,11 +38,11 @@ impl Machine {
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
-        let (is_corrected, epoch) = (self.rules.is_corrected(), self.keyspace.version());
+        let (settles, epoch) = (self.rules.has(Rule::SettleAfterPolicyChange), self.keyspace.version());
         let freed = self.change_group(key, group, |entries, group| {
             let freed = group.set_limits(limits, epoch, unit.now_ms);
             group.change_policy(change, unit.now_ms);
-            if is_corrected && is_new && group.policy.is_some() {
+            if settles && is_new && group.policy.is_some() {
                 for id in released_without_entries(entries, group) {
                     group.drop_if_gone(entries, id);
                 }
@@ -50,7 +50,7 @@ impl Machine {
             group.admit_open_block(entries, unit.now_ms);
             freed
         });
-        if is_corrected {
+        if settles {
             self.settle_groups(unit, key, &freed.unwrap_or_default());
         }
         unit.wake(key);

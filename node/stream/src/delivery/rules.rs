@@ -17,7 +17,7 @@ impl Machine {
     pub(crate) fn switch_rules(&mut self, unit: &mut Unit, rules: Rules) -> Reply {
         let before = self.rules;
         self.rules = before.max(rules);
-        if self.rules.is_corrected() && !before.is_corrected() {
+        if self.rules.has(Rule::QueueLedger) && !before.has(Rule::QueueLedger) {
             self.convert_queues(unit);
         }
         if self.rules.has(Rule::StandbyHistory) && !before.has(Rule::StandbyHistory) {

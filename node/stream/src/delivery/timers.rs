@@ -1,6 +1,6 @@
 //! XSCHEDULE ADD and CANCEL.
 
-use crate::command::{ExpireWhen, Key, Repeat};
+use crate::command::{ExpireWhen, Key, Repeat, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::Timers;
@@ -50,7 +50,7 @@ impl Machine {
         fields: &[Bytes],
         replace: bool,
     ) -> Result<Reply, Refusal> {
-        self.require_corrected_rules()?;
+        self.require_flow_control()?;
         // A REPLACE with the same rule keeps the time, so that a program can send it at each start.
         let kept_ms = self
             .timers_at(key)?
@@ -76,7 +76,7 @@ impl Machine {
         let has_fired = self.timers_at(key)?.and_then(|timers| timers.has_fired(token));
         if has_fired != Some(false) {
             // The token of a fired timer is freed too, so that an ADD after a CANCEL always takes effect.
-            if has_fired.is_some() && self.rules.is_corrected() {
+            if has_fired.is_some() && self.rules.has(Rule::CancelFreesFiredToken) {
                 self.change_timers(key, |timers| timers.remove(token));
             }
             return Ok(Reply::Int(0));

@@ -1,6 +1,6 @@
 //! Recognizes the group reads and pops that would find nothing, and so need no log entry. See ADR 0004.
 
-use crate::command::{Command, Key, ListEdit, SortedSetEdit, Xreadgroup};
+use crate::command::{Command, Key, ListEdit, Rule, SortedSetEdit, Xreadgroup};
 use crate::machine::Machine;
 use weir_types::Database;
 
@@ -12,7 +12,7 @@ impl Machine {
             |key: &Key| self.keyspace.database(database).is_none_or(|keys| keys.get(key).is_none());
         let finds_nothing = match command.group_read() {
             Some((read, claim)) => {
-                self.rules.is_corrected()
+                self.rules.has(Rule::UnloggedEmptyPolls)
                     && !read.woken
                     && read.keys.iter().all(|(key, from)| {
                         from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim)

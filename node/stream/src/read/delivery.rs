@@ -1,6 +1,6 @@
 //! Reads of policies and timers: XINFO POLICY, XSCHEDULE LEN and XSCHEDULE LIST.
 
-use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat};
+use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat, Rule};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
 use crate::stream::{Stream, Timers};
@@ -52,7 +52,7 @@ impl Machine {
                 ("dropped", int(stats.dropped)),
             ]);
         }
-        if with_stats && self.rules.is_corrected() {
+        if with_stats && self.rules.has(Rule::PolicyReportsSkipped) {
             fields.push(("skipped", int(stream.count_skipped())));
         }
         let limits =

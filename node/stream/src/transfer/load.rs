@@ -1,7 +1,7 @@
 //! The steps of a restore or an import: numbered, so that a client can repeat them safely after a failover.
 
 use super::{discard, refused};
-use crate::command::{Command, Following, Key, LoadStep};
+use crate::command::{Command, Following, Key, LoadStep, Rule};
 use crate::keyspace::Keyspace;
 use crate::machine::transfers::{Load, Pause, Slice};
 use crate::machine::{EventClass, Machine, Unit};
@@ -180,7 +180,7 @@ impl Machine {
                     entries.entries_added = entries.entries_added.clamp(entries.len, i64::MAX as u64);
                     // A version from another shard could hide later changes from scripts.
                     stream.version = 0;
-                    if self.rules.is_corrected() {
+                    if self.rules.has(Rule::ClampDeduplicationTimes) {
                         stream.clamp_records(unit.now_ms);
                     }
                 }

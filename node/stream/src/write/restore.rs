@@ -1,7 +1,7 @@
 //! RESTORE.
 
 use super::expire::deadline;
-use crate::command::{ExpireWhen, Key};
+use crate::command::{ExpireWhen, Key, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::values::Value;
@@ -34,7 +34,7 @@ impl Machine {
             value.remove_due(unit.now_ms);
         }
         if let Value::Stream(stream) = &mut value
-            && self.rules.is_corrected()
+            && self.rules.has(Rule::ClampDeduplicationTimes)
         {
             Arc::make_mut(stream).clamp_records(unit.now_ms);
         }

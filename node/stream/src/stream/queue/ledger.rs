@@ -5,7 +5,7 @@
 
 use super::ranges::{ALL_IDS, IdSet};
 use super::{IdRange, ids_after};
-use crate::command::Rules;
+use crate::command::{Rule, Rules};
 use crate::stream::{EntryStore, Stream};
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::ControlFlow;
@@ -69,7 +69,7 @@ impl Stream {
         range: IdRange,
         change: impl FnOnce(&mut Stream) -> R,
     ) -> R {
-        if !rules.is_corrected() {
+        if !rules.has(Rule::QueueLedger) {
             return change(self);
         }
         self.convert();
@@ -93,7 +93,7 @@ impl Stream {
         (group, consumer): (&[u8], &[u8]),
         change: impl FnOnce(&mut Stream) -> R,
     ) -> R {
-        let owned = if rules.is_corrected() { self.owned_runs(group, consumer) } else { Vec::new() };
+        let owned = if rules.has(Rule::QueueLedger) { self.owned_runs(group, consumer) } else { Vec::new() };
         let Some((&first, rest)) = owned.split_first() else { return change(self) };
         let result = self.skipping(rules, first, change);
         rest.iter().for_each(|run| self.note_unneeded(*run));

@@ -12,7 +12,7 @@
 //!
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
-use crate::command::{NackMode, Rules, Xnack};
+use crate::command::{NackMode, Rule, Rules, Xnack};
 use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
 use alloc::vec::Vec;
 use weir_types::EntryId;
@@ -142,7 +142,9 @@ impl Group {
         let rows: Vec<_> = self.pending.oldest_owned_first(latest_ms).take(limit).collect();
         for (id, row) in &rows {
             self.fail(entries, *id, row.deliveries, row.delivered_ms.saturating_add(wait_ms), Cause::Timeout);
-            if rules.is_corrected() && self.pending.get(*id).is_some_and(|row| row.delivered_ms < EXHAUSTED) {
+            if rules.has(Rule::RetryPrefersOtherConsumer)
+                && self.pending.get(*id).is_some_and(|row| row.delivered_ms < EXHAUSTED)
+            {
                 self.timed_out.insert(*id, row.owner);
             }
         }
@@ -190,7 +192,7 @@ impl Group {
             return true;
         }
         let attempt = nack.retry_count.unwrap_or_else(|| row.map_or(0, |row| row.deliveries));
-        let at_once = nack.mode == NackMode::Silent && rules.is_corrected();
+        let at_once = nack.mode == NackMode::Silent && rules.has(Rule::SilentNackSkipsBackoff);
         let due_ms = if at_once { now_ms } else { self.retry_ms(attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
             (None, NackMode::Silent) => (attempt.saturating_sub(1), Cause::Nack),

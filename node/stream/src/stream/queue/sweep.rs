@@ -1,6 +1,6 @@
 //! Finds and handles the acknowledgement timeouts and idle consumers of one stream.
 
-use crate::command::Rules;
+use crate::command::{Rule, Rules};
 use crate::stream::{EntryStore, Group, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ impl Rules {
     /// For how long after a consumer's stored seen time its empty polls need no log entry. A failover can lose those
     /// polls, so the consumer is removed that much later than its TTL.
     pub(crate) fn unlogged_polls_ms(self, ttl_ms: u64) -> u64 {
-        if self.is_corrected() { ttl_ms / 16 } else { 0 }
+        if self.has(Rule::UnloggedEmptyPolls) { ttl_ms / 16 } else { 0 }
     }
 }
 

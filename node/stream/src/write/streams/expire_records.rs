@@ -1,5 +1,6 @@
 //! Background expiry of deduplication records.
 
+use crate::command::Rule;
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Reply, int};
@@ -19,7 +20,7 @@ impl Machine {
     /// Returns the number of records freed.
     pub(crate) fn expire_records(&mut self, unit: &Unit, limit: u32) -> Reply {
         // Freeing records counts as a change of the stream, which would end the hold on its timers.
-        let waits = self.rules.is_corrected() && self.is_restoring();
+        let waits = self.rules.has(Rule::ExpiryKeepsRestoreHold) && self.is_restoring();
         let limit = if waits { 0 } else { limit as usize };
         let mut freed = 0;
         let in_use: Vec<_> = self.keyspace.in_use().map(|(database, _)| database).collect();

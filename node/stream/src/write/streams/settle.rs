@@ -1,6 +1,6 @@
 //! The last step of every command that changes what a stream's groups need, or removes entries.
 
-use crate::command::Key;
+use crate::command::{Key, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use weir_types::EntryId;
 
@@ -13,7 +13,7 @@ impl Machine {
 
     /// Ends a command that has trimmed the stream or deleted `deleted`.
     pub(crate) fn settle_removal(&mut self, unit: &mut Unit, key: &Key, deleted: &[EntryId]) {
-        if self.rules.is_corrected() {
+        if self.rules.has(Rule::SettleAfterRemoval) {
             self.settle(unit, key, &[], Some(deleted));
         }
     }
@@ -32,7 +32,7 @@ impl Machine {
             unit.wake(key);
         }
         let settings = self.settings;
-        let dropped = match self.rules.is_corrected() {
+        let dropped = match self.rules.has(Rule::QueueLedger) {
             true if stream.is_queue() || delivery.ledger.is_some() => {
                 self.keyspace.change_stream(key, |stream| {
                     stream.convert();

@@ -1,6 +1,6 @@
 //! RETAIN-UNACKED: drops the entries that some group has finished and no group needs.
 
-use crate::command::{Key, Refs, Rules, Settings, Trim, TrimTo, UnackedScan};
+use crate::command::{Key, Refs, Rule, Rules, Settings, Trim, TrimTo, UnackedScan};
 use crate::machine::{Machine, Unit};
 use crate::reply::Reply;
 use crate::stream::{IdRange, Stream, ids_after};
@@ -14,7 +14,7 @@ const LOOKS_MAX: usize = 2048;
 impl Stream {
     /// Under the original rules, starts the search again, after entries have left a pending list without being named.
     pub(crate) fn rescan_unacked(&mut self, rules: Rules) {
-        if !rules.is_corrected() && self.unacked().is_some() {
+        if !rules.has(Rule::QueueLedger) && self.unacked().is_some() {
             self.delivery_mut().unacked = Some(UnackedScan::default());
         }
     }
@@ -105,7 +105,7 @@ impl Stream {
 impl Machine {
     pub(crate) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
         self.keyspace.change_stream(key, |stream| {
-            if self.rules.is_corrected() {
+            if self.rules.has(Rule::QueueLedger) {
                 stream.switch_ledger(enabled);
             }
             stream.delivery_mut().unacked = enabled.then(UnackedScan::default);

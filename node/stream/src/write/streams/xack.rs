@@ -1,6 +1,6 @@
 //! XACK: take rows out of the PEL.
 
-use crate::command::Key;
+use crate::command::{Key, Rule};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ impl Machine {
         let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
         let mut ids = ids.map_err(|_| Refusal::bad_id())?;
         // The original rules also examine the IDs that were not pending.
-        let keeps_all = !self.rules.is_corrected();
+        let keeps_all = !self.rules.has(Rule::AckFinishesOnlyPending);
         let acked = self.change_group(key, group, |_, group| {
             let before = group.pending.len();
             ids.retain(|id| group.remove_pending(*id).is_some() || keeps_all);

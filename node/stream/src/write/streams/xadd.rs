@@ -1,6 +1,6 @@
 //! XADD: choose the id, append, trim, remember, wake readers.
 
-use crate::command::{AddId, Idempotent, Key, Refs, Xadd};
+use crate::command::{AddId, Idempotent, Key, Refs, Rule, Xadd};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::Idempotence;
@@ -61,7 +61,7 @@ impl Machine {
 
     /// The latest time that a deduplication record may have. The original rules have no limit.
     pub(super) fn record_ceiling_ms(&self, unit: &Unit) -> Option<u64> {
-        self.rules.is_corrected().then(|| self.last_stamp_ms.max(unit.now_ms))
+        self.rules.has(Rule::ClampDeduplicationTimes).then(|| self.last_stamp_ms.max(unit.now_ms))
     }
 
     /// The id of this add if it is a repetition; else makes sure that it can be remembered.

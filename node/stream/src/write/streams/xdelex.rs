@@ -1,6 +1,6 @@
 //! XDELEX and XACKDEL: delete entries, heeding or clearing what groups hold of them. One answer an id.
 
-use crate::command::{Key, Refs};
+use crate::command::{Key, Refs, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use alloc::vec::Vec;
@@ -50,7 +50,8 @@ impl Machine {
         });
         // 2: acknowledged, but kept for another group.
         let kept = ids.iter().zip(answers.iter().flatten()).filter(|(_, answer)| **answer == 2);
-        let acked: Vec<_> = kept.filter(|_| self.rules.is_corrected()).map(|(id, _)| *id).collect();
+        let acked: Vec<_> =
+            kept.filter(|_| self.rules.has(Rule::AckDelFinishesKept)).map(|(id, _)| *id).collect();
         self.settle(unit, key, &acked, Some(&ids[..]));
         Ok(each(unit, key, ids.len(), answers))
     }

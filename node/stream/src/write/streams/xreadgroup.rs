@@ -1,7 +1,7 @@
 //! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
 
 use crate::cold::Found;
-use crate::command::{GroupReadId, Key, ReadLimits, Xreadgroup};
+use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
@@ -73,7 +73,7 @@ impl Machine {
         let is_behind =
             group.and_then(|group| group.flow.as_ref()).is_some_and(|flow| flow.is_behind(unit.now_ms));
         let rules = self.rules;
-        if rules.is_corrected() && stream.needs_conversion() {
+        if rules.has(Rule::QueueLedger) && stream.needs_conversion() {
             self.settle_groups(unit, key, &[]);
         }
         if is_behind || timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {

@@ -1,6 +1,6 @@
 //! XSETID: set the last id, and the counters beside it.
 
-use crate::command::Key;
+use crate::command::{Key, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use weir_types::EntryId;
@@ -35,7 +35,7 @@ impl Machine {
                 None | Some(EntryId::MIN) => {}
                 Some(max_deleted) => entries.max_deleted_id = max_deleted,
             }
-            if self.rules.is_corrected() {
+            if self.rules.has(Rule::QueueLedger) {
                 stream.note_unused_ids();
             }
         });

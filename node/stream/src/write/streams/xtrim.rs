@@ -1,6 +1,6 @@
 //! XTRIM, and trimming to a stream's retention limits.
 
-use crate::command::{Key, Refs, Rules, Settings, Trim, TrimTo};
+use crate::command::{Key, Refs, Rule, Rules, Settings, Trim, TrimTo};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
 use crate::stream::Stream;
@@ -46,7 +46,7 @@ impl Stream {
         let surplus = self.entries.len.saturating_sub(max);
         let is_coarse = surplus > max && removed + surplus <= trim.removals_max(settings);
         // With ACKED, the surplus may be entries that have to stay.
-        if !is_coarse || refs == Refs::Acked || !rules.is_corrected() {
+        if !is_coarse || refs == Refs::Acked || !rules.has(Rule::SmallApproximateTrimIsExact) {
             return removed;
         }
         removed + self.trim(unit, &Trim { approximate: false, ..*trim }, refs, settings)
