@@ -112,8 +112,11 @@ const HISTORY: u8 = 26;
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
+    /// With their contents. Cold blocks are read from disk.
     Whole,
+    /// See [`Snapshot::linked`].
     Linked,
+    /// See [`Snapshot::fingerprint`].
     Fingerprint,
 }
 
@@ -124,7 +127,8 @@ pub struct Snapshot {
     /// The keyspaces of the sections before it.
     written: Vec<Databases>,
     at: At,
-    scratch: Vec<u8>,
+    /// The payload of the current record. The buffer is reused.
+    payload: Vec<u8>,
     form: Form,
     scanner: Scanner,
     unreadable: bool,
@@ -204,13 +208,31 @@ enum At {
     Done,
 }
 
+/// The result of one step of the encoder.
+struct Step {
+    /// The tag of the record whose payload the step has put into `Snapshot::payload`, if it made a record.
+    tag: Option<u8>,
+    next: At,
+}
+
+impl Step {
+    fn record(tag: u8, next: At) -> Step {
+        Step { tag: Some(tag), next }
+    }
+
+    /// A step that found nothing to write.
+    fn skip_to(next: At) -> Step {
+        Step { tag: None, next }
+    }
+}
+
 impl Snapshot {
     pub(crate) fn of(machine: Machine) -> Snapshot {
         Snapshot {
             machine,
             written: Vec::new(),
             at: At::Head,
-            scratch: Vec::new(),
+            payload: Vec::new(),
             form: Form::Whole,
             scanner: Scanner::default(),
             unreadable: false,
@@ -249,244 +271,284 @@ impl Snapshot {
         !matches!(self.at, At::Done)
     }
 
+    /// Appends the record at the current position to `out`, if there is one, and moves to the next position.
     fn step(&mut self, out: &mut Vec<u8>) {
-        let machine = &self.machine;
-        let payload = &mut self.scratch;
-        payload.clear();
-        let (tag, next) = match core::mem::replace(&mut self.at, At::Done) {
-            At::Head => {
-                out.extend_from_slice(MAGIC);
-                out.push(version_of(machine, self.form));
-                put_shard(payload, machine);
-                if machine.has_staged(&SlotSet::all()) {
-                    Arc::make_mut(&mut self.machine.transfers).staged = self.machine.staged_for_snapshot();
-                }
-                (Some(SHARD), At::Transfers)
-            }
-            At::Transfers if machine.transfers.is_unused() => (None, At::Standby),
-            At::Transfers => (Some(put_postcard(payload, TRANSFERS, &*machine.transfers)), At::Standby),
-            At::Standby => {
-                let standby = machine.transfers.standby.as_ref();
-                (standby.map(|standby| put_postcard(payload, STANDBY, standby)), At::History)
-            }
-            At::History => {
-                let history = machine.transfers.standby.as_ref().map(|standby| &standby.history);
-                let history = history.filter(|history| **history != History::default());
-                (history.map(|history| put_postcard(payload, HISTORY, history)), At::Key { after: None })
-            }
-            At::Key { after } => match machine.keyspace.items_after(after.as_deref()).next() {
-                None => (None, At::Database),
-                Some(item) => {
-                    let Head { key, deadline_ms, version } = item.head();
-                    put_str(payload, key);
-                    put_option(payload, deadline_ms);
-                    let key = Bytes::copy_from_slice(key);
-                    if let Some(value) = item.string() {
-                        put_str(payload, value);
-                        put_u64(payload, version);
-                        (Some(STRING), At::Key { after: Some(key) })
-                    } else if let Some(stream) = item.stream() {
-                        put_stream(payload, &stream.entries);
-                        put_u64(payload, version);
-                        put_u64(payload, stream.version);
-                        if stream.retention != Retention::default() {
-                            put_u64(payload, stream.retention.maxlen);
-                            put_u64(payload, stream.retention.duration_s.into());
-                        }
-                        if stream.retention.bytes > 0 {
-                            put_u64(payload, stream.retention.bytes);
-                        }
-                        (Some(STREAM), At::Idempotence { key })
-                    } else {
-                        put_u64(payload, version);
-                        payload.push(item.value().collection().map_or(0, Collection::kind));
-                        (Some(COLLECTION), At::Run { key, after: None })
-                    }
-                }
-            },
-            At::Run { key, after } => {
-                let value = machine.keyspace.get(&key).map(Item::value);
-                let value = value.as_ref().and_then(Value::collection);
-                match value.and_then(|value| value.run_after(after.as_deref())) {
-                    None => (None, At::Key { after: Some(key) }),
-                    Some((bound, run)) => {
-                        put_str(payload, &bound);
-                        put_u64(payload, run.count.into());
-                        put_str(payload, run.bytes());
-                        (Some(RUN), At::Run { key, after: Some(bound) })
-                    }
-                }
-            }
-            At::Idempotence { key } => match find_idempotence(machine, &key) {
-                None => (None, At::Block { key, after: None }),
-                Some(idempotence) => {
-                    put_idempotence(payload, idempotence);
-                    (Some(IDEMPOTENCE), At::Iids { key, after: None, from: None })
-                }
-            },
-            At::Iids { key, after, from } => {
-                let producer = find_idempotence(machine, &key).and_then(|idempotence| match (&after, from) {
-                    (Some(name), Some(_)) => idempotence.producers.iter_from(Start::At(&name[..])).next(),
-                    (Some(name), None) => idempotence.producers.iter_from(Start::Beyond(&name[..])).next(),
-                    (None, _) => idempotence.producers.first(),
-                });
-                match producer {
-                    None => (None, At::Block { key, after: None }),
-                    Some((name, producer)) => {
-                        let from = put_iids(payload, name, producer, from.unwrap_or(0));
-                        (Some(IIDS), At::Iids { key, after: Some(name.clone()), from })
-                    }
-                }
-            }
-            At::Block { key, after } => {
-                let entries = machine.keyspace.get(&key).and_then(|item| Some(&item.stream()?.entries));
-                match entries.and_then(|entries| block_after(entries, after)) {
-                    None => (None, At::Group { key, after: None }),
-                    Some((BlockRef::Cold(extent, _), _)) if self.form == Form::Linked => {
-                        put_extent(payload, extent);
-                        (Some(EXTENT), At::Block { key, after: Some(extent.last) })
-                    }
-                    Some((block, open)) => {
-                        payload.push(u8::from(open));
-                        let put = match self.form {
-                            Form::Fingerprint => block.put_fingerprint(&mut self.scanner, payload),
-                            _ => block
-                                .load(&mut |extent| self.scanner.read(extent))
-                                .map(|one| put_block(payload, &one)),
-                        };
-                        self.unreadable = put.is_none();
-                        put.map_or((None, At::Done), |()| {
-                            (Some(BLOCK), At::Block { key, after: Some(block.first()) })
-                        })
-                    }
-                }
-            }
-            At::Group { key, after } => {
-                let stream = machine.keyspace.get(&key).and_then(Item::stream);
-                let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
-                match stream.and_then(|stream| stream.groups.iter_from(start).next()) {
-                    None if stream.is_none_or(|stream| stream.delivery.is_none()) => {
-                        (None, At::Key { after: Some(key) })
-                    }
-                    None => {
-                        let tag = stream
-                            .and_then(Stream::unacked)
-                            .map(|scan| put_postcard(payload, UNACKED, &scan));
-                        (tag, At::Timers { key, after: None })
-                    }
-                    Some((name, group)) => {
-                        put_group(payload, name, group);
-                        (Some(GROUP), At::Policy { key, group: name.clone() })
-                    }
-                }
-            }
-            At::Policy { key, group } => {
-                let state = find_group(machine, &key, &group).and_then(|group| group.policy.as_deref());
-                (
-                    state.map(|state| put_postcard(payload, POLICY, state)),
-                    At::Consumer { key, group, after: None },
-                )
-            }
-            At::Timers { key, after } => {
-                let timers = timers_after(machine, &key, after.as_deref());
-                match timers.last() {
-                    None => (None, At::Series { key, after: None }),
-                    Some(last) => {
-                        let after = Some(last.token.clone());
-                        (Some(put_postcard(payload, TIMERS, &timers)), At::Timers { key, after })
-                    }
-                }
-            }
-            At::Consumer { key, group, after } => {
-                let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
-                match find_group(machine, &key, &group).and_then(|g| g.consumers.iter_from(start).next()) {
-                    None => (None, At::Rows { key, group, from: EntryId::MIN }),
-                    Some((name, consumer)) => {
-                        put_consumer(payload, name, consumer);
-                        (Some(CONSUMER), At::Consumer { key, group, after: Some(name.clone()) })
-                    }
-                }
-            }
-            At::Rows { key, group, from } => match put_rows(payload, find_group(machine, &key, &group), from)
-            {
-                None => (None, At::TimedOut { key, group, from: EntryId::MIN }),
-                Some(last) => {
-                    let next = match last.next() {
-                        Some(from) => At::Rows { key, group, from },
-                        None => At::TimedOut { key, group, from: EntryId::MIN },
-                    };
-                    (Some(ROWS), next)
-                }
-            },
-            At::TimedOut { key, group, from } => {
-                let rows = find_group(machine, &key, &group).map(|group| &group.timed_out);
-                match rows.filter(|rows| !rows.is_empty()).map(|rows| put_by_id(payload, rows, from)) {
-                    Some(Some(from)) => (Some(TIMED_OUT), At::TimedOut { key, group, from }),
-                    last => (last.map(|_| TIMED_OUT), At::Flow { key, group, at: FlowPosition::State }),
-                }
-            }
-            At::Flow { key, group, at } => {
-                match find_group(machine, &key, &group).and_then(|one| one.flow_record(at)) {
-                    Some((record, at)) => {
-                        (Some(put_postcard(payload, FLOW, &record)), At::Flow { key, group, at })
-                    }
-                    None => (None, At::Group { key, after: Some(group) }),
-                }
-            }
-            At::Series { key, after } => {
-                let timers = machine.keyspace.get(&key).and_then(|item| item.stream()?.timers());
-                let series = Vec::from_iter(
-                    timers.into_iter().flat_map(|all| all.series(after.as_deref())).take(ROWS_MAX),
-                );
-                match series.last().map(|(token, _)| token.clone()) {
-                    None => (None, At::Ledger { key, tag: FINISHED, from: EntryId::MIN }),
-                    after => (Some(put_postcard(payload, SERIES, &series)), At::Series { key, after }),
-                }
-            }
-            At::Ledger { key, tag, from } => {
-                let ledger = machine.keyspace.get(&key).and_then(|item| item.stream()?.ledger());
-                let set =
-                    ledger.map(|ledger| if tag == FINISHED { &ledger.finished } else { &ledger.skipped });
-                match set.map(|set| put_by_id(payload, &set.0, from)) {
-                    Some(Some(from)) => (Some(tag), At::Ledger { key, tag, from }),
-                    Some(None) if tag == FINISHED => {
-                        (Some(tag), At::Ledger { key, tag: SKIPPED, from: EntryId::MIN })
-                    }
-                    last => (last.map(|_| tag), At::Key { after: Some(key) }),
-                }
-            }
-            At::Database => {
-                let written = machine.keyspace.selected();
-                let next =
-                    machine.keyspace.in_use().map(|(database, _)| database).find(|next| *next > written);
-                match next {
-                    Some(database) => {
-                        self.machine.keyspace.select(database);
-                        payload.push(database.number());
-                        (Some(DATABASE), At::Key { after: None })
-                    }
-                    None => (None, At::End),
-                }
-            }
-            At::End => {
-                let stats = machine.keyspace.total();
-                [stats.keys, stats.entries, stats.pending].iter().for_each(|n| put_u64(payload, *n));
-                let next = machine.transfers.slices().nth(self.written.len()).cloned();
-                match next {
-                    Some(slice) => {
-                        self.written.push(core::mem::replace(&mut self.machine.keyspace, slice.0));
-                        (Some(SECTION), At::Key { after: None })
-                    }
-                    None => (Some(END), At::Done),
-                }
-            }
-            At::Done => (None, At::Done),
+        self.payload.clear();
+        let Step { tag, next } = match core::mem::replace(&mut self.at, At::Done) {
+            At::Head => self.write_head(out),
+            At::Transfers => self.write_transfers(),
+            At::Standby => self.write_standby(),
+            At::History => self.write_history(),
+            At::Key { after } => self.write_key(after),
+            At::Run { key, after } => self.write_run(key, after),
+            At::Idempotence { key } => self.write_idempotence(key),
+            At::Iids { key, after, from } => self.write_iids(key, after, from),
+            At::Block { key, after } => self.write_block(key, after),
+            At::Group { key, after } => self.write_group(key, after),
+            At::Policy { key, group } => self.write_policy(key, group),
+            At::Consumer { key, group, after } => self.write_consumer(key, group, after),
+            At::Rows { key, group, from } => self.write_rows(key, group, from),
+            At::TimedOut { key, group, from } => self.write_timed_out(key, group, from),
+            At::Flow { key, group, at } => self.write_flow(key, group, at),
+            At::Timers { key, after } => self.write_timers(key, after),
+            At::Series { key, after } => self.write_series(key, after),
+            At::Ledger { key, tag, from } => self.write_ledger(key, tag, from),
+            At::Database => self.write_database(),
+            At::End => self.write_end(),
+            At::Done => Step::skip_to(At::Done),
         };
         if let Some(tag) = tag {
             out.push(tag);
-            put_str(out, payload);
+            put_str(out, &self.payload);
         }
         self.at = next;
+    }
+
+    /// Writes the shard record. The magic and the version precede it, and go directly to `out`.
+    fn write_head(&mut self, out: &mut Vec<u8>) -> Step {
+        out.extend_from_slice(MAGIC);
+        out.push(version_of(&self.machine, self.form));
+        put_shard(&mut self.payload, &self.machine);
+        if self.machine.has_staged(&SlotSet::all()) {
+            Arc::make_mut(&mut self.machine.transfers).staged = self.machine.staged_for_snapshot();
+        }
+        Step::record(SHARD, At::Transfers)
+    }
+
+    fn write_transfers(&mut self) -> Step {
+        if self.machine.transfers.is_unused() {
+            return Step::skip_to(At::Standby);
+        }
+        put_postcard(&mut self.payload, &*self.machine.transfers);
+        Step::record(TRANSFERS, At::Standby)
+    }
+
+    fn write_standby(&mut self) -> Step {
+        let Some(standby) = &self.machine.transfers.standby else { return Step::skip_to(At::History) };
+        put_postcard(&mut self.payload, standby);
+        Step::record(STANDBY, At::History)
+    }
+
+    fn write_history(&mut self) -> Step {
+        let next = At::Key { after: None };
+        match &self.machine.transfers.standby {
+            Some(standby) if standby.history != History::default() => {
+                put_postcard(&mut self.payload, &standby.history);
+                Step::record(HISTORY, next)
+            }
+            _ => Step::skip_to(next),
+        }
+    }
+
+    /// Writes the first record of the next key. A string is complete with it; other types continue with their contents.
+    fn write_key(&mut self, after: Option<Key>) -> Step {
+        let Some(item) = self.machine.keyspace.items_after(after.as_deref()).next() else {
+            return Step::skip_to(At::Database);
+        };
+        let payload = &mut self.payload;
+        let Head { key, deadline_ms, version } = item.head();
+        put_str(payload, key);
+        put_option(payload, deadline_ms);
+        let key = Bytes::copy_from_slice(key);
+        if let Some(value) = item.string() {
+            put_str(payload, value);
+            put_u64(payload, version);
+            Step::record(STRING, At::Key { after: Some(key) })
+        } else if let Some(stream) = item.stream() {
+            put_stream(payload, stream, version);
+            Step::record(STREAM, At::Idempotence { key })
+        } else {
+            put_u64(payload, version);
+            payload.push(item.value().collection().map_or(0, Collection::kind));
+            Step::record(COLLECTION, At::Run { key, after: None })
+        }
+    }
+
+    /// Writes the next run of a hash, set, sorted set or list.
+    fn write_run(&mut self, key: Key, after: Option<Bytes>) -> Step {
+        let value = self.machine.keyspace.get(&key).map(Item::value);
+        let collection = value.as_ref().and_then(Value::collection);
+        let Some((bound, run)) = collection.and_then(|collection| collection.run_after(after.as_deref()))
+        else {
+            return Step::skip_to(At::Key { after: Some(key) });
+        };
+        put_str(&mut self.payload, &bound);
+        put_u64(&mut self.payload, run.count.into());
+        put_str(&mut self.payload, run.bytes());
+        Step::record(RUN, At::Run { key, after: Some(bound) })
+    }
+
+    /// Writes the deduplication settings and counters of a stream.
+    fn write_idempotence(&mut self, key: Key) -> Step {
+        let Some(idempotence) = find_idempotence(&self.machine, &key) else {
+            return Step::skip_to(At::Block { key, after: None });
+        };
+        put_idempotence(&mut self.payload, idempotence);
+        Step::record(IDEMPOTENCE, At::Iids { key, after: None, from: None })
+    }
+
+    /// Writes the next idempotent IDs of one producer.
+    fn write_iids(&mut self, key: Key, after: Option<Bytes>, from: Option<u64>) -> Step {
+        let producer = find_idempotence(&self.machine, &key).and_then(|idempotence| match (&after, from) {
+            (Some(name), Some(_)) => idempotence.producers.iter_from(Start::At(&name[..])).next(),
+            (Some(name), None) => idempotence.producers.iter_from(Start::Beyond(&name[..])).next(),
+            (None, _) => idempotence.producers.first(),
+        });
+        let Some((name, producer)) = producer else { return Step::skip_to(At::Block { key, after: None }) };
+        let from = put_iids(&mut self.payload, name, producer, from.unwrap_or(0));
+        Step::record(IIDS, At::Iids { key, after: Some(name.clone()), from })
+    }
+
+    /// Writes the next block of a stream, or a whole extent in a linked snapshot. An unreadable block ends the snapshot.
+    fn write_block(&mut self, key: Key, after: Option<EntryId>) -> Step {
+        let stream = find_stream(&self.machine, &key);
+        let Some((block, open)) = stream.and_then(|stream| block_after(&stream.entries, after)) else {
+            return Step::skip_to(At::Group { key, after: None });
+        };
+        let payload = &mut self.payload;
+        if self.form == Form::Linked
+            && let BlockRef::Cold(extent, _) = &block
+        {
+            put_extent(payload, extent);
+            return Step::record(EXTENT, At::Block { key, after: Some(extent.last) });
+        }
+        payload.push(u8::from(open));
+        let written = match self.form {
+            Form::Fingerprint => block.put_fingerprint(&mut self.scanner, payload),
+            _ => block.load(&mut |extent| self.scanner.read(extent)).map(|one| put_block(payload, &one)),
+        };
+        self.unreadable = written.is_none();
+        if self.unreadable {
+            return Step::skip_to(At::Done);
+        }
+        Step::record(BLOCK, At::Block { key, after: Some(block.first()) })
+    }
+
+    /// Writes the first record of a stream's next group. After the last group, continues with the stream's queue state.
+    fn write_group(&mut self, key: Key, after: Option<Bytes>) -> Step {
+        let stream = find_stream(&self.machine, &key);
+        let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
+        if let Some((name, group)) = stream.and_then(|stream| stream.groups.iter_from(start).next()) {
+            put_group(&mut self.payload, name, group);
+            return Step::record(GROUP, At::Policy { key, group: name.clone() });
+        }
+        if stream.is_none_or(|stream| stream.delivery.is_none()) {
+            return Step::skip_to(At::Key { after: Some(key) });
+        }
+        let next = At::Timers { key, after: None };
+        let Some(scan) = stream.and_then(Stream::unacked) else { return Step::skip_to(next) };
+        put_postcard(&mut self.payload, &scan);
+        Step::record(UNACKED, next)
+    }
+
+    fn write_policy(&mut self, key: Key, group: Bytes) -> Step {
+        let state = find_group(&self.machine, &key, &group).and_then(|group| group.policy.as_deref());
+        let next = At::Consumer { key, group, after: None };
+        let Some(state) = state else { return Step::skip_to(next) };
+        put_postcard(&mut self.payload, state);
+        Step::record(POLICY, next)
+    }
+
+    fn write_consumer(&mut self, key: Key, group: Bytes, after: Option<Bytes>) -> Step {
+        let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
+        let found = find_group(&self.machine, &key, &group);
+        let Some((name, consumer)) = found.and_then(|group| group.consumers.iter_from(start).next()) else {
+            return Step::skip_to(At::Rows { key, group, from: EntryId::MIN });
+        };
+        put_consumer(&mut self.payload, name, consumer);
+        Step::record(CONSUMER, At::Consumer { key, group, after: Some(name.clone()) })
+    }
+
+    /// Writes the next pending entries of a group.
+    fn write_rows(&mut self, key: Key, group: Bytes, from: EntryId) -> Step {
+        let Some(last) = put_rows(&mut self.payload, find_group(&self.machine, &key, &group), from) else {
+            return Step::skip_to(At::TimedOut { key, group, from: EntryId::MIN });
+        };
+        let next = match last.next() {
+            Some(from) => At::Rows { key, group, from },
+            None => At::TimedOut { key, group, from: EntryId::MIN },
+        };
+        Step::record(ROWS, next)
+    }
+
+    /// Writes the next part of [`Group::timed_out`].
+    fn write_timed_out(&mut self, key: Key, group: Bytes, from: EntryId) -> Step {
+        let rows = find_group(&self.machine, &key, &group).map(|group| &group.timed_out);
+        let Some(rows) = rows.filter(|rows| !rows.is_empty()) else {
+            return Step::skip_to(At::Flow { key, group, at: FlowPosition::State });
+        };
+        let next = match put_by_id(&mut self.payload, rows, from) {
+            Some(from) => At::TimedOut { key, group, from },
+            None => At::Flow { key, group, at: FlowPosition::State },
+        };
+        Step::record(TIMED_OUT, next)
+    }
+
+    /// Writes the next part of a group's ordering keys, rates and pauses. These are the group's last records.
+    fn write_flow(&mut self, key: Key, group: Bytes, at: FlowPosition) -> Step {
+        let found = find_group(&self.machine, &key, &group);
+        let Some((record, at)) = found.and_then(|group| group.flow_record(at)) else {
+            return Step::skip_to(At::Group { key, after: Some(group) });
+        };
+        put_postcard(&mut self.payload, &record);
+        Step::record(FLOW, At::Flow { key, group, at })
+    }
+
+    fn write_timers(&mut self, key: Key, after: Option<Bytes>) -> Step {
+        let timers = timers_after(&self.machine, &key, after.as_deref());
+        let Some(last) = timers.last() else { return Step::skip_to(At::Series { key, after: None }) };
+        put_postcard(&mut self.payload, &timers);
+        Step::record(TIMERS, At::Timers { key, after: Some(last.token.clone()) })
+    }
+
+    /// Writes the next rules of a stream's recurring timers.
+    fn write_series(&mut self, key: Key, after: Option<Bytes>) -> Step {
+        let timers = find_stream(&self.machine, &key).and_then(Stream::timers);
+        let series =
+            Vec::from_iter(timers.into_iter().flat_map(|all| all.series(after.as_deref())).take(ROWS_MAX));
+        let Some((last, _)) = series.last() else {
+            return Step::skip_to(At::Ledger { key, tag: FINISHED, from: EntryId::MIN });
+        };
+        put_postcard(&mut self.payload, &series);
+        Step::record(SERIES, At::Series { key, after: Some(last.clone()) })
+    }
+
+    /// Writes the next ranges of a stream's ledger: first the finished ones, then the skipped ones. An empty set still
+    /// gets a record, so that a restore creates the ledger.
+    fn write_ledger(&mut self, key: Key, tag: u8, from: EntryId) -> Step {
+        let Some(ledger) = find_stream(&self.machine, &key).and_then(Stream::ledger) else {
+            return Step::skip_to(At::Key { after: Some(key) });
+        };
+        let set = if tag == FINISHED { &ledger.finished } else { &ledger.skipped };
+        let next = match put_by_id(&mut self.payload, &set.0, from) {
+            Some(from) => At::Ledger { key, tag, from },
+            None if tag == FINISHED => At::Ledger { key, tag: SKIPPED, from: EntryId::MIN },
+            None => At::Key { after: Some(key) },
+        };
+        Step::record(tag, next)
+    }
+
+    /// Selects the next database that has keys, and writes its number.
+    fn write_database(&mut self) -> Step {
+        let keyspace = &mut self.machine.keyspace;
+        let written = keyspace.selected();
+        let next = keyspace.in_use().map(|(database, _)| database).find(|next| *next > written);
+        let Some(database) = next else { return Step::skip_to(At::End) };
+        keyspace.select(database);
+        self.payload.push(database.number());
+        Step::record(DATABASE, At::Key { after: None })
+    }
+
+    /// Ends a section with its totals, and continues with the next staged or frozen slice if there is one.
+    fn write_end(&mut self) -> Step {
+        let stats = self.machine.keyspace.total();
+        for total in [stats.keys, stats.entries, stats.pending] {
+            put_u64(&mut self.payload, total);
+        }
+        let next = self.machine.transfers.slices().nth(self.written.len()).cloned();
+        let Some(slice) = next else { return Step::record(END, At::Done) };
+        self.written.push(core::mem::replace(&mut self.machine.keyspace, slice.0));
+        Step::record(SECTION, At::Key { after: None })
     }
 
     /// A hash of all bytes that are still to come.
@@ -535,12 +597,16 @@ fn version_of(machine: &Machine, form: Form) -> u8 {
     }
 }
 
+fn find_stream<'a>(machine: &'a Machine, key: &[u8]) -> Option<&'a Stream> {
+    machine.keyspace.get(key)?.stream()
+}
+
 fn find_group<'a>(machine: &'a Machine, key: &[u8], group: &[u8]) -> Option<&'a Group> {
-    machine.keyspace.get(key)?.stream()?.groups.get(group).map(|group| &**group)
+    find_stream(machine, key)?.groups.get(group).map(|group| &**group)
 }
 
 fn find_idempotence<'a>(machine: &'a Machine, key: &[u8]) -> Option<&'a Idempotence> {
-    machine.keyspace.get(key)?.stream()?.idempotence.as_deref()
+    find_stream(machine, key)?.idempotence.as_deref()
 }
 
 /// The timers of one record.
@@ -555,13 +621,7 @@ fn timers_after(machine: &Machine, key: &[u8], after: Option<&[u8]>) -> Vec<Time
     timers.into_iter().flat_map(|timers| timers.records(after)).take_while(has_room).collect()
 }
 
-/// Returns `tag`.
-fn put_postcard(out: &mut Vec<u8>, tag: u8, value: &impl serde::Serialize) -> u8 {
-    encode(out, value);
-    tag
-}
-
-fn encode(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+fn put_postcard(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     *out = postcard::to_extend(value, core::mem::take(out))
         .expect("the state has no value that postcard rejects");
 }
@@ -573,7 +633,7 @@ fn put_by_id<V: Clone + serde::Serialize>(
     from: EntryId,
 ) -> Option<EntryId> {
     let mut pairs = map.iter_from(Start::At(&from));
-    encode(out, &pairs.by_ref().take(ROWS_MAX).collect::<Vec<_>>());
+    put_postcard(out, &pairs.by_ref().take(ROWS_MAX).collect::<Vec<_>>());
     pairs.next().map(|(id, _)| *id)
 }
 
@@ -606,10 +666,19 @@ fn put_shard(out: &mut Vec<u8>, machine: &Machine) {
     put_u64(out, machine.keyspace.version());
 }
 
-fn put_stream(out: &mut Vec<u8>, entries: &EntryStore) {
-    put_id(out, entries.last_id);
-    put_id(out, entries.max_deleted_id);
-    put_u64(out, entries.entries_added);
+fn put_stream(out: &mut Vec<u8>, stream: &Stream, key_version: u64) {
+    put_id(out, stream.entries.last_id);
+    put_id(out, stream.entries.max_deleted_id);
+    put_u64(out, stream.entries.entries_added);
+    put_u64(out, key_version);
+    put_u64(out, stream.version);
+    if stream.retention != Retention::default() {
+        put_u64(out, stream.retention.maxlen);
+        put_u64(out, stream.retention.duration_s.into());
+    }
+    if stream.retention.bytes > 0 {
+        put_u64(out, stream.retention.bytes);
+    }
 }
 
 fn put_idempotence(out: &mut Vec<u8>, idempotence: &Idempotence) {
