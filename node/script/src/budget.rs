@@ -56,6 +56,10 @@ impl Reason {
         End::Memory,
         "ERR Script reached lua stack limit; nothing that it wrote was kept. Use values and patterns with less nesting",
     );
+
+    pub(crate) fn text(self) -> &'static str {
+        self.1
+    }
 }
 
 /// The script must not continue. The budget has recorded the reason.

@@ -3,6 +3,7 @@
 pub use crate::services::Services;
 
 use crate::budget::{OUTPUT_BYTES_MAX, Reason, Resources, Usage};
+use crate::error::LoadError;
 use crate::function_index::Index;
 use crate::job::{Exec, Invocation, Runnable, Step};
 use crate::progress::{End, LONG_STEPS, Progress};
@@ -76,12 +77,14 @@ impl Host {
     /// # Errors
     /// There is no memory for one.
     pub fn with_vm<R>(&self, work: impl FnOnce(&mut Vm) -> R) -> Result<R, String> {
+        Ok(self.lend_vm(work)?)
+    }
+
+    fn lend_vm<R>(&self, work: impl FnOnce(&mut Vm) -> R) -> Result<R, LoadError> {
         let idle = self.idle.lock().pop();
         let mut vm = match idle {
             Some(vm) => vm,
-            None => Box::new(
-                Vm::sharing(self.resources.clone()).map_err(|e| format!("ERR no script can run now: {e}"))?,
-            ),
+            None => Box::new(Vm::sharing(self.resources.clone()).map_err(LoadError::NoVm)?),
         };
         let done = work(&mut vm);
         let mut idle = self.idle.lock();
@@ -184,7 +187,7 @@ impl Host {
         if trial.is_out_of_memory() && job.source.needs_memory() {
             return (Ok(Cause::OutOfMemory.into()), Vec::new());
         }
-        let ran = self.with_vm(|vm| vm.run_metered(job, trial, disk_full, progress, usage));
+        let ran = self.lend_vm(|vm| vm.run_metered(job, trial, disk_full, progress, usage));
         ran.unwrap_or_else(|why| (Err((End::Memory, error(why))), Vec::new()))
     }
 
@@ -214,8 +217,9 @@ impl Host {
     /// # Errors
     /// The error line for a syntax error.
     pub fn check_syntax(&self, source: &Source) -> Result<(), String> {
-        let check = || self.with_vm(|vm| vm.check_syntax(source)).flatten();
-        if source.text.len() <= COMPILE_INLINE_BYTES_MAX { check() } else { in_place(check) }
+        let check = || self.lend_vm(|vm| vm.check_syntax(source)).flatten();
+        let checked = if source.text.len() <= COMPILE_INLINE_BYTES_MAX { check() } else { in_place(check) };
+        Ok(checked?)
     }
 
     fn lookup(&self, sha: &str, library: &Library) -> Option<Arc<Source>> {

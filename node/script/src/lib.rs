@@ -14,6 +14,7 @@ mod api;
 mod budget;
 mod calls;
 mod convert;
+mod error;
 mod function_index;
 mod host;
 mod job;

@@ -1,5 +1,6 @@
 //! The text of a script or of a library of functions, its name and what it says about itself.
 
+use crate::error::LoadError;
 use bytes::Bytes;
 use sha1::{Digest, Sha1};
 use weir_cluster::functions::{ALLOW_OOM, FLAGS, NO_WRITES};
@@ -76,24 +77,24 @@ impl Source {
     }
 }
 
-fn shebang_flags(text: &[u8]) -> Result<Vec<&'static str>, String> {
-    let end = text.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?;
+fn shebang_flags(text: &[u8]) -> Result<Vec<&'static str>, LoadError> {
+    let end = text.iter().position(|byte| *byte == b'\n').ok_or(LoadError::UnterminatedShebang)?;
     let line = String::from_utf8_lossy(&text[..end]).into_owned();
     let mut words = line.split_ascii_whitespace();
     let engine = words.next().unwrap_or_default();
     if engine != "#!lua" {
-        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+        return Err(LoadError::UnknownScriptEngine(engine.to_owned()));
     }
     let mut declared = Vec::new();
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
-            return Err(format!("ERR Unknown lua shebang option: {word}"));
+            return Err(LoadError::UnknownShebangOption(word.to_owned()));
         };
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
             match FLAGS.into_iter().find(|known| *known == flag) {
                 Some(known) if declared.contains(&known) => {}
                 Some(known) => declared.push(known),
-                None => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
+                None => return Err(LoadError::UnknownFlag(flag.to_owned())),
             }
         }
     }
@@ -105,31 +106,31 @@ fn shebang_flags(text: &[u8]) -> Result<Vec<&'static str>, String> {
 /// # Errors
 /// The error line for one that gives none.
 pub fn library_name(text: &[u8]) -> Result<String, String> {
-    let rest = text.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
-    let end = rest.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid library metadata")?;
+    Ok(parse_library_name(text)?)
+}
+
+fn parse_library_name(text: &[u8]) -> Result<String, LoadError> {
+    let rest = text.strip_prefix(b"#!").ok_or(LoadError::MissingMetadata)?;
+    let end = rest.iter().position(|byte| *byte == b'\n').ok_or(LoadError::UnterminatedMetadata)?;
     let line = String::from_utf8_lossy(&rest[..end]).into_owned();
     let (engine, values) = line.split_once(|c: char| c.is_ascii_whitespace()).unwrap_or((&line, ""));
     let mut name = None;
     for value in values.split_ascii_whitespace() {
         let given = value.split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case("name"));
-        let (_, given) = given.ok_or_else(|| format!("ERR Invalid metadata value given: {value}"))?;
+        let (_, given) = given.ok_or_else(|| LoadError::UnknownMetadata(value.to_owned()))?;
         if name.replace(given.trim_matches('"').to_owned()).is_some() {
-            return Err("ERR Invalid metadata value, name argument was given multiple times".to_owned());
+            return Err(LoadError::RepeatedName);
         }
     }
-    let name = name.ok_or("ERR Library name was not given")?;
+    let name = name.ok_or(LoadError::MissingName)?;
     if !is_name(&name) {
-        return Err(BAD_NAME.to_owned());
+        return Err(LoadError::InvalidName);
     }
     match engine.eq_ignore_ascii_case("lua") {
         true => Ok(name),
-        false => Err(format!("ERR Engine '{engine}' not found")),
+        false => Err(LoadError::UnknownLibraryEngine(engine.to_owned())),
     }
 }
-
-/// What a library or a function may not be called, in the words of Redis for both.
-pub(crate) const BAD_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at \
-    least one character long";
 
 /// Whether a library or a function may be called so.
 pub(crate) fn is_name(name: &str) -> bool {

@@ -10,6 +10,7 @@ use crate::api::{libraries, redis};
 use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, STEP, Usage};
 use crate::calls::Calls;
 use crate::convert::from_lua;
+use crate::error::LoadError;
 use crate::job::Invocation;
 use crate::native;
 use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
@@ -120,29 +121,33 @@ impl Vm {
     /// # Errors
     /// The error line that says what is wrong.
     pub fn compile(&mut self, source: &Source) -> std::result::Result<Function, String> {
+        Ok(self.compile_within_limits(source)?)
+    }
+
+    fn compile_within_limits(&mut self, source: &Source) -> std::result::Result<Function, LoadError> {
         let budget = Budget::start(&self.resources, &Progress::up_to(LONG_STEPS), Usage::default());
         let compiled = self.load(source);
-        conclude(compiled, budget.finish().1).map_err(|Reason(_, text)| text)?
+        conclude(compiled, budget.finish().1).map_err(LoadError::CompilationStopped)?
     }
 
     /// As [`Vm::compile`], but gives up after [`STEPS_TO_CHECK`], and fails only for a syntax error.
-    pub(crate) fn check_syntax(&mut self, source: &Source) -> std::result::Result<(), String> {
+    pub(crate) fn check_syntax(&mut self, source: &Source) -> std::result::Result<(), LoadError> {
         let budget = Budget::start(&self.resources, &Progress::up_to(STEPS_TO_CHECK), Usage::default());
         let compiled = self.load(source);
         conclude(compiled, budget.finish().1).map_or(Ok(()), |compiled| compiled.map(drop))
     }
 
     /// Compiles within the current budget. The inner error is the reply for a syntax error.
-    fn load(&mut self, source: &Source) -> Result<std::result::Result<Function, String>> {
+    fn load(&mut self, source: &Source) -> Result<std::result::Result<Function, LoadError>> {
         if let Some(known) = self.compiled.get(&source.sha) {
             return Ok(Ok(known.clone()));
         }
         let compiled = match native::compile(&self.lua, source.lua(), &format!("@{}", source.place()))? {
             Ok(compiled) => compiled,
             Err(why) if source.function.is_some() => {
-                return Ok(Err(format!("ERR Error compiling function: {why}")));
+                return Ok(Err(LoadError::LibrarySyntax(why)));
             }
-            Err(why) => return Ok(Err(format!("ERR Error compiling script (new function): {why}"))),
+            Err(why) => return Ok(Err(LoadError::ScriptSyntax(why))),
         };
         if source.function.is_some() {
             compiled.set_environment(self.prelude.functions.clone())?;
@@ -160,7 +165,11 @@ impl Vm {
     /// # Errors
     /// The error line that says what is wrong.
     pub fn declared(&mut self, job: &Arc<Invocation>) -> std::result::Result<Vec<Declared>, String> {
-        let library = self.compile(&job.source)?;
+        Ok(self.load_library(job)?)
+    }
+
+    fn load_library(&mut self, job: &Arc<Invocation>) -> std::result::Result<Vec<Declared>, LoadError> {
+        let library = self.compile_within_limits(&job.source)?;
         let mut nothing = Trial::new(Machine::new(), 0);
         let progress = Progress::up_to(STEPS_TO_REGISTER);
         self.begin(job, &mut nothing, false, &progress);
@@ -168,22 +177,22 @@ impl Vm {
         let registered = self.register(&library);
         let (_, stopped) = budget.finish();
         self.end(&mut nothing, &progress);
-        let (declared, _) = conclude(registered, stopped).map_err(|reason| match reason {
-            Reason::TIME => "ERR Error registering functions: ERR FUNCTION LOAD timeout",
-            _ => "ERR Error registering functions: ERR there is no memory",
+        let (declared, _) = conclude(registered, stopped).map_err(|Reason(end, _)| match end {
+            End::TooLong => LoadError::RegistrationTimeout,
+            _ => LoadError::RegistrationOutOfMemory,
         })??;
         if declared.is_empty() {
-            return Err("ERR No functions registered".to_owned());
+            return Err(LoadError::NoFunctions);
         }
         Ok(declared)
     }
 
     /// Runs a library and returns its declarations and its callbacks by name, or the error reply.
-    fn register(&self, library: &Function) -> Result<std::result::Result<(Vec<Declared>, Table), String>> {
-        let failed = |why: &str| Ok(Err(format!("ERR Error registering functions: {why}")));
+    fn register(&self, library: &Function) -> Result<std::result::Result<(Vec<Declared>, Table), LoadError>> {
         let (fine, found) = self.prelude.register.call::<(bool, Table)>(library)?;
         if !fine {
-            return failed(&found.raw_get::<mlua::LuaString>("err")?.to_string_lossy());
+            let message = found.raw_get::<mlua::LuaString>("err")?.to_string_lossy();
+            return Ok(Err(LoadError::RegistrationRaised(message)));
         }
         let (mut declared, callbacks) = (Vec::new(), self.lua.create_table()?);
         for entry in found.sequence_values::<Table>() {
@@ -191,7 +200,7 @@ impl Vm {
             let name = function.declared.name.to_ascii_lowercase();
             budget::retain(name.len() + function.declared.description.as_ref().map_or(0, String::len))?;
             if callbacks.contains_key(name.as_str())? {
-                return failed("ERR Function already exists in the library");
+                return Ok(Err(LoadError::DuplicateFunction));
             }
             callbacks.raw_set(name, function.callback)?;
             declared.push(function.declared);
@@ -204,7 +213,7 @@ impl Vm {
         &mut self,
         library: &Function,
         job: &Invocation,
-    ) -> Result<std::result::Result<Function, String>> {
+    ) -> Result<std::result::Result<Function, LoadError>> {
         if !self.registered.contains_key(&job.source.sha) {
             match self.register(library)? {
                 Ok((_, callbacks)) => self.registered.insert(job.source.sha.clone(), callbacks),
@@ -213,7 +222,7 @@ impl Vm {
         }
         let found: Option<Function> =
             self.registered[&job.source.sha].raw_get(job.source.name().to_ascii_lowercase())?;
-        Ok(found.ok_or_else(|| "ERR Function not found".to_owned()))
+        Ok(found.ok_or(LoadError::FunctionNotFound))
     }
 
     /// Runs a script on a copy of the state. What it did is taken back if it had to be ended.

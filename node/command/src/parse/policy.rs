@@ -6,7 +6,7 @@ use weir_stream::delivery::{
     BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, LIMIT_MAX, LimitsChange, PolicyChange, Rate,
 };
 use weir_stream::{Command, Query};
-use weir_types::units::{parse_duration_in, parse_size};
+use weir_types::units::{UnitError, parse_duration_in, parse_size};
 
 /// The longest number with a unit.
 const QUANTITY_BYTES_MAX: usize = 64;
@@ -109,16 +109,74 @@ pub(super) fn unsigned(arg: &[u8]) -> Option<u64> {
     u64::try_from(weir_resp::parse_i64(arg)?).ok()
 }
 
-/// What a number without a unit counts.
-#[derive(Clone, Copy)]
+/// Why the value of an option is invalid. The message is the client's error reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionError {
+    #[error("ERR {range}")]
+    OutOfRange { range: AllowedRange },
+    #[error("ERR {range}: {cause}")]
+    BadUnit { range: AllowedRange, cause: UnitError },
+    #[error("ERR {range}: write an integer, or add a unit as in {}", .range.unit.example())]
+    NotAnInteger { range: AllowedRange },
+    #[error("ERR {name} must be at least 1 millisecond")]
+    ZeroPeriod { name: String },
+    #[error("ERR {name} takes a count up to {LIMIT_MAX} and a window, such as 100 1s, or 0 0 for no limit")]
+    BadRate { name: String },
+    #[error("ERR BACKOFF takes at most {BACKOFF_STEPS_MAX} delays: the last one repeats")]
+    TooManyDelays,
+    #[error("ERR BACKOFF needs commas between its delays, such as 1s,5s or, in milliseconds, 1000,5000")]
+    DelaysWithoutCommas,
+}
+
+impl From<OptionError> for Refused {
+    fn from(error: OptionError) -> Refused {
+        Refused::from(error.to_string())
+    }
+}
+
+/// The values that the option `name` accepts.
+#[derive(Debug)]
+pub(super) struct AllowedRange {
+    name: String,
+    max: u64,
+    unit: Bare,
+}
+
+impl std::fmt::Display for AllowedRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} must be between 0 and {} {}", self.name, self.max, self.unit.name())
+    }
+}
+
+/// The unit of a number that has no suffix.
+#[derive(Debug, Clone, Copy)]
 pub(super) enum Bare {
     Milliseconds,
     Seconds,
     Bytes,
 }
 
-/// Parses the value of the option `name`, an integer or a number with a unit, to at most `max` of `bare`.
-pub(super) fn quantity(name: &str, arg: &[u8], bare: Bare, max: u64) -> Result<u64, String> {
+impl Bare {
+    fn name(self) -> &'static str {
+        match self {
+            Bare::Milliseconds => "milliseconds",
+            Bare::Seconds => "seconds",
+            Bare::Bytes => "bytes",
+        }
+    }
+
+    fn example(self) -> &'static str {
+        match self {
+            Bare::Milliseconds => "30s",
+            Bare::Seconds => "7d",
+            Bare::Bytes => "1gb",
+        }
+    }
+}
+
+/// Parses the value of the option `name`: an integer, or a number with a unit. The result and `max` are in the unit
+/// `bare`.
+pub(super) fn quantity(name: &str, arg: &[u8], bare: Bare, max: u64) -> Result<u64, OptionError> {
     let with_unit = arg.len() <= QUANTITY_BYTES_MAX && arg.last().is_some_and(u8::is_ascii_alphabetic);
     let parsed = with_unit.then(|| match bare {
         Bare::Milliseconds => parse_duration_in(&text(arg), Duration::from_millis(1)),
@@ -126,17 +184,12 @@ pub(super) fn quantity(name: &str, arg: &[u8], bare: Bare, max: u64) -> Result<u
         Bare::Bytes => parse_size(&text(arg)),
     });
     parsed.map_or_else(|| unsigned(arg), Result::ok).filter(|value| *value <= max).ok_or_else(|| {
-        let (unit, example) = match bare {
-            Bare::Milliseconds => ("milliseconds", "30s"),
-            Bare::Seconds => ("seconds", "7d"),
-            Bare::Bytes => ("bytes", "1gb"),
-        };
-        let remedy = match parsed {
-            Some(Err(error)) => format!(": {error}"),
-            None if unsigned(arg).is_none() => format!(": write an integer, or add a unit as in {example}"),
-            _ => String::new(),
-        };
-        format!("ERR {name} must be between 0 and {max} {unit}{remedy}")
+        let range = AllowedRange { name: name.to_owned(), max, unit: bare };
+        match parsed {
+            Some(Err(cause)) => OptionError::BadUnit { range, cause },
+            None if unsigned(arg).is_none() => OptionError::NotAnInteger { range },
+            _ => OptionError::OutOfRange { range },
+        }
     })
 }
 
@@ -144,41 +197,36 @@ fn count(name: &str, arg: &[u8]) -> Parsed<u64> {
     unsigned(arg).ok_or_else(|| format!("ERR {name} must be a positive integer, or 0 for no limit").into())
 }
 
-fn duration(name: &str, arg: &[u8]) -> Result<u64, String> {
+fn duration(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
     quantity(name, arg, Bare::Milliseconds, DURATION_MS_MAX)
 }
 
 /// A duration that is not 0.
-pub(super) fn period(name: &str, arg: &[u8]) -> Result<u64, String> {
+pub(super) fn period(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
     Some(duration(name, arg)?)
         .filter(|ms| *ms > 0)
-        .ok_or_else(|| format!("ERR {name} must be at least 1 millisecond"))
+        .ok_or_else(|| OptionError::ZeroPeriod { name: name.to_owned() })
 }
 
-fn rate(name: &str, args: &[Bytes]) -> Result<Rate, String> {
+fn rate(name: &str, args: &[Bytes]) -> Result<Rate, OptionError> {
     let window = format!("the window of {name}");
     match (args.first().and_then(|count| unsigned(count)), args.get(1)) {
         (Some(0), Some(arg)) => duration(&window, arg).map(|_| Rate::default()),
         (Some(count @ ..=LIMIT_MAX), Some(arg)) => Ok(Rate { count, window_ms: period(&window, arg)? }),
-        _ => Err(format!(
-            "ERR {name} takes a count up to {LIMIT_MAX} and a window, such as 100 1s, or 0 0 for no limit"
-        )),
+        _ => Err(OptionError::BadRate { name: name.to_owned() }),
     }
 }
 
-fn backoff(arg: &[u8]) -> Result<Vec<u64>, String> {
+fn backoff(arg: &[u8]) -> Result<Vec<u64>, OptionError> {
     let steps = || arg.split(|byte| *byte == b',');
     if steps().nth(BACKOFF_STEPS_MAX).is_some() {
-        return Err(format!("ERR BACKOFF takes at most {BACKOFF_STEPS_MAX} delays: the last one repeats"));
+        return Err(OptionError::TooManyDelays);
     }
     // As one duration, `1s 5s` would be six seconds.
     if steps()
         .any(|step| step.trim_ascii().windows(2).any(|pair| pair[0] == b' ' && pair[1].is_ascii_digit()))
     {
-        return Err(
-            "ERR BACKOFF needs commas between its delays, such as 1s,5s or, in milliseconds, 1000,5000"
-                .into(),
-        );
+        return Err(OptionError::DelaysWithoutCommas);
     }
     steps()
         .map(|step| duration("BACKOFF takes delays separated by commas, and each", step.trim_ascii()))

@@ -2,7 +2,8 @@
 
 use super::redis::refuse;
 use crate::budget::{self, STEP};
-use crate::source::{BAD_NAME, is_name};
+use crate::error::LoadError;
+use crate::source::is_name;
 use mlua::{Function, Lua, Result, Table, Value, Variadic};
 use weir_cluster::functions::{Declared, FLAGS};
 
@@ -49,7 +50,7 @@ pub(crate) fn declare(lua: &Lua, args: Variadic<Value>) -> Result<Table> {
     if !found.contains_key("callback")? {
         return refuse("ERR redis.register_function must get a callback argument");
     }
-    if is_name(&name) { Ok(found) } else { refuse(BAD_NAME) }
+    if is_name(&name) { Ok(found) } else { refuse(LoadError::InvalidName) }
 }
 
 /// Checks one named argument.

@@ -2,6 +2,7 @@
 
 use super::{State, abort, bytes_at, push_bytes, spend};
 use crate::budget::{self, CHECK_INTERVAL, Reason};
+use crate::error::SyntaxError;
 use mlua::{Function, Lua, LuaString, Result, ffi};
 use std::ffi::{c_char, c_int, c_void};
 
@@ -11,7 +12,11 @@ const PIECE_BYTES: usize = 512;
 const BYTECODE_MARK: u8 = 0x1b;
 
 /// Compiles source text. The inner error is a syntax error.
-pub(crate) fn compile(lua: &Lua, text: &[u8], name: &str) -> Result<std::result::Result<Function, String>> {
+pub(crate) fn compile(
+    lua: &Lua,
+    text: &[u8],
+    name: &str,
+) -> Result<std::result::Result<Function, SyntaxError>> {
     // SAFETY: `exec_raw` protects the call, and the name stays on the stack until `load` returns.
     let (_, function, error): (LuaString, Option<Function>, Option<LuaString>) = unsafe {
         lua.exec_raw((), |state| {
@@ -19,7 +24,7 @@ pub(crate) fn compile(lua: &Lua, text: &[u8], name: &str) -> Result<std::result:
             load(state, text, ffi::lua_tostring(state, -1));
         })?
     };
-    Ok(function.ok_or_else(|| error.map(|text| text.to_string_lossy()).unwrap_or_default()))
+    Ok(function.ok_or_else(|| SyntaxError(error.map(|text| text.to_string_lossy()).unwrap_or_default())))
 }
 
 pub(super) unsafe extern "C-unwind" fn loadstring(state: State) -> c_int {

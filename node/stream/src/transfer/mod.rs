@@ -10,6 +10,7 @@
 
 mod diff;
 mod digest;
+mod error;
 mod history;
 mod load;
 mod migrate;

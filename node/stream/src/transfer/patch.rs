@@ -1,5 +1,6 @@
 //! Applies [`Change`]s. They may come from a file, so nothing in them is trusted.
 
+use super::error::FragmentError;
 use crate::cold::{BlockRef, Extent, Piece, PieceRef};
 use crate::command::BACKOFF_STEPS_MAX;
 use crate::command::fragment::{
@@ -14,12 +15,7 @@ use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
-type Applied = Result<(), &'static str>;
-
-const NO_KEY: &str = "a change precedes the creation of its key";
-const WRONG_TYPE: &str = "a change does not fit the type of its key";
-
-pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Applied {
+pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Result<(), FragmentError> {
     let mut state = keyspace
         .remove(&fragment.key)
         .map(|item| (Header { deadline_ms: item.deadline_ms(), version: item.version() }, item.into_value()));
@@ -28,15 +24,12 @@ pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Applied {
             Change::Delete => state = None,
             Change::Database(_) => {}
             Change::Create(header, initial) => state = Some((*header, create(initial))),
-            Change::Header(header) => state.as_mut().ok_or(NO_KEY)?.0 = *header,
-            change => edit(&mut state.as_mut().ok_or(NO_KEY)?.1, change)?,
+            Change::Header(header) => state.as_mut().ok_or(FragmentError::NoKey)?.0 = *header,
+            change => edit(&mut state.as_mut().ok_or(FragmentError::NoKey)?.1, change)?,
         }
     }
     let Some((Header { deadline_ms, version }, mut value)) = state else { return Ok(()) };
-    check(
-        version < VERSION_END && deadline_ms <= Some(i64::MAX as u64),
-        "a key's deadline or version is too large",
-    )?;
+    check(version < VERSION_END && deadline_ms <= Some(i64::MAX as u64), FragmentError::HeaderTooLarge)?;
     if let Value::Stream(stream) = &mut value {
         Arc::make_mut(stream).entries.find_first();
     }
@@ -44,7 +37,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Applied {
     Ok(())
 }
 
-fn check(holds: bool, problem: &'static str) -> Applied {
+fn check(holds: bool, problem: FragmentError) -> Result<(), FragmentError> {
     if holds { Ok(()) } else { Err(problem) }
 }
 
@@ -59,14 +52,14 @@ fn create(initial: &Initial) -> Value {
     }
 }
 
-fn edit(value: &mut Value, change: &Change) -> Applied {
+fn edit(value: &mut Value, change: &Change) -> Result<(), FragmentError> {
     match (value, change) {
         (Value::Stream(stream), change) => return edit_stream(Arc::make_mut(stream), change),
         (Value::String(string), Change::Pages { len, pages }) => return put_pages(string, *len, pages),
         (Value::Hash(hash), Change::Fields(fields)) => {
             let hash = Arc::make_mut(hash);
             for field in fields {
-                check(field.deadline_ms <= Some(END_MS_MAX), "a hash field's deadline is too large")?;
+                check(field.deadline_ms <= Some(END_MS_MAX), FragmentError::FieldDeadlineTooLarge)?;
                 hash.insert(&field.name, &field.value, field.deadline_ms.map(|ms| ms.max(1)));
             }
         }
@@ -80,7 +73,7 @@ fn edit(value: &mut Value, change: &Change) -> Applied {
             members.iter().for_each(|member| _ = Arc::make_mut(set).members.remove(member));
         }
         (Value::SortedSet(set), Change::Scores(scores)) => {
-            check(scores.iter().all(|(_, score)| !score.is_nan()), "a score is not a number")?;
+            check(scores.iter().all(|(_, score)| !score.is_nan()), FragmentError::ScoreIsNan)?;
             scores.iter().for_each(|(member, score)| _ = Arc::make_mut(set).insert(member, *score));
         }
         (Value::SortedSet(set), Change::Remove(members)) => {
@@ -91,19 +84,19 @@ fn edit(value: &mut Value, change: &Change) -> Applied {
         }
         (Value::List(list), Change::ListRun(run)) => {
             let put = Arc::make_mut(list).elements.put_run(run.position, Run::new(run.count, &run.bytes));
-            check(put, "a list run is malformed")?;
+            check(put, FragmentError::MalformedListRun)?;
         }
         (Value::List(list), Change::RemoveListRuns(positions)) => {
             positions.iter().for_each(|position| Arc::make_mut(list).elements.remove_run(*position));
         }
-        _ => return Err(WRONG_TYPE),
+        _ => return Err(FragmentError::WrongType),
     }
     Ok(())
 }
 
-fn put_pages(string: &mut Bytes, len: u64, pages: &[(u64, Bytes)]) -> Applied {
+fn put_pages(string: &mut Bytes, len: u64, pages: &[(u64, Bytes)]) -> Result<(), FragmentError> {
     let fits = |(at, page): &(u64, Bytes)| at.saturating_add(page.len() as u64) <= len;
-    check(len <= STRING_MAX && pages.iter().all(fits), "a string is too long, or a page is outside it")?;
+    check(len <= STRING_MAX && pages.iter().all(fits), FragmentError::PageOutOfRange)?;
     let mut bytes = Vec::from(core::mem::take(string));
     bytes.reserve_exact((len as usize).saturating_sub(bytes.len()));
     bytes.resize(len as usize, 0);
@@ -113,17 +106,16 @@ fn put_pages(string: &mut Bytes, len: u64, pages: &[(u64, Bytes)]) -> Applied {
     Ok(())
 }
 
-fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
-    let in_group = |stream: &mut Stream, name: &[u8], edit: &dyn Fn(&mut Group) -> Applied| {
-        stream
-            .change_group(name, |_, group| edit(group))
-            .unwrap_or(Err("a change precedes its consumer group"))
-    };
+fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError> {
+    let in_group =
+        |stream: &mut Stream, name: &[u8], edit: &dyn Fn(&mut Group) -> Result<(), FragmentError>| {
+            stream.change_group(name, |_, group| edit(group)).unwrap_or(Err(FragmentError::NoGroup))
+        };
     match change {
         Change::Block(block) => return put_block(&mut stream.entries, block),
         Change::ExtendBlock(tail) => {
             let open = stream.entries.open.as_ref().filter(|open| open.first == tail.first);
-            let bytes = [&open.ok_or("a block to extend is missing")?.bytes[..], &tail.bytes].concat().into();
+            let bytes = [&open.ok_or(FragmentError::NoBlockToExtend)?.bytes[..], &tail.bytes].concat().into();
             return put_block(&mut stream.entries, &EntryBlock { bytes, ..tail.clone() });
         }
         Change::RemoveBlocks(ids) => remove_blocks(&mut stream.entries, ids),
@@ -145,14 +137,14 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         }
         Change::Timers(timers) => {
             let restored = timers.iter().all(|timer| stream.delivery_mut().timers.restore(timer));
-            return check(restored, "a timer has a field without a value");
+            return check(restored, FragmentError::MalformedTimer);
         }
         Change::Series(series) => series
             .iter()
             .for_each(|(token, repeat)| stream.delivery_mut().timers.set_repeat(token, repeat.as_ref())),
         Change::Flow { group, record } => {
             return in_group(stream, group, &|group| {
-                group.restore_flow(record).ok_or("a group's flow control is malformed")
+                group.restore_flow(record).ok_or(FragmentError::MalformedFlow)
             });
         }
         Change::RemoveTimers(tokens) => {
@@ -160,7 +152,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         }
         Change::Policy { group, state } => {
             let steps = state.as_ref().map_or(0, |state| state.policy.backoff_ms.len());
-            check(steps <= BACKOFF_STEPS_MAX, "a policy has too many back-off steps")?;
+            check(steps <= BACKOFF_STEPS_MAX, FragmentError::TooManyBackoffSteps)?;
             return in_group(stream, group, &|group| {
                 group.policy = state.clone().map(Box::new);
                 Ok(())
@@ -168,7 +160,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
         }
         Change::Deduplication(None) => stream.idempotence = None,
         Change::Deduplication(Some(info)) => {
-            check(info.duration_s > 0 && info.maxsize > 0, "a deduplication setting is 0")?;
+            check(info.duration_s > 0 && info.maxsize > 0, FragmentError::ZeroDeduplicationSetting)?;
             let known = stream.idempotence_mut();
             (known.duration_s, known.maxsize) = (info.duration_s, info.maxsize);
             (known.added, known.duplicates) = (info.added, info.duplicates);
@@ -177,7 +169,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
             for record in records {
                 let record = Record { iid: record.iid.clone(), id: record.id, at_ms: record.at_ms };
                 let added = stream.idempotence_mut().insert(producer, record);
-                check(added, "a producer's records repeat or are out of order")?;
+                check(added, FragmentError::RecordsOutOfOrder)?;
             }
         }
         Change::Forget { producer, iids } => {
@@ -220,14 +212,17 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Applied {
                 group.flow = flow;
             });
         }
-        _ => return Err(WRONG_TYPE),
+        _ => return Err(FragmentError::WrongType),
     }
     Ok(())
 }
 
-fn edit_ranges(ranges: &mut CowMap<EntryId, EntryId>, edits: &[(EntryId, Option<EntryId>)]) -> Applied {
+fn edit_ranges(
+    ranges: &mut CowMap<EntryId, EntryId>,
+    edits: &[(EntryId, Option<EntryId>)],
+) -> Result<(), FragmentError> {
     let ascend = edits.iter().all(|(first, last)| last.is_none_or(|last| *first <= last));
-    check(ascend, "a range of entries ends before it starts").map(|()| edit_by_id(ranges, edits))
+    check(ascend, FragmentError::ReversedRange).map(|()| edit_by_id(ranges, edits))
 }
 
 fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V>)]) {
@@ -239,8 +234,8 @@ fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V
     }
 }
 
-fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Applied {
-    let block = packed.unpack().ok_or("a block of stream entries is malformed")?;
+fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Result<(), FragmentError> {
+    let block = packed.unpack().ok_or(FragmentError::MalformedBlock)?;
     if entries.open.as_ref().is_some_and(|open| open.first <= block.last) {
         entries.seal();
     }
@@ -309,12 +304,9 @@ fn last_block_id(entries: &EntryStore) -> Option<EntryId> {
     entries.last_piece().map(PieceRef::last)
 }
 
-fn set_info(stream: &mut Stream, info: &StreamInfo) -> Applied {
-    check(
-        last_block_id(&stream.entries) <= Some(info.last_id),
-        "a stream's last ID is below its last entry",
-    )?;
-    check(info.version < VERSION_END, "a stream's version is too large")?;
+fn set_info(stream: &mut Stream, info: &StreamInfo) -> Result<(), FragmentError> {
+    check(last_block_id(&stream.entries) <= Some(info.last_id), FragmentError::LastIdTooLow)?;
+    check(info.version < VERSION_END, FragmentError::StreamVersionTooLarge)?;
     stream.entries.last_id = info.last_id;
     stream.entries.max_deleted_id = info.max_deleted_id;
     stream.entries.entries_added = info.entries_added;
@@ -323,12 +315,12 @@ fn set_info(stream: &mut Stream, info: &StreamInfo) -> Applied {
     Ok(())
 }
 
-fn put_consumer(group: &mut Group, info: &ConsumerInfo) -> Applied {
+fn put_consumer(group: &mut Group, info: &ConsumerInfo) -> Result<(), FragmentError> {
     let ConsumerInfo { number, seen_ms, active_ms, .. } = *info;
     let pending = match group.consumers.get(&info.name[..]) {
         Some(known) if known.number == number => known.pending,
         None if number != NOBODY && !group.names.contains_key(&number) => 0,
-        _ => return Err("consumers share a name or a number"),
+        _ => return Err(FragmentError::DuplicateConsumer),
     };
     group.names.insert(number, info.name.clone());
     group.consumers.insert(info.name.clone(), Consumer { number, seen_ms, active_ms, pending });
@@ -336,11 +328,11 @@ fn put_consumer(group: &mut Group, info: &ConsumerInfo) -> Applied {
     Ok(())
 }
 
-fn put_pending(group: &mut Group, entry: &PendingEntry) -> Applied {
+fn put_pending(group: &mut Group, entry: &PendingEntry) -> Result<(), FragmentError> {
     let PendingEntry { id, owner, delivered_ms, deliveries } = *entry;
-    check(i64::try_from(delivered_ms).is_ok(), "a delivery time is too large")?;
+    check(i64::try_from(delivered_ms).is_ok(), FragmentError::DeliveryTimeTooLarge)?;
     match owner {
-        Some(owner) => check(group.names.contains_key(&owner), "a pending entry precedes its consumer")?,
+        Some(owner) => check(group.names.contains_key(&owner), FragmentError::NoConsumer)?,
         // In a diff, the entry that had this position is still to be changed or removed.
         None => _ = group.pending.released_at(delivered_ms).map(|other| group.remove_pending(other)),
     }

@@ -1,5 +1,6 @@
 //! Keys outside the served keyspace: a view of some slots, or keys that are being staged.
 
+use super::error::FragmentError;
 use super::{diff, patch};
 use crate::base::SlotSet;
 use crate::cold::Unreadable;
@@ -37,6 +38,11 @@ impl Slice {
     /// # Errors
     /// A change is malformed or does not fit its key. The slice is then incomplete.
     pub fn apply(&mut self, fragments: &[Fragment]) -> Result<(), &'static str> {
+        self.patch(fragments).map_err(FragmentError::text)
+    }
+
+    /// As [`Slice::apply`], with a typed error.
+    pub(super) fn patch(&mut self, fragments: &[Fragment]) -> Result<(), FragmentError> {
         fragments.chunk_by(|a, b| a.database() == b.database()).try_for_each(|run| {
             self.0.change(run[0].database(), |keys| {
                 run.iter().try_for_each(|fragment| patch::apply(keys, fragment))

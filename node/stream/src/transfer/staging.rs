@@ -4,6 +4,7 @@
 //! have changed. From format level 8 on, a snapshot stores only the keys in which the two differ.
 
 use super::discard;
+use super::error::FragmentError;
 use crate::base::SlotSet;
 use crate::command::Rule;
 use crate::command::fragment::{Change, Fragment};
@@ -42,12 +43,12 @@ impl Machine {
         slots: &SlotSet,
         fragments: &[Fragment],
         published: bool,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), FragmentError> {
         let served = self.keyspace.clone();
         for run in fragments.chunk_by(|a, b| a.section() == b.section()) {
             let section = run[0].section();
             if !slots.contains(section.slot) {
-                return Err("a key is outside the slots of the feed");
+                return Err(FragmentError::KeyOutsideFeed);
             }
             let standby = self.standby_mut();
             if let Entry::Vacant(staging) = standby.staging.entry(section) {
@@ -55,7 +56,7 @@ impl Machine {
                 standby.sizes.cloned += served.pinned_bytes(section.database, section.slot);
                 self.transfers_mut().staged.0.copy_section(&served, section.database, section.slot);
             }
-            self.transfers_mut().staged.apply(run)?;
+            self.transfers_mut().staged.patch(run)?;
             if !published && let Some(keys) = served.database(section.database) {
                 let replaced = run.iter().filter(|fragment| keys.get(&fragment.key).is_some());
                 self.standby_mut().touched.change(section.database, |touched| {

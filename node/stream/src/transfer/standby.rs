@@ -155,7 +155,7 @@ impl Machine {
             return Ok(None);
         }
         let staged = self.stage_fragments(&slots, fragments, ends_round);
-        staged.inspect_err(|_| self.drop_feeds(unit, &slots)).map_err(refused)?;
+        staged.inspect_err(|_| self.drop_feeds(unit, &slots)).map_err(|error| refused(error.text()))?;
         let last = fragments.last().map(|last| (last.section(), Key::copy_from_slice(&last.key)));
         if let Some(feed) = self.standby_mut().feeds.get_mut(&number) {
             feed.next += 1;
