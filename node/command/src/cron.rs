@@ -47,7 +47,8 @@ pub(crate) fn parse(expression: &[u8], zone: &[u8]) -> Result<Cron, RuleError> {
     };
     let (expression, zone) = (text(expression)?, text(zone)?);
     let parsed = pattern(expression).map_err(RuleError::Syntax)?;
-    // A search in vain runs until croner's last year. Starting one calendar cycle before that keeps it short.
+    // If nothing matches, croner searches up to its last supported year. Starting one calendar cycle before that year
+    // keeps the search short.
     let start =
         jiff::civil::date(croner::YEAR_UPPER_LIMIT as i16 - CALENDAR_CYCLE_YEARS, 1, 1).at(0, 0, 0, 0);
     if parsed.find_next_occurrence(&start, true).is_err() {
@@ -107,7 +108,8 @@ fn instant(zone: &TimeZone, local: DateTime) -> Option<Timestamp> {
     if is_skipped { zone.following(earlier).next().map(|change| change.timestamp()) } else { Some(earlier) }
 }
 
-/// The expression that has the days which crontab gives to `expression`, if Weir gives it others.
+/// Returns an expression with which Weir fires on the days that crontab would choose for `expression`. Returns `None`
+/// if the two already agree.
 ///
 /// If a day field begins with `*`, crontab requires both to match. Weir counts a step such as `*/2` as a restriction,
 /// and then either field is enough, unless a `+` precedes the day of the week.

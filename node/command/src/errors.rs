@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use weir_stream::{Cause, Refusal, Reply};
 
-/// The arguments make no sense: the full error text, prefix included.
+/// A command's arguments are invalid. Holds the full error text, including a prefix such as `ERR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused(pub Cow<'static, str>);
 
@@ -35,19 +35,19 @@ pub fn wrong_arity(name: &str) -> Refused {
     Refused::from(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// Not done: the shard has too much in hand.
+/// The command was rejected because the shard has too many commands in flight.
 pub const BUSY: &str = "BUSY too many commands are in flight here, try again";
-/// Nobody can say whether it was done.
+/// The outcome of the command is unknown: it may or may not have been applied.
 pub const UNKNOWN: &str = "UNKNOWN the command may or may not have been applied";
-/// Not done: only the reserve of the disk is left.
+/// The command was rejected because the disk has only its reserved space left.
 pub const DISK_FULL: &str = "OOM disk full";
 
 /// The reply to a write that adds data while the node is over `maxmemory`.
 pub const OUT_OF_MEMORY: &str = Cause::OutOfMemory.text();
 
-/// Follows an error on the plain port that comes from database 0 being sharded.
+/// Advice that is appended to an error on the plain port, if the error arises because database 0 is sharded.
 pub const SHARDED_REMEDIES: &str = "This connection uses database 0, which is sharded. Set the client's database to one from \
                                     1 to 15, start the nodes with --plain-database 1, or give the keys a common {hash tag}";
 
-/// Part of the error for a command on two databases that one shard does not hold.
+/// Part of the error for a command that involves two databases on different shards.
 pub const SPANS_SHARDS: &str = "cannot involve both databases";

@@ -1,16 +1,19 @@
-//! Replies to bytes. The only place that knows protocol versions.
+//! Encodes a [`Reply`] as RESP2 or RESP3. A reply itself is independent of the protocol version, which matters only
+//! here.
 
 use bytes::Bytes;
 use weir_resp::{Encoder, Proto};
 use weir_stream::{Entries, Reply};
 
-/// Appends `reply` in version `proto`.
+/// Appends the encoding of `reply` in the protocol version `proto` to `out`.
 pub fn encode(reply: &Reply, proto: Proto, out: &mut Vec<u8>) {
     write(reply, &mut Encoder::new(proto, out), &mut None);
 }
 
-/// As [`encode`], without copying large values or growing `out` without bound. Each call of `chunks` takes over the
-/// content of `out` and a value, possibly empty, that follows it. The end of the reply remains in `out`.
+/// Like [`encode`], but passes the output on in chunks, so that large values are not copied and `out` stays small.
+///
+/// Each call of `chunks` receives the bytes encoded so far, and a large value (possibly empty) that must be sent
+/// after them. The last part of the reply remains in `out`.
 pub fn encode_chunked(
     reply: &Reply,
     proto: Proto,
@@ -20,14 +23,16 @@ pub fn encode_chunked(
     write(reply, &mut Encoder::new(proto, out), &mut Some(chunks));
 }
 
+/// The callback of [`encode_chunked`], or `None` if the whole reply goes into one buffer.
 type Chunks<'a> = Option<&'a mut dyn FnMut(Vec<u8>, Bytes)>;
 
-/// Values of this size or more are passed by reference.
+/// Values of at least this size are passed to the chunk callback by reference instead of being copied.
 const SHARED_BYTES_MIN: usize = 64 << 10;
-/// Encoded bytes after which a new chunk starts.
+/// A new chunk starts once the buffer holds this many bytes.
 const CHUNK_BYTES: usize = 448 << 10;
 
-/// Writes `value`, which lies inside `owner` if there is one.
+/// Writes `value` as a bulk string. `owner` is the shared buffer that contains `value`, if there is one. It allows a
+/// large value to be sent without a copy.
 fn bulk(value: &[u8], owner: Option<&Bytes>, to: &mut Encoder<'_>, chunks: &mut Chunks<'_>) {
     match (owner, chunks) {
         (Some(owner), Some(chunks)) if value.len() >= SHARED_BYTES_MIN => to.bulk_with(value.len(), |out| {
@@ -46,20 +51,22 @@ fn end_full_chunk(to: &mut Encoder<'_>, chunks: &mut Chunks<'_>) {
     }
 }
 
-/// So many strings, or so many bytes, are written in less than a millisecond.
-const STRINGS_FEW: usize = 4096;
-const BYTES_FEW: usize = 512 << 10;
+/// A reply with at most this many elements, and at most [`SHORT_REPLY_BYTES_MAX`] bytes, takes less than a
+/// millisecond to encode.
+const SHORT_REPLY_ELEMENTS_MAX: usize = 4096;
+const SHORT_REPLY_BYTES_MAX: usize = 512 << 10;
 
-/// Whether it takes a millisecond or more to write the reply and to free it.
+/// Whether encoding and freeing the reply may take a millisecond or more.
 pub fn is_long(reply: &Reply) -> bool {
     let size = reply.size();
-    size.payload_bytes > BYTES_FEW || size.elements > STRINGS_FEW || size.computes
+    size.payload_bytes > SHORT_REPLY_BYTES_MAX || size.elements > SHORT_REPLY_ELEMENTS_MAX || size.computes
 }
 
 fn write(reply: &Reply, to: &mut Encoder<'_>, chunks: &mut Chunks<'_>) {
     end_full_chunk(to, chunks);
     match reply {
-        // Asked for nothing: only a mistake of the caller ends here, and an answer keeps the stream in step.
+        // `Reply::None` means that no reply was requested, so only a bug in the caller gets here. Writing nil keeps
+        // the connection's later replies matched to their commands.
         Reply::None => to.nil_bulk(),
         Reply::Ok => to.simple("OK"),
         Reply::Simple(text) => to.simple(text),
@@ -127,7 +134,7 @@ fn write(reply: &Reply, to: &mut Encoder<'_>, chunks: &mut Chunks<'_>) {
 }
 
 fn entries(list: &Entries, to: &mut Encoder<'_>, chunks: &mut Chunks<'_>) {
-    // The packed form is close to what is written; one growth instead of many.
+    // The packed size is a good estimate of the encoded size, so reserve it once instead of growing repeatedly.
     to.out.reserve((list.packed_len() + 32 * list.len()).min(SHARED_BYTES_MIN));
     to.array(list.len());
     for entry in list.iter() {
@@ -161,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_are_pairs_or_a_map() {
+    fn streams_are_encoded_as_pairs_in_resp2_and_as_a_map_in_resp3() {
         let mut list = Entries::new();
         list.push(EntryId::new(1, 2), [&b"f"[..], b"v"].into_iter());
         list.push_gone(EntryId::new(3, 0));

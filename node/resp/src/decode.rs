@@ -1,25 +1,25 @@
-//! What clients send: one command a frame.
+//! Decodes the commands that clients send. Each RESP array or inline line is one command.
 
 use crate::{inline, number::parse_i64};
 use bytes::{Bytes, BytesMut};
 
-/// Bounds on what one client may send. Each has the default of Redis.
+/// Limits on the size of a client's commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest bulk string, in bytes (`proto-max-bulk-len`).
+    /// The maximum length of one argument, in bytes (`proto-max-bulk-len`).
     pub bulk_bytes_max: usize,
-    /// Most arguments of one command.
+    /// The maximum number of arguments in one command.
     pub args_max: usize,
-    /// Longest inline line and longest length line, in bytes.
+    /// The maximum length of an inline command, or of a line that holds a count or a length, in bytes.
     pub line_bytes_max: usize,
-    /// Most bytes of one command in all (`client-query-buffer-limit`).
+    /// The maximum size of a whole command, in bytes (`client-query-buffer-limit`).
     pub frame_bytes_max: usize,
-    /// The sender has not logged in yet; the texts of errors say so.
+    /// Whether the client is still unauthenticated. If so, the errors for too many or too long arguments say so.
     pub before_login: bool,
 }
 
 impl Limits {
-    /// Bounds for somebody who has not logged in yet, as Redis has them: enough for AUTH and HELLO.
+    /// The limits that Redis applies to an unauthenticated client. They are large enough for AUTH and HELLO.
     pub fn before_login() -> Self {
         Limits { bulk_bytes_max: 16 * 1024, args_max: 10, before_login: true, ..Limits::default() }
     }
@@ -37,34 +37,34 @@ impl Default for Limits {
     }
 }
 
-/// The bytes are not a command. The connection is answered `-ERR` and this text, then closed.
+/// The input is not a valid command. The server replies with `-ERR` and this text, and then closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// `*` is not followed by a count in range.
+    /// The argument count after `*` is not a number, or exceeds the limit.
     #[error("Protocol error: invalid multibulk length")]
     MultibulkLength,
-    /// More arguments than somebody may send who has not logged in.
+    /// An unauthenticated client sent more arguments than it may.
     #[error("Protocol error: unauthenticated multibulk length")]
     LoginMultibulkLength,
-    /// A longer argument than somebody may send who has not logged in.
+    /// An unauthenticated client sent a longer argument than it may.
     #[error("Protocol error: unauthenticated bulk length")]
     LoginBulkLength,
-    /// `$` is not followed by a length in range.
+    /// The length after `$` is not a number, is negative, or exceeds the limit.
     #[error("Protocol error: invalid bulk length")]
     BulkLength,
     /// An argument does not start with `$`.
     #[error("Protocol error: expected '$', got '{}'", printable(.0))]
     ExpectedBulk(u8),
-    /// An inline line without end.
+    /// An inline command is longer than [`Limits::line_bytes_max`].
     #[error("Protocol error: too big inline request")]
     InlineTooBig,
-    /// A count line without end.
+    /// The line with the argument count is longer than [`Limits::line_bytes_max`].
     #[error("Protocol error: too big mbulk count string")]
     CountTooBig,
-    /// A length line without end.
+    /// The line with an argument's length is longer than [`Limits::line_bytes_max`].
     #[error("Protocol error: too big bulk count string")]
     LengthTooBig,
-    /// An inline line with an open quote.
+    /// An inline command has a quote that is not closed.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
     /// The command as a whole is over [`Limits::frame_bytes_max`].
@@ -76,47 +76,49 @@ fn printable(byte: &u8) -> char {
     if byte.is_ascii_control() || !byte.is_ascii() { '?' } else { char::from(*byte) }
 }
 
-/// Cuts commands from a growing buffer.
+/// Splits a connection's input buffer into commands.
 ///
-/// Remembers how far a half-received command was read, so that a large one arriving in many pieces is looked at once.
-/// After an error the connection cannot be read any further.
+/// The decoder keeps its position in a partly received command, so it scans a large command only once, however many
+/// reads it takes to arrive. After an error, the rest of the input cannot be decoded.
 #[derive(Debug, Default)]
 pub struct Decoder {
     limits: Limits,
     partial: Partial,
 }
 
-/// The command being received.
+/// The progress of decoding a command that has not fully arrived.
 #[derive(Debug, Default)]
 struct Partial {
-    /// Bytes of the buffer already understood.
+    /// The offset in the buffer up to which the command has been parsed.
     at: usize,
-    /// Arguments still to come; `None` before the count was read.
+    /// The number of arguments that remain to be read, or `None` until the count has been read.
     left: Option<usize>,
-    /// Length of the argument whose body is being received.
+    /// The length of the current argument, once its length line has been read.
     body: Option<usize>,
-    /// Arguments read, as ranges of the buffer.
+    /// The start and end offsets in the buffer of the arguments read so far.
     args: Vec<(usize, usize)>,
 }
 
 impl Decoder {
-    /// A decoder with other bounds than the default.
+    /// Creates a decoder with the given limits.
     pub fn new(limits: Limits) -> Self {
         Decoder { limits, partial: Partial::default() }
     }
 
-    /// Other bounds from the next command on.
+    /// Replaces the limits. Call it between two commands, for example after the client has authenticated.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Takes the next whole command off the front of `buf`: never empty, its name first.
+    /// Removes the next complete command from the front of `buf`, and returns its arguments. The list is never empty,
+    /// and starts with the command's name.
     ///
-    /// `None` means that more bytes are needed; `buf` then still holds the half command and only grows at its end
-    /// until the next call. The strings share one allocation with the bytes received.
+    /// `None` means that more bytes are needed. The partial command then stays in `buf`, and the caller may only
+    /// append to `buf` before the next call. The arguments of a RESP array share the buffer's allocation instead of
+    /// being copied.
     ///
     /// # Errors
-    /// [`ProtocolError`]: the stream is broken from here on.
+    /// The input violates the protocol or a limit. The caller must close the connection.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             if self.partial.left.is_none() {
@@ -154,7 +156,8 @@ impl Decoder {
         }
     }
 
-    /// Bytes of the unfinished command that are known to be missing; a hint for how much to read.
+    /// Returns how many more bytes the current argument needs, given that the buffer holds `buffered` bytes. The
+    /// caller can use this to size its next read.
     pub fn missing(&self, buffered: usize) -> usize {
         match self.partial.body {
             Some(len) => (self.partial.at + len + 2).saturating_sub(buffered),
@@ -162,6 +165,7 @@ impl Decoder {
         }
     }
 
+    /// Decodes an inline command: one line of words, as typed into telnet. A blank line has no words.
     fn inline(&self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(end) = buf.iter().take(self.limits.line_bytes_max + 1).position(|&b| b == b'\n') else {
             return if buf.len() > self.limits.line_bytes_max {
@@ -176,6 +180,7 @@ impl Decoder {
         inline::split(line).map(Some).ok_or(ProtocolError::UnbalancedQuotes)
     }
 
+    /// Continues to read the arguments of a RESP array whose count is already known.
     fn multibulk(&mut self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let partial = &mut self.partial;
         let mut left = partial.left.unwrap_or(0);
@@ -230,7 +235,8 @@ impl Decoder {
     }
 }
 
-/// The line that starts at `from` without its ending, and where the next byte after it is.
+/// Returns the line that starts at `from`, without its CRLF, and the offset that follows it. Returns `None` if the
+/// line is incomplete, and `too_big` if it is longer than `max`.
 fn line(
     buf: &BytesMut,
     from: usize,
@@ -266,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_is_cut_into_commands() {
+    fn a_pipeline_is_split_into_commands() {
         let (frames, error) = all(b"*1\r\n$4\r\nPING\r\n*2\r\n$4\r\nECHO\r\n$0\r\n\r\nGET a\r\n");
         assert_eq!(frames, vec![vec!["PING"], vec!["ECHO", ""], vec!["GET", "a"]]);
         assert_eq!(error, None);
@@ -280,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_bytes_have_the_texts_of_redis() {
+    fn malformed_input_gets_the_same_errors_as_in_redis() {
         for (bytes, text) in [
             (&b"*1\r\n+PING\r\n"[..], "Protocol error: expected '$', got '+'"),
             (b"*abc\r\n", "Protocol error: invalid multibulk length"),
@@ -300,14 +306,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_over_the_frame_bound_is_refused() {
+    fn a_command_over_the_size_limit_is_rejected() {
         let mut decoder = Decoder::new(Limits { frame_bytes_max: 100, ..Limits::default() });
         let mut buf = BytesMut::from(&b"*2\r\n$4\r\nECHO\r\n$200\r\n"[..]);
         assert_eq!(decoder.next(&mut buf), Err(ProtocolError::FrameTooBig));
     }
 
     #[test]
-    fn the_missing_part_of_a_large_argument_is_known() {
+    fn the_decoder_reports_how_many_bytes_an_argument_still_needs() {
         let mut decoder = Decoder::default();
         let mut buf = BytesMut::from(&b"*1\r\n$100\r\nabc"[..]);
         assert_eq!(decoder.next(&mut buf), Ok(None));

@@ -20,7 +20,7 @@ use weir_command::table::{self, DENYOOM, NOSCRIPT, Row, WRITE};
 use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
 use weir_stream::{Database, Reply, Trial, key_slot};
 
-/// What a script does to the world, until it is known whether it counts.
+/// Executes the commands of a running script, and holds their effects until the script commits or is rolled back.
 pub(crate) struct Calls {
     pub(crate) job: Arc<Invocation>,
     pub(crate) trial: Trial,
@@ -29,13 +29,13 @@ pub(crate) struct Calls {
     recorded: Option<Arc<Mutex<Run>>>,
     /// The selected database.
     database: Database,
-    /// The reads so far. It makes each random choice differ from the last.
+    /// The number of reads so far. It seeds random choices, so that consecutive ones differ.
     reads: u64,
-    /// HIMPORT PREPARE.
+    /// The fieldsets that the script has defined with HIMPORT PREPARE.
     fieldsets: Fieldsets,
-    /// Messages to send once it counts.
+    /// The Pub/Sub messages to publish once the script has committed.
     pub(crate) messages: Vec<Message>,
-    /// Only the reserve of the disk is left.
+    /// Whether the disk has only its reserved space left.
     disk_full: bool,
     /// A limit that the script saw as an error reply. If the script writes anything, all of it is rolled back.
     pub(crate) refused: Option<Reason>,
@@ -49,11 +49,11 @@ pub(crate) struct Calls {
     charged_bytes: usize,
 }
 
-/// How a call ends.
+/// The result of one `redis.call`.
 enum Called {
-    /// With a reply, which may be an error.
+    /// The command's reply, which may be an error.
     Reply(Reply),
-    /// The script has to run where this slot is.
+    /// The script must run again on the shard that owns this slot.
     Elsewhere(u16),
 }
 
@@ -114,7 +114,7 @@ impl Calls {
         error(text)
     }
 
-    /// All checks in the order of Redis, then the command.
+    /// Makes all checks in the same order as Redis, and then runs the command.
     fn dispatch(&mut self, args: &[Bytes]) -> Called {
         let row = match row_of(args) {
             Ok(row) => row,
@@ -217,7 +217,7 @@ impl Calls {
             _ => 0,
         };
         match request {
-            // Nothing waits inside a script.
+            // Commands never block inside a script, so their BLOCK argument is ignored.
             Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
             Request::Write(command, _) => {
                 let command = self.trial.stream_settings().attach(command).in_database(self.database);
@@ -231,14 +231,14 @@ impl Calls {
                 self.trial.read(&query.with_luck(self.reads).in_database(self.database))
             }
             Request::Ready(reply) => reply,
-            // The table says that it is not for scripts.
+            // The command table already forbids these commands in scripts.
             Request::Script(_) => error(NOT_ALLOWED),
             Request::Control(control) => self.control(control),
         }
         .into()
     }
 
-    /// What needs no shard. The rest would look at this node, or at others.
+    /// Runs the commands that need no shard. Those that would inspect this node or others are not allowed.
     fn control(&mut self, control: Control) -> Reply {
         match control {
             Control::Ping(None) => Reply::Simple("PONG"),
@@ -248,7 +248,7 @@ impl Calls {
                 let text = |n: u64| Reply::Bulk(n.to_string().into());
                 Reply::Array(vec![text(now_ms / 1000), text(now_ms % 1000 * 1000)])
             }
-            // Nothing waits inside a script, and no replica has its writes yet.
+            // A script cannot block, and no replica has its writes yet.
             Control::Wait { .. } => Reply::Int(0),
             Control::WaitAof { .. } => Reply::Array(vec![Reply::Int(0), Reply::Int(0)]),
             Control::Fieldset(call) => self.fieldsets.change(call, OUTPUT_BYTES_MAX),
@@ -278,13 +278,13 @@ impl Calls {
     }
 }
 
-/// Why a script's call has no row.
+/// Why a script's call matches no row of the command table.
 pub(crate) enum BadCall {
     Unknown,
     Arity,
 }
 
-/// The row that a script's call means.
+/// Looks up a script's call in the command table.
 pub(crate) fn row_of(args: &[Bytes]) -> Result<&'static Row, BadCall> {
     let found = args.first().and_then(|name| table::find(name));
     let row = match (found, args.get(1)) {

@@ -1,4 +1,5 @@
-//! What the scripts of a node share: the Luas, the texts that are known, and what SCRIPT KILL can reach.
+//! The state that all scripts on a node share: the pool of Lua VMs, the script cache, and the running scripts that
+//! SCRIPT KILL can stop.
 
 pub use crate::services::Services;
 
@@ -22,22 +23,23 @@ use weir_command::request::pubsub::Message;
 use weir_env::in_place;
 use weir_stream::{Cause, Op, Query, Reply, Trial};
 
-/// Luas that are kept for the next script.
+/// The maximum number of idle VMs that are kept for reuse.
 const IDLE_MAX: usize = 4;
-/// Texts that EVAL left here, and their bytes. The oldest are forgotten first; clients send them again.
+/// The maximum number and total size of the scripts that EVAL has cached. The oldest are evicted first, and clients
+/// then send them again.
 const CACHED_MAX: usize = 1000;
 const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Longer scripts may take a millisecond or more to compile.
 const COMPILE_INLINE_BYTES_MAX: usize = 8 << 10;
 
-/// See the module.
+/// Runs the scripts and functions of a node. It owns the pool of VMs and the script cache.
 #[derive(Default)]
 pub struct Host {
     #[expect(clippy::vec_box, reason = "a VM is large, and moves twice per script")]
     idle: Mutex<Vec<Box<Vm>>>,
     cached: Mutex<Cached>,
     functions: Mutex<Index>,
-    /// Scripts that are given long to run.
+    /// The long-running scripts, which SCRIPT KILL can stop.
     long: Mutex<Vec<Weak<Progress>>>,
     resources: Arc<Resources>,
 }
@@ -47,13 +49,13 @@ struct Cached {
     by_sha: BTreeMap<String, Arc<Source>>,
     order: VecDeque<String>,
     bytes: usize,
-    /// [`Library::flushed`], when it was last looked at.
+    /// The value of [`Library::flushed`] at the last check.
     flushed: u64,
 }
 
 impl Cached {
-    /// Forgets all if the cluster did since.
-    fn heed(&mut self, library: &Library) {
+    /// Empties the cache if the cluster has run SCRIPT FLUSH since the last check.
+    fn follow_flush(&mut self, library: &Library) {
         if self.flushed < library.flushed() {
             *self = Cached { flushed: library.flushed(), ..Cached::default() };
         }
@@ -72,10 +74,10 @@ impl Host {
         &self.resources.recorder
     }
 
-    /// Works with a Lua that nobody else uses now.
+    /// Calls `work` with exclusive use of a VM, which is taken from the pool or newly created.
     ///
     /// # Errors
-    /// There is no memory for one.
+    /// There is not enough memory for a new VM.
     pub fn with_vm<R>(&self, work: impl FnOnce(&mut Vm) -> R) -> Result<R, String> {
         Ok(self.lend_vm(work)?)
     }
@@ -94,8 +96,8 @@ impl Host {
         Ok(done)
     }
 
-    /// Does a call on a copy of the state, and answers it with what it published. Takes as long as `progress` lets it. What
-    /// had to be ended has left nothing.
+    /// Runs a script or transaction on a copy of the state, within the limits of `progress`. Returns its reply and
+    /// the messages that it published. A call that is stopped leaves no changes.
     pub fn run(&self, call: &Runnable, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) -> Ran {
         self.run_metered(call, trial, disk_full, progress, &mut Usage::default())
     }
@@ -115,7 +117,7 @@ impl Host {
         }
     }
 
-    /// A transaction of which a script had to be ended does nothing, as the script alone.
+    /// Runs a transaction that contains scripts. If one of them is stopped, the whole transaction is rolled back.
     fn exec(
         &self,
         exec: &Exec,
@@ -191,10 +193,10 @@ impl Host {
         ran.unwrap_or_else(|why| (Err((End::Memory, error(why))), Vec::new()))
     }
 
-    /// The script of this text; it is remembered.
+    /// Returns the script with this text, and adds it to the cache.
     ///
     /// # Errors
-    /// The error line for a first line that makes no sense.
+    /// The error reply for a malformed `#!` line.
     pub fn remember(&self, text: &bytes::Bytes, library: &Library) -> Result<Arc<Source>, String> {
         Ok(self.cache(Source::new(text.clone())?, library))
     }
@@ -224,13 +226,13 @@ impl Host {
 
     fn lookup(&self, sha: &str, library: &Library) -> Option<Arc<Source>> {
         let mut cached = self.cached.lock();
-        cached.heed(library);
+        cached.follow_flush(library);
         cached.by_sha.get(sha).cloned()
     }
 
     fn cache(&self, source: Source, library: &Library) -> Arc<Source> {
         let mut cached = self.cached.lock();
-        cached.heed(library);
+        cached.follow_flush(library);
         if let Some(known) = cached.by_sha.get(&source.sha) {
             return known.clone();
         }
@@ -245,7 +247,7 @@ impl Host {
         source
     }
 
-    /// The script of this name, whatever its case, if this node or the cluster knows it.
+    /// Finds a script by its SHA-1, ignoring case, in this node's cache or in the cluster's library.
     pub fn find(&self, sha: &[u8], library: &Library) -> Option<Arc<Source>> {
         let mut sha = Cow::from(std::str::from_utf8(sha).ok()?);
         if sha.bytes().any(|digit| digit.is_ascii_uppercase()) {
@@ -254,12 +256,12 @@ impl Host {
         self.lookup(&sha, library).or_else(|| self.remember(library.find(&sha)?, library).ok())
     }
 
-    /// The function of this name, whatever its case.
+    /// Finds a function by its name, ignoring case.
     pub fn function(&self, name: &[u8], functions: &Functions) -> Option<Arc<Source>> {
         self.functions.lock().find(name, functions)
     }
 
-    /// A function that runs long enough to be seen, and its instructions so far.
+    /// Returns a long-running function, if there is one, and the number of instructions that it has executed.
     pub fn running(&self) -> Option<(Arc<Invocation>, u64)> {
         let long: Vec<_> = self.long.lock().iter().filter_map(Weak::upgrade).collect();
         long.iter().find_map(|progress| {
@@ -275,7 +277,7 @@ impl Host {
         long.push(Arc::downgrade(progress));
     }
 
-    /// SCRIPT KILL: false if nothing runs that could be ended.
+    /// Stops all long-running scripts, for SCRIPT KILL. Returns whether there were any.
     pub fn kill(&self) -> bool {
         let running: Vec<Arc<Progress>> = self.long.lock().iter().filter_map(Weak::upgrade).collect();
         running.iter().for_each(|progress| progress.killed.store(true, Ordering::Relaxed));

@@ -1,24 +1,24 @@
-//! The text of a script or of a library of functions, its name and what it says about itself.
+//! The source of a script or function library, with its SHA-1 and the metadata from its `#!` line.
 
 use crate::error::LoadError;
 use bytes::Bytes;
 use sha1::{Digest, Sha1};
 use weir_cluster::functions::{ALLOW_OOM, FLAGS, NO_WRITES};
 
-/// Names of places in scripts and in functions.
+/// The chunk names that Lua's error messages show for scripts and for functions.
 pub(crate) const SCRIPT: &str = "user_script";
 pub(crate) const FUNCTION: &str = "user_function";
 
-/// A script that was looked at, but not compiled.
+/// A script whose `#!` line has been parsed, but which has not been compiled.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Source {
     /// SHA-1 of the text, 40 hex digits. Scripts are called by it.
     pub sha: String,
-    /// As the client sent it.
+    /// The text as the client sent it.
     pub text: Bytes,
-    /// It says that it writes nothing.
+    /// Whether the script declares the flag `no-writes`.
     pub no_writes: bool,
-    /// The text is a library, and this function of it is meant.
+    /// If the text is a library, the name of the function to call.
     pub function: Option<String>,
     /// The flags of a function or of a script that starts with `#!lua`. `None` for other scripts, which are checked
     /// command by command.
@@ -26,10 +26,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// Looks at a text.
+    /// Computes the SHA-1 of a script, and parses its `#!` line if it has one.
     ///
     /// # Errors
-    /// The error line for a first line that makes no sense.
+    /// The error reply for a malformed `#!` line.
     pub fn new(text: Bytes) -> Result<Source, String> {
         let sha = sha1_hex(&text);
         let flags = text.starts_with(b"#!").then(|| shebang_flags(&text)).transpose()?;
@@ -57,18 +57,18 @@ impl Source {
         self.declares_writes() && !self.has_flag(ALLOW_OOM)
     }
 
-    /// What errors call it.
+    /// The name that error messages use: the function's name, or the script's SHA-1.
     pub(crate) fn name(&self) -> &str {
         self.function.as_ref().unwrap_or(&self.sha)
     }
 
-    /// What places in it are called.
+    /// The chunk name that precedes line numbers in error messages.
     pub(crate) fn place(&self) -> &'static str {
         if self.function.is_some() { FUNCTION } else { SCRIPT }
     }
 
-    /// What Lua compiles: the text without a first line that is not Lua, whose end stays, so that lines keep their
-    /// numbers.
+    /// The text that Lua compiles. A `#!` line is left out, except for its newline, so that line numbers stay the
+    /// same.
     pub(crate) fn lua(&self) -> &[u8] {
         match self.text.starts_with(b"#!") {
             true => &self.text[self.text.iter().position(|byte| *byte == b'\n').unwrap_or(0)..],
@@ -101,10 +101,10 @@ fn shebang_flags(text: &[u8]) -> Result<Vec<&'static str>, LoadError> {
     Ok(declared)
 }
 
-/// The name that the first line of a library gives it.
+/// Returns the name that a library declares in its `#!` line.
 ///
 /// # Errors
-/// The error line for one that gives none.
+/// The error reply for a missing or malformed `#!` line.
 pub fn library_name(text: &[u8]) -> Result<String, String> {
     Ok(parse_library_name(text)?)
 }
@@ -132,7 +132,7 @@ fn parse_library_name(text: &[u8]) -> Result<String, LoadError> {
     }
 }
 
-/// Whether a library or a function may be called so.
+/// Whether `name` is a valid name for a library or a function.
 pub(crate) fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }

@@ -1,7 +1,7 @@
-//! A Lua that runs scripts, one after another.
+//! A sandboxed Lua VM that runs scripts, one at a time.
 //!
-//! Its libraries are shown read-only, so nothing of a script is left for the next one. `budget.rs` limits its time and
-//! memory.
+//! Scripts get read-only views of the libraries, so one script cannot leave state for the next. `budget.rs` limits
+//! their time and memory.
 
 use crate::api::context::{Now, Running};
 use crate::api::declare::registered;
@@ -28,14 +28,14 @@ use weir_stream::{Machine, Reply, Trial};
 const MEMORY_KEPT_MAX: usize = 16 << 20;
 /// Heap that a string in a table takes besides its bytes.
 const STRING_BYTES: usize = 40;
-/// Scripts that are kept compiled. When there are more, all are forgotten.
+/// The maximum number of compiled scripts that a VM caches. A full cache is emptied.
 const COMPILED_MAX: usize = 1000;
 /// A library that takes longer to register its functions is refused.
 const STEPS_TO_REGISTER: u64 = STEPS_PER_SECOND;
 /// Limits a syntax check, which SCRIPT KILL cannot reach.
 const STEPS_TO_CHECK: u64 = STEPS_PER_SECOND / 10;
 
-/// See the module.
+/// One Lua state, with its cache of compiled scripts.
 pub struct Vm {
     lua: Lua,
     now: Now,
@@ -43,7 +43,7 @@ pub struct Vm {
     compiled: BTreeMap<String, Function>,
     /// For each library, a table of its functions by lower-case name.
     registered: BTreeMap<String, Table>,
-    /// Takes the place of the caller's trial while a script has that.
+    /// An empty trial that is swapped with the caller's while a script uses that.
     placeholder: Option<Trial>,
     random: Random,
     resources: Arc<Resources>,
@@ -51,7 +51,7 @@ pub struct Vm {
     tainted: bool,
 }
 
-/// What `prelude.lua` answers.
+/// The values that `prelude.lua` returns.
 struct Prelude {
     /// What the code of a library sees as its globals.
     functions: Table,
@@ -61,11 +61,12 @@ struct Prelude {
     clean: Function,
 }
 
-/// What is left of a script: its reply, or why it was ended and the error that tells it; and what it published.
+/// The result of a script, and the messages that it published. The result is its reply, or the reason why it was
+/// stopped together with the error reply.
 pub type Ran = (std::result::Result<Reply, (End, Reply)>, Vec<Message>);
 
 impl Vm {
-    /// A Lua that has run nothing yet.
+    /// Creates a VM.
     ///
     /// # Errors
     /// There is not enough memory.
@@ -107,7 +108,7 @@ impl Vm {
         })
     }
 
-    /// Whether it holds so much that a new one is better.
+    /// Whether the VM holds so much memory that it should be dropped instead of reused.
     pub fn is_large(&self) -> bool {
         self.lua.used_memory() > MEMORY_KEPT_MAX
     }
@@ -116,10 +117,10 @@ impl Vm {
         !self.tainted && !self.is_large()
     }
 
-    /// Whether the text is Lua.
+    /// Compiles a script, or returns it from the cache.
     ///
     /// # Errors
-    /// The error line that says what is wrong.
+    /// The error reply for a syntax error, or for a limit that the compiler reached.
     pub fn compile(&mut self, source: &Source) -> std::result::Result<Function, String> {
         Ok(self.compile_within_limits(source)?)
     }
@@ -160,10 +161,10 @@ impl Vm {
         Ok(Ok(compiled))
     }
 
-    /// Loads a library, and tells what functions it has.
+    /// Loads a library, and returns the functions that it declares.
     ///
     /// # Errors
-    /// The error line that says what is wrong.
+    /// The error reply if the library does not compile, fails while it runs, or declares no function.
     pub fn declared(&mut self, job: &Arc<Invocation>) -> std::result::Result<Vec<Declared>, String> {
         Ok(self.load_library(job)?)
     }
@@ -208,7 +209,8 @@ impl Vm {
         Ok(Ok((declared, callbacks)))
     }
 
-    /// The function that a job calls; an error line if its library does not have it.
+    /// Returns the function that `job` calls. The inner error means that the library fails to load or lacks the
+    /// function.
     fn function(
         &mut self,
         library: &Function,
@@ -225,7 +227,7 @@ impl Vm {
         Ok(found.ok_or(LoadError::FunctionNotFound))
     }
 
-    /// Runs a script on a copy of the state. What it did is taken back if it had to be ended.
+    /// Runs a script on a copy of the state. If the script is stopped, its writes are rolled back.
     pub fn run(
         &mut self,
         job: &Arc<Invocation>,
@@ -248,7 +250,7 @@ impl Vm {
         let before = trial.mark();
         self.begin(job, trial, disk_full, progress);
         let budget = Budget::start(&self.resources, progress, *usage);
-        let reply = self.answer(job);
+        let reply = self.evaluate(job);
         let stopped;
         (*usage, stopped) = budget.finish();
         let (messages, refused, line) = self.end(trial, progress);
@@ -272,7 +274,7 @@ impl Vm {
         error(format!("{text} script: {}, on @{}:{line}.", job.source.name(), job.source.place()))
     }
 
-    /// From here on `redis.*` works, for this job and on this copy of the state, which is lent until [`Vm::end`].
+    /// Enables `redis.*` for this job. The VM takes `trial` until [`Vm::end`] returns it.
     fn begin(&mut self, job: &Arc<Invocation>, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) {
         self.random.stir(trial.now_ms());
         *progress.function.lock() = job.source.function.is_some().then(|| job.clone());
@@ -305,8 +307,8 @@ impl Vm {
         (running.calls.messages, running.calls.refused, running.line)
     }
 
-    /// The reply of a script, or an error for want of memory, or since it was ended.
-    fn answer(&mut self, job: &Invocation) -> Result<Reply> {
+    /// Runs the script and returns its reply. Fails only if the script was stopped or ran out of memory.
+    fn evaluate(&mut self, job: &Invocation) -> Result<Reply> {
         let script = match self.load(&job.source)? {
             Ok(script) => script,
             Err(why) => return Ok(error(why)),
@@ -339,7 +341,7 @@ impl Vm {
                 let line: usize = failure.raw_get("line")?;
                 Ok(self.placed(&text, job, line))
             }
-            // Lua itself says that there is no memory.
+            // Only Lua's own out-of-memory error gets here.
             (false, _) => Err(mlua::Error::runtime("ended")),
         }
     }

@@ -6,11 +6,11 @@
 //!
 //! # Map
 //!
-//! A module imports only from those below it. Those above `machine` add methods to [`Machine`].
+//! A module imports only from those below it in this table. The modules above `machine` add methods to [`Machine`].
 //!
 //! | Layer | Module | Job |
 //! |---|---|---|
-//! | Requests | `leader` | checks and trial runs before a write is proposed |
+//! | Requests | `leader` | checks and speculative execution before a write is proposed |
 //! | | `apply` | entry point for a committed write: ownership, expiry, dispatch, transactions |
 //! | | [`delivery`] | writes for group policies, timers and dead letters |
 //! | | [`transfer`] | commands for slot migration, restore and import |
@@ -18,7 +18,7 @@
 //! | | `read` | entry point for a query, and the read commands |
 //! | Whole state | `inspect` | statistics of streams, groups and consumers |
 //! | | [`dump`] | the public interface to Redis' serialization format |
-//! | | `snapshot` | the state as bytes, and back |
+//! | | `snapshot` | encodes and restores snapshots |
 //! | | `machine` | the [`Machine`] type, and the [`Outcome`] of a write |
 //! | | `keyspace` | databases, slots and keys |
 //! | Output | `reply` | replies, error replies and their size limits |
@@ -33,7 +33,8 @@
 //! To follow an XADD, read `command/streams.rs`, `apply/mod.rs`, `apply/dispatch.rs`, `write/streams/xadd.rs` and
 //! `stream/entry_store.rs`. `command/mod.rs` explains how to add a command.
 //!
-//! Other crates parse arguments, encode RESP and keep blocked clients. Apply cannot fail: an error is a [`Reply`].
+//! Other crates parse arguments, encode RESP and keep track of blocked clients. Applying a command cannot fail: an
+//! error such as `WRONGTYPE` is an ordinary [`Reply`].
 #![no_std]
 #![forbid(unsafe_code)]
 

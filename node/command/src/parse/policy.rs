@@ -8,7 +8,7 @@ use weir_stream::delivery::{
 use weir_stream::{Command, Query};
 use weir_types::units::{UnitError, parse_duration_in, parse_size};
 
-/// The longest number with a unit.
+/// The maximum length of an argument that consists of a number and a unit.
 const QUANTITY_BYTES_MAX: usize = 64;
 /// 365 days.
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
@@ -201,7 +201,7 @@ fn duration(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
     quantity(name, arg, Bare::Milliseconds, DURATION_MS_MAX)
 }
 
-/// A duration that is not 0.
+/// Parses a duration that must not be 0.
 pub(super) fn period(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
     Some(duration(name, arg)?)
         .filter(|ms| *ms > 0)

@@ -1,4 +1,4 @@
-//! XADD.
+//! Parses the arguments of XADD.
 
 use super::idempotence::idmp_option;
 use super::refs::{refs_option, with_refs};
@@ -7,6 +7,8 @@ use super::*;
 use crate::errors::wrong_arity;
 use weir_stream::{AddId, Command, Xadd};
 
+/// Parses `XADD key [option ...] id field value [field value ...]`. The options may come in any order, and the first
+/// argument that is not an option is the ID.
 pub(crate) fn xadd(args: &[Bytes]) -> Parsed {
     let mut no_mkstream = false;
     let mut trim = TrimOptions::default();
@@ -53,10 +55,10 @@ pub(crate) fn xadd(args: &[Bytes]) -> Parsed {
     Ok(Request::write(with_refs(refs, Command::Xadd(add))))
 }
 
-/// `ms-*`, `ms-seq` or `ms`.
+/// Parses an ID other than `*`. It has the form `ms-*`, `ms-seq` or `ms`.
 fn add_id(arg: &[u8]) -> Parsed<AddId> {
     match arg.strip_suffix(b"-*") {
-        // A number alone: "1-2-*" has a dash left over and fails.
+        // Only a plain number may precede `-*`. An ID such as `1-2-*` goes to the next arm, which rejects it.
         Some(ms) if !ms.contains(&b'-') => Ok(AddId::AutoSeq(id(ms)?.ms)),
         _ => Ok(AddId::Given(id(arg)?)),
     }

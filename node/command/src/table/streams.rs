@@ -1,4 +1,7 @@
-//! Rows of the stream family.
+//! The stream commands in the command table.
+//!
+//! Each row gives a command's name, arity, flags, key positions, use of its keys and parser. Its `doc` part is what
+//! COMMAND DOCS returns.
 
 use super::KeyUse::{Delete, Insert, Read, Update};
 use super::*;

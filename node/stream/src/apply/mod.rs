@@ -16,14 +16,16 @@ use core::ops::ControlFlow;
 use weir_types::{Database, Slot};
 
 impl Machine {
-    /// Applies one command of the log. `want_reply` has no effect on the state: `false` only saves building the reply.
+    /// Applies one committed command. `want_reply` has no effect on the state: passing `false` only saves the work of
+    /// building the reply.
     ///
-    /// The time is that of `stamp`, but never earlier than the last one. The command's expired keys are deleted first.
+    /// The command runs at the time of `stamp`, or at the time of the previous command if that is later. Any of its
+    /// keys that have expired are deleted first.
     pub fn apply(&mut self, stamp: Stamp, command: &Command, want_reply: bool) -> Outcome {
         self.apply_telling(stamp, command, want_reply, false)
     }
 
-    /// As [`Machine::apply`]. With `want_events`, the effects include keyspace notifications.
+    /// Like [`Machine::apply`]. If `want_events` is set, the effects also include keyspace notifications.
     pub fn apply_telling(
         &mut self,
         stamp: Stamp,
@@ -34,8 +36,11 @@ impl Machine {
         self.apply_within(stamp, command, want_reply.then_some(ReplyLimit::DEFAULT), want_events)
     }
 
-    /// As [`Machine::apply_telling`], with a limit on the reply; `None` builds no reply. The limit has no effect on the
-    /// state: past it the command is applied in full and the reply is [`Reply::too_large_after_write`].
+    /// Like [`Machine::apply_telling`], with a limit on the size of the reply. If `limit` is `None`, no reply is
+    /// built.
+    ///
+    /// The limit has no effect on the state. A command whose reply exceeds it is still applied in full, and its reply
+    /// is [`Reply::too_large_after_write`].
     pub fn apply_within(
         &mut self,
         stamp: Stamp,
@@ -53,13 +58,15 @@ impl Machine {
         let mut unit = Unit::new(self.time_at(stamp.now_ms), limit, in_exec);
         unit.want_events = want_events;
         let result = match self.foreign_slot(|visit| command.visit(Database::ZERO, visit)) {
-            // Expiry skips the keys whose slot has moved since it was proposed.
+            // A command for a slot that the shard does not own is rejected. Background expiry is the exception: it
+            // skips the keys whose slot has moved since it was proposed, and expires the others.
             Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. }) => {
                 Err(Refusal::NotOwned(slot))
             }
             _ if self.refuses_as_read_only(command) => Err(Refusal::read_only()),
             _ => {
-                // A checked script expires its keys itself, as of its own time.
+                // A script is exempt here, because it expires its keys itself, as of the time at which it ran on the
+                // leader.
                 if !matches!(command, Command::Checked { command, .. } if command.is_script()) {
                     self.expire_due(&mut unit, |visit| command.visit(Database::ZERO, visit));
                 }
@@ -78,6 +85,8 @@ impl Machine {
         Outcome { reply, lookups: unit.lookups, effects: unit.finish(self) }
     }
 
+    /// Runs one command in the selected database. The caller has already checked slot ownership and expired the
+    /// command's keys.
     pub(crate) fn execute(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
         if unit.want_reply {
             unit.lookups += self.source_lookups(self.keyspace.selected(), command);
@@ -88,7 +97,7 @@ impl Machine {
         }
     }
 
-    /// Expires the keys that `touches` visits.
+    /// Removes the expired data of each key that `touches` visits, if the shard owns the key's slot.
     pub(crate) fn expire_due<'a>(
         &mut self,
         unit: &mut Unit,

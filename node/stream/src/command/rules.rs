@@ -58,7 +58,7 @@ pub enum Rule {
     /// whole blocks.
     SmallApproximateTrimIsExact,
     /// A deduplication record that is dated in the future, as after a restore from a faster clock, is moved back to
-    /// the shard's time. Before, it kept its time and expired late.
+    /// the shard's time. Before, it expired late, and its producer's new records were lost until then.
     ClampDeduplicationTimes,
     /// Expiry does not count as a client's change to a stream that a running restore has loaded, so the stream's
     /// timers keep waiting for the restore. Before, expiring entries or deduplication records ended that wait.
@@ -143,12 +143,12 @@ impl Rules {
 }
 
 impl Command {
-    /// The command that switches a shard to [`Rules::Corrected`] for good.
+    /// The command that permanently switches a shard to [`Rules::Corrected`].
     pub fn correct_rules() -> Command {
         Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
     }
 
-    /// The command that switches a shard to `rules` for good, in the oldest format that can express it.
+    /// The command that permanently switches a shard to `rules`, in the oldest format that can express it.
     pub fn switch_rules(rules: Rules) -> Command {
         match rules {
             Rules::Corrected => Command::correct_rules(),

@@ -61,7 +61,7 @@ impl Machine {
         if self.rules.has(Rule::FlowControl) { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
     }
 
-    /// `until_ms` 0 resumes.
+    /// Pauses a group until `until_ms`, or only its ordering key `value`. An `until_ms` of 0 resumes it.
     pub(super) fn set_pause(
         &mut self,
         unit: &mut Unit,

@@ -1,4 +1,4 @@
-//! Which rules apply follows, and the logged command that changes them. See ADR 0041.
+//! The rules by which a shard applies its log, and the logged command that switches them. See ADR 0041.
 
 use crate::base::SlotSet;
 use crate::command::{Key, Rule, Rules};

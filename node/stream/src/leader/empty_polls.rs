@@ -48,7 +48,7 @@ impl Machine {
     }
 }
 
-/// Whether it has a blocking form.
+/// Whether the command pops from a list or sorted set, and has a blocking form.
 fn is_pop(command: &Command) -> bool {
     matches!(
         command,

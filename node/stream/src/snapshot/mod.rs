@@ -1,24 +1,26 @@
-//! The whole state of a shard as bytes and back.
+//! Encodes the whole state of a shard as a snapshot. `restore` decodes it.
 //!
 //! # Format
 //!
-//! The magic `WEIRSHRD`, a version byte, then records: tag (1 byte), varint length, payload. Numbers are
-//! varints, strings stand behind their length, an optional number is a byte 0 or 1 and the number. Records
-//! come in one order only, so equal states have equal bytes and [`Machine::state_hash`] is a hash of them.
+//! A snapshot consists of the magic `WEIRSHRD`, a version byte, and records. A record is a tag (1 byte), the length
+//! of its payload, and the payload. Numbers are varints, and a string is preceded by its length. An optional number,
+//! marked `?` below, is the byte 0, or the byte 1 and the number.
+//!
+//! The order of records is fixed, so equal states have equal bytes, and [`Machine::state_hash`] can hash those bytes.
 //! Tags are permanent:
 //!
 //! | tag | record | payload |
 //! |---|---|---|
-//! | 1 | shard | last stamp, both settings, number of slot ranges, first and last of each, last version of a key |
+//! | 1 | shard | last timestamp, block limits in entries and bytes, number of slot ranges, first and last slot of each, last key version |
 //! | 2 | string | key, deadline?, value, version |
-//! | 3 | stream | key, deadline?, last id, max deleted id, entries added, version, version of all of it, then most entries and seconds if it has bounds, and most bytes if it has that one; its blocks and groups follow |
+//! | 3 | stream | key, deadline?, last id, max deleted id, entries added, version of the key, version of the whole stream, the retention limits in entries and seconds if any limit is set, the limit in bytes if it is set; its blocks and groups follow |
 //! | 4 | block | 1 if open, first id, last id, count, live, the block's buffer (layout in `containers/block.rs`) |
 //! | 5 | group | name, last delivered id, entries read?, next consumer number; its consumers and rows follow |
 //! | 6 | consumer | name, number, seen, active? |
-//! | 7 | rows | number, then id, owner, delivered, deliveries of each |
-//! | 8 | end | keys, entries and pending entries of the whole, for a check |
+//! | 7 | rows | a count, then the id, owner, delivery time and delivery count of each pending entry |
+//! | 8 | end | the numbers of keys, entries and pending entries in the section, for verification |
 //! | 9 | idempotence | duration in seconds, maximum, ids added, duplicates; before the stream's blocks, if it has any |
-//! | 10 | idempotent ids | producer, number, then idempotent id, entry id, time of each; oldest first |
+//! | 10 | idempotent ids | producer, a count, then the idempotent id, entry id and time of each; oldest first |
 //! | 11 | collection | key, deadline?, version, type (1 hash, 2 set, 3 sorted set, 4 list); its runs follow |
 //! | 12 | run | bound, number of items, their bytes (layout in `containers/packed/`) |
 //! | 13 | transfers | the state of migrations and loads, in postcard (`machine/transfers.rs`); after the shard record |
@@ -36,16 +38,23 @@
 //! | 25 | standby | the shard's role and feeds, in postcard (`machine/standby.rs`); before the first key. Its staged keys are the last section |
 //! | 26 | history | `History` in postcard (`command/history.rs`), unless it is empty; after record 25 |
 //!
-//! Version 2 has the last two, version 3 pending rows of nobody (owner 4294967295, in the place of the delivery the
-//! place in the order of release), version 4 the versions of keys, version 5 collections and
-//! versions of whole streams, version 6 places instead of members in large sorted sets. All versions are read.
-//! Version 7 adds the records 13 and 14, and is written only for a shard that has moved data (format level 3).
-//! Version 8 adds record 15, and is written only for a shard with keys in a database other than 0 (format level 4).
-//! Version 9 adds record 16 and the retention by size, and is written only if one of them occurs (format level 5).
-//! Version 10 adds the records 17 to 19, likewise (format level 6).
-//! Version 11 adds the records 20 to 25. It is written exactly if the shard follows the rules of format level 7.
-//! Version 12 is written exactly if the shard follows the rules of format level 8. It adds record 26, and stores only
-//! the staged keys that have changed (`transfer/staging.rs`).
+//! # Versions
+//!
+//! All versions can be read.
+//!
+//! - Version 2 adds records 9 and 10.
+//! - Version 3 adds released pending entries. Their owner is 4294967295, and their delivery time holds their position
+//!   in the order of release.
+//! - Version 4 adds the versions of keys.
+//! - Version 5 adds collections and the versions of whole streams.
+//! - Version 6 stores places instead of members in large sorted sets.
+//! - Version 7 adds records 13 and 14. It is written only for a shard that has moved data (format level 3).
+//! - Version 8 adds record 15. It is written only for a shard with keys outside database 0 (format level 4).
+//! - Version 9 adds record 16 and retention by size. It is written only if one of them occurs (format level 5).
+//! - Version 10 adds records 17 to 19. It is written only if one of them occurs (format level 6).
+//! - Version 11 adds records 20 to 25. It is written whenever the shard follows the rules of format level 7.
+//! - Version 12 adds record 26, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
+//!   written whenever the shard follows the rules of format level 8.
 
 mod restore;
 
@@ -76,8 +85,10 @@ const VERSION_DELIVERY: u8 = 10;
 const VERSION_CORRECTIONS: u8 = 11;
 const VERSION_LEVEL_8: u8 = 12;
 const VERSION_MIN: u8 = 1;
+/// The maximum number of pending entries, ID ranges or recurring timers in one record.
 const ROWS_MAX: usize = 256;
-/// Records of one chunk: small keys take a microsecond each, however few bytes they are.
+/// The maximum number of steps per chunk. It bounds the time that a chunk takes, because even a tiny key costs about
+/// a microsecond.
 const RECORDS_MAX: usize = 1000;
 /// A record of idempotent ids or timers ends after this many bytes.
 const IIDS_BYTES: usize = 4096;
@@ -120,11 +131,11 @@ enum Form {
     Fingerprint,
 }
 
-/// A frozen view of a machine that turns into bytes bit by bit, while the machine goes on.
+/// A point-in-time copy of a machine, which is encoded chunk by chunk while the original keeps applying commands.
 pub struct Snapshot {
-    /// Its keyspace is the section that is being written.
+    /// A clone of the machine. Its keyspace is replaced by each section in turn.
     machine: Machine,
-    /// The keyspaces of the sections before it.
+    /// The keyspaces of the sections that have already been written.
     written: Vec<Databases>,
     at: At,
     /// The payload of the current record. The buffer is reused.
@@ -134,7 +145,8 @@ pub struct Snapshot {
     unreadable: bool,
 }
 
-/// The record to come. Positions are names, looked up anew, so that nothing borrows between two chunks.
+/// The position of the next record. It holds keys and names, which each step looks up again, because an iterator
+/// could not be kept between two chunks without borrowing the machine.
 enum At {
     Head,
     Transfers,
@@ -150,7 +162,8 @@ enum At {
     Idempotence {
         key: Key,
     },
-    /// Records of the producers behind `after`; of itself from the number on, if one is given.
+    /// The idempotent IDs of the first producer after `after`. If `from` is set, the producer `after` itself
+    /// continues at that record number.
     Iids {
         key: Key,
         after: Option<Bytes>,
@@ -196,7 +209,7 @@ enum At {
         key: Key,
         after: Option<Bytes>,
     },
-    /// `tag` is that of the finished or of the skipped ranges.
+    /// `tag` is `FINISHED` or `SKIPPED`, and selects the set of ranges.
     Ledger {
         key: Key,
         tag: u8,
@@ -250,7 +263,8 @@ impl Snapshot {
         Snapshot { form: Form::Fingerprint, ..self }
     }
 
-    /// Checks the bytes so far. Call it after the last chunk of a state that may have cold blocks.
+    /// Checks that no block has been unreadable so far. Call it after the last chunk of a state that may have cold
+    /// blocks.
     ///
     /// # Errors
     /// A cold block was unreadable, so the snapshot ended early and cannot be restored.
@@ -258,8 +272,11 @@ impl Snapshot {
         if self.unreadable { Err(Unreadable) } else { Ok(()) }
     }
 
-    /// Appends about `budget` bytes to `out`: more by at most one record, which is a block or a string, and less where records
-    /// are small. Answers whether more is to come; the last bytes come with `false`.
+    /// Appends about `budget` bytes to `out`, and returns whether more chunks follow. The call that returns `false`
+    /// may also append bytes.
+    ///
+    /// A chunk exceeds `budget` by at most one record, such as a block or a string. It is shorter if its records are
+    /// very small.
     pub fn next_chunk(&mut self, budget: usize, out: &mut Vec<u8>) -> bool {
         let full = out.len().saturating_add(budget.max(1));
         for _ in 0..RECORDS_MAX {
@@ -551,7 +568,7 @@ impl Snapshot {
         Step::record(SECTION, At::Key { after: None })
     }
 
-    /// A hash of all bytes that are still to come.
+    /// Encodes the rest of the snapshot, and returns a hash of those bytes.
     pub(crate) fn hash(mut self) -> u64 {
         let (mut hash, mut buffer) = (0xcbf2_9ce4_8422_2325u64, Vec::new());
         let mut more = true;
@@ -609,7 +626,7 @@ fn find_idempotence<'a>(machine: &'a Machine, key: &[u8]) -> Option<&'a Idempote
     find_stream(machine, key)?.idempotence.as_deref()
 }
 
-/// The timers of one record.
+/// Returns the timers after the token `after`, as many as belong in one record.
 fn timers_after(machine: &Machine, key: &[u8], after: Option<&[u8]>) -> Vec<TimerRecord> {
     let timers = machine.keyspace.get(key).and_then(|item| item.stream()?.timers());
     let mut bytes = 0;
@@ -626,7 +643,8 @@ fn put_postcard(out: &mut Vec<u8>, value: &impl serde::Serialize) {
         .expect("the state has no value that postcard rejects");
 }
 
-/// Writes the pairs of one record. Returns the ID at which the next record starts, if one is needed.
+/// Writes up to [`ROWS_MAX`] pairs of `map`, starting at `from`. Returns the ID at which the next record starts, if
+/// any pairs remain.
 fn put_by_id<V: Clone + serde::Serialize>(
     out: &mut Vec<u8>,
     map: &CowMap<EntryId, V>,
@@ -688,7 +706,8 @@ fn put_idempotence(out: &mut Vec<u8>, idempotence: &Idempotence) {
     put_u64(out, idempotence.duplicates);
 }
 
-/// Answers the number of the next record, if this producer has more.
+/// Writes a producer's idempotent IDs, starting at the record number `from`. Returns the number at which to continue,
+/// if some did not fit.
 fn put_iids(out: &mut Vec<u8>, name: &[u8], producer: &Producer, from: u64) -> Option<u64> {
     put_str(out, name);
     let mut records = producer.records.iter_from(Start::At(&from)).peekable();
@@ -736,7 +755,8 @@ fn put_consumer(out: &mut Vec<u8>, name: &[u8], consumer: &Consumer) {
     put_option(out, consumer.active_ms);
 }
 
-/// Answers the last row's id; `None` without rows.
+/// Writes up to [`ROWS_MAX`] pending entries, starting at `from`. Returns the last ID written, or `None` if there
+/// were none.
 fn put_rows(out: &mut Vec<u8>, group: Option<&Group>, from: EntryId) -> Option<EntryId> {
     let rows: Vec<(EntryId, Nack)> = group?.pending.iter_from(from).take(ROWS_MAX).collect();
     let (last, _) = *rows.last()?;
@@ -751,7 +771,8 @@ fn put_rows(out: &mut Vec<u8>, group: Option<&Group>, from: EntryId) -> Option<E
 }
 
 impl Machine {
-    /// A frozen view for a self-contained snapshot, which reads the cold blocks. O(1).
+    /// Starts a self-contained snapshot of the current state, in constant time. Encoding it reads the cold blocks
+    /// from disk.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::of(self.clone())
     }

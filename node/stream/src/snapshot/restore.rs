@@ -18,16 +18,16 @@ use bytes::Bytes;
 use core::fmt;
 use weir_types::{Database, EntryId, Slot, SlotRange};
 
-/// Bytes that do not make a machine.
+/// The reason why a snapshot cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreError {
-    /// Not a snapshot of a shard.
+    /// The bytes do not start with the magic of a shard snapshot.
     NotASnapshot,
-    /// Written by a newer Weir: upgrade this node first.
+    /// The snapshot has this unknown version, so a newer Weir wrote it. Upgrade this node first.
     Version(u8),
     /// The named part is damaged.
     Damaged(&'static str),
-    /// The bytes end before the state does.
+    /// The bytes end before the snapshot's last record.
     Incomplete,
 }
 
@@ -48,15 +48,15 @@ impl core::error::Error for RestoreError {}
 
 /// A machine being built from the chunks of a snapshot.
 pub struct Restore {
-    /// Bytes of a record that is not complete yet.
+    /// The start of a record whose remaining bytes have not arrived yet.
     rest: Vec<u8>,
     machine: Machine,
     /// The keyspaces of the finished sections.
     sections: Vec<Databases>,
-    /// The stream that blocks and groups belong to, and the key that it goes to.
+    /// The stream being restored, to which the following blocks and groups belong. `item` holds its key.
     stream: Option<Stream>,
-    item: Option<Begun>,
-    /// The group that consumers and rows belong to.
+    item: Option<PartialItem>,
+    /// The group being restored, to which the following consumers and pending entries belong.
     group: Option<(Bytes, Group)>,
     progress: Progress,
     resolve: Option<Resolve>,
@@ -66,7 +66,7 @@ pub struct Restore {
 pub type Resolve = Box<dyn FnMut(&[u8]) -> Option<Arc<dyn cold::Payload>> + Send>;
 
 /// A key whose value is not complete yet.
-struct Begun {
+struct PartialItem {
     key: Key,
     deadline_ms: Option<u64>,
     version: u64,
@@ -80,7 +80,8 @@ enum Progress {
     Ended,
 }
 
-/// Reads a payload; the first thing that does not fit makes the record damaged.
+/// The unread part of a record's payload, and the name of the record. A read that fails reports that record as
+/// damaged.
 struct Payload<'a>(&'a [u8], &'static str);
 
 impl<'a> Payload<'a> {
@@ -116,7 +117,7 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// A version of a key; 1 where it is left out, as before version 4 of the format.
+    /// Reads the version of a key. Snapshots before format version 4 omit it, and it is then 1.
     fn version(&mut self) -> Result<u64, RestoreError> {
         let version = if self.0.is_empty() { 1 } else { self.u64()? };
         if version < VERSION_END { Ok(version) } else { Err(self.damaged()) }
@@ -142,24 +143,24 @@ impl Restore {
         }
     }
 
-    /// Also accepts a [linked](super::Snapshot::linked) snapshot.
+    /// Makes the restore also accept a [linked](super::Snapshot::linked) snapshot, whose payloads `resolve` looks up.
     pub fn linked(self, resolve: Resolve) -> Restore {
         Restore { resolve: Some(resolve), ..self }
     }
 
-    /// [`Machine::offload`] for the blocks so far.
+    /// Moves the blocks restored so far out of memory, as [`Machine::offload`] does.
     ///
     /// # Errors
-    /// Those of `store`.
+    /// Returns the first error of `store`.
     pub fn offload<E>(&mut self, bytes_max: u64, store: Store<'_, E>) -> Result<(), E> {
         self.stream.iter_mut().try_for_each(|stream| stream.entries.offload(bytes_max, store))?;
         self.machine.offload(bytes_max, store)
     }
 
-    /// Takes the next bytes, cut anywhere.
+    /// Decodes the next chunk of the snapshot. A chunk may end anywhere, even inside a record.
     ///
     /// # Errors
-    /// [`RestoreError`]: give the whole attempt up.
+    /// The snapshot is invalid. The caller must discard this `Restore`.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let mut bytes = core::mem::take(&mut self.rest);
         bytes.extend_from_slice(chunk);
@@ -186,7 +187,7 @@ impl Restore {
             if self.progress == Progress::Ended {
                 return Err(RestoreError::Damaged("trailing bytes"));
             }
-            // A length that is not all there yet waits for more; so does a payload.
+            // If the length or the payload is incomplete, keep the bytes until the next chunk arrives.
             let Some(payload) = varint::try_take_str(&mut tail) else { break };
             self.record(tag, payload)?;
             left = tail;
@@ -197,7 +198,7 @@ impl Restore {
         Ok(())
     }
 
-    /// The machine, once all bytes were pushed.
+    /// Returns the restored machine. Call it after the last chunk.
     ///
     /// # Errors
     /// [`RestoreError::Incomplete`]: bytes are missing.
@@ -282,7 +283,7 @@ impl Restore {
         self.close_value();
         let (key, deadline_ms, version) = (from.bytes()?, from.option()?, from.version()?);
         let value = Value::empty_collection(from.number()?).ok_or_else(|| from.damaged())?;
-        self.item = Some(Begun { key, deadline_ms, version, value });
+        self.item = Some(PartialItem { key, deadline_ms, version, value });
         from.end()
     }
 
@@ -303,7 +304,7 @@ impl Restore {
         stream.entries.max_deleted_id = from.id()?;
         stream.entries.entries_added = from.u64()?;
         let value = Value::Stream(Arc::default());
-        self.item = Some(Begun { key, deadline_ms, version: from.version()?, value });
+        self.item = Some(PartialItem { key, deadline_ms, version: from.version()?, value });
         stream.version = from.version()?;
         if !from.0.is_empty() {
             stream.retention = Retention { maxlen: from.u64()?, duration_s: from.number()?, bytes: 0 };
@@ -355,7 +356,8 @@ impl Restore {
         if added { Ok(()) } else { Err(from.damaged()) }
     }
 
-    /// Returns `false` if the piece does not continue the stream.
+    /// Appends a block or extent to the current stream. Returns `false` if it is out of order or beyond the stream's
+    /// last ID.
     fn add_piece(&mut self, piece: Piece, open: bool) -> bool {
         let Some(Stream { entries, .. }) = self.stream.as_mut() else { return false };
         let follows = entries.last_piece().is_none_or(|before| before.last() < piece.view().first());
@@ -482,15 +484,17 @@ impl Restore {
         Ok(())
     }
 
+    /// Adds the group being restored, if any, to its stream.
     fn close_group(&mut self) {
         if let (Some((name, group)), Some(stream)) = (self.group.take(), &mut self.stream) {
             stream.add_group(name, group);
         }
     }
 
+    /// Adds the key being restored, if any, to the keyspace.
     fn close_value(&mut self) {
         self.close_group();
-        let Some(Begun { key, deadline_ms, version, mut value }) = self.item.take() else { return };
+        let Some(PartialItem { key, deadline_ms, version, mut value }) = self.item.take() else { return };
         if let Some(mut stream) = self.stream.take() {
             stream.entries.find_first();
             value = Value::Stream(Arc::new(stream));

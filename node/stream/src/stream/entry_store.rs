@@ -1,4 +1,7 @@
-//! The entries of a stream: blocks in memory, extents for those on disk, and the counters behind IDs and lag.
+//! The entries of a stream, and the counters from which IDs and lag are computed.
+//!
+//! Entries are stored in *pieces*. A piece is either a block in memory, or an extent, which indexes consecutive
+//! blocks on disk. An entry is *live* until it is deleted or trimmed.
 
 use crate::cold::{BlockRef, Extent, Found, Piece, PieceRef};
 use crate::command::Settings;
@@ -10,35 +13,36 @@ use weir_types::EntryId;
 /// The sealed pieces of a stream, by [`PieceRef::first`].
 pub(crate) type Blocks = CowMap<EntryId, Piece>;
 
-/// The sums over a stream's extents.
+/// Totals over the extents of a stream.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ColdTotals {
-    /// The length of their blocks.
+    /// The total size of their blocks.
     pub(crate) bytes: u64,
     pub(crate) blocks: u64,
     pub(crate) extents: u64,
     memory_bytes: u64,
 }
 
-/// Entries with rising ids, in sealed blocks and an open one that takes the next entry.
+/// Entries in ID order: sealed pieces, followed by one open block to which new entries are appended.
 ///
-/// Invariants: every block holds a live entry; every id in `open` is above those in `sealed`; `len` counts
-/// the live entries; `first_id` is the first of them, `0-0` without any.
+/// Invariants: every block holds at least one live entry, and every ID in `open` is above those in `sealed`. `len` is
+/// the number of live entries, and `first_id` is the ID of the first one, or `0-0` if there is none.
 #[derive(Clone, Default)]
 pub(crate) struct EntryStore {
     pub(crate) sealed: Blocks,
     pub(crate) open: Option<Arc<Block>>,
     pub(crate) len: u64,
     pub(crate) first_id: EntryId,
-    /// Highest id ever given out.
+    /// The highest ID that the stream has assigned.
     pub(crate) last_id: EntryId,
-    /// Highest id ever deleted by XDEL.
+    /// The highest ID that XDEL has deleted.
     pub(crate) max_deleted_id: EntryId,
     pub(crate) entries_added: u64,
     /// The memory that the blocks would take if all were resident.
     pub(crate) block_bytes: u64,
     pub(crate) cold: ColdTotals,
-    /// Grows when entries come or go. Only told apart from what it was before a command, so not part of snapshots.
+    /// A counter that changes whenever entries are added or removed. It is only compared with its value before a
+    /// command, so snapshots do not store it.
     pub(crate) edits: u64,
 }
 
@@ -63,7 +67,7 @@ impl Weight {
     }
 }
 
-/// Whether one of the ascending, inclusive `ranges` has `id`.
+/// Whether `id` lies in one of `ranges`, which are inclusive and in ascending order.
 pub(crate) fn is_within(ranges: &[(EntryId, EntryId)], id: EntryId) -> bool {
     range_of(ranges, id).is_some()
 }
@@ -72,7 +76,7 @@ fn range_of(ranges: &[(EntryId, EntryId)], id: EntryId) -> Option<(EntryId, Entr
     ranges.get(ranges.partition_point(|(_, last)| *last < id)).copied().filter(|(first, _)| *first <= id)
 }
 
-/// Returns the weight before, the live entries after, and the weight after.
+/// Calls `change` on a block. Returns its old weight, its new number of live entries, and its new weight.
 fn change_block(block: &mut Arc<Block>, change: impl FnOnce(&mut Block)) -> (Weight, u32, Weight) {
     let before = Weight::of(PieceRef::Block(block));
     change(Arc::make_mut(block));
@@ -80,7 +84,7 @@ fn change_block(block: &mut Arc<Block>, change: impl FnOnce(&mut Block)) -> (Wei
 }
 
 impl EntryStore {
-    /// Adds an entry. `id` has to be above [`EntryStore::last_id`], `fields` not empty.
+    /// Appends an entry. `id` must be above [`EntryStore::last_id`], and `fields` must not be empty.
     pub(crate) fn append(&mut self, id: EntryId, fields: &[impl AsRef<[u8]>], settings: &Settings) {
         debug_assert!(id > self.last_id, "{id} follows {}", self.last_id);
         let (entries_max, bytes_max) = (settings.stream_node_max_entries, settings.stream_node_max_bytes);
@@ -111,7 +115,7 @@ impl EntryStore {
         self.entries_added = self.entries_added.saturating_add(1);
     }
 
-    /// The open block takes no more entries.
+    /// Seals the open block, so that the next entry starts a new one.
     pub(crate) fn seal(&mut self) {
         if let Some(mut block) = self.open.take() {
             Arc::make_mut(&mut block).seal();
@@ -119,7 +123,7 @@ impl EntryStore {
         }
     }
 
-    /// Deletes one entry as XDEL does; false if it is not there.
+    /// Deletes one entry as XDEL does, which raises `max_deleted_id`. Returns whether the entry existed.
     pub(crate) fn delete(&mut self, id: EntryId) -> bool {
         let deleted = self.take_out(id);
         if deleted {
@@ -128,7 +132,7 @@ impl EntryStore {
         deleted
     }
 
-    /// Deletes one entry as a trim does, which leaves `max_deleted_id` alone; false if it is not there.
+    /// Deletes one entry as a trim does, without changing `max_deleted_id`. Returns whether the entry existed.
     pub(crate) fn take_out(&mut self, id: EntryId) -> bool {
         let Some(piece) = self.piece_of(id).filter(|piece| piece.entry(id).is_some()) else { return false };
         let key = piece.first();
@@ -149,7 +153,7 @@ impl EntryStore {
         true
     }
 
-    /// [`EntryStore::take_out`] for ascending IDs, with one pass over each block.
+    /// Like [`EntryStore::take_out`] for many IDs in ascending order, but makes only one pass over each block.
     pub(crate) fn take_out_all(&mut self, mut ids: &[EntryId]) {
         let before = self.len;
         while let Some(&first) = ids.first() {
@@ -178,7 +182,7 @@ impl EntryStore {
         }
     }
 
-    /// A store with only the sealed blocks whose first ID [`is_within`] the ranges.
+    /// Returns a store with only the sealed blocks whose first ID lies in one of `ranges`.
     pub(crate) fn only_blocks(&self, ranges: &[(EntryId, EntryId)]) -> EntryStore {
         let mut kept = EntryStore::default();
         for (first, piece) in self.sealed.iter() {
@@ -238,7 +242,7 @@ impl EntryStore {
         }
     }
 
-    /// Adds a piece to the totals, or subtracts it.
+    /// Adds a piece's size to the totals or subtracts it, depending on `op`.
     pub(crate) fn tally(&mut self, piece: PieceRef<'_>, op: fn(u64, u64) -> u64) {
         self.apply_weight(Weight::of(piece), op);
     }
@@ -257,7 +261,8 @@ impl EntryStore {
 
     /// Sets the last id, which must not be below the last live entry.
     ///
-    /// Below a deleted tail the tail is cut off, since ids have to rise inside a block.
+    /// If the last block ends with deleted entries above `id`, those are cut off, because the IDs within a block must
+    /// increase.
     pub(crate) fn set_last_id(&mut self, id: EntryId) {
         self.last_id = id;
         if let Some(key) = self.last_piece().filter(|piece| piece.last() > id).map(PieceRef::first) {
@@ -265,7 +270,7 @@ impl EntryStore {
         }
     }
 
-    /// Finds the first live entry again after something went away at the front.
+    /// Recomputes `first_id` after entries were removed from the front.
     pub(crate) fn find_first(&mut self) {
         let piece = self.sealed.first().map(|(_, piece)| piece.view()).or_else(|| self.open_piece());
         self.first_id = piece.and_then(PieceRef::first_live).unwrap_or(EntryId::MIN);
@@ -292,7 +297,7 @@ impl EntryStore {
         self.sealed.iter().map(|(_, piece)| piece.view()).chain(self.open_piece())
     }
 
-    /// The pieces from the one that may hold `id` on.
+    /// Iterates over the pieces, starting with the one that may contain `id`.
     pub(crate) fn pieces_from(&self, id: EntryId) -> impl Iterator<Item = PieceRef<'_>> + use<'_> {
         let in_open = self.open.as_ref().is_some_and(|open| open.first <= id);
         let from = (!in_open).then(|| self.sealed.floor(&id).map_or(id, |(key, _)| *key));
@@ -306,12 +311,12 @@ impl EntryStore {
         self.open_piece().into_iter().chain(sealed)
     }
 
-    /// The blocks from the one that may hold `id` on.
+    /// Iterates over the blocks, starting with the one that may contain `id`.
     pub(crate) fn blocks_from(&self, id: EntryId) -> impl Iterator<Item = BlockRef<'_>> + use<'_> {
         self.pieces_from(id).flat_map(move |piece| piece.blocks_from(id))
     }
 
-    /// A live entry.
+    /// Returns the entry with this ID, unless it is missing or deleted.
     pub(crate) fn entry(&self, id: EntryId) -> Option<Found<'_>> {
         self.piece_of(id)?.entry(id)
     }
@@ -320,7 +325,7 @@ impl EntryStore {
         self.entry(id).is_some()
     }
 
-    /// Id of the last live entry.
+    /// The ID of the last live entry.
     pub(crate) fn last_live(&self) -> Option<EntryId> {
         self.last_piece()?.last_live()
     }
@@ -334,7 +339,7 @@ impl EntryStore {
         (self.sealed.len() + usize::from(self.open.is_some())) as u64
     }
 
-    /// The length of all blocks. It is the same on every replica.
+    /// The total size of all blocks, in memory or on disk. It is the same on every replica.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.block_bytes - self.blocks() * OVERHEAD_BYTES
     }
@@ -355,7 +360,7 @@ impl EntryStore {
             + self.piece_count() * size_of::<(EntryId, Piece)>() as u64
     }
 
-    /// Shows `visit` the live entries of `start..=end`, upwards, until it breaks off.
+    /// Calls `visit` for each live entry in `start..=end`, in ascending order, until it returns `Break`.
     pub(crate) fn walk<'a>(
         &'a self,
         start: EntryId,
@@ -383,7 +388,7 @@ impl EntryStore {
         }
     }
 
-    /// Shows `visit` the live entries of `start..=end`, downwards, until it breaks off.
+    /// Calls `visit` for each live entry in `start..=end`, in descending order, until it returns `Break`.
     pub(crate) fn walk_back<'a>(
         &'a self,
         start: EntryId,
@@ -405,7 +410,7 @@ impl EntryStore {
         }
     }
 
-    /// The number of live entries above `id`, counted no further than the piece that reaches `enough`.
+    /// Counts the live entries above `id`. Stops after the piece in which the count reaches `enough`.
     pub(crate) fn count_after(&self, id: EntryId, enough: u64) -> u64 {
         if id >= self.last_id {
             return 0;
@@ -420,7 +425,8 @@ impl EntryStore {
         count
     }
 
-    /// Live entries above `id`, counted from the newest on; `None` if that takes more pieces than are left.
+    /// Counts the live entries above `id`, starting with the newest piece. Each piece uses up one of `pieces_left`,
+    /// and the result is `None` if they run out.
     pub(crate) fn count_back_to(&self, id: EntryId, pieces_left: &mut usize) -> Option<u64> {
         let mut count = 0;
         for piece in self.pieces_back_from(EntryId::MAX).take_while(|piece| piece.last() > id) {
@@ -440,13 +446,14 @@ impl EntryStore {
         piece.entries_from(EntryId::MIN).nth((seen - position) as usize).map(|entry| entry.id())
     }
 
-    /// Whether something was deleted by XDEL at or above `start`, as far as the stream remembers: it keeps
-    /// the highest deleted id alone.
+    /// Whether XDEL has deleted an entry at or above `start`, judging by the highest deleted ID, which is all that
+    /// the stream records. It is false for an empty stream.
     pub(crate) fn has_tombstones_from(&self, start: EntryId) -> bool {
         self.len > 0 && self.max_deleted_id != EntryId::MIN && start <= self.max_deleted_id
     }
 
-    /// How many entries were ever added up to `id`, where that can be known.
+    /// Returns how many entries were ever added up to and including `id`, or `None` if the counters cannot determine
+    /// that.
     pub(crate) fn entries_added_up_to(&self, id: EntryId) -> Option<u64> {
         if self.entries_added == 0 {
             return Some(0);

@@ -8,20 +8,22 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 use weir_types::EntryId;
 
-/// Reads a stream together, each entry going to one member.
+/// A set of consumers that share a stream's entries, so that each entry goes to one of them.
 ///
-/// Invariants: `names` is the inverse of the numbers in `consumers`; a consumer's `pending` counts its rows.
+/// Invariants: `names` maps the number of each consumer in `consumers` back to its name, and a consumer's `pending`
+/// is the number of pending entries that it owns.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
-    /// The cursor. Entries below it may still be queued in `flow`, so clients see [`Group::position`] instead.
+    /// The group's cursor. Entries before it may still be queued in `flow` and undelivered, so clients see
+    /// [`Group::position`] instead.
     pub(crate) last_delivered_id: EntryId,
-    /// How many entries were read up to the cursor, where that is known.
+    /// The number of entries read up to the cursor, if it is known.
     pub(crate) entries_read: Option<u64>,
-    /// By name.
+    /// The consumers, by name.
     pub(crate) consumers: CowMap<Bytes, Consumer>,
-    /// Names by number.
+    /// The name of each consumer, by its number.
     pub(crate) names: CowMap<u32, Bytes>,
-    /// Number that the next consumer gets, unless numbers have run out and a free one is looked for.
+    /// The number for the next new consumer. Once all numbers have been used, a free one is searched for instead.
     pub(crate) next_number: u32,
     pub(crate) pending: PendingList,
     pub(crate) policy: Option<Box<PolicyState>>,
@@ -30,16 +32,16 @@ pub(crate) struct Group {
     pub(crate) flow: Option<Box<Flow>>,
 }
 
-/// A member of a group.
+/// A consumer in a group.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Consumer {
-    /// Stands for the name in PEL rows.
+    /// Identifies the consumer in the pending list, where a name would take more space.
     pub(crate) number: u32,
-    /// Last attempt to read or claim, Unix milliseconds.
+    /// The time of the last attempt to read or claim, in Unix milliseconds.
     pub(crate) seen_ms: u64,
-    /// Last delivery or claim, Unix milliseconds.
+    /// The time of the last successful read or claim, in Unix milliseconds.
     pub(crate) active_ms: Option<u64>,
-    /// Rows in the PEL.
+    /// The number of pending entries that the consumer owns.
     pub(crate) pending: u64,
 }
 
@@ -48,12 +50,12 @@ impl Group {
         Group { last_delivered_id, entries_read, ..Group::default() }
     }
 
-    /// Whether it has the entry pending or has yet to read it.
+    /// Whether the group has the entry pending, or has not delivered it yet.
     pub(crate) fn needs(&self, id: EntryId) -> bool {
         self.last_delivered_id < id || self.pending.get(id).is_some() || self.tracks(id)
     }
 
-    /// The number of a consumer seen now, created if absent.
+    /// Sets a consumer's seen time to `now_ms`, and returns its number. Creates the consumer if necessary.
     pub(crate) fn see(&mut self, name: &[u8], now_ms: u64) -> u32 {
         match self.consumers.get_mut(name) {
             Some(consumer) => {
@@ -77,34 +79,34 @@ impl Group {
         if let Some(next) = self.next_number.checked_add(1) {
             return core::mem::replace(&mut self.next_number, next);
         }
-        // Four thousand million consumers came and went: take the first gap, which there is below NOBODY.
+        // All 2^32 numbers have been used, so reuse the lowest free one. There always is one below `NOBODY`.
         let taken = self.names.iter().map(|(number, _)| *number);
         taken.zip(0..).take_while(|(taken, free)| taken == free).count() as u32
     }
 
-    /// A claim by this consumer happened now.
+    /// Sets a consumer's active time, after it has claimed entries.
     pub(crate) fn touch_active(&mut self, name: &[u8], now_ms: u64) {
         if let Some(consumer) = self.consumers.get_mut(name) {
             consumer.active_ms = Some(now_ms);
         }
     }
 
-    /// Removes a consumer with its pending entries; answers how many those were.
+    /// Removes a consumer and its pending entries, and returns the number of those entries.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<u64> {
         let consumer = self.consumers.remove(name)?;
         self.names.remove(&consumer.number);
         Some(self.pending.remove_owner(consumer.number))
     }
 
-    /// Adds or replaces a PEL row.
+    /// Adds or replaces a pending entry.
     pub(crate) fn set_pending(&mut self, id: EntryId, nack: Nack) {
         if self.hand_over(id, nack) {
             self.count_pending(nack.owner, 1);
         }
     }
 
-    /// Like [`Group::set_pending`], but leaves it to the caller to count the row for its owner: answers
-    /// whether the owner gained it.
+    /// Like [`Group::set_pending`], but the caller must update the new owner's count of pending entries. Returns
+    /// whether that count must grow, because the owner did not have the entry before.
     pub(crate) fn hand_over(&mut self, id: EntryId, nack: Nack) -> bool {
         self.timed_out.remove(&id);
         self.flow.iter_mut().for_each(|flow| flow.row_changed(id, Some(nack)));
@@ -118,7 +120,7 @@ impl Group {
         }
     }
 
-    /// A delivery to this consumer happened now, and made it the owner of `gained` rows.
+    /// Records a delivery: sets the consumer's active time, and adds `gained` to its count of pending entries.
     pub(crate) fn add_delivered(&mut self, name: &[u8], gained: u64, now_ms: u64) {
         if let Some(consumer) = self.consumers.get_mut(name) {
             consumer.active_ms = Some(now_ms);
@@ -126,7 +128,7 @@ impl Group {
         }
     }
 
-    /// Takes a PEL row out.
+    /// Removes a pending entry and returns it.
     pub(crate) fn remove_pending(&mut self, id: EntryId) -> Option<Nack> {
         let nack = self.pending.remove(id)?;
         self.timed_out.remove(&id);
@@ -146,7 +148,7 @@ impl Group {
         self.names.get(&owner).cloned().unwrap_or_default()
     }
 
-    /// Moves the cursor to a delivered entry, and the counter where it can be known.
+    /// Moves the cursor to an entry that is being delivered, and updates `entries_read` if it can be determined.
     pub(crate) fn advance(&mut self, entries: &EntryStore, id: EntryId) {
         let known = self.entries_read.filter(|_| {
             self.last_delivered_id >= entries.first_id && !entries.has_tombstones_from(self.last_delivered_id)
@@ -159,7 +161,7 @@ impl Group {
         self.last_delivered_id = id;
     }
 
-    /// Entries that the group has yet to read, where that can be known.
+    /// The number of entries that the group has not delivered yet, or `None` if the counters cannot determine it.
     pub(crate) fn lag(&self, entries: &EntryStore) -> Option<u64> {
         if entries.entries_added == 0 || entries.len == 0 {
             return Some(0);
@@ -172,7 +174,8 @@ impl Group {
         Some(entries.entries_added.saturating_sub(read).saturating_add(self.queued()))
     }
 
-    /// [`Group::lag`], counted with up to `pieces_left` steps if deletions hide it.
+    /// Like [`Group::lag`], but if deletions make the counters useless, counts the entries in up to `pieces_left`
+    /// pieces.
     pub(crate) fn counted_lag(&self, entries: &EntryStore, pieces_left: &mut usize) -> Option<u64> {
         self.lag(entries)
             .or_else(|| Some(entries.count_back_to(self.last_delivered_id, pieces_left)? + self.queued()))
@@ -183,7 +186,8 @@ impl Group {
         self.entries_read.map(|read| read.saturating_sub(self.queued()))
     }
 
-    /// The cursor and counter for a copy without flow control, which must still deliver the queued entries.
+    /// The cursor and `entries-read` for a copy of the group that has no flow control. The cursor lies before the
+    /// queued entries, so that the copy still delivers them.
     pub(crate) fn portable_cursor(&self, entries: &EntryStore) -> (EntryId, Option<u64>) {
         (self.position(entries), self.entries_read.filter(|_| self.queued() == 0))
     }

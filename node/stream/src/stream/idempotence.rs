@@ -1,8 +1,9 @@
-//! Idempotent adds: what each producer added lately, so that a retry is answered with the first id.
+//! Deduplication for `XADD ... IDMP`: records each producer's recent adds, so that a retry gets the ID of the
+//! original entry.
 //!
-//! A record is forgotten once it is older than the stream's duration, when its producer has more than the
-//! stream's maximum, or when the settings change. An expired record is never found. Each add frees a few of them, and
-//! the leader frees the rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
+//! A record is removed once it is older than IDMP-DURATION, when its producer has more than IDMP-MAXSIZE records, or
+//! when those settings change. Lookups ignore expired records. Each add frees a few of them, and the leader frees the
+//! rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
 
 use super::Stream;
 use crate::command::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT, Idempotent};
@@ -11,20 +12,21 @@ use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
-/// Most records of one stream, whatever the number of producers.
+/// The maximum number of records in one stream, over all producers.
 const RECORDS_MAX: u64 = 1_000_000;
-/// Most memory that the records of one stream may take, in bytes.
+/// The maximum memory for the records of one stream, in bytes.
 const BYTES_MAX: u64 = 64 << 20;
-/// Records forgotten by age in passing. More than one, so that the old ones run out.
-const FORGOTTEN_AT_ONCE: usize = 16;
-/// Memory of a record and of a producer beside their names, in bytes.
+/// The maximum number of expired records that each add frees. It is above one, so that they are freed faster than new
+/// ones are added.
+const FREED_PER_ADD: usize = 16;
+/// The estimated memory of a record and of a producer, in bytes, without their IDs and names.
 const RECORD: u64 = 160;
 const PRODUCER: u64 = 224;
 
-/// Settings, counters and records of one stream.
+/// The deduplication settings, counters and records of one stream.
 ///
-/// Invariants: no producer without records; `by_age` holds each producer once, with the time of its oldest
-/// record; `records` and `bytes` are sums over the producers.
+/// Invariants: every producer has at least one record. `by_age` holds each producer once, with the time of its oldest
+/// record. `records` and `bytes` are totals over all producers.
 #[derive(Clone)]
 pub(crate) struct Idempotence {
     pub(crate) duration_s: u32,
@@ -33,16 +35,16 @@ pub(crate) struct Idempotence {
     by_age: CowMap<(u64, Bytes), ()>,
     pub(crate) records: u64,
     bytes: u64,
-    /// Records ever made.
+    /// The number of records ever created.
     pub(crate) added: u64,
-    /// Adds that were answered with the id of an earlier one.
+    /// The number of adds that were duplicates of an earlier one.
     pub(crate) duplicates: u64,
 }
 
-/// By name.
+/// The producers of a stream, by name.
 pub(crate) type Producers = CowMap<Bytes, Arc<Producer>>;
 
-/// What one producer added, oldest first.
+/// The records of one producer, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct Producer {
     pub(crate) records: CowMap<u64, Record>,
@@ -51,12 +53,12 @@ pub(crate) struct Producer {
     next: u64,
 }
 
-/// One add.
+/// The record of one idempotent add: the producer's ID for it, and the ID of the resulting entry.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Record {
     pub(crate) iid: Bytes,
     pub(crate) id: EntryId,
-    /// Unix milliseconds.
+    /// The time of the add, in Unix milliseconds.
     pub(crate) at_ms: u64,
 }
 
@@ -67,7 +69,7 @@ impl Default for Idempotence {
 }
 
 impl Idempotence {
-    /// Duration and maximum size of a stream without settings of its own.
+    /// The default values of IDMP-DURATION and IDMP-MAXSIZE.
     pub(crate) const DEFAULTS: (u32, u32) = (IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT);
 
     pub(crate) fn new(duration_s: u32, maxsize: u32) -> Idempotence {
@@ -83,19 +85,20 @@ impl Idempotence {
         }
     }
 
-    /// Whether it is as that of a stream that never remembered anything.
+    /// Whether the settings are the defaults, and no add has ever been recorded.
     pub(crate) fn is_untouched(&self) -> bool {
         let settings = (self.duration_s, self.maxsize);
         settings == (IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT)
             && (self.records, self.added, self.duplicates) == (0, 0, 0)
     }
 
-    /// Memory of the records, roughly.
+    /// An estimate of the memory that the records use.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The id that this add was given before, where that is remembered.
+    /// Returns the entry ID of an earlier add with the same producer and idempotent ID, unless its record has
+    /// expired.
     pub(crate) fn find(&self, add: &Idempotent, now_ms: u64) -> Option<EntryId> {
         let producer = self.producers.get(&add.producer[..])?;
         let record = producer.records.get(producer.numbers.get(&add.iid[..])?)?;
@@ -109,14 +112,15 @@ impl Idempotence {
     /// Frees a few expired records, and returns whether there is room for a record of `add`.
     #[must_use]
     pub(crate) fn make_room(&mut self, add: &Idempotent, now_ms: u64) -> bool {
-        self.forget_old(now_ms, FORGOTTEN_AT_ONCE);
+        self.forget_old(now_ms, FREED_PER_ADD);
         let producer = self.producers.get(&add.producer[..]);
         let replaces = producer.is_some_and(|known| known.records.len() >= self.maxsize as usize);
         let new = cost(&add.iid) + if producer.is_none() { cost_of_producer(&add.producer) } else { 0 };
         self.bytes + new <= BYTES_MAX && (self.records < RECORDS_MAX || replaces)
     }
 
-    /// When the oldest record can be freed. Rounded up to a whole second, so that a busy stream rarely moves in the index.
+    /// The time at which the oldest record can be freed. It is rounded up to a whole second, so that a busy stream
+    /// rarely changes its position in the keyspace's expiry index.
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let ((at_ms, _), ()) = self.by_age.first()?;
         Some((at_ms.div_ceil(1000) + u64::from(self.duration_s)).saturating_mul(1000))
@@ -171,14 +175,15 @@ impl Idempotence {
         }
     }
 
-    /// Remembers that `add` became the entry `id`; forgets the producer's oldest record for it if there are too
-    /// many. Nothing of that name may be found.
+    /// Records that `add` created the entry `id`. If the producer has the maximum number of records, its oldest one
+    /// is removed. The caller has checked that [`Idempotence::find`] finds no record of `add`.
     ///
-    /// A producer's records are ordered by time, and restored ones may be ahead of the clock. They are moved back to
-    /// `ceiling_ms`. Without it, as under the original rules, the new record is lost instead.
+    /// A producer's records must be in time order, but restored ones may be dated in the future. Those are first
+    /// moved back to `ceiling_ms`. If it is `None`, as under the original rules, they stay, and the new record is
+    /// lost.
     pub(crate) fn remember(&mut self, add: &Idempotent, id: EntryId, now_ms: u64, ceiling_ms: Option<u64>) {
         let at_ms = ceiling_ms.map_or(0, |ceiling_ms| self.clamp(&add.producer, ceiling_ms)).max(now_ms);
-        // One that is too old may still be there.
+        // An expired record with the same idempotent ID may not have been freed yet.
         self.remove(&add.producer, &add.iid);
         let full = |known: &Arc<Producer>| known.records.len() >= self.maxsize as usize;
         if self.producers.get(&add.producer[..]).is_some_and(full) {
@@ -188,7 +193,8 @@ impl Idempotence {
         self.added = self.added.saturating_add(1);
     }
 
-    /// Moves a producer's later records back to `ceiling_ms`. Returns the time of its newest record, or 0.
+    /// Lowers the times of a producer's records to at most `ceiling_ms`. Returns the time of its newest record, or 0
+    /// if it has none.
     fn clamp(&mut self, name: &[u8], ceiling_ms: u64) -> u64 {
         let Some(records) = self.producers.get(name).map(|producer| &producer.records) else { return 0 };
         let newest_ms = records.last().map_or(0, |(_, record)| record.at_ms);
@@ -212,7 +218,8 @@ impl Idempotence {
         }
     }
 
-    /// Adds a record behind the producer's others; false if it does not fit there.
+    /// Appends a record to those of a producer. Returns false if its idempotent ID is already recorded, or if it is
+    /// older than the producer's last record.
     pub(crate) fn insert(&mut self, name: &[u8], record: Record) -> bool {
         if !self.producers.contains_key(name) {
             self.producers.insert(Bytes::copy_from_slice(name), Arc::default());
@@ -236,7 +243,8 @@ impl Idempotence {
         true
     }
 
-    /// Changes the settings. What was remembered goes, and is answered, if that makes a difference.
+    /// Changes the settings. If they differ from the current ones, removes all records and returns them for the
+    /// caller to free.
     pub(crate) fn configure(&mut self, duration_s: Option<u32>, maxsize: Option<u32>) -> Option<Producers> {
         let duration_s = duration_s.unwrap_or(self.duration_s);
         let maxsize = maxsize.unwrap_or(self.maxsize);
@@ -253,7 +261,7 @@ impl Idempotence {
 }
 
 impl Stream {
-    /// Moves the records that are ahead of the clock back to it, so that they expire on time.
+    /// Moves the records that are dated in the future back to `now_ms`, so that they expire on time.
     pub(crate) fn clamp_records(&mut self, now_ms: u64) {
         if let Some(known) = self.idempotence.as_mut().map(Arc::make_mut) {
             known.producers.clone().iter().for_each(|(name, _)| _ = known.clamp(name, now_ms));
@@ -266,7 +274,7 @@ impl Producer {
         self.records.first().map(|(_, record)| record.at_ms)
     }
 
-    /// The maps, for dropping in slices.
+    /// Returns the producer's maps, so that they can be freed incrementally.
     pub(crate) fn into_maps(self) -> (CowMap<u64, Record>, CowMap<Bytes, u64>) {
         (self.records, self.numbers)
     }

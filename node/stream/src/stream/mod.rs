@@ -35,21 +35,22 @@ use weir_types::EntryId;
 pub(crate) struct Stream {
     pub(crate) entries: EntryStore,
     pub(crate) groups: CowMap<Bytes, Arc<Group>>,
-    /// Consumers of all groups.
+    /// The total number of consumers in all groups.
     pub(crate) consumers: u64,
-    /// Pending entries of all groups.
+    /// The total number of pending entries in all groups.
     pub(crate) pending: u64,
-    /// `None` until the first idempotent add or XCFGSET.
+    /// The deduplication state. It is `None` until the first idempotent XADD or XCFGSET.
     pub(crate) idempotence: Option<Arc<Idempotence>>,
     pub(crate) retention: Retention,
-    /// `None` until the first policy, timer or RETAIN-UNACKED.
+    /// The queue state. It is `None` until the stream first uses a policy, a timer or RETAIN-UNACKED.
     pub(crate) delivery: Option<Arc<Delivery>>,
-    /// Of the whole keyspace, when anything of the stream last changed.
+    /// The version that the keyspace had when any part of this stream last changed.
     pub(crate) version: u64,
 }
 
 impl Stream {
-    /// Changes a group; `None` if there is none of that name. Keeps the stream's counters right.
+    /// Calls `change` on a group, and updates the stream's counters and indexes. Returns `None` if the group does not
+    /// exist.
     pub(crate) fn change_group<R>(
         &mut self,
         name: &[u8],
@@ -62,15 +63,15 @@ impl Stream {
         self.consumers -= group.consumers.len() as u64;
         self.pending -= group.pending.len();
         let before = group.facts();
-        let answer = change(&self.entries, group);
+        let result = change(&self.entries, group);
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
         let after = group.facts();
         self.reindex_group(name, before, after);
-        Some(answer)
+        Some(result)
     }
 
-    /// Takes a group out.
+    /// Removes a group and returns it.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Arc<Group>> {
         let group = self.groups.remove(name)?;
         self.consumers -= group.consumers.len() as u64;
@@ -79,7 +80,7 @@ impl Stream {
         Some(group)
     }
 
-    /// Puts a group in under a name that is free.
+    /// Adds a group. The name must not be in use.
     pub(crate) fn add_group(&mut self, name: Bytes, group: Group) {
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
@@ -87,12 +88,12 @@ impl Stream {
         self.groups.insert(name, Arc::new(group));
     }
 
-    /// What the stream remembers of its producers, from now on.
+    /// Returns the deduplication state, and creates it if necessary.
     pub(crate) fn idempotence_mut(&mut self) -> &mut Idempotence {
         Arc::make_mut(self.idempotence.get_or_insert_default())
     }
 
-    /// Memory, roughly.
+    /// An estimate of the memory that the stream uses.
     pub(crate) fn memory_bytes(&self) -> u64 {
         const STREAM: u64 = 176;
         const GROUP: u64 = 256;
@@ -106,12 +107,12 @@ impl Stream {
             + self.idempotence.as_ref().map_or(0, |idempotence| idempotence.memory_bytes())
     }
 
-    /// Its memory, plus the length of its cold blocks.
+    /// The stream's memory, plus the size of its cold blocks.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.memory_bytes() + self.entries.cold.bytes
     }
 
-    /// Memory of the pending lists, roughly.
+    /// An estimate of the memory that the pending lists use.
     pub(crate) fn pending_bytes(&self) -> u64 {
         const ROW: u64 = 24;
         self.pending * ROW

@@ -42,7 +42,8 @@ impl EntryStore {
         self.stretches(self.sealed.len() - self.cold.extents as usize, |piece| piece.extent().is_none())
     }
 
-    /// Takes at least one piece of `keys`, and more up to `bytes_max`. Leaves the rest in `keys`.
+    /// Returns the first pieces in the range `keys`: at least one, and more up to `bytes_max`. Leaves the rest of the
+    /// range in `keys`.
     pub(crate) fn next_run(&self, keys: &mut Option<RangeInclusive<EntryId>>, bytes_max: u64) -> Vec<Piece> {
         let (mut pieces, mut bytes, mut blocks) = (Vec::new(), 0, 0);
         let Some(range) = keys.take() else { return pieces };
@@ -60,7 +61,7 @@ impl EntryStore {
         pieces
     }
 
-    /// Whether it still has exactly these consecutive pieces.
+    /// Whether the store still contains exactly these consecutive pieces, unchanged.
     pub(crate) fn has_pieces(&self, pieces: &[Piece]) -> bool {
         let Some(first) = pieces.first().map(|piece| piece.view().first()) else { return false };
         let mut current = self.sealed.iter_from(Start::At(&first));
@@ -85,6 +86,8 @@ impl EntryStore {
         Ok(())
     }
 
+    /// Makes each cold block refer to the payload of the identical block in `older`, if there is one in a `usable`
+    /// extent.
     pub(crate) fn reuse_payloads(&mut self, older: &EntryStore, usable: &dyn Fn(&Extent) -> bool) {
         let pieces = self.sealed.clone();
         let mut building: Option<Extent> = None;

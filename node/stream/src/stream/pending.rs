@@ -1,10 +1,12 @@
-//! The pending entries list (PEL) of a group: one packed row an entry, found by id, by owner and by age.
+//! The pending entries list (PEL) of a group. It has one packed *row* per pending entry, and finds rows by ID, by
+//! owner and by age.
 //!
-//! Rows lie in chunks of up to [`CHUNK_MAX`], sorted by id. A chunk is found by a lower bound of its ids.
-//! Two small indices point to chunks rather than to rows, which is what keeps a row at some 22 bytes: for
-//! each owner the chunks that hold rows of it, and the chunks by the oldest delivery inside. Rows that were
-//! given back (XNACK) belong to nobody and have no age; they stand in a list of their own, in the order of their
-//! release, or under a policy in the order of their retries (`queue/retry.rs`).
+//! Rows are sorted by ID and stored in chunks of up to [`CHUNK_MAX`]. A chunk's key is a lower bound of its IDs. One
+//! index lists the chunks in which each owner has rows, and another orders the chunks by their oldest delivery.
+//! Because both point to chunks instead of rows, a row takes only about 22 bytes.
+//!
+//! A *released* row (see XNACK) has no owner and no idle time. A third index orders those rows by a unique number,
+//! their *place*. That is the order of release or, under a policy, the order of their retries (`queue/retry.rs`).
 
 use super::EXHAUSTED;
 use crate::containers::{CowMap, Debris, Iter, Start, differences};
@@ -14,82 +16,85 @@ use core::cmp::{Ordering, Reverse};
 use core::mem;
 use weir_types::EntryId;
 
-/// Most rows in a chunk.
+/// The maximum number of rows in a chunk.
 const CHUNK_MAX: usize = 64;
-/// A chunk with fewer looks for a neighbour to merge with.
+/// A chunk that shrinks below this many rows is merged with a neighbor, if possible.
 const CHUNK_FEW: usize = 16;
-/// Most that a merge of two chunks may make.
+/// Two chunks are merged only if they have at most this many rows together.
 const MERGED_MAX: usize = 48;
 
-/// Owner of rows that were given back.
+/// The owner of released rows.
 pub(crate) const NOBODY: u32 = u32::MAX;
 
-/// One row of the PEL.
+/// The state of one pending entry. Redis calls this a NACK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Nack {
-    /// Number of the consumer that the entry was delivered to, or [`NOBODY`].
+    /// The number of the consumer that owns the entry, or [`NOBODY`] if it is released.
     pub(crate) owner: u32,
-    /// Milliseconds since the Unix epoch; of a row that was given back, its place in the order of release.
+    /// The time of the last delivery, in Unix milliseconds. A released row stores its place here instead.
     pub(crate) delivered_ms: u64,
-    /// How often it was delivered.
+    /// The number of times that the entry has been delivered.
     pub(crate) deliveries: u64,
 }
 
-/// Deliveries of an entry that no consumer can handle: the most that clients can be told. It is not counted on from
-/// there.
+/// The delivery count that XNACK FATAL sets, to mark an entry that no consumer can process. It is the largest integer
+/// that a reply can hold, and further deliveries do not increase it.
 pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
-/// One delivery more.
+/// Increments a delivery count, unless it is [`DELIVERIES_MAX`].
 pub(crate) fn one_more(deliveries: u64) -> u64 {
     if deliveries == DELIVERIES_MAX { deliveries } else { deliveries.saturating_add(1) }
 }
 
 impl Nack {
-    /// Whether it was given back and waits for any consumer.
+    /// Whether the entry has been released, and so has no owner.
     pub(crate) fn is_released(&self) -> bool {
         self.owner == NOBODY
     }
 
-    /// Whether a claim that asks for this age may have it. What was given back has any age.
+    /// Whether the entry has been idle for at least `min_idle_ms`. A released entry always counts as idle.
     pub(crate) fn is_idle(&self, now_ms: u64, min_idle_ms: u64) -> bool {
         self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= min_idle_ms
     }
 
-    /// Milliseconds since the delivery, as clients see it; `None` if it was given back.
+    /// The idle time that clients see, in milliseconds, or `None` if the entry is released.
     pub(crate) fn idle_ms(&self, now_ms: u64) -> Option<u64> {
         (!self.is_released()).then(|| now_ms.saturating_sub(self.delivered_ms))
     }
 }
 
-/// See the module. A row has one owner; the indices agree with the rows after every change.
+/// The pending entries of a group. Each row has one owner, and every change keeps the indexes consistent with the
+/// rows.
 #[derive(Clone, Default)]
 pub(crate) struct PendingList {
     chunks: CowMap<EntryId, Arc<Chunk>>,
-    /// (owner, chunk) to the number of the owner's rows in it.
+    /// For each owner and chunk key, the number of rows that the owner has in that chunk.
     by_owner: CowMap<(u32, EntryId), u32>,
-    /// (oldest delivery in the chunk, chunk).
+    /// The oldest delivery time and the key of each chunk.
     by_age: CowMap<(u64, EntryId), ()>,
-    /// Rows of nobody by their place.
+    /// The IDs of the released rows, by place.
     released: CowMap<u64, EntryId>,
-    /// Those of them with a place from [`EXHAUSTED`] on.
+    /// The number of released rows that have no attempts left. Their places start at [`EXHAUSTED`].
     exhausted: u64,
     len: u64,
 }
 
 #[derive(Clone)]
 struct Chunk {
-    /// Earliest delivery time of the rows that belong to somebody; [`NEVER`] without any.
+    /// The earliest delivery time among the owned rows, or [`NEVER`] if there are none.
     oldest_ms: u64,
-    /// Rows with that time. What is delivered together has one time, and goes one by one.
+    /// The number of rows with that time. Entries that are delivered together share a time but are acknowledged one
+    /// by one, so this count avoids a scan of the chunk for each of them.
     oldest: u32,
-    /// Rows of nobody.
+    /// The number of released rows.
     released: u32,
     rows: Rows,
 }
 
 const NEVER: u64 = u64::MAX;
 
-/// Rows in 20 bytes each where all of them fit, else as they are.
+/// The rows of a chunk. They take 20 bytes each if all their values fit a [`NarrowRow`], and are stored unpacked
+/// otherwise.
 #[derive(Clone)]
 enum Rows {
     Narrow { base: EntryId, base_ms: u64, rows: Vec<NarrowRow> },
@@ -98,10 +103,10 @@ enum Rows {
 
 #[derive(Clone, Copy)]
 struct NarrowRow {
-    /// From the base.
+    /// The milliseconds of the ID, relative to the chunk's base ID.
     ms: i32,
     seq: u32,
-    /// From the base time; of nobody's rows from 0.
+    /// The delivery time relative to the chunk's base time, or the place of a released row.
     delivered: i32,
     owner: u32,
     deliveries: u32,
@@ -217,13 +222,13 @@ impl NarrowRow {
 impl Chunk {
     fn new(rows: Rows) -> Chunk {
         let mut chunk = Chunk { oldest_ms: NEVER, oldest: 0, released: 0, rows: Rows::Wide(Vec::new()) };
-        rows.iter().for_each(|(_, nack)| chunk.came(nack));
+        rows.iter().for_each(|(_, nack)| chunk.row_added(nack));
         chunk.rows = rows;
         chunk
     }
 
-    /// A row came.
-    fn came(&mut self, nack: Nack) {
+    /// Updates the chunk's summary after a row was added.
+    fn row_added(&mut self, nack: Nack) {
         if nack.is_released() {
             self.released += 1;
             return;
@@ -235,8 +240,9 @@ impl Chunk {
         }
     }
 
-    /// A row went. Looks at the others only if it was the last of the oldest.
-    fn went(&mut self, nack: Nack) {
+    /// Updates the chunk's summary after a row was removed. Scans the other rows only if it was the last one with the
+    /// oldest time.
+    fn row_removed(&mut self, nack: Nack) {
         if nack.is_released() {
             self.released -= 1;
         } else if nack.delivered_ms == self.oldest_ms {
@@ -255,7 +261,7 @@ impl Chunk {
 }
 
 impl PendingList {
-    /// Pending entries.
+    /// The number of pending entries.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -265,7 +271,7 @@ impl PendingList {
         chunk.rows.position(id).ok().map(|at| chunk.rows.get(at).1)
     }
 
-    /// Adds or replaces a row; answers the old one.
+    /// Adds or replaces a row, and returns the old one.
     pub(crate) fn set(&mut self, id: EntryId, nack: Nack) -> Option<Nack> {
         match self.chunks.floor(&id).map(|(key, chunk)| (*key, chunk.rows.position(id), chunk.rows.len())) {
             Some((key, Ok(at), _)) => Some(self.replace(key, at, id, nack)),
@@ -273,7 +279,8 @@ impl PendingList {
                 self.insert_into(key, at, id, nack);
                 None
             }
-            // Behind the last row of a full chunk: the next one begins here. Ids grow, so chunks end up full.
+            // The row follows the last one of a full chunk. Start a new chunk instead of splitting: IDs usually
+            // increase, so this leaves the chunks full.
             Some((_, Err(CHUNK_MAX), _)) => {
                 self.attach(id, Chunk::new(Rows::new(id, nack)));
                 None
@@ -282,7 +289,8 @@ impl PendingList {
                 self.split(key);
                 self.set(id, nack)
             }
-            // Below all chunks: the lowest bound of all stands for one that takes such latecomers.
+            // The row precedes all chunks. Give its new chunk the lowest possible key, so that it also takes any
+            // other early rows.
             None => {
                 self.attach(EntryId::MIN, Chunk::new(Rows::new(id, nack)));
                 None
@@ -290,7 +298,7 @@ impl PendingList {
         }
     }
 
-    /// Takes a row out.
+    /// Removes a row and returns it.
     pub(crate) fn remove(&mut self, id: EntryId) -> Option<Nack> {
         let (key, chunk) = self.chunks.floor(&id)?;
         let (key, at) = (*key, chunk.rows.position(id).ok()?);
@@ -299,7 +307,7 @@ impl PendingList {
         chunk.rows.remove(at);
         let left = chunk.rows.len();
         let oldest = chunk.oldest_ms;
-        chunk.went(nack);
+        chunk.row_removed(nack);
         let oldest_now = chunk.oldest_ms;
         self.len -= 1;
         if nack.is_released() {
@@ -318,15 +326,15 @@ impl PendingList {
         Some(nack)
     }
 
-    /// Rows from `id` on, by id.
+    /// Iterates over the rows in ID order, starting at `id`.
     pub(crate) fn iter_from(&self, id: EntryId) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
         let from = self.chunks.floor(&id).map_or(id, |(key, _)| *key);
         let chunks = self.chunks.iter_from(Start::At(&from));
         chunks.flat_map(|(_, chunk)| chunk.rows.iter()).skip_while(move |(row, _)| *row < id)
     }
 
-    /// Rows from `id` on that were delivered at `latest_ms` (if given) or before, or given back, by id. Passes over young chunks
-    /// whole.
+    /// Iterates in ID order, starting at `id`, over the rows that are released or were delivered no later than
+    /// `latest_ms`. If that is `None`, only released rows match. Chunks without a match are skipped unread.
     pub(crate) fn iter_delivered_by(
         &self,
         id: EntryId,
@@ -340,8 +348,9 @@ impl PendingList {
         })
     }
 
-    /// What may be claimed: first what was given back, in the order of release, then what was delivered at
-    /// `latest_ms` or before, if that is given, the longest ago first. Opens no chunk before its oldest row is next.
+    /// Iterates over the rows in the order in which they are claimed. The released rows come first, by place. Then
+    /// come the rows delivered no later than `latest_ms`, oldest first, or none if it is `None`. A chunk is read only
+    /// when its oldest row is next.
     pub(crate) fn oldest_first(&self, latest_ms: Option<u64>) -> OldestFirst<'_> {
         OldestFirst {
             list: self,
@@ -369,12 +378,12 @@ impl PendingList {
         self.released.floor(&place).map(|(place, _)| *place)
     }
 
-    /// The released rows that have no attempts left.
+    /// The number of released rows that have no attempts left.
     pub(crate) fn exhausted(&self) -> u64 {
         self.exhausted
     }
 
-    /// The place of the next row to be given back: behind all others.
+    /// The place for the next row that is released, which is after all others.
     pub(crate) fn next_release(&self) -> u64 {
         self.released.last().map_or(1, |(last, _)| last.saturating_add(1))
     }
@@ -384,7 +393,7 @@ impl PendingList {
         self.released.get(&place).copied()
     }
 
-    /// The rows that differ from those in `old`; `None` for one that is gone.
+    /// Iterates over the rows that differ from those in `old`. A row that was removed is `None`.
     pub(crate) fn differences<'a>(
         &'a self,
         old: Option<&'a PendingList>,
@@ -392,7 +401,7 @@ impl PendingList {
         differences(old.into_iter().flat_map(|old| old.unshared_rows(Some(self))), self.unshared_rows(old))
     }
 
-    /// The rows of the chunks that `other` does not have.
+    /// Iterates over the rows of the chunks that are not shared with `other`.
     fn unshared_rows<'a>(&'a self, other: Option<&'a PendingList>) -> impl Iterator<Item = (EntryId, Nack)> {
         let chunks = self.chunks.diff(other.map(|other| &other.chunks)).filter_map(|(other, own)| {
             own.filter(|(_, own)| other.is_none_or(|(_, other)| !Arc::ptr_eq(own, other)))
@@ -400,12 +409,12 @@ impl PendingList {
         chunks.flat_map(|(_, chunk)| chunk.rows.iter())
     }
 
-    /// Rows that were given back.
+    /// The number of released rows.
     pub(crate) fn released(&self) -> u64 {
         self.released.len() as u64
     }
 
-    /// The owner's rows from `id` on, by id.
+    /// Iterates over the rows of one owner in ID order, starting at `id`.
     pub(crate) fn iter_owned_from(
         &self,
         owner: u32,
@@ -431,19 +440,22 @@ impl PendingList {
         self.chunks.last().map(|(_, chunk)| chunk.rows.get(chunk.rows.len() - 1).0)
     }
 
-    /// Delivery time of the row delivered longest ago.
+    /// The earliest delivery time of any owned row.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.by_age.first().map(|((oldest, _), ())| *oldest).filter(|oldest| *oldest != NEVER)
     }
 
-    /// Rows with ids below this one. Looks at each chunk there, not at its rows.
+    /// Counts the rows with an ID below `id`, in time proportional to the number of their chunks.
     pub(crate) fn count_below(&self, id: EntryId) -> u64 {
         let chunks = self.chunks.iter().take_while(|(key, _)| **key < id);
         chunks.map(|(_, chunk)| chunk.rows.position(id).unwrap_or_else(|at| at) as u64).sum()
     }
 
-    /// How many rows were delivered at each of these times (the latest first) or before. Counts the rows of the `open`
-    /// chunks with the oldest ones; the others count as full as chunks are on average, and as old as their oldest row.
+    /// For each time in `times_ms`, which must be in descending order, estimates how many rows were delivered no
+    /// later.
+    ///
+    /// The `open` chunks with the oldest rows are counted exactly. Each other chunk is assumed to have the average
+    /// number of rows, all as old as its oldest one.
     pub(crate) fn delivered_by<const N: usize>(&self, times_ms: [u64; N], open: usize) -> [u64; N] {
         let mut counts = [0; N];
         let mut add = |delivered_ms: u64, rows: u64| {
@@ -464,7 +476,8 @@ impl PendingList {
         counts
     }
 
-    /// Takes all rows of an owner out; answers how many. Works on whole chunks, since there can be millions.
+    /// Removes all rows of an owner, and returns their number. It rebuilds whole chunks, because there can be
+    /// millions of rows.
     pub(crate) fn remove_owner(&mut self, owner: u32) -> u64 {
         let mine = self.by_owner.iter_from(Start::At(&(owner, EntryId::MIN)));
         let keys: Vec<EntryId> = mine
@@ -483,7 +496,7 @@ impl PendingList {
         before - self.len
     }
 
-    /// Takes the list apart for dropping in slices.
+    /// Converts the list into parts that can be freed incrementally.
     pub(crate) fn into_debris(self) -> PendingDebris {
         PendingDebris {
             chunks: self.chunks.into_debris(),
@@ -498,8 +511,8 @@ impl PendingList {
         let (_, old) = chunk.rows.get(at);
         chunk.rows.set(at, id, nack);
         let oldest = chunk.oldest_ms;
-        chunk.came(nack);
-        chunk.went(old);
+        chunk.row_added(nack);
+        chunk.row_removed(old);
         let oldest_now = chunk.oldest_ms;
         self.move_age(key, oldest, oldest_now);
         if old.is_released() {
@@ -519,7 +532,7 @@ impl PendingList {
         let Some(chunk) = self.chunks.get_mut(&key).map(Arc::make_mut) else { return };
         chunk.rows.insert(at, id, nack);
         let oldest = chunk.oldest_ms;
-        chunk.came(nack);
+        chunk.row_added(nack);
         let oldest_now = chunk.oldest_ms;
         if nack.is_released() {
             self.occupy(nack.delivered_ms, id);
@@ -556,7 +569,7 @@ impl PendingList {
         }
     }
 
-    /// Puts a chunk in, with its rows in all indices.
+    /// Inserts a chunk, and adds its rows to all indexes.
     fn attach(&mut self, key: EntryId, chunk: Chunk) {
         self.len += chunk.rows.len() as u64;
         self.by_age.insert((chunk.oldest_ms, key), ());
@@ -569,7 +582,7 @@ impl PendingList {
         self.chunks.insert(key, Arc::new(chunk));
     }
 
-    /// Takes a chunk out, with its rows out of all indices.
+    /// Removes a chunk from the list and all indexes, and returns its rows.
     fn detach(&mut self, key: EntryId) -> Vec<(EntryId, Nack)> {
         let Some(chunk) = self.chunks.remove(&key) else { return Vec::new() };
         self.len -= chunk.rows.len() as u64;
@@ -607,7 +620,7 @@ impl PendingList {
     }
 }
 
-/// A pending list on its way out.
+/// A removed pending list that is being freed incrementally.
 pub(crate) struct PendingDebris {
     chunks: Debris<EntryId, Arc<Chunk>>,
     by_owner: Debris<(u32, EntryId), u32>,
@@ -631,9 +644,9 @@ pub(crate) struct OldestFirst<'a> {
     latest_ms: Option<u64>,
     released: Iter<'a, u64, EntryId>,
     unopened: Iter<'a, (u64, EntryId), ()>,
-    /// The chunk to open next: its oldest delivery and its key, which is not above any of its ids.
+    /// The oldest delivery time and the key of the next chunk to read. No row in that chunk sorts before this pair.
     next: Option<(u64, EntryId)>,
-    /// Rows of open chunks: delivery time and id.
+    /// The delivery times and IDs of the rows that have been read from their chunks but not returned yet.
     opened: BinaryHeap<Reverse<(u64, EntryId)>>,
 }
 

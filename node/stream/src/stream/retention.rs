@@ -3,14 +3,15 @@
 use super::Stream;
 use weir_types::EntryId;
 
-/// Bounds of one stream; 0 = none.
+/// The retention limits of one stream. 0 means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Retention {
-    /// Entries. More of them stay until a whole block can go.
+    /// The maximum number of entries. The stream exceeds it until a whole block can be removed.
     pub(crate) maxlen: u64,
-    /// Seconds, by the time in the ids.
+    /// The maximum age of an entry in seconds, measured by the time in its ID.
     pub(crate) duration_s: u32,
-    /// The length of the blocks, uncompressed. More stays until a whole block can go. Needs format level 5.
+    /// The maximum uncompressed size of the blocks. The stream exceeds it until a whole block can be removed. Needs
+    /// format level 5.
     pub(crate) bytes: u64,
 }
 
@@ -21,8 +22,10 @@ impl Retention {
 }
 
 impl Stream {
-    /// When entries are old enough to go, Unix milliseconds. Only once the first has passed its time by a sixteenth: then
-    /// many go at once, and a stream costs 16 log entries in that time, not one for each entry.
+    /// The time of the next trim by age, in Unix milliseconds.
+    ///
+    /// The trim waits until the first entry has exceeded the limit by a sixteenth. It then removes many entries at
+    /// once, so a stream needs 16 log entries per retention period instead of one per entry.
     pub(crate) fn next_trim_ms(&self) -> Option<u64> {
         let duration_ms = self.retention.duration_ms();
         let late_ms = duration_ms + duration_ms / 16;

@@ -1,4 +1,4 @@
-//! MAXLEN and MINID, exact and approximate.
+//! Trims a stream by MAXLEN or MINID, either exactly or approximately.
 
 use super::{Blocks, EntryStore};
 use crate::cold::PieceRef;
@@ -7,7 +7,7 @@ use core::cell::Cell;
 use weir_types::EntryId;
 
 impl Trim {
-    /// Most entries that this trim may remove.
+    /// The maximum number of entries that this trim may remove.
     pub(crate) fn removals_max(&self, settings: &Settings) -> u64 {
         match self.limit {
             Some(0) => u64::MAX,
@@ -22,14 +22,16 @@ impl Trim {
 }
 
 impl EntryStore {
-    /// Removes entries from the front; answers how many, and the blocks that went whole.
+    /// Removes entries from the front. Returns their number, and the pieces that were removed whole, for the caller
+    /// to free.
     ///
-    /// Whole blocks go first; entries inside a block only when the trim is exact. Unlike XDEL it leaves
-    /// `max_deleted_id` alone.
+    /// Whole blocks are removed first. Only an exact trim continues inside the next block. Unlike XDEL, a trim does
+    /// not change `max_deleted_id`.
     pub(crate) fn trim(&mut self, trim: &Trim, settings: &Settings) -> (u64, Blocks) {
         let removals_max = trim.removals_max(settings);
         let mut removed = 0u64;
-        // `None` if these entries go whole. Otherwise whether the trim continues among them.
+        // Decides about the next piece or block. Returns `None` if all of it is removed. Otherwise returns whether
+        // the trim continues inside it.
         let mut stays = |live: u64, last: EntryId| {
             let left = self.len - removed;
             let whole = match trim.to {
@@ -65,7 +67,8 @@ impl EntryStore {
         (removed, gone)
     }
 
-    /// Takes out the blocks before `stays`, a piece's key and the first ID of a block in it; all of them if `None`.
+    /// Removes the blocks before `stays`, which is the key of a piece and the first ID of a block in it. Removes all
+    /// blocks if `stays` is `None`.
     fn cut_blocks(&mut self, stays: Option<(EntryId, EntryId)>) -> Blocks {
         let Some((key, first)) = stays else {
             (self.open, self.block_bytes, self.cold) = (None, 0, Default::default());
@@ -79,6 +82,8 @@ impl EntryStore {
         gone
     }
 
+    /// Finishes an exact trim inside the block that starts at `first`, in the piece at `key`. Returns the number of
+    /// entries removed.
     fn trim_inside(&mut self, key: EntryId, first: EntryId, to: TrimTo) -> u64 {
         let surplus = match to {
             TrimTo::MaxLen(max) => self.len.saturating_sub(max),

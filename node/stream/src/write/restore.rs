@@ -20,7 +20,7 @@ impl Machine {
             return Err(Refusal::busy_key());
         }
         let mut value = the_value(value);
-        // What no clock reaches never ends.
+        // A deadline that overflows becomes the latest possible time, so the key never expires.
         let deadline_ms = ends.map(|when| deadline(when, unit.now_ms).unwrap_or(i64::MAX as u64));
         let is_over = value.collection().is_some_and(|value| value.is_over(unit.now_ms));
         if is_over || deadline_ms.is_some_and(|deadline| deadline <= unit.now_ms) {
@@ -46,13 +46,13 @@ impl Machine {
     }
 }
 
-/// The one value of a snapshot that [`crate::load_dump`] made.
+/// Decodes the only value in a snapshot that [`crate::load_dump`] made.
 fn the_value(snapshot: &[u8]) -> Value {
     let mut restore = Machine::restore();
     let machine = restore.push(snapshot).and_then(|()| restore.finish());
     let machine = match machine {
         Ok(machine) => machine,
-        // Passing over it would make this replica differ from those that can read it.
+        // Skipping the command would make this replica diverge from those that can read the value.
         Err(error) => panic!("a restored value in the log cannot be read by this version of weir: {error}"),
     };
     let mut items = machine.keyspace.items_after(None);

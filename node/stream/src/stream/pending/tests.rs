@@ -4,7 +4,7 @@ use proptest::prelude::*;
 #[derive(Debug, Clone)]
 enum Step {
     Set(EntryId, Nack),
-    /// Rows that follow each other, as a delivery makes them.
+    /// Adds rows with consecutive IDs, as a delivery does.
     Deliver {
         rows: u8,
         owner: u32,
@@ -12,7 +12,7 @@ enum Step {
     },
     Release(EntryId),
     Remove(EntryId),
-    /// Acknowledges from the front.
+    /// Acknowledges this many of the first rows.
     RemoveFirst(u8),
     RemoveOwner(u32),
 }
@@ -122,7 +122,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_given_back_keeps_a_chunk_narrow() {
+fn released_rows_keep_a_chunk_in_the_narrow_form() {
     let mut list = PendingList::default();
     let plain = Nack { owner: 1, delivered_ms: 1_700_000_000_000, deliveries: 1 };
     for at in 0..10 {

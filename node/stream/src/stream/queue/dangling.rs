@@ -4,14 +4,16 @@ use crate::stream::{EntryStore, Group, NOBODY, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// Nobody acknowledges a waiting or exhausted row, so one without its entry would count towards MAXPENDING for ever.
+/// No consumer acknowledges a waiting or exhausted row. Without this cleanup, one whose stream entry is gone would
+/// count towards MAXPENDING forever.
 impl Stream {
-    /// Examines all such rows.
+    /// Checks every released row, and removes those whose stream entry is gone.
     pub(super) fn drop_rows_without_entries(&mut self) {
         self.drop_released(released_without_entries);
     }
 
-    /// Examines the rows before the first entry, and those of `deleted`.
+    /// Removes the queued entries and released rows that were trimmed or are in `deleted`, without checking the
+    /// others.
     pub(crate) fn drop_rows_of_removed(&mut self, deleted: &[EntryId]) {
         self.change_flows(&|group| group.queued() > 0, &|entries, group| {
             let trimmed = entries.first_id.prev().filter(|_| entries.len > 0).unwrap_or(EntryId::MAX);

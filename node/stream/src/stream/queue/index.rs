@@ -1,4 +1,4 @@
-//! Sums and due times of a stream's groups, so that no command has to visit all of them.
+//! An index with totals and due times over a stream's groups, so that no command has to visit all groups.
 
 use crate::containers::CowMap;
 use crate::stream::{Group, Stream};
@@ -14,23 +14,23 @@ pub(crate) struct GroupFacts {
     waiting: u64,
     exhausted: u64,
     sweep_ms: Option<u64>,
-    /// 0 without flow control.
+    /// The memory of the group's flow control, or 0 if it has none.
     flow_bytes: u64,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct GroupIndex {
-    /// Groups with a policy.
+    /// The number of groups with a policy.
     pub(crate) policies: u64,
-    /// Groups with MAXPENDING.
+    /// The number of groups with MAXPENDING.
     pub(crate) bounded: u64,
     pub(crate) waiting: u64,
     pub(crate) exhausted: u64,
-    /// (next timeout or check of consumers, group)
+    /// The name of each group that will need a sweep, ordered by the time of that sweep.
     pub(super) sweeps: CowMap<(u64, Bytes), ()>,
     /// Groups with exhausted entries and a dead-letter stream.
     pub(crate) letters: CowMap<Bytes, ()>,
-    /// Groups with flow control, by name.
+    /// The sorted names of the groups with flow control.
     pub(crate) flows: Vec<Bytes>,
     pub(super) flow_bytes: u64,
 }

@@ -1,4 +1,5 @@
-//! Tells the entries that a group has finished from those that it has only passed over. Format level 7.
+//! The ledger distinguishes the entries that a group has finished from those that it has only skipped. It exists from
+//! format level 7.
 //!
 //! A group finishes an entry by acknowledging it, dead-lettering it or reading it with NOACK. It skips an entry when its
 //! cursor jumps, or when the entry's pending row is discarded with its consumer or group.
@@ -11,17 +12,19 @@ use alloc::{sync::Arc, vec::Vec};
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// With more pending entries and RETAIN-UNACKED off, a skip counts all entries among them as unfinished instead of
-/// visiting each. That only ever keeps more.
+/// The maximum number of pending entries that a skip examines while RETAIN-UNACKED is off. With more, the whole range
+/// that they span counts as unfinished. That is safe, because it can only keep more entries.
 const ROWS_EXAMINED_MAX: u64 = 16_384;
 
-/// A queue has a ledger once it is under the corrected rules. Any other stream has one while it has skipped entries.
+/// The finished and skipped entries of a stream. A queue has a ledger from format level 7 on. Any other stream has
+/// one only while it has skipped entries.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
-    /// With RETAIN-UNACKED: all finished entries that are still there. Without it this is empty, and an entry counts as
-    /// finished if some group no longer needs it and it is not in `skipped`.
+    /// With RETAIN-UNACKED, the finished entries that are still in the stream. Without it, this set is empty, and an
+    /// entry counts as finished if some group no longer needs it and it is not in `skipped`.
     pub(crate) finished: IdSet,
-    /// Unfinished entries. They include all that no group needs or, without RETAIN-UNACKED, that any group has skipped.
+    /// Entries that are known to be unfinished. With RETAIN-UNACKED, this includes every unfinished entry that no
+    /// group needs. Without it, this includes every unfinished entry that any group has skipped.
     pub(crate) skipped: IdSet,
 }
 
@@ -30,24 +33,24 @@ impl Stream {
         self.delivery.as_ref()?.ledger.as_ref()
     }
 
-    /// Creates the ledger if there is none.
+    /// Returns the entries and the ledger, and creates the ledger if necessary.
     pub(crate) fn ledger_mut(&mut self) -> (&EntryStore, &mut Ledger) {
         (&self.entries, Arc::make_mut(self.delivery.get_or_insert_default()).ledger.get_or_insert_default())
     }
 
-    /// Whether it has a policy, flow control or RETAIN-UNACKED.
+    /// Whether the stream is a *queue*: it uses a policy, flow control or RETAIN-UNACKED.
     pub(crate) fn is_queue(&self) -> bool {
         self.delivery.as_ref().is_some_and(|one| {
             one.unacked.is_some() || one.groups.policies > 0 || !one.groups.flows.is_empty()
         })
     }
 
-    /// Whether it is a queue that was last changed under the original rules.
+    /// Whether the stream is a queue without a ledger, because it was last changed under the original rules.
     pub(crate) fn needs_conversion(&self) -> bool {
         self.is_queue() && self.ledger().is_none()
     }
 
-    /// Brings a queue under the corrected rules. The entries that no group needs count as finished.
+    /// Creates the ledger of a queue that lacks one. The entries that no group needs count as finished.
     pub(crate) fn convert(&mut self) {
         if !self.needs_conversion() {
             return;
@@ -62,7 +65,7 @@ impl Stream {
         self.note_unused_ids();
     }
 
-    /// Runs `change`, after which one group may no longer need the entries in `range` without having finished them.
+    /// Runs `change`, which may make one group skip the entries in `range`, and records that in the ledger.
     pub(crate) fn skipping<R>(
         &mut self,
         rules: Rules,
@@ -100,8 +103,9 @@ impl Stream {
         result
     }
 
-    /// Ranges with the pending entries of a consumer whose group has no policy. With RETAIN-UNACKED they have no other
-    /// entries, so that those of other consumers cost nothing. Without it, there is one range.
+    /// Returns ranges that cover a consumer's pending entries, or none if its group has a policy. With
+    /// RETAIN-UNACKED, the ranges contain no other entries, so the entries of other consumers add no work. Without
+    /// it, there is one range.
     fn owned_runs(&self, group: &[u8], consumer: &[u8]) -> Vec<IdRange> {
         let Some(group) = self.groups.get(group).filter(|group| group.policy.is_none()) else {
             return Vec::new();
@@ -132,7 +136,7 @@ impl Stream {
         }
     }
 
-    /// Records that entries after the last ID will be unfinished, even if a cursor has passed their IDs.
+    /// Records that future entries start out unfinished, even if a group's cursor is already beyond their IDs.
     pub(crate) fn note_unused_ids(&mut self) {
         self.convert();
         if self.ledger().is_some() {
@@ -161,7 +165,7 @@ impl Stream {
         }
     }
 
-    /// Forgets entries that were trimmed or are among `deleted`.
+    /// Removes from the ledger the entries that were trimmed or are in `deleted`.
     pub(crate) fn prune_ledger(&mut self, deleted: &[EntryId]) {
         let is_queue = self.is_queue();
         let (entries, ledger) = self.ledger_mut();
@@ -180,7 +184,7 @@ impl Stream {
         ranges.map(|range| count(range) - self.held_runs(range).map(count).sum::<u64>()).sum()
     }
 
-    /// About how many entries and blocks [`Stream::count_skipped`] visits at most.
+    /// An approximate upper bound on the entries and blocks that [`Stream::count_skipped`] visits.
     pub(crate) fn skipped_steps(&self) -> u64 {
         let ranges = self.ledger().map_or(0, |ledger| ledger.skipped.0.len() as u64);
         if ranges == 0 {
@@ -216,9 +220,11 @@ impl Stream {
         self.add_skipped(skipped.within(range));
     }
 
-    /// The parts of a range that every group needs. Beyond `rows_max` pending entries, they may include others.
+    /// Returns the parts of a range that every group still needs. If more than `rows_max` pending entries would have
+    /// to be examined, the result may cover other entries too.
     fn unfinished_runs(&self, (first, last): IdRange, rows_max: u64) -> Vec<IdRange> {
-        // Up to its cursor, only the pending entries of this group are candidates.
+        // Take the group that is furthest ahead. Before its cursor, it needs only its pending and queued entries, so
+        // only those have to be checked.
         let groups = || self.groups.iter().map(|(_, group)| group);
         let ahead = groups().find(|group| group.last_delivered_id >= last);
         let Some(ahead) = ahead.or_else(|| groups().max_by_key(|group| group.last_delivered_id)) else {
@@ -236,7 +242,8 @@ impl Stream {
         runs
     }
 
-    /// The runs of pending entries in a range that all cursors have passed.
+    /// Returns the runs of consecutive entries in `range` that some group holds. All cursors must be beyond the
+    /// range.
     fn held_runs(&self, range: IdRange) -> impl Iterator<Item = IdRange> + '_ {
         self.runs(range, |from| self.next_pending(from), |id| self.is_held(id))
     }

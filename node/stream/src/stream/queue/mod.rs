@@ -29,7 +29,8 @@ use crate::command::UnackedScan;
 use alloc::sync::Arc;
 use index::GroupIndex;
 
-/// A stream's part of that state. The policies themselves are in the groups. An empty value is the same as none.
+/// The queue state of a stream as a whole. Policies are stored in their groups. An empty value is equivalent to
+/// `None`.
 #[derive(Clone, Default)]
 pub(crate) struct Delivery {
     pub(crate) timers: Timers,
@@ -47,7 +48,7 @@ impl Delivery {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         const POLICY: u64 = 256;
-        /// What a released row takes beyond a row in flight.
+        /// The extra memory of a released row, compared with a row in flight.
         const RELEASED_ROW: u64 = 48;
         const RANGE: u64 = 40;
         let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;

@@ -4,7 +4,7 @@ use crate::command::{Key, Policy, PolicyChange, PolicyState};
 use crate::stream::{Group, Stream};
 use alloc::{boxed::Box, vec::Vec};
 
-/// What a policy is holding and has done.
+/// The counters of a group's policy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PolicyStats {
     /// Pending entries that will be delivered again.
@@ -26,6 +26,7 @@ impl Policy {
         steps.next_back().copied().unwrap_or(0)
     }
 
+    /// Whether an entry with this many deliveries has no attempts left under MAXDELIVER.
     pub(crate) fn is_spent(&self, deliveries: u64) -> bool {
         self.max_deliver > 0 && deliveries >= self.max_deliver
     }
@@ -69,7 +70,8 @@ impl Group {
         self.room_beside(self.pending.len())
     }
 
-    /// How many retries they allow. Replays, or a lowered bound, can leave more of them waiting than may be in flight.
+    /// How many retries MAXPENDING, RATE and a pause allow. Retries need this limit too: after replays, or after
+    /// MAXPENDING was lowered, more of them can be waiting than may be in flight.
     pub(crate) fn room_for_retries(&self) -> u64 {
         self.room_beside(self.pending.len() - self.pending.released())
     }
@@ -95,7 +97,8 @@ impl Group {
 }
 
 impl Stream {
-    /// For a copy of the stream: the user who makes it may have no right to write to those keys.
+    /// Removes DEADLETTER from all policies. This is done to a copy of a stream, because the user who copies it may
+    /// lack permission to write to the dead-letter streams.
     pub(crate) fn clear_dead_letter_targets(&mut self) {
         let has_target = |group: &Group| group.policy().is_some_and(|policy| policy.dead_letter.is_some());
         let names = self.groups.iter().filter(|(_, group)| has_target(group)).map(|(name, _)| name.clone());

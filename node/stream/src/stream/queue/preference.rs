@@ -1,14 +1,16 @@
 //! A retry prefers a consumer other than the one at which it timed out. Format level 7.
 //!
-//! That consumer gets the retry only after a grace period, so that one broken worker cannot use up all attempts.
+//! The consumer that timed out gets the retry only after a grace period, so that one broken worker cannot use up all
+//! attempts.
 
 use super::retry::due_ms;
 use crate::stream::Group;
 use weir_types::EntryId;
 
-/// The grace period if no other consumer was seen lately. One that is blocked in a read needs no longer.
+/// The grace period if no other consumer has been seen recently. It is long enough for a consumer that is blocked in
+/// a read to take the retry.
 const SHORT_GRACE_MS: u64 = 250;
-/// The most retries that a read passes over before it stops looking for more.
+/// The maximum number of retries in their grace period that one read skips before it stops searching.
 const PASSED_OVER_MAX: usize = 4096;
 
 impl Group {
@@ -23,7 +25,7 @@ impl Group {
             .take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
     }
 
-    /// [`Group::due_retries`], whether or not there is room for them.
+    /// Like [`Group::due_retries`], but ignores MAXPENDING, RATE and pauses.
     pub(crate) fn offered_retries(
         &self,
         now_ms: u64,
@@ -70,6 +72,6 @@ impl Group {
 struct Retry {
     id: EntryId,
     due_ms: u64,
-    /// When the consumer in question can get it.
+    /// The time from which the reading consumer can get the retry, after any grace period.
     offered_ms: u64,
 }

@@ -1,7 +1,7 @@
-//! What happens to a pending entry between two attempts, in a group with a policy.
+//! Schedules the retries of pending entries in a group with a policy.
 //!
-//! A row without an owner has a unique *place*, and the pending list indexes those rows by it. Under a policy the place
-//! encodes the row's schedule, so that index is also the queue of retries and of dead letters:
+//! A released row has a unique number, its *place*, by which the pending list indexes it. Under a policy, the place
+//! encodes the row's schedule, so that index also serves as the queue of retries and of dead letters:
 //!
 //! ```text
 //! bit 62     exhausted: no attempts are left
@@ -22,7 +22,8 @@ pub(crate) const EXHAUSTED: u64 = 1 << 62;
 const TIME_SHIFT: u32 = 20;
 const WITHIN_MS: u64 = (1 << TIME_SHIFT) - 1;
 const CAUSE: u64 = 3;
-/// In the year 2109. It leaves room for rows that overflow their millisecond.
+/// The latest time that a place can encode, in the year 2109. The values above it are spare room for rows that
+/// overflow their millisecond.
 const TIME_MS_MAX: u64 = (EXHAUSTED >> TIME_SHIFT) - (1 << 20);
 
 /// Why an attempt failed. The numbers are permanent.
@@ -54,13 +55,14 @@ impl Cause {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Claim {
     Delivers,
-    /// JUSTID.
+    /// The count is unchanged, as with JUSTID.
     KeepsCount,
-    /// RETRYCOUNT.
+    /// The count is set to the value of RETRYCOUNT.
     SetsCount,
 }
 
-/// The first millisecond in which `delay_ms` has certainly passed, since `from_ms` was rounded down.
+/// The first millisecond at which `delay_ms` has certainly passed. It is one later than the sum, because `from_ms`
+/// was rounded down.
 fn after(from_ms: u64, delay_ms: u64) -> u64 {
     from_ms.saturating_add(delay_ms).saturating_add((delay_ms > 0).into())
 }
@@ -70,13 +72,14 @@ pub(super) fn due_ms(place: u64) -> Option<u64> {
     (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
 }
 
-/// Whether a retry was due but waits for its key. Its time is then the latest possible, so that it delays no other.
+/// Whether a retry is *parked*: it was due, but waits for its ordering key. A parked retry gets the latest possible
+/// time, so that it does not delay other retries.
 pub(super) fn is_parked(place: u64) -> bool {
     due_ms(place).is_some_and(|due_ms| due_ms >= TIME_MS_MAX)
 }
 
 impl Group {
-    /// Leaves a due retry to its key; see [`Group::start_next`].
+    /// Parks a due retry until its ordering key allows it. [`Group::start_next`] then delivers it.
     pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64) {
         if let Some(row) = self.pending.get(id) {
             self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), TIME_MS_MAX, now_ms);
@@ -93,7 +96,7 @@ impl Group {
         }
     }
 
-    /// When the first retry is due, if there is room for it.
+    /// The time at which the first retry is due, or `None` if the group's limits allow no retry now.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
         let (place, _) = self.pending.released_from(0).next()?;
@@ -106,7 +109,8 @@ impl Group {
         Some(after(self.pending.oldest_ms()?, wait_ms))
     }
 
-    /// Whether a claim may take the row. An idle entry that it would deliver once too often is exhausted instead.
+    /// Returns whether a claim may take the row. If the delivery would exceed MAXDELIVER, marks the idle entry as
+    /// exhausted instead.
     pub(crate) fn admit_claim(
         &mut self,
         (id, row): (EntryId, Nack),
@@ -166,7 +170,8 @@ impl Group {
         rows.len()
     }
 
-    /// XNACK of one entry. Returns whether it was pending, or is now.
+    /// Applies XNACK to one entry under a policy. Returns whether the entry was pending, or has become so through
+    /// FORCE.
     pub(crate) fn nack(
         &mut self,
         entries: &EntryStore,
@@ -205,7 +210,8 @@ impl Group {
         true
     }
 
-    /// Gives up a pending entry that has left the stream. Returns whether it has.
+    /// Returns whether the entry is no longer in the stream. If so, also removes it from the pending list and counts
+    /// it as dropped.
     pub(crate) fn drop_if_gone(&mut self, entries: &EntryStore, id: EntryId) -> bool {
         let gone = !entries.has(id);
         if gone && self.remove_pending(id).is_some() {
@@ -214,7 +220,7 @@ impl Group {
         gone
     }
 
-    /// Makes the rows that were released before there was a policy due at once, in their order.
+    /// When a group gets a policy, makes its already released rows due at once, in their existing order.
     pub(super) fn enter_policy(&mut self) {
         for (id, deliveries, _) in self.take_released(|_, _| true) {
             let cause = if deliveries == DELIVERIES_MAX { Cause::Fatal } else { Cause::Nack };
@@ -250,7 +256,7 @@ impl Group {
             matches(place, deliveries).then(|| (id, deliveries, Cause::of(place)))
         });
         let rows: Vec<_> = rows.collect();
-        // The callers put the rows back, so they keep their keys.
+        // The callers reinsert the rows. Detach flow control meanwhile, so that the rows keep their ordering keys.
         let flow = self.flow.take();
         rows.iter().for_each(|(id, ..)| _ = self.remove_pending(*id));
         self.flow = flow;
@@ -275,7 +281,8 @@ impl Group {
         self.set_pending(id, Nack { owner: NOBODY, delivered_ms: place, deliveries });
     }
 
-    /// The place after the last row of the millisecond that begins at `start`, or of the next one with room.
+    /// Returns the first place after all rows of the millisecond that begins at the place `start`. If that
+    /// millisecond is full, uses the next one with room.
     fn free_place(&self, mut start: u64) -> u64 {
         loop {
             let end = start | WITHIN_MS;

@@ -9,15 +9,15 @@ use bytes::Bytes;
 const CHECK_EVERY_MS_MIN: u64 = 10;
 
 impl Rules {
-    /// For how long after a consumer's stored seen time its empty polls need no log entry. A failover can lose those
-    /// polls, so the consumer is removed that much later than its TTL.
+    /// Returns how long after a consumer's stored seen time its empty polls need no log entry. A failover can lose
+    /// those polls, so the consumer is removed only this long after its TTL has passed.
     pub(crate) fn unlogged_polls_ms(self, ttl_ms: u64) -> u64 {
         if self.has(Rule::UnloggedEmptyPolls) { ttl_ms / 16 } else { 0 }
     }
 }
 
 impl Stream {
-    /// When a sweep will next find work.
+    /// The time at which a sweep will next have work to do.
     pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
         let delivery = self.delivery.as_deref()?;
         let groups = delivery.groups.sweeps.first().map(|((at_ms, _), ())| *at_ms);
@@ -30,7 +30,11 @@ impl Stream {
         groups.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, name), ())| name)
     }
 
-    /// Returns the number of consumers that were removed.
+    /// Releases timed-out deliveries and removes idle consumers in the groups that are due, up to `limit` in total.
+    /// Returns the number of consumers removed.
+    ///
+    /// `blocked` lists the group and consumer of each blocked reader, which counts as seen now. If it is `None`, no
+    /// consumer is removed.
     pub(crate) fn sweep_groups(
         &mut self,
         now_ms: u64,
@@ -69,7 +73,8 @@ impl Group {
         self.next_consumer_check_ms().is_some_and(|at_ms| at_ms <= now_ms)
     }
 
-    /// If `limit` runs out, the check stays due.
+    /// Removes the consumers that have been idle for longer than CONSUMERTTL. If `limit` runs out, the check stays
+    /// due, and the next sweep continues it.
     fn remove_idle_consumers(&mut self, entries: &EntryStore, now_ms: u64, limit: &mut usize, rules: Rules) {
         let Some(ttl_ms) = self.policy().map(|policy| policy.consumer_ttl_ms) else { return };
         let idle_ms_max = ttl_ms.saturating_add(rules.unlogged_polls_ms(ttl_ms));
@@ -81,7 +86,8 @@ impl Group {
             *limit = left;
             self.remove_consumer(&name);
         }
-        // Also at half the TTL: a reader that is between two blocking reads at one check is blocked at the other.
+        // Also check at half the TTL. A reader that happens to be between two blocking reads at one check is then
+        // seen as blocked at the other.
         let next_check = |seen_ms: u64| match seen_ms.saturating_add(ttl_ms / 2) {
             half_ms if half_ms > now_ms => half_ms,
             _ => seen_ms.saturating_add(idle_ms_max).saturating_add(1),

@@ -17,9 +17,10 @@ impl Machine {
             .filter(|_| !self.is_restoring())
     }
 
-    /// Returns the number of records freed.
+    /// Frees up to `limit` expired deduplication records, and replies with the number freed.
     pub(crate) fn expire_records(&mut self, unit: &Unit, limit: u32) -> Reply {
-        // Freeing records counts as a change of the stream, which would end the hold on its timers.
+        // During a restore, the timers of a loaded stream wait until a client changes the stream. Freeing records
+        // would count as such a change, so it is postponed.
         let waits = self.rules.has(Rule::ExpiryKeepsRestoreHold) && self.is_restoring();
         let limit = if waits { 0 } else { limit as usize };
         let mut freed = 0;

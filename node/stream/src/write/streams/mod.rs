@@ -1,6 +1,7 @@
-//! The stream writes, one file per command.
+//! The commands that write to streams, one file per command.
 //!
-//! They share `refs`, which trims entries that groups may still need, `settle`, their last step, and `unacked`.
+//! Three modules are shared. `refs` deletes and trims entries that groups may still need. `settle` updates a stream's
+//! queue state at the end of a command. `unacked` implements RETAIN-UNACKED.
 
 mod expire_records;
 mod refs;

@@ -1,4 +1,7 @@
-//! Deletes and trims entries that groups may still refer to: KEEPREF, DELREF and ACKED.
+//! Deletes and trims entries according to the options KEEPREF, DELREF and ACKED.
+//!
+//! KEEPREF leaves the pending lists alone, and DELREF also removes the entries from them. ACKED keeps every entry
+//! that a group *holds*, which means that the group has it pending or has not read it yet.
 
 use crate::cold::PieceRef;
 use crate::command::{Refs, Settings, Trim, TrimTo};
@@ -8,12 +11,12 @@ use crate::stream::{Blocks, EntryStore, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// Entries that one trim with ACKED looks at. What groups hold stays in front and would be looked at by every
-/// trim again.
+/// The maximum number of entries that one trim with ACKED examines. Held entries stay at the front of the stream, so
+/// without a limit every trim would scan all of them again.
 const LOOKS_MAX: usize = 16_384;
 
 impl Stream {
-    /// Takes the entry out of all pending lists.
+    /// Removes the entry from the pending lists of all groups.
     pub(crate) fn drop_references(&mut self, id: EntryId) {
         let holding = self.groups.iter().filter(|(_, group)| group.pending.get(id).is_some());
         let names: Vec<_> = holding.map(|(name, _)| name.clone()).collect();
@@ -22,8 +25,11 @@ impl Stream {
         }
     }
 
-    /// Deletes an entry as XDEL does, unless `refs` forbids it. 1: deleted; 2: held by a group, or it would be; -1: not
-    /// there, though references to it may have been.
+    /// Deletes an entry as XDEL does, unless `refs` forbids it.
+    ///
+    /// Returns the code that XDELEX reports: 1 if the entry was deleted, 2 if ACKED was given and a group holds the
+    /// ID (whether or not the entry exists), and -1 if the entry does not exist. DELREF removes the ID from the
+    /// pending lists even in the last case.
     pub(crate) fn delete_with_refs(&mut self, id: EntryId, refs: Refs) -> i64 {
         if refs == Refs::Delete {
             self.drop_references(id);
@@ -54,7 +60,8 @@ impl Stream {
         removed
     }
 
-    /// Takes what was there before and no longer is out of all pending lists.
+    /// Removes the entries that a trim has just deleted from all pending lists. `before` holds the entries before the
+    /// trim.
     fn drop_trimmed(&mut self, before: &EntryStore) {
         let (first, left) = (before.first_id, self.entries.first_id);
         let names: Vec<_> = self.groups.iter().map(|(name, _)| name.clone()).collect();
@@ -70,7 +77,8 @@ impl Stream {
         }
     }
 
-    /// Trims what no group holds: held entries stay, also between others that go.
+    /// Trims only the entries that no group holds. A held entry stays even if entries on both sides of it are
+    /// removed.
     fn trim_acked(&mut self, trim: &Trim, settings: &Settings) -> u64 {
         let surplus = match trim.to {
             TrimTo::MaxLen(max) => self.entries.len.saturating_sub(max),
@@ -86,11 +94,11 @@ impl Stream {
         free.len() as u64
     }
 
-    /// Up to `most` entries in front that the trim is about and no group holds. An approximate trim is about whole
-    /// blocks alone.
+    /// Returns up to `most` of the oldest entries that the trim covers and that no group holds. An approximate trim
+    /// covers only whole blocks.
     fn free_entries(&self, trim: &Trim, most: u64) -> Vec<EntryId> {
         let mut free = Vec::new();
-        // What the slowest group has yet to come to is held, and all that follows.
+        // All entries after the slowest group's position are held, because that group has not read them.
         let Some(reached) = self.groups.iter().map(|(_, group)| group.position(&self.entries)).min() else {
             return free;
         };

@@ -1,24 +1,29 @@
-//! The last step of every command that changes what a stream's groups need, or removes entries.
+//! Updates a stream's queue state after a command has changed what its groups need, or has removed entries.
+//!
+//! This step is called *settling*, and is the last one of every such command.
 
 use crate::command::{Key, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use weir_types::EntryId;
 
 impl Machine {
-    /// Ends a command that may have moved a cursor or shortened a pending list: wakes readers that wait for room under
-    /// MAXPENDING or for a key, and applies RETAIN-UNACKED. A group has just finished `acked`.
+    /// Settles a stream after a command that may have moved a group's cursor or shortened a pending list.
+    ///
+    /// Wakes the readers that wait for room under MAXPENDING or for an ordering key, and applies RETAIN-UNACKED.
+    /// `acked` lists the entries that a group has just finished.
     pub(crate) fn settle_groups(&mut self, unit: &mut Unit, key: &Key, acked: &[EntryId]) {
         self.settle(unit, key, acked, None);
     }
 
-    /// Ends a command that has trimmed the stream or deleted `deleted`.
+    /// Settles a stream after a trim, or after the deletion of the entries in `deleted`.
     pub(crate) fn settle_removal(&mut self, unit: &mut Unit, key: &Key, deleted: &[EntryId]) {
         if self.rules.has(Rule::SettleAfterRemoval) {
             self.settle(unit, key, &[], Some(deleted));
         }
     }
 
-    /// [`Machine::settle_groups`] for any command. `removed` is `Some` after a trim, or with the IDs of a deletion.
+    /// The common code of [`Machine::settle_groups`] and [`Machine::settle_removal`]. `removed` is `None` if the
+    /// command removed no entries, an empty list after a trim, and the IDs after a deletion.
     pub(crate) fn settle(
         &mut self,
         unit: &mut Unit,

@@ -1,4 +1,7 @@
-//! RETAIN-UNACKED: drops the entries that some group has finished and no group needs.
+//! Implements RETAIN-UNACKED, which removes an entry once some group has finished it and no group still needs it.
+//!
+//! A scan finds those entries. Its position is stored in the stream, so each command continues where the last
+//! stopped.
 
 use crate::command::{Key, Refs, Rule, Rules, Settings, Trim, TrimTo, UnackedScan};
 use crate::machine::{Machine, Unit};
@@ -8,20 +11,22 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// The entries that one command examines. The leader's sweeps examine the rest.
+/// The maximum number of entries that one command scans. The leader's background sweeps scan the rest.
 const LOOKS_MAX: usize = 2048;
 
 impl Stream {
-    /// Under the original rules, starts the search again, after entries have left a pending list without being named.
+    /// Restarts the scan, because entries are about to leave a pending list together with their consumer or group.
+    /// Only the original rules need this: later ones record such entries in the ledger.
     pub(crate) fn rescan_unacked(&mut self, rules: Rules) {
         if !rules.has(Rule::QueueLedger) && self.unacked().is_some() {
             self.delivery_mut().unacked = Some(UnackedScan::default());
         }
     }
 
-    /// Records `acked` as finished, and continues the search. Returns the number of entries dropped.
+    /// Records the entries in `acked` as finished, and continues the scan. Returns the number of entries removed.
     ///
-    /// The search visits only finished entries, so its cost does not depend on how many are stuck or skipped.
+    /// The scan visits only finished entries, so its cost does not depend on how many entries are still pending or
+    /// were skipped.
     pub(super) fn drop_finished(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
         let Some(scan) = self.unacked() else {
             acked.iter().for_each(|id| self.finish((*id, *id)));
@@ -45,7 +50,8 @@ impl Stream {
         before - self.entries.len
     }
 
-    /// The last ID up to which all entries can go, if the first one can.
+    /// If the stream starts with entries that can all be removed, returns the last ID of that prefix. `reached` is
+    /// the highest ID that every group has read.
     fn free_front(&self, reached: EntryId) -> Option<EntryId> {
         let first = self.entries.first_id;
         let (_, last) =
@@ -59,7 +65,8 @@ impl Stream {
         self.trim(unit, &Trim { to, approximate: false, limit: None }, Refs::Keep, settings);
     }
 
-    /// Adds the finished entries of `range` that no group needs to `free`. Returns where it stopped, if early.
+    /// Adds to `free` the finished entries in `range` that no group needs. If it stops early at [`LOOKS_MAX`],
+    /// returns the last ID that it examined.
     fn find_finished(&self, range: IdRange, free: &mut Vec<EntryId>) -> Option<EntryId> {
         let (mut looks, mut stop) = (0, None);
         self.ledger()?.finished.within(range).find_map(|(first, last)| {
@@ -73,7 +80,8 @@ impl Stream {
         })
     }
 
-    /// [`Stream::drop_finished`] under the original rules, by which every entry that no group needs is finished.
+    /// The version of [`Stream::drop_finished`] for the original rules, under which an entry counts as finished as
+    /// soon as no group needs it.
     pub(super) fn drop_unneeded(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
         let Some(scan) = self.unacked() else { return 0 };
         let reached = self.slowest_cursor().min(self.entries.last_id);
@@ -103,6 +111,7 @@ impl Stream {
 }
 
 impl Machine {
+    /// Turns RETAIN-UNACKED on or off for a stream.
     pub(crate) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
         self.keyspace.change_stream(key, |stream| {
             if self.rules.has(Rule::QueueLedger) {

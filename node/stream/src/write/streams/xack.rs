@@ -1,4 +1,4 @@
-//! XACK: take rows out of the PEL.
+//! XACK: removes entries from a group's pending entries list (PEL).
 
 use crate::command::{Key, Rule};
 use crate::machine::{Machine, Unit};
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use weir_types::EntryId;
 
 impl Machine {
-    /// Without key or group the answer is 0 before the ids are looked at; with them one bad id fails all.
+    /// If the key or group does not exist, the reply is 0 and the IDs are not parsed. Otherwise, one invalid ID fails
+    /// the whole command.
     pub(crate) fn xack(
         &mut self,
         unit: &mut Unit,
@@ -23,7 +24,7 @@ impl Machine {
         let settles = stream.delivery.is_some();
         let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
         let mut ids = ids.map_err(|_| Refusal::bad_id())?;
-        // The original rules also examine the IDs that were not pending.
+        // Under the original rules, RETAIN-UNACKED also examines the IDs that were not pending.
         let keeps_all = !self.rules.has(Rule::AckFinishesOnlyPending);
         let acked = self.change_group(key, group, |_, group| {
             let before = group.pending.len();

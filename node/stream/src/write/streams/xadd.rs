@@ -1,4 +1,4 @@
-//! XADD: choose the id, append, trim, remember, wake readers.
+//! XADD: chooses the ID, appends the entry, records it for deduplication, trims the stream and wakes blocked readers.
 
 use crate::command::{AddId, Idempotent, Key, Refs, Rule, Xadd};
 use crate::machine::{EventClass, Machine, Unit};
@@ -19,11 +19,11 @@ impl Machine {
             if add.no_mkstream && self.keyspace.stream(&add.key)?.is_none() {
                 return Ok(Reply::NilBulk);
             }
-            if let Some(first) = self.added_before(unit, &add.key, once)? {
+            if let Some(first) = self.find_duplicate(unit, &add.key, once)? {
                 return Ok(Reply::Id(first));
             }
         }
-        // Most streams are there: then the key is looked up once.
+        // Try the append first. The stream usually exists, and then its key is looked up only once.
         let added = match self.append(unit, add, refs) {
             Some(added) => added,
             None if self.keyspace.stream(&add.key)?.is_none() && add.no_mkstream => {
@@ -44,7 +44,8 @@ impl Machine {
         Ok(Reply::Id(id))
     }
 
-    /// Adds the entry to its stream; answers its id and how many entries went. `None` if there is no stream.
+    /// Appends the entry and trims the stream. Returns the new ID and the number of entries trimmed, or `None` if the
+    /// key does not hold a stream.
     fn append(&mut self, unit: &mut Unit, add: &Xadd, refs: Refs) -> Option<Result<(EntryId, u64), Refusal>> {
         let (settings, rules, ceiling_ms) = (self.settings, self.rules, self.record_ceiling_ms(unit));
         self.keyspace.try_change_stream(&add.key, |stream| {
@@ -59,13 +60,14 @@ impl Machine {
         })
     }
 
-    /// The latest time that a deduplication record may have. The original rules have no limit.
+    /// The latest time that a deduplication record may have, or `None` under the original rules, which set no limit.
     pub(super) fn record_ceiling_ms(&self, unit: &Unit) -> Option<u64> {
         self.rules.has(Rule::ClampDeduplicationTimes).then(|| self.last_stamp_ms.max(unit.now_ms))
     }
 
-    /// The id of this add if it is a repetition; else makes sure that it can be remembered.
-    fn added_before(
+    /// If this idempotent XADD repeats an earlier one, counts the duplicate and returns the ID of the original entry.
+    /// Otherwise makes room for a new deduplication record, and fails if there is none.
+    fn find_duplicate(
         &mut self,
         unit: &Unit,
         key: &Key,
@@ -92,9 +94,9 @@ impl Machine {
     }
 }
 
-/// The id of the next entry. `last` is the highest id given out, `0-0` for a new stream.
+/// Chooses the ID of a new entry. `last` is the highest ID that the stream has assigned, or `0-0` for a new stream.
 fn choose_id(wanted: &AddId, last: EntryId, now_ms: u64) -> Result<EntryId, Refusal> {
-    // Nothing is above the last possible id, whatever was asked for.
+    // Once the highest possible ID is used, every XADD gets this error, whichever ID it asks for.
     let next = last.next().ok_or_else(Refusal::xadd_exhausted)?;
     let id = match wanted {
         AddId::Auto | AddId::Once(_) => EntryId::new(now_ms, 0).max(next),

@@ -1,4 +1,5 @@
-//! XAUTOCLAIM: take over pending entries that have been idle long enough, a stretch of the list at a time.
+//! XAUTOCLAIM: scans part of a group's pending list, and transfers the entries that have been idle long enough to a
+//! consumer.
 
 use super::xclaim::{Claimed, is_delivery};
 use super::xreadgroup::RELEASED_MAX;
@@ -10,8 +11,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use weir_types::EntryId;
 
-/// Rows taken from the list at once while scanning.
-const STRETCH: u64 = 64;
+/// The number of pending entries that the scan copies from the list at a time.
+const SCAN_BATCH: u64 = 64;
 
 struct Scan {
     min_idle_ms: u64,
@@ -33,14 +34,15 @@ impl Machine {
         self.group(key, group)?;
         self.notify_new_consumer(unit, key, group, consumer);
         let scan = Scan { min_idle_ms, start, count, justid };
-        let answer =
+        let reply =
             self.change_group(key, group, |entries, group| claim_idle(entries, group, unit, consumer, &scan));
         self.settle_groups(unit, key, &[]);
-        Ok(answer.unwrap_or(Reply::NilArray))
+        Ok(reply.unwrap_or(Reply::NilArray))
     }
 }
 
-/// Looks at up to ten times COUNT rows; those too young use up that budget as well.
+/// Claims up to COUNT idle entries. It examines at most ten times COUNT pending entries, including those that have
+/// not been idle long enough.
 fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &Bytes, scan: &Scan) -> Reply {
     let now_ms = unit.now_ms;
     let owner = group.see(consumer, now_ms);
@@ -54,7 +56,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
         && looks > 0
     {
         let rows: Vec<(EntryId, Nack)> =
-            group.pending.iter_from(from).take(STRETCH.min(looks) as usize).collect();
+            group.pending.iter_from(from).take(SCAN_BATCH.min(looks) as usize).collect();
         if rows.is_empty() {
             break;
         }

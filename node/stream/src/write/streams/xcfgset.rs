@@ -1,4 +1,4 @@
-//! XCFGSET: how long and how much a stream remembers of its producers and keeps of its entries. XIDMPRECORD.
+//! XCFGSET, which sets a stream's deduplication window and retention limits, and XIDMPRECORD.
 
 use crate::command::{Idempotent, Key};
 use crate::keyspace::Garbage;
@@ -8,6 +8,7 @@ use crate::stream::Retention;
 use weir_types::EntryId;
 
 impl Machine {
+    /// Changes the deduplication window. If the settings change, the existing records are discarded.
     pub(crate) fn xcfgset(
         &mut self,
         unit: &mut Unit,
@@ -25,7 +26,8 @@ impl Machine {
         Ok(Reply::Ok)
     }
 
-    /// Sets bounds of a stream that is there; 0 takes one away. What they do not allow goes at once.
+    /// Sets the retention limits of an existing stream, and trims it to them at once. `None` keeps a limit, and 0
+    /// removes it.
     pub(crate) fn retain(
         &mut self,
         unit: &mut Unit,
@@ -51,7 +53,8 @@ impl Machine {
         Reply::Ok
     }
 
-    /// Remembers an entry that is there as this add. Saying it twice is saying it once.
+    /// Records an existing entry as the result of the idempotent add `add`. Repeating the command has no further
+    /// effect.
     pub(crate) fn xidmprecord(
         &mut self,
         unit: &Unit,

@@ -1,4 +1,4 @@
-//! XCLAIM: take over named pending entries.
+//! XCLAIM: transfers the given pending entries to a consumer.
 
 use super::xreadgroup::RELEASED_MAX;
 use crate::command::{ClaimTime, Xclaim};
@@ -8,7 +8,8 @@ use crate::stream::{Claim, EntryStore, Group, Nack, ids_after, one_more};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// What a claim answers: entries, or ids alone with JUSTID. Stays empty where no client waits.
+/// Collects the reply to a claim: the entries, or only their IDs with JUSTID. It stays empty if no reply is wanted,
+/// as on a follower.
 pub(crate) struct Claimed {
     entries: Entries,
     ids: Vec<Reply>,
@@ -68,7 +69,8 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     };
     for &id in &claim.ids {
         let pending = group.pending.get(id);
-        // What left the stream leaves the list too, whatever its age.
+        // An entry that is no longer in the stream is removed from the pending list, whatever its idle time. If it
+        // still blocks its ordering key, it stays pending instead, and only JUSTID can claim it.
         let is_gone = match pending.is_some_and(|row| group.holds_key(row)) {
             true => !claim.justid && !entries.has(id),
             false => group.drop_if_gone(entries, id),
@@ -81,7 +83,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
             _ if delivers && !group.may_claim(id) => continue,
             Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
             Some(nack) => nack.deliveries,
-            // A row made by FORCE starts as delivered once, and has no age to compare.
+            // A pending entry that FORCE creates starts with one delivery. It has no idle time to check.
             None if claim.force && group.key_field().is_none() && !group.tracks(id) => 1,
             None => continue,
         };
@@ -103,12 +105,14 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
     claimed
 }
 
-/// Whether flow control applies to a claim. It does not to the heartbeat of an entry in flight.
+/// Whether a claim counts as a delivery, and so is subject to flow control. A JUSTID claim of an owned entry does
+/// not, because workers use it as a heartbeat for an entry in flight.
 pub(super) fn is_delivery(row: Option<Nack>, justid: bool) -> bool {
     !justid || row.is_none_or(|row| row.is_released())
 }
 
-/// Bogus times become now: clients compute them from clocks of their own.
+/// Returns the delivery time that IDLE or TIME asks for. A negative or future time becomes the current time instead
+/// of an error, because clients compute it from their own clocks.
 fn delivery_time(wanted: ClaimTime, now_ms: u64) -> u64 {
     let at = match wanted {
         ClaimTime::Now => return now_ms,

@@ -1,4 +1,5 @@
-//! XDEL: mark entries as deleted. Pending rows stay, except those that a policy holds.
+//! XDEL: marks entries as deleted. They stay in the pending lists, unless they are waiting for a retry or are
+//! exhausted under a group's policy.
 
 use crate::command::Key;
 use crate::machine::{EventClass, Machine, Unit};

@@ -1,4 +1,4 @@
-//! XDELEX and XACKDEL: delete entries, heeding or clearing what groups hold of them. One answer an id.
+//! XDELEX and XACKDEL: delete entries with the options KEEPREF, DELREF or ACKED. The reply has one code per ID.
 
 use crate::command::{Key, Refs, Rule};
 use crate::machine::{EventClass, Machine, Unit};
@@ -16,14 +16,15 @@ impl Machine {
         ids: &[EntryId],
     ) -> Result<Reply, Refusal> {
         self.keyspace.stream(key)?;
-        let answers = self.keyspace.change_stream(key, |stream| {
+        let codes = self.keyspace.change_stream(key, |stream| {
             ids.iter().map(|id| stream.delete_with_refs(*id, refs)).collect::<Vec<_>>()
         });
         self.settle(unit, key, &[], Some(ids));
-        Ok(each(unit, key, ids.len(), answers))
+        Ok(reply_per_id(unit, key, ids.len(), codes))
     }
 
-    /// Without key or group the answer is -1 for each before the ids are looked at; with them one bad id fails all.
+    /// If the key or group does not exist, the reply is -1 for each ID, and the IDs are not parsed. Otherwise, one
+    /// invalid ID fails the whole command.
     pub(crate) fn xackdel(
         &mut self,
         unit: &mut Unit,
@@ -33,34 +34,36 @@ impl Machine {
         ids: &[Bytes],
     ) -> Result<Reply, Refusal> {
         if !self.keyspace.stream(key)?.is_some_and(|stream| stream.groups.contains_key(group)) {
-            return Ok(each(unit, key, ids.len(), None));
+            return Ok(reply_per_id(unit, key, ids.len(), None));
         }
         let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
         let ids = ids.map_err(|_| Refusal::bad_id())?;
-        let answers = self.keyspace.change_stream(key, |stream| {
+        let codes = self.keyspace.change_stream(key, |stream| {
             let ack_and_delete = |id: &EntryId| {
                 let acked = stream.change_group(group, |_, group| group.remove_pending(*id));
                 match acked.flatten() {
                     None => -1,
-                    // The acknowledgement counts, whether or not there was something left to delete.
+                    // The entry was acknowledged, so report 1 instead of -1 even if it had already been deleted.
                     Some(_) => stream.delete_with_refs(*id, refs).abs(),
                 }
             };
             ids.iter().map(ack_and_delete).collect::<Vec<_>>()
         });
-        // 2: acknowledged, but kept for another group.
-        let kept = ids.iter().zip(answers.iter().flatten()).filter(|(_, answer)| **answer == 2);
+        // Code 2 means that the entry was acknowledged, but is kept because another group needs it.
+        let kept = ids.iter().zip(codes.iter().flatten()).filter(|(_, code)| **code == 2);
         let acked: Vec<_> =
             kept.filter(|_| self.rules.has(Rule::AckDelFinishesKept)).map(|(id, _)| *id).collect();
         self.settle(unit, key, &acked, Some(&ids[..]));
-        Ok(each(unit, key, ids.len(), answers))
+        Ok(reply_per_id(unit, key, ids.len(), codes))
     }
 }
 
-fn each(unit: &mut Unit, key: &Key, ids: usize, answers: Option<Vec<i64>>) -> Reply {
-    let answers = answers.unwrap_or_else(|| alloc::vec![-1; ids]);
-    if answers.contains(&1) {
+/// Builds the reply from the code of each ID, and emits the `xdel` event if any code is 1. Without `codes`, every ID
+/// gets -1.
+fn reply_per_id(unit: &mut Unit, key: &Key, ids: usize, codes: Option<Vec<i64>>) -> Reply {
+    let codes = codes.unwrap_or_else(|| alloc::vec![-1; ids]);
+    if codes.contains(&1) {
         unit.event(EventClass::Stream, "xdel", key);
     }
-    Reply::Array(answers.into_iter().map(Reply::Int).collect())
+    Reply::Array(codes.into_iter().map(Reply::Int).collect())
 }

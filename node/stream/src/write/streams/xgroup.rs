@@ -101,7 +101,8 @@ impl Machine {
         }
     }
 
-    /// Tells of a consumer that is about to be made, if it is not there.
+    /// Emits the `xgroup-createconsumer` event if the consumer does not exist yet. Call it before creating the
+    /// consumer.
     pub(crate) fn notify_new_consumer(&self, unit: &mut Unit, key: &Key, group: &[u8], consumer: &[u8]) {
         if unit.want_events
             && let Ok((_, group)) = self.group(key, group)
@@ -111,7 +112,7 @@ impl Machine {
         }
     }
 
-    /// Changes a group; `None` if it is not there.
+    /// Calls `change` on a group. Returns `None` if the stream or the group does not exist.
     pub(crate) fn change_group<R>(
         &mut self,
         key: &[u8],
@@ -121,17 +122,19 @@ impl Machine {
         self.keyspace.change_stream(key, |stream| stream.change_group(group, change))?
     }
 
-    /// Keeps a waiting reader's consumer in view: created if absent, seen now. Nothing without the group.
+    /// Updates the seen time of a blocked reader's consumer, and creates the consumer if necessary. Does nothing if
+    /// the group does not exist.
     pub(crate) fn touch_consumer(&mut self, unit: &Unit, key: &[u8], group: &[u8], consumer: &[u8]) {
         self.change_group(key, group, |_, group| group.see(consumer, unit.now_ms));
     }
 }
 
-/// A range with all entries that `change` makes a group pass over, as far as the stream's ledger needs to know.
+/// Returns a range that covers the entries which a group will skip because of `change`, or `None` if the stream's
+/// ledger has nothing to record.
 fn skipped_by(change: &GroupChange, stream: &Stream, name: &[u8]) -> Option<IdRange> {
     let (group, retains) = (stream.groups.get(name), stream.unacked().is_some());
     match change {
-        // The other groups still need what they needed before.
+        // A new group changes nothing for the ledger, because the existing groups still need the same entries.
         GroupChange::Create { .. } if retains && !stream.groups.is_empty() => None,
         GroupChange::Create { at, .. } => Some(ids_after(EntryId::MIN, start(*at, &stream.entries))),
         GroupChange::SetId { at, .. } => {
@@ -149,7 +152,8 @@ fn skipped_by(change: &GroupChange, stream: &Stream, name: &[u8]) -> Option<IdRa
     }
 }
 
-/// Returns the number of its pending entries. Under a policy they go back to the group.
+/// Removes a consumer, and returns how many pending entries it had. If the group has a policy, they are released for
+/// a retry instead of being discarded.
 fn delete_consumer(
     entries: &EntryStore,
     group: &mut Group,
@@ -173,7 +177,8 @@ fn start(at: GroupStart, entries: &EntryStore) -> EntryId {
     }
 }
 
-/// ENTRIESREAD: negative is "not known", more than there were is clamped.
+/// Converts the ENTRIESREAD argument. A negative value means unknown, and a larger value than the number of entries
+/// ever added is reduced to that number.
 fn counter(given: Option<i64>, entries: &EntryStore) -> Option<u64> {
     given.and_then(|given| u64::try_from(given).ok()).map(|read| read.min(entries.entries_added))
 }

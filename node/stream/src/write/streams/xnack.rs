@@ -1,4 +1,5 @@
-//! XNACK: give pending entries back, for any consumer to claim at once.
+//! XNACK: releases pending entries, so that any consumer can claim them. In a group with a policy, it schedules their
+//! retry.
 
 use crate::command::{NackMode, Xnack};
 use crate::machine::{Machine, Unit};
@@ -29,7 +30,8 @@ impl Machine {
     }
 }
 
-/// Whether the entry was pending, or is now.
+/// Releases one entry of a group without a policy. Returns whether the entry was pending, or was made pending by
+/// FORCE.
 fn release(entries: &EntryStore, group: &mut Group, nack: &Xnack, id: EntryId) -> bool {
     let (before, place) = match group.pending.get(id) {
         Some(row) if row.is_released() => (row.deliveries, row.delivered_ms),

@@ -1,4 +1,5 @@
-//! XREADGROUP: deliver entries to a consumer, claimed and new ones, or show it its pending ones again.
+//! XREADGROUP: delivers claimed, retried and new entries to a consumer, or returns the consumer's own pending
+//! entries.
 
 use crate::cold::Found;
 use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
@@ -10,15 +11,18 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// Pending rows whose entries are gone that one CLAIM passes over. They stay pending and stay the oldest, so that
-/// every claim meets them again; only XAUTOCLAIM and XCLAIM drop them.
+/// The maximum number of undeliverable pending entries that one read skips, such as those whose stream entries were
+/// deleted. CLAIM does not remove those (XAUTOCLAIM and XCLAIM do), so they stay the oldest, and every CLAIM meets
+/// them again.
 const VANISHED_MAX: usize = 4096;
-/// The most timed-out deliveries that a read releases. The leader's sweeps release the others.
+/// The maximum number of timed-out deliveries that one read releases. The leader's sweeps release the rest.
 pub(super) const RELEASED_MAX: usize = 1024;
 
 impl Machine {
-    /// All keys are checked before anything is delivered. `claim`: pending entries of that age (ms) are taken over
-    /// before new ones are delivered.
+    /// Reads from each stream in turn, after checking that all of them have the group.
+    ///
+    /// `claim` is the minimum idle time of the CLAIM option, in milliseconds. Pending entries that have been idle
+    /// that long are claimed before new entries are delivered.
     pub(crate) fn xreadgroup(
         &mut self,
         unit: &mut Unit,
@@ -34,7 +38,7 @@ impl Machine {
             if budget.is_spent() {
                 break;
             }
-            // A key whose history is asked for ends the claiming, also of the keys behind it.
+            // Once a key is read with an ID instead of `>`, CLAIM no longer applies to it or to any later key.
             claim = claim.filter(|_| history_after(*from).is_none());
             let settles = self.release_overdue(unit, key, &read.group);
             if read.woken && self.has_nothing(unit.now_ms, key, read, *from, claim) {
@@ -86,6 +90,7 @@ impl Machine {
         true
     }
 
+    /// Whether a read of new entries from `key` would find nothing for this consumer.
     fn has_nothing(
         &self,
         now_ms: u64,
@@ -102,16 +107,17 @@ impl Machine {
 }
 
 impl Group {
-    /// What a CLAIM of this age would take over: the rows in its order, without those that are gone or held back.
+    /// Returns the pending entries that a CLAIM with `min_idle_ms` would take, in that order. Leaves out those that
+    /// are no longer in the stream, and those that flow control holds back.
     pub(crate) fn claimable<'a>(
         &'a self,
         entries: &'a EntryStore,
         now_ms: u64,
         min_idle_ms: u64,
     ) -> impl Iterator<Item = (EntryId, Nack)> + 'a {
-        // Nothing was delivered that long ago if the clock does not reach back so far.
+        // This is `None` if `min_idle_ms` reaches back before time 0. No delivery is that old.
         let latest_ms = now_ms.checked_sub(min_idle_ms);
-        // A policy delivers the released rows itself.
+        // Under a policy, released entries are delivered as retries, so CLAIM leaves them alone.
         let rows = match self.policy {
             Some(_) => self.pending.oldest_owned_first(latest_ms),
             None => self.pending.oldest_first(latest_ms),
@@ -136,7 +142,7 @@ impl Group {
         self.deliverable_to(None, entries, now_ms, claim, enough)
     }
 
-    /// As [`Group::deliverable`], without the retries that prefer another consumer than this one.
+    /// Like [`Group::deliverable`], but leaves out the retries that should go to a consumer other than `consumer`.
     pub(crate) fn deliverable_to(
         &self,
         consumer: Option<u32>,
@@ -157,7 +163,8 @@ impl Group {
     }
 }
 
-/// The id after which history is wanted; `None`: new entries. The last possible id means the same as `>`.
+/// Returns the ID after which the consumer wants its pending entries, or `None` if it wants new entries. The highest
+/// possible ID means the same as `>`.
 fn history_after(from: GroupReadId) -> Option<EntryId> {
     match from {
         GroupReadId::New | GroupReadId::After(EntryId::MAX) => None,
@@ -165,8 +172,10 @@ fn history_after(from: GroupReadId) -> Option<EntryId> {
     }
 }
 
-/// `None`: no retry, nothing old enough to claim and nothing new. An empty list if no reply is wanted. `acked` gets
-/// the retries and queued entries that NOACK has acknowledged.
+/// Serves a read with `>`: claims idle entries, and then delivers due retries and new entries.
+///
+/// Returns `None` if there was nothing to deliver. The list is empty if no reply is wanted. With NOACK, the IDs of
+/// the delivered retries and queued entries are added to `acked`.
 fn deliver(
     entries: &EntryStore,
     group: &mut Group,
@@ -210,26 +219,26 @@ fn deliver(
     Some(delivery.list)
 }
 
-/// What goes to one consumer from one stream.
+/// The entries that one read delivers from one stream, and the progress of that read.
 struct Delivery<'a> {
     unit: &'a Unit,
     owner: u32,
-    /// Entries that may still be delivered.
+    /// How many more entries the read may deliver.
     left: u64,
     list: Entries,
-    /// Rows that the consumer did not own before.
+    /// The number of pending entries that the consumer has gained through this read.
     gained: u64,
     any: bool,
-    /// Counts as activity of the consumer.
+    /// Whether a delivery updates the consumer's active time.
     active: bool,
-    /// `Some` with NOACK.
+    /// With NOACK, collects the IDs that were acknowledged on delivery. Otherwise `None`.
     acked: Option<&'a mut Vec<EntryId>>,
-    /// The reply shows each entry's idle time and earlier deliveries.
+    /// Whether the reply includes each entry's idle time and earlier delivery count, as it does with CLAIM.
     with_delivery: bool,
 }
 
 impl Delivery<'_> {
-    /// Takes over pending entries, whoever they were delivered to. NOACK does not apply to them.
+    /// Claims idle pending entries from any consumer. They stay pending even with NOACK.
     fn claim(&mut self, entries: &EntryStore, group: &mut Group, min_idle_ms: u64, budget: &mut Budget) {
         let now_ms = self.unit.now_ms;
         let mut claimed: Vec<(EntryId, Nack)> = Vec::new();
@@ -255,7 +264,7 @@ impl Delivery<'_> {
             if self.unit.want_reply
                 && let Some(entry) = entries.entry(id).filter(|entry| self.unit.meter.add_entry(entry))
             {
-                // What was given back counts as delivered at the beginning of time, as in Redis.
+                // As in Redis, a released entry is reported as if it had been delivered at time 0.
                 let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
                 self.list.push_found_delivered(&entry, idle_ms, nack.deliveries);
             }
@@ -268,7 +277,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers the retries that are due, and parks those that their key holds back.
+    /// Delivers the retries that are due. A retry whose ordering key is paused or rate-limited is parked until the
+    /// key allows it.
     fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let now_ms = self.unit.now_ms;
         let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
@@ -290,12 +300,13 @@ impl Delivery<'_> {
         }
         gone.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
         due.sort_unstable();
-        // After SETID, such an entry would appear a second time among the new ones.
+        // XGROUP SETID may have moved the cursor back before a retry. Deliver no new entries then, or the reply could
+        // contain that entry twice.
         if due.last().is_some_and(|id| *id > group.last_delivered_id) {
             self.left = 0;
         }
         for entry in due.into_iter().filter_map(|id| entries.entry(id)) {
-            // An earlier one may have used up the key's rate.
+            // Check again, because an earlier retry in this loop may have used up the rate of the same ordering key.
             if group.may_redeliver(entry.id()) {
                 group.count_delivery(entry.id(), now_ms);
                 let before = self.take(group, entry.id());
@@ -307,7 +318,7 @@ impl Delivery<'_> {
         parked.into_iter().for_each(|id| group.park_retry(id, now_ms));
     }
 
-    /// Delivers what the keys offer. The keys take turns, but the reply is in ID order.
+    /// Delivers the entries that are queued by ordering key. The keys take turns, but the reply is sorted by ID.
     fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let mut taken = Vec::new();
         while self.left > 0
@@ -325,7 +336,7 @@ impl Delivery<'_> {
         taken.iter().for_each(|(entry, before)| self.show(entry, *before));
     }
 
-    /// Gives a retry or queued entry to the consumer. Returns the earlier deliveries of a retry.
+    /// Assigns a retry or a queued entry to the consumer. For a retry, returns its earlier delivery count.
     fn take(&mut self, group: &mut Group, id: EntryId) -> Option<u64> {
         let before = group.pending.get(id).map(|row| row.deliveries);
         group.count(|state| &mut state.redelivered, before.is_some().into());
@@ -345,6 +356,7 @@ impl Delivery<'_> {
         before
     }
 
+    /// Adds an entry to the reply, if one is wanted. `deliveries` is the earlier delivery count of a retry.
     fn show(&mut self, entry: &Found<'_>, deliveries: Option<u64>) {
         match (self.unit.want_reply, self.with_delivery) {
             (true, true) => {
@@ -356,6 +368,7 @@ impl Delivery<'_> {
         }
     }
 
+    /// Delivers the entries after the group's cursor, and advances the cursor.
     fn deliver_new(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         if entries.last_id <= group.last_delivered_id || self.left == 0 || budget.is_spent() {
             return;
@@ -383,8 +396,10 @@ impl Delivery<'_> {
     }
 }
 
-/// The consumer's own pending entries. Those still present count as delivered once more, except under a policy: there
-/// a consumer that keeps restarting must neither use up attempts nor postpone the timeout.
+/// Returns the consumer's own pending entries after the ID `after`.
+///
+/// Each one that is still in the stream counts as delivered again, unless the group has a policy. Otherwise a
+/// consumer that keeps restarting would use up the entry's attempts and postpone its timeout.
 fn show_history(
     entries: &EntryStore,
     group: &mut Group,

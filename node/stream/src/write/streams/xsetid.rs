@@ -1,4 +1,4 @@
-//! XSETID: set the last id, and the counters beside it.
+//! XSETID: sets a stream's last ID, and optionally its count of added entries and its highest deleted ID.
 
 use crate::command::{Key, Rule};
 use crate::machine::{EventClass, Machine, Unit};

@@ -31,8 +31,10 @@ impl Machine {
 }
 
 impl Stream {
-    /// The trim of XADD or XTRIM. Whole blocks are too coarse for a small `MAXLEN ~`, so one that would leave more than
-    /// twice its length becomes exact.
+    /// Performs the trim that an XADD or XTRIM asks for, and returns the number of entries removed.
+    ///
+    /// An approximate trim removes only whole blocks, which is too coarse for a small `MAXLEN ~`. If it would leave
+    /// more than twice the requested length, an exact trim follows.
     pub(super) fn trim_as_asked(
         &mut self,
         unit: &mut Unit,
@@ -45,7 +47,7 @@ impl Stream {
         let Trim { to: TrimTo::MaxLen(max), approximate: true, limit: None } = *trim else { return removed };
         let surplus = self.entries.len.saturating_sub(max);
         let is_coarse = surplus > max && removed + surplus <= trim.removals_max(settings);
-        // With ACKED, the surplus may be entries that have to stay.
+        // With ACKED, the remaining surplus may consist of entries that groups still need.
         if !is_coarse || refs == Refs::Acked || !rules.has(Rule::SmallApproximateTrimIsExact) {
             return removed;
         }

@@ -1,7 +1,7 @@
-//! Gives entries their keys.
+//! Admission: finds the ordering key of each entry, and puts the entry into that key's queue.
 //!
-//! Apply can read only the entry that it appends and the open block: any other block may be on disk. The leader reads
-//! those, and logs their keys.
+//! Apply can read only the entry that it appends and the open block, because any other block may be on disk. For
+//! entries in those blocks, the leader reads the ordering keys and proposes them in a log entry.
 
 use super::{Flow, Stage, Tag, UNKNOWN};
 use crate::command::Settings;
@@ -12,11 +12,12 @@ use core::ops::ControlFlow;
 use siphasher::sip128::SipHasher24;
 use weir_types::EntryId;
 
-/// The longest key that is stored whole.
+/// The maximum length of a stored ordering key. Longer ones are shortened.
 const KEY_BYTES_MAX: usize = 128;
 const UNKNOWN_QUEUED: Tag = Tag { key: UNKNOWN, stage: Stage::Queued };
 
-/// A value as a key. The end of a long one is replaced by a 128-bit hash, and the result stands for itself.
+/// Converts a field's value to an ordering key. The end of a long value is replaced by a 128-bit hash of the whole
+/// value. Shortening the result again does not change it.
 pub(crate) fn shortened(value: &[u8]) -> Cow<'_, [u8]> {
     if value.len() <= KEY_BYTES_MAX {
         return value.into();
@@ -25,7 +26,8 @@ pub(crate) fn shortened(value: &[u8]) -> Cow<'_, [u8]> {
     [&value[..KEY_BYTES_MAX - hash.len()], hash.as_bytes()].concat().into()
 }
 
-/// The key of an entry with these names and values. The first occurrence of `field` counts.
+/// Returns the ordering key of an entry, given its alternating field names and values. If `field` occurs more than
+/// once, its first value is used.
 pub(crate) fn key_of<'a>(field: &[u8], mut strings: impl Iterator<Item = &'a [u8]>) -> Option<Cow<'a, [u8]>> {
     let mut pairs = core::iter::from_fn(|| strings.next().zip(strings.next()));
     pairs.find(|(name, _)| *name == field).map(|(_, value)| shortened(value))
@@ -36,7 +38,8 @@ impl Flow {
         self.is_keyed() && self.unknown != [0; 5]
     }
 
-    /// Such an entry could belong to any key.
+    /// Whether the ordering key of any already delivered entry is unknown. That stops all deliveries, because the
+    /// entry could belong to any key.
     pub(super) fn has_started_without_key(&self) -> bool {
         self.unknown[Stage::InFlight as usize..] != [0; 4]
     }
@@ -63,8 +66,8 @@ impl Group {
         flow.has_unknown_keys() || entries.count_after(self.last_delivered_id, 1) > 0
     }
 
-    /// The next entries that need a key, ascending. There are at most `limit` of each stage. Started ones come
-    /// first and alone, since they stop all deliveries.
+    /// Returns the next entries whose ordering key is needed, in ascending order and at most `limit` per stage. If
+    /// any of them were already delivered, only those are returned, because they stop all deliveries.
     pub(crate) fn unadmitted(&self, entries: &EntryStore, limit: usize) -> Vec<EntryId> {
         let mut ids = Vec::new();
         let Some(flow) = self.flow.as_deref().filter(|flow| flow.is_keyed()) else { return ids };
@@ -86,7 +89,8 @@ impl Group {
         ids
     }
 
-    /// Takes the keys of ascending entries. It stops at a gap, so each key's entries are queued in ID order.
+    /// Admits entries with the given ordering keys, which must be in ascending ID order. Stops at the first entry
+    /// that `keys` lacks, so that each key's entries are queued in ID order.
     pub(crate) fn admit(&mut self, entries: &EntryStore, keys: &[(EntryId, Option<Bytes>)], now_ms: u64) {
         let Some(flow) = self.flow.as_deref_mut().filter(|flow| flow.is_keyed()) else { return };
         if flow.has_unknown_keys() {
@@ -103,10 +107,10 @@ impl Group {
         });
     }
 
-    /// Completes the admission if only the open block is left.
+    /// Admits the remaining entries if they are all in the open block, which apply can read.
     pub(crate) fn admit_open_block(&mut self, entries: &EntryStore, now_ms: u64) {
         let (Some(field), Some(open)) = (&self.key_field().cloned(), &entries.open) else { return };
-        // Once for the started entries, and once for the others.
+        // The first pass handles the entries that were already delivered, and the second the others.
         for _ in 0..2 {
             if self.unadmitted(entries, 1).first().is_none_or(|first| *first < open.first) {
                 return;
@@ -122,7 +126,8 @@ impl Group {
         }
     }
 
-    /// Moves the cursor to the next entry. After SETID that may be pending, and then it keeps its attempts.
+    /// Moves the cursor to the next entry, `id`, and queues it under the ordering key `name`. After XGROUP SETID the
+    /// entry may already be pending. It is then not queued again, and keeps its delivery count.
     fn enqueue(&mut self, entries: &EntryStore, id: EntryId, name: Option<&[u8]>, now_ms: u64) {
         let cursor = self.last_delivered_id;
         self.advance(entries, id);
@@ -160,7 +165,7 @@ impl Stream {
         self.delivery.is_some() && self.flow_groups().any(|(_, group)| group.needs_admission(&self.entries))
     }
 
-    /// Appends an entry, and admits it to the groups that have admitted all others.
+    /// Appends an entry, and admits it at once in each group that has already admitted all earlier entries.
     pub(crate) fn append(
         &mut self,
         id: EntryId,

@@ -1,4 +1,4 @@
-//! What flow control means for a group's deliveries, pending list and cursor.
+//! Applies flow control to a group's deliveries, pending list and cursor.
 
 use super::keys::id_of;
 use super::{Flow, Stage, Tag, UNKNOWN};
@@ -9,13 +9,15 @@ use alloc::{boxed::Box, vec::Vec};
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// The ready keys whose entries an estimate counts. Each further one counts as one entry.
+/// The maximum number of ready keys whose entries [`Group::startable`] counts. It assumes one entry for each further
+/// key.
 const KEYS_COUNTED_MAX: usize = 4;
-/// The old deliveries that a change of the limits forgets. Sweeps forget the rest.
+/// The maximum number of old deliveries that a change of the limits removes from the rate windows. Sweeps remove the
+/// rest.
 const FORGOTTEN_MAX: usize = 1024;
 
 impl Flow {
-    /// Follows a change of the pending list.
+    /// Updates an entry's stage after its pending row has changed. `row` is `None` if the row was removed.
     pub(crate) fn row_changed(&mut self, id: EntryId, row: Option<Nack>) {
         if !self.is_keyed() {
             return;
@@ -31,7 +33,7 @@ impl Flow {
         self.retag(id, from, Some(Tag { key: from.map_or(UNKNOWN, |tag| tag.key), stage }));
     }
 
-    /// Under ONDEAD PAUSE, lets an entry that is being dead-lettered hold its key.
+    /// Under ONDEAD PAUSE, makes an entry that is being dead-lettered keep blocking its ordering key.
     pub(crate) fn dead_letter(&mut self, id: EntryId) {
         let has_field = |tag: &Tag| self.keys.get(&tag.key).is_none_or(|key| key.name.is_some());
         if let Some(tag) = self.tag_of(id).filter(|tag| self.state.limits.pause_on_dead && has_field(tag)) {
@@ -39,7 +41,7 @@ impl Flow {
         }
     }
 
-    /// The entry that is next in line, if the group's own limits allow any.
+    /// The next entry to deliver. The caller checks the limits of the group as a whole.
     fn next(&self) -> Option<(EntryId, Tag)> {
         if !self.is_keyed() {
             return self.queued.first().and_then(|row| Some((id_of(row), Tag::decode(row[2])?)));
@@ -60,7 +62,7 @@ impl Group {
         self.flow.as_ref()?.queued.first().map(id_of)
     }
 
-    /// Whether the entry is queued, or holds a key.
+    /// Whether flow control tracks the entry, because it is queued or occupies its ordering key.
     pub(crate) fn tracks(&self, id: EntryId) -> bool {
         self.flow.as_ref().is_some_and(|flow| flow.tag_of(id).is_some())
     }
@@ -72,7 +74,8 @@ impl Group {
         tracked.chain(self.pending.iter_from(from).next().map(|(id, _)| id)).min()
     }
 
-    /// The `last-delivered-id` that clients see: all entries up to it were delivered.
+    /// The `last-delivered-id` that clients see. All entries up to it have been delivered, whereas the cursor may be
+    /// ahead of queued entries.
     pub(crate) fn position(&self, entries: &EntryStore) -> EntryId {
         let (Some(flow), Some(first)) = (&self.flow, self.first_queued()) else {
             return self.last_delivered_id;
@@ -90,7 +93,7 @@ impl Group {
         self.flow.as_deref().map_or(u64::MAX, Flow::allowance)
     }
 
-    /// Whether the entries after the cursor are delivered directly.
+    /// Whether new entries are delivered straight from the cursor, instead of from the queues of ordering keys.
     pub(crate) fn reads_at_cursor(&self) -> bool {
         self.key_field().is_none() && self.queued() == 0
     }
@@ -107,13 +110,13 @@ impl Group {
         flow.allowance() > 0 && flow.tag_of(id).is_none_or(allows)
     }
 
-    /// Whether XCLAIM and XAUTOCLAIM may deliver a pending entry. Without a policy, workers retry by claiming, and
-    /// cannot tell a refused claim from a deleted entry, so a pause does not apply.
+    /// Whether XCLAIM and XAUTOCLAIM may deliver a pending entry. Without a policy they always may, even during a
+    /// pause: workers then retry by claiming, and would mistake a refused claim for a deleted entry.
     pub(crate) fn may_claim(&self, id: EntryId) -> bool {
         self.policy.is_none() || self.may_redeliver(id)
     }
 
-    /// Counts a delivery towards the rates and its key's turn.
+    /// Counts a delivery towards RATE and KEYRATE, and records that the entry's ordering key has had its turn.
     pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64) {
         if let Some(flow) = self.flow.as_deref_mut() {
             flow.spend(flow.tag_of(id).map_or(UNKNOWN, |tag| tag.key), now_ms);
@@ -138,7 +141,7 @@ impl Group {
         Some(id)
     }
 
-    /// About how many entries [`Group::start_next`] would return. It is 0 exactly if there is none.
+    /// Estimates how many entries [`Group::start_next`] could return. The estimate is 0 only if there are none.
     pub(crate) fn startable(&self) -> u64 {
         let Some(flow) = self.flow.as_deref() else { return 0 };
         let Some([class, ..]) = flow.ready.first() else {
@@ -149,8 +152,9 @@ impl Group {
         (flow.ready.len() + more).min(self.room_for(if class == 0 { Stage::Parked } else { Stage::Queued }))
     }
 
-    /// XNACK FORCE of an entry that is not pending: returns whether it was queued again. `None` if it becomes a retry
-    /// instead, because it holds its key or there are no keys.
+    /// Handles XNACK FORCE for an entry that is not pending, and returns whether it was queued again. Returns `None`
+    /// if the caller should schedule a retry instead, because the entry still blocks its ordering key or the group
+    /// has no KEYFIELD.
     pub(crate) fn requeue_finished(&mut self, id: EntryId) -> Option<bool> {
         let flow = self.flow.as_deref_mut()?;
         if let Some(tag) = flow.tag_of(id) {
@@ -161,12 +165,13 @@ impl Group {
         Some(was_delivered)
     }
 
-    /// Whether a consumer is working on an entry with a key. Claims then keep its row, even if the entry is gone.
+    /// Whether the group has ordering keys and a consumer owns this row. Claims then keep the row even if its entry
+    /// was deleted, so that the key stays blocked until the consumer is done.
     pub(crate) fn holds_key(&self, row: Nack) -> bool {
         self.key_field().is_some() && !row.is_released()
     }
 
-    /// Forgets the queued entries up to `last`, and those among `others`.
+    /// Removes the queued entries up to `last`, and those in `others`.
     pub(crate) fn drop_queued(&mut self, last: EntryId, others: impl Iterator<Item = EntryId>) {
         let Some(flow) = self.flow.as_deref_mut() else { return };
         flow.drop_queued(last);
@@ -186,7 +191,8 @@ impl Group {
         self.flow.take_if(|flow| flow.is_unused());
     }
 
-    /// Returns the dead-lettered entries that no longer hold a key.
+    /// Replaces the group's limits. A change of KEYFIELD discards all known ordering keys. Returns the dead-lettered
+    /// entries that thereby no longer block a key.
     pub(crate) fn set_limits(&mut self, limits: Limits, epoch: u64, now_ms: u64) -> Vec<EntryId> {
         let mut freed = Vec::new();
         if limits.key_field.as_ref() != self.key_field() {
@@ -205,7 +211,8 @@ impl Group {
         freed
     }
 
-    /// Pauses the group or one key. `until_ms` 0 resumes it, and returns the dead-lettered entries that held the key.
+    /// Pauses the group, or only the ordering key `name`. An `until_ms` of 0 resumes it instead, and the result then
+    /// lists the dead-lettered entries that were blocking the key.
     pub(crate) fn set_pause(&mut self, name: Option<&[u8]>, until_ms: u64, now_ms: u64) -> Vec<EntryId> {
         let (flow, mut freed) = (self.flow.get_or_insert_default(), Vec::new());
         if name.is_none() {

@@ -1,4 +1,4 @@
-//! Tracks the unfinished entries of each key, and orders the keys that can start one.
+//! Tracks the unfinished entries of each ordering key, and decides which key delivers next.
 
 use super::{Flow, STAGES, Stage, Tag, UNKNOWN};
 use crate::containers::{Tuple, TupleSet};
@@ -6,23 +6,26 @@ use alloc::{sync::Arc, vec::Vec};
 use siphasher::sip::SipHasher13;
 use weir_types::EntryId;
 
-/// Turns per millisecond.
+/// The resolution of *turns*. A turn is a logical timestamp that orders deliveries, even within one millisecond.
 pub(super) const TURNS_PER_MS: u64 = 1024;
 /// A new key counts as last served this long ago. If it always went first, new keys could starve those with a backlog.
 const NEW_KEY_CREDIT_MS: u64 = 10_000;
 
-/// A key exists while it has entries, a pause, or deliveries within the window of KEYRATE.
+/// The state of one ordering key. It exists while the key has entries, a pause, or deliveries within the window of
+/// KEYRATE.
 #[derive(Clone, Default)]
 pub(crate) struct KeyState {
-    /// `None` stands for the entries without the field. They take turns as one key, but have no limits.
+    /// `None` stands for all entries that lack the KEYFIELD. They take turns as one key, but PERKEY and KEYRATE do
+    /// not limit them.
     pub(super) name: Option<Arc<[u8]>>,
+    /// The turn of the key's last delivery.
     pub(super) served: u64,
     pub(super) paused_until_ms: u64,
-    /// Its entries, by stage.
+    /// The number of the key's entries in each stage.
     pub(super) counts: [u32; STAGES.len()],
-    /// Its deliveries within the window of KEYRATE.
+    /// The number of the key's deliveries within the window of KEYRATE.
     pub(super) used: u32,
-    /// The stage of the entry that it can start.
+    /// The stage of the entry that the key can deliver next, or `None` if it can deliver nothing now.
     pub(super) next: Option<Stage>,
     pub(super) is_throttled: bool,
 }
@@ -48,7 +51,8 @@ impl KeyState {
         self.counts == [0; STAGES.len()] && self.used == 0 && self.paused_until_ms == 0
     }
 
-    /// Retries first, then the fewest in flight, then the one served longest ago.
+    /// The key's position among the ready keys, or `None` if it is not ready. Keys with a retry come first, then
+    /// those with the fewest entries in flight, and among equals the one served longest ago.
     fn rank(&self, number: u64) -> Option<Tuple> {
         let class = if self.next? == Stage::Parked { 0 } else { 1 + self.count(Stage::InFlight) };
         Some([class, self.served, number])
@@ -130,7 +134,7 @@ impl Flow {
         key.is_unused()
     }
 
-    /// After PERKEY or KEYRATE has changed.
+    /// Recomputes the derived state of all keys, after PERKEY or KEYRATE has changed.
     pub(super) fn reindex_keys(&mut self) {
         for number in Vec::from_iter(self.keys.iter().map(|(number, _)| *number)) {
             self.reindex_key(number, &|_| {});
@@ -192,7 +196,8 @@ impl Flow {
         }
     }
 
-    /// The same without keys: only the queued entries are left, with an unknown key.
+    /// Returns a copy without ordering keys. It keeps the queued entries, whose keys become unknown, and the group's
+    /// own rate and pause.
     pub(super) fn without_keys(&self) -> Flow {
         let ids = || self.queued.iter_from([0; 3]);
         Flow {
@@ -221,7 +226,7 @@ fn first_with(by_tag: &TupleSet, tag: Tag) -> Option<EntryId> {
     (found == tag.encode()).then(|| EntryId::new(ms, seq))
 }
 
-/// Decides what one key may start.
+/// Decides which entries one ordering key may deliver.
 pub(super) struct Gate<'a> {
     number: u64,
     pub(super) key: &'a KeyState,
@@ -238,12 +243,13 @@ impl Gate<'_> {
         (self.key.count(stage) > 0).then(|| first_with(self.by_tag, Tag { key: self.number, stage }))?
     }
 
-    /// How many queued entries PERKEY allows to start.
+    /// The number of queued entries that PERKEY allows to be delivered now.
     pub(super) fn room(&self) -> u64 {
         self.limit().saturating_sub(self.key.pending()).min(self.key.count(Stage::Queued))
     }
 
-    /// A key has more pending entries than PERKEY only if they predate the setting. Those are retried in ID order.
+    /// Whether the key may redeliver the entry `id` now. A key can have more pending entries than PERKEY allows if
+    /// they predate that setting, and those are retried in ID order.
     pub(super) fn may_retry(&self, id: EntryId) -> bool {
         let is_first = |stage| self.first(stage).is_none_or(|first| first >= id);
         self.key.is_open()

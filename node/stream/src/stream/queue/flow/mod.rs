@@ -1,8 +1,11 @@
 //! Flow control of a group: order per key, fairness, rates and pauses. Format level 7; see ADR 0044.
 //!
-//! With KEYFIELD, the group's cursor moves when an entry is *admitted* to the queue of its key, and a pending row begins
-//! only at delivery. `keys` tracks the entries and picks the next one, `admission` gives them their keys, `rates` has
-//! all that depends on time, `group` connects them to the pending list, and `records` stores them.
+//! In this module, a *key* is an ordering key: the value of an entry's KEYFIELD. With KEYFIELD, the group's cursor
+//! moves when an entry is *admitted* to the queue of its key, and the entry becomes pending only when it is
+//! delivered.
+//!
+//! `keys` tracks the entries and picks the next one, and `admission` finds their keys. `rates` handles everything
+//! that depends on time, `group` connects flow control to the pending list, and `records` serializes it.
 
 mod admission;
 mod group;
@@ -22,17 +25,18 @@ use crate::containers::{CowMap, TupleSet};
 /// The key number of an entry whose fields have not been read. It has no [`KeyState`].
 const UNKNOWN: u64 = 0;
 
-/// Where an unfinished entry is. The numbers are permanent.
+/// The stage of an unfinished entry. The numbers are stored, and must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Not delivered yet.
     Queued = 0,
     InFlight = 1,
-    /// In back-off, or exhausted.
+    /// Released: waiting for its retry, or out of attempts.
     Released = 2,
     /// Its retry is due, but waits for its key.
     Parked = 3,
-    /// Dead-lettered under ONDEAD PAUSE. It has no pending row, and holds its key until it is replayed or resumed.
+    /// Dead-lettered under ONDEAD PAUSE. The entry is no longer pending, but blocks its key until it is replayed or
+    /// the key is resumed.
     Dead = 4,
 }
 
@@ -55,36 +59,36 @@ impl Tag {
     }
 }
 
-/// A group has one while it has limits, a pause or queued entries.
+/// The flow control state of a group. It exists while the group has limits, a pause or queued entries.
 #[derive(Clone, Default)]
 pub(crate) struct Flow {
     pub(crate) state: FlowState,
     keys: CowMap<u64, KeyState>,
-    /// (ID, tag) of the queued entries. They stay when keys are turned off, with an unknown key.
+    /// The ID and tag of each queued entry. If KEYFIELD is removed, these entries stay queued, with an unknown key.
     queued: TupleSet,
-    /// (ID, tag) of the entries in all other stages. Empty without KEYFIELD.
+    /// The ID and tag of each entry in any other stage. Empty without KEYFIELD.
     started: TupleSet,
-    /// (time, 0, deliveries) within the window of RATE.
+    /// The deliveries within the window of RATE, as (time, 0, count).
     group_usage: TupleSet,
-    /// (time, key, deliveries) within the window of KEYRATE.
+    /// The deliveries within the window of KEYRATE, as (time, key, count).
     key_usage: TupleSet,
 
     // The remaining fields are derived, and not stored.
-    /// (tag, ID) of all entries.
+    /// All tracked entries, as (tag, ID).
     by_tag: TupleSet,
-    /// (hash of the name, key, 0)
+    /// Finds a key by its name, as (hash of the name, key, 0).
     by_name: TupleSet,
-    /// The keys that can start an entry, by [`KeyState::rank`].
+    /// The keys that can deliver an entry now, ordered by [`KeyState::rank`].
     ready: TupleSet,
-    /// (end of the pause, key, 0)
+    /// The keys that XGROUP PAUSE has paused, as (end of the pause, key, 0).
     pauses: TupleSet,
-    /// The sum of `group_usage`.
+    /// The total number of deliveries in `group_usage`.
     used: u64,
-    /// The entries with an unknown key, by stage.
+    /// The number of entries with an unknown key, per stage.
     unknown: [u64; STAGES.len()],
-    /// The keys that have used up KEYRATE.
+    /// The number of keys that have used up their KEYRATE.
     throttled: u64,
-    /// The keys that a command or a dead letter has paused.
+    /// The number of keys that a command or a dead letter has paused.
     paused: u64,
     name_bytes: u64,
 }
@@ -107,7 +111,7 @@ impl Flow {
         size_of::<Flow>() as u64 + self.by_tag.len() * ENTRY + keys + usage * USAGE
     }
 
-    /// The parts that can be large.
+    /// Returns the parts that can be large, so that they can be freed incrementally.
     pub(crate) fn into_parts(self) -> (CowMap<u64, KeyState>, [TupleSet; 6]) {
         (self.keys, [self.queued, self.started, self.key_usage, self.by_tag, self.by_name, self.ready])
     }

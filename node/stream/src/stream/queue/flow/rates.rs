@@ -1,13 +1,15 @@
 //! The sliding windows of RATE and KEYRATE, and the end of pauses.
 //!
-//! Nothing here changes with time alone: a read, a claim or the leader's sweep calls [`Flow::advance`].
+//! This state does not change as time passes. It catches up when a read, a claim or the leader's sweep calls
+//! [`Flow::advance`].
 
 use super::Flow;
 use super::keys::TURNS_PER_MS;
 use crate::command::Rate;
 use crate::containers::TupleSet;
 
-/// While no rate is used up, old deliveries are forgotten this late, so that many go in one sweep.
+/// While no rate is used up, old deliveries are removed from the windows this much later, so that one sweep removes
+/// many.
 const FORGET_AFTER_MS: u64 = 250;
 
 fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
@@ -50,7 +52,8 @@ impl Flow {
         });
     }
 
-    /// When the oldest delivery has certainly left its window, since its time was rounded down.
+    /// The time at which the oldest delivery has certainly left its window. One millisecond is added, because the
+    /// delivery's time was rounded down.
     fn expiry_ms(&self, usage: &TupleSet, rate: Rate) -> Option<u64> {
         let at_ms = usage.first()?[0].saturating_add(self.state.stepped_ms);
         Some(if rate.count == 0 { 0 } else { at_ms.saturating_add(rate.window_ms).saturating_add(1) })
@@ -67,7 +70,7 @@ impl Flow {
         times.into_iter().flatten().min().filter(|ms| *ms < u64::MAX)
     }
 
-    /// When the leader has to call [`Flow::advance`].
+    /// The time at which the leader's sweep must next call [`Flow::advance`].
     pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
         self.next_change_ms(FORGET_AFTER_MS)
     }
@@ -77,7 +80,8 @@ impl Flow {
         self.next_change_ms(0).is_some_and(|at_ms| at_ms <= now_ms)
     }
 
-    /// Ends the pauses and forgets the deliveries whose time is over, up to `limit` of each kind.
+    /// Ends the pauses that have expired, and removes the deliveries that have left their windows, up to `limit` of
+    /// each kind.
     pub(super) fn advance(&mut self, now_ms: u64, limit: usize) {
         if self.state.paused_until_ms <= now_ms {
             self.state.paused_until_ms = 0;
@@ -109,8 +113,10 @@ impl Flow {
         self.group_usage.len() + self.key_usage.len() > 0
     }
 
-    /// Keeps a forward step of the clock out of the windows. The log can repeat it, also after a delivery at the new
-    /// time, and each node reports it with slightly different times.
+    /// Shifts the rate windows over a forward step of the clock, so that the step does not count as elapsed time.
+    ///
+    /// The log can contain the same step again, even after a delivery at the new time, and each node reports slightly
+    /// different times for it. A step is therefore ignored if this state has already seen a time past its midpoint.
     pub(crate) fn skip_time(&mut self, from_ms: u64, to_ms: u64) {
         if self.state.stepped_to_ms.max(self.state.turn / TURNS_PER_MS) < from_ms.midpoint(to_ms) {
             self.state.stepped_ms = self.state.stepped_ms.saturating_add(to_ms.saturating_sub(from_ms));

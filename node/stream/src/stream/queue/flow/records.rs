@@ -1,4 +1,4 @@
-//! Turns flow control into [`FlowRecord`]s, for snapshots and fragments, and back.
+//! Converts flow control state to and from [`FlowRecord`]s, for snapshots and fragments.
 
 use super::keys::id_of;
 use super::{Flow, KeyState, Tag, UNKNOWN};
@@ -16,7 +16,7 @@ const ELEMENTS_MAX: usize = 256;
 /// Key numbers must fit a [`Tag`].
 const KEY_END: u64 = 1 << 60;
 
-/// The next record of a snapshot.
+/// The position of the next flow control record in a snapshot.
 #[derive(Clone, Copy)]
 pub(crate) enum FlowPosition {
     State,
@@ -72,7 +72,7 @@ impl Group {
         FlowRecord::State { state, cursor: self.last_delivered_id, entries_read: self.entries_read }
     }
 
-    /// A record of a snapshot, and the position of the next. `None` after the last.
+    /// Returns the snapshot record at `at` and the position of the next one, or `None` after the last record.
     pub(crate) fn flow_record(&self, at: FlowPosition) -> Option<(FlowRecord, FlowPosition)> {
         let flow = self.flow.as_deref()?;
         let start_of = |table| FlowPosition::Rows { table, from: [0; 3] };
@@ -143,7 +143,8 @@ impl Flow {
         }
     }
 
-    /// A group that was created again reuses the numbers, so the name may change.
+    /// Adds or updates a key. A key's name may change, because a group that was destroyed and created again reuses
+    /// the numbers.
     fn restore_key(&mut self, record: &KeyRecord) -> Option<()> {
         let number = Some(record.number).filter(|number| (1..KEY_END).contains(number))?;
         let known = self.remove_key(number).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Counters of a group's flow control, and why each key waits.
+//! Statistics of a group's flow control, and the reason why each ordering key is waiting.
 
 use super::{Flow, STAGES, Stage};
 use crate::containers::TupleSet;
@@ -18,7 +18,7 @@ pub struct FlowStats {
     pub queued: u64,
     /// Keys in memory.
     pub keys: u64,
-    /// Keys that can start an entry.
+    /// Keys that can deliver an entry now.
     pub ready_keys: u64,
     /// Keys that a command or a dead letter has paused.
     pub paused_keys: u64,
@@ -31,7 +31,7 @@ pub(crate) struct KeyReport<'a> {
     pub(crate) name: Option<&'a [u8]>,
     pub(crate) backlog: u64,
     pub(crate) pending: u64,
-    /// Its oldest unfinished entry, and the pending row of that.
+    /// The key's oldest unfinished entry. `row` is its pending row, if it has one.
     pub(crate) oldest: Option<EntryId>,
     pub(crate) row: Option<Nack>,
     pub(crate) reason: &'static str,
@@ -64,7 +64,8 @@ impl Flow {
 }
 
 impl Group {
-    /// The `count` keys with the oldest unfinished entries, then paused keys without entries. Visits all keys.
+    /// Reports up to `count` keys: first those with the oldest unfinished entries, then paused keys without entries.
+    /// It visits all keys.
     pub(crate) fn longest_waiting(&self, count: usize, now_ms: u64) -> Vec<KeyReport<'_>> {
         let (Some(flow), mut order) = (self.flow.as_deref(), TupleSet::default()) else { return Vec::new() };
         for (number, key) in flow.keys.iter() {
