@@ -17,7 +17,8 @@ pub fn amplifies(command: &Command) -> bool {
     cost.growth > Growth::Value(cost.weight.max(PIPELINED_BYTES_MAX) as u64)
 }
 
-/// Whether a command adds data (refused on a full disk); acks, deletes, trims and reads of a group go on.
+/// Whether a command adds data, and so is rejected on a full disk. Acknowledgements, deletions, trims and group reads
+/// are still accepted.
 pub fn command_grows(command: &Command) -> bool {
     command.cost().grows()
 }
@@ -28,7 +29,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn a_full_disk_refuses_what_adds_data_and_nothing_else() {
+    fn a_full_disk_rejects_only_the_commands_that_add_data() {
         let key = Bytes::from_static(b"k");
         let value = Bytes::new();
         let restore = Command::Restore { key: key.clone(), value, ends: None, replace: false };

@@ -1,9 +1,10 @@
-//! What Redis 8.10 says about its commands: access categories, what each does to its keys, and what cluster clients may
-//! assume of it. Recorded from a server, by name, subcommands as `container|sub`, so that rules about commands which Weir
-//! lacks are understood too.
+//! Metadata about the commands of Redis 8.10: their ACL categories, key flags and tips for cluster clients.
 //!
-//! Each line of the file: name, categories, for each key specification its flags, the first version, the family, tips, and
-//! the flags of the command.
+//! It was recorded from a server, and names subcommands as `container|sub`. It includes the commands that Weir lacks,
+//! so that ACL rules may name those too.
+//!
+//! Each line of the file has a command's name, categories, flags per key specification, first version, group, tips
+//! and flags.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -64,7 +65,7 @@ pub struct Fact {
     pub since: &'static str,
     /// Its family, as COMMAND DOCS names it.
     pub group: &'static str,
-    /// Which nodes to ask, and how to put their answers together.
+    /// The command tips: which nodes a cluster client should send it to, and how to combine their replies.
     pub tips: Vec<&'static str>,
     /// As COMMAND INFO shows them.
     pub flags: Vec<&'static str>,
@@ -96,7 +97,7 @@ static FACTS: LazyLock<BTreeMap<&'static str, Fact>> = LazyLock::new(|| {
     RECORDED.lines().map(line).collect()
 });
 
-/// What Redis says about the command; `None` if it has none of that name.
+/// Looks up a command. Returns `None` if Redis has no command of that name.
 pub fn of(name: &str) -> Option<&'static Fact> {
     FACTS.get(name)
 }
@@ -129,7 +130,7 @@ pub fn of_category(category: &str) -> Vec<&'static str> {
     names
 }
 
-/// The newest Redis whose stream commands all pass here.
+/// The newest Redis version whose stream commands Weir fully supports.
 pub const REDIS_VERSION: &str = "8.10.0";
 
 #[cfg(test)]

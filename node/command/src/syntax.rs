@@ -1,4 +1,4 @@
-//! The table's argument notation, read into the tree that `COMMAND DOCS` answers.
+//! Parses the argument notation of the command table into the tree that `COMMAND DOCS` returns.
 //!
 //! `[x]` may be left out, `a|b` and `x | y` are alternatives (of words, and of sequences), `x [x ...]` repeats, `(x)`
 //! groups, capitals and signs stand for themselves. A literal word belongs to the argument after it.
@@ -16,11 +16,11 @@ pub struct Argument {
     pub optional: bool,
     /// May be repeated.
     pub multiple: bool,
-    /// What it is.
+    /// The type of the argument.
     pub kind: Kind,
 }
 
-/// What an argument is.
+/// The type of an argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Kind {
     /// A literal word alone.
@@ -45,7 +45,7 @@ pub fn arguments(syntax: &str) -> Vec<Argument> {
     }
 }
 
-/// Up to a closing bracket: a block, or a choice if ` | ` was met.
+/// Parses up to a closing bracket. The result is a block, or a choice if the words include ` | `.
 fn sequence(words: &[&str], at: &mut usize) -> Argument {
     let mut choices = Vec::new();
     let mut items: Vec<Argument> = Vec::new();
@@ -84,7 +84,7 @@ fn sequence_of_one(words: &[&str], at: &mut usize) -> Argument {
     }
 }
 
-/// One argument as it is, several as a block.
+/// Returns a single argument unchanged, and wraps several in a block.
 fn single(mut items: Vec<Argument>) -> Argument {
     match items.len() {
         1 => items.remove(0),
@@ -96,7 +96,7 @@ fn single(mut items: Vec<Argument>) -> Argument {
     }
 }
 
-/// `[ x y ... ]`: how many arguments repeat; moves behind it.
+/// Parses `[ x y ... ]`, and moves `at` past it. Returns the number of arguments that repeat.
 fn repeat(words: &[&str], at: &mut usize) -> Option<usize> {
     let close = words[*at..].iter().position(|word| matches!(*word, "]" | "["))?;
     (close >= 2 && words[*at + close] == "]" && words[*at + close - 1] == "...").then(|| {
@@ -146,7 +146,7 @@ fn argument(word: &str) -> Argument {
 }
 
 impl Argument {
-    /// As `COMMAND DOCS` answers it.
+    /// Describes the argument in the format of `COMMAND DOCS`.
     pub fn reply(&self) -> Reply {
         let bulk = |text: &str| Reply::Bulk(bytes::Bytes::copy_from_slice(text.as_bytes()));
         let (kind, inner) = match &self.kind {

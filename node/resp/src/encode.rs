@@ -1,4 +1,4 @@
-//! Writing both protocol versions into a byte vector.
+//! Encodes RESP2 and RESP3 into a byte vector.
 
 use crate::number::{double_text, push_i64};
 
@@ -13,7 +13,7 @@ pub enum Proto {
 }
 
 impl Proto {
-    /// 2 or 3.
+    /// The version number, 2 or 3.
     pub fn number(self) -> i64 {
         match self {
             Proto::Resp2 => 2,
@@ -25,24 +25,24 @@ impl Proto {
 /// Appends replies to `out`. Aggregates announce their length first; the caller then writes that many elements.
 #[derive(Debug)]
 pub struct Encoder<'a> {
-    /// Version to write.
+    /// The protocol version to write.
     pub proto: Proto,
-    /// Where to.
+    /// The buffer to append to.
     pub out: &'a mut Vec<u8>,
 }
 
 impl<'a> Encoder<'a> {
-    /// Writes version `proto` to the end of `out`.
+    /// Creates an encoder that appends to `out` in the protocol version `proto`.
     pub fn new(proto: Proto, out: &'a mut Vec<u8>) -> Self {
         Encoder { proto, out }
     }
 
-    /// Simple string. Must not contain line ends.
+    /// Writes a simple string. `text` must not contain CR or LF.
     pub fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
-    /// Error with its prefix (`ERR ...`). Line ends become spaces.
+    /// Writes an error. `text` includes its prefix, such as `ERR`. CR and LF are replaced by spaces.
     pub fn error(&mut self, text: &str) {
         self.out.push(b'-');
         let from = self.out.len();
@@ -76,7 +76,7 @@ impl<'a> Encoder<'a> {
         self.end();
     }
 
-    /// `ms-seq` as bulk string, without going through text first.
+    /// Writes the entry ID `ms-seq` as a bulk string, without allocating a `String`.
     pub fn id(&mut self, ms: u64, seq: u64) {
         let (mut ms_text, mut seq_text) = (itoa::Buffer::new(), itoa::Buffer::new());
         let (ms, seq) = (ms_text.format(ms).as_bytes(), seq_text.format(seq).as_bytes());
@@ -87,7 +87,7 @@ impl<'a> Encoder<'a> {
         self.end();
     }
 
-    /// Null in the place of a bulk string.
+    /// Writes a null bulk string, or RESP3's null.
     pub fn nil_bulk(&mut self) {
         self.out.extend_from_slice(match self.proto {
             Proto::Resp2 => b"$-1\r\n",
@@ -95,7 +95,7 @@ impl<'a> Encoder<'a> {
         });
     }
 
-    /// Null in the place of an array.
+    /// Writes a null array, or RESP3's null.
     pub fn nil_array(&mut self) {
         self.out.extend_from_slice(match self.proto {
             Proto::Resp2 => b"*-1\r\n",
@@ -103,12 +103,12 @@ impl<'a> Encoder<'a> {
         });
     }
 
-    /// Head of an array of `len` elements.
+    /// Writes the header of an array of `len` elements.
     pub fn array(&mut self, len: usize) {
         self.head(b'*', len);
     }
 
-    /// Head of a set of `len` elements; an array in RESP2.
+    /// Writes the header of a set of `len` elements, or of an array in RESP2.
     pub fn set(&mut self, len: usize) {
         match self.proto {
             Proto::Resp2 => self.head(b'*', len),
@@ -116,7 +116,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Head of a push of `len` elements; an array in RESP2.
+    /// Writes the header of a push of `len` elements, or of an array in RESP2.
     pub fn push(&mut self, len: usize) {
         match self.proto {
             Proto::Resp2 => self.head(b'*', len),
@@ -124,12 +124,12 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A double; its text as a bulk string in RESP2.
+    /// Writes a double, or its text as a bulk string in RESP2.
     pub fn double(&mut self, number: f64) {
         self.number(&double_text(number));
     }
 
-    /// A double of which the text is made up.
+    /// Writes a double that the caller has already formatted as text.
     pub fn number(&mut self, text: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(text.as_bytes()),
@@ -142,7 +142,7 @@ impl<'a> Encoder<'a> {
         self.bulk(double_text(number).as_bytes());
     }
 
-    /// Truth; 1 or 0 in RESP2.
+    /// Writes a boolean, or the integer 1 or 0 in RESP2.
     pub fn bool(&mut self, yes: bool) {
         match self.proto {
             Proto::Resp2 => self.int(yes.into()),
@@ -150,7 +150,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A number of any length, without line ends; a bulk string in RESP2.
+    /// Writes a big number, or a bulk string in RESP2. `digits` must not contain CR or LF.
     pub fn big_number(&mut self, digits: &[u8]) {
         match self.proto {
             Proto::Resp2 => self.bulk(digits),
@@ -158,7 +158,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// A text with the three letters of its format; the text as bulk string in RESP2.
+    /// Writes a verbatim string with a three-letter format, or only the text as a bulk string in RESP2.
     pub fn verbatim(&mut self, format: &[u8], text: &[u8]) {
         if self.proto == Proto::Resp2 {
             return self.bulk(text);
@@ -172,7 +172,7 @@ impl<'a> Encoder<'a> {
         self.end();
     }
 
-    /// Head of a map of `len` pairs; a flat array of twice that in RESP2.
+    /// Writes the header of a map of `len` pairs, or of an array of twice as many elements in RESP2.
     pub fn map(&mut self, len: usize) {
         match self.proto {
             Proto::Resp2 => self.head(b'*', len * 2),
@@ -181,7 +181,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn head(&mut self, kind: u8, len: usize) {
-        // Most are short.
+        // Most lengths have one digit, which needs no general formatting.
         if let digit @ 0..10 = len {
             return self.out.extend_from_slice(&[kind, b'0' + digit as u8, b'\r', b'\n']);
         }

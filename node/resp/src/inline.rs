@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_quotes() {
+    fn a_line_is_split_into_words_and_quoted_strings() {
         let words =
             |line: &str| split(line.as_bytes()).map(|w| w.iter().map(|b| b.to_vec()).collect::<Vec<_>>());
         assert_eq!(words("PING"), Some(vec![b"PING".to_vec()]));

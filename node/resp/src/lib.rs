@@ -1,12 +1,12 @@
 //! The Redis protocol, versions 2 and 3, without sockets.
 //!
 //! - [`Decoder`] reads what clients send a server: arrays of bulk strings and inline lines.
-//! - [`Value`] and [`decode_value`] read what servers answer (used by clients, tests and the simulator).
+//! - [`Value`] and [`decode_value`] read the replies of a server (used by clients, tests and the simulator).
 //! - [`Encoder`] writes both protocol versions.
 //! - [`Connection`] sends commands and reads replies on a stream that the caller provides.
 //!
-//! Every length that arrives from outside has a bound with a name (see [`Limits`]); bytes are kept, never copied,
-//! and no input makes these functions panic.
+//! Every length in the input is checked against a named limit (see [`Limits`]). Decoded strings share the input
+//! buffer instead of being copied, and no input makes these functions panic.
 
 #![forbid(unsafe_code)]
 

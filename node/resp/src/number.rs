@@ -1,6 +1,6 @@
 //! Decimal numbers as the protocol writes them.
 
-/// Parses a signed decimal integer in its only canonical form: no sign but `-`, no leading zero, no space, in range.
+/// Parses a decimal `i64` in canonical form. A `+` sign, leading zeros and spaces are rejected.
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -35,9 +35,9 @@ pub(crate) fn push_i64(out: &mut Vec<u8>, n: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
 }
 
-/// A double in as few digits as read back the same, in the form that Redis gives it.
+/// Formats a double as Redis does, with the fewest digits that parse back to the same value.
 pub(crate) fn double_text(number: f64) -> String {
-    /// Whole numbers up to here are written in full.
+    /// Integers up to this value are written without an exponent.
     const WHOLE_MAX: f64 = (1u64 << 62) as f64;
     if !number.is_finite() || (number == 0.0 && number.is_sign_negative()) {
         return number.to_string().to_ascii_lowercase();
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_have_the_form_of_redis() {
+    fn doubles_are_formatted_as_in_redis() {
         for (number, text) in [
             (0.0, "0"),
             (-0.0, "-0"),

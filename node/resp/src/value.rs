@@ -1,9 +1,9 @@
-//! What servers answer, read back: for clients, tests and the simulator.
+//! Decodes the replies of a server, for clients, tests and the simulator.
 
 use crate::{Decoder, Encoder, Limits, Proto, number::parse_i64};
 use bytes::{Bytes, BytesMut};
 
-/// Deepest nesting of a reply that is read. Redis itself stays below ten.
+/// The maximum nesting depth of a reply. Redis' own replies stay below ten levels.
 pub const DEPTH_MAX: usize = 32;
 
 /// One reply of either protocol version.
@@ -37,7 +37,7 @@ pub enum Value {
     Map(Vec<(Value, Value)>),
     /// RESP3's `~`
     Set(Vec<Value>),
-    /// RESP3's `>`: not an answer to a command.
+    /// RESP3's `>`: an out-of-band message, not the reply to a command.
     Push(Vec<Value>),
 }
 
@@ -73,7 +73,7 @@ impl Value {
         }
     }
 
-    /// Appends the value as it would be answered.
+    /// Appends the value's encoding, as a server would send it.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let simple = |kind: u8, text: &[u8], out: &mut Vec<u8>| {
             out.push(kind);
@@ -120,13 +120,13 @@ fn simple_tail(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The bytes are not a reply.
+/// The input is not a valid reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// Not a type byte.
+    /// A value starts with this unknown type byte.
     #[error("unknown type byte {0:#04x}")]
     Type(u8),
-    /// A length or number that is none, or over the bound.
+    /// A length or number is malformed, or exceeds its limit.
     #[error("bad length or number")]
     Number,
     /// Nested deeper than [`DEPTH_MAX`].
@@ -134,26 +134,27 @@ pub enum ValueError {
     Depth,
 }
 
-/// Takes the next whole reply off the front of `buf`; `None` means that more bytes are needed. Attributes are skipped.
+/// Removes the next complete reply from the front of `buf`, and returns it without any RESP3 attributes. `None` means
+/// that more bytes are needed.
 ///
 /// # Errors
-/// [`ValueError`]: the stream is broken from here on.
+/// The input is not valid RESP. The caller must close the connection.
 pub fn decode_value(buf: &mut BytesMut) -> Result<Option<Value>, ValueError> {
     let Some(end) = value_end(buf)? else { return Ok(None) };
     let frame = buf.split_to(end).freeze();
     build(&frame, &mut 0).map(Some)
 }
 
-/// Length of the first reply in `buf`, its attributes included; `None` means that more bytes are needed. For readers that only
-/// need to know that a reply has come: building a [`Value`] costs several times as much.
+/// Returns the length of the first reply in `buf`, including its attributes, or `None` if more bytes are needed. This
+/// is several times cheaper than building a [`Value`], for callers that only count replies.
 ///
 /// # Errors
-/// [`ValueError`]: the stream is broken from here on.
+/// The input is not valid RESP. The caller must close the connection.
 pub fn value_end(buf: &[u8]) -> Result<Option<usize>, ValueError> {
     skip(buf, 0, 0)
 }
 
-/// A line of `buf` from `at` without its ending, and where the next begins.
+/// Returns the line that starts at `at`, without its ending, and the offset of the next line.
 fn line(buf: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let rest = buf.get(at..)?;
     let end = rest.iter().position(|&b| b == b'\n')?;
@@ -161,7 +162,7 @@ fn line(buf: &[u8], at: usize) -> Option<(&[u8], usize)> {
     Some((line.strip_suffix(b"\r").unwrap_or(line), at + end + 1))
 }
 
-/// A length: `None` for `-1`.
+/// Parses a length. `-1`, which means null, gives `None`.
 fn length(text: &[u8], max: usize) -> Result<Option<usize>, ValueError> {
     match parse_i64(text) {
         Some(-1) => Ok(None),
@@ -170,7 +171,8 @@ fn length(text: &[u8], max: usize) -> Result<Option<usize>, ValueError> {
     }
 }
 
-/// Where the value at `at` ends, if it is whole. Checks all that `build` relies on.
+/// Returns the offset after the value at `at`, or `None` if it is incomplete. It validates everything that `build`
+/// relies on.
 fn skip(buf: &[u8], at: usize, depth: usize) -> Result<Option<usize>, ValueError> {
     let limits = Limits::default();
     let Some(&kind) = buf.get(at) else { return Ok(None) };
@@ -218,7 +220,7 @@ fn skip(buf: &[u8], at: usize, depth: usize) -> Result<Option<usize>, ValueError
     Ok(Some(next))
 }
 
-/// Builds the value at `at` of a frame that `skip` found whole.
+/// Builds the value at `at`, in a frame that `skip` has validated.
 fn build(frame: &Bytes, at: &mut usize) -> Result<Value, ValueError> {
     let kind = frame[*at];
     let (text, next) = line(frame, *at + 1).ok_or(ValueError::Number)?;
@@ -283,7 +285,8 @@ fn double(text: &[u8]) -> Option<f64> {
 }
 
 impl Decoder {
-    /// All whole commands in `bytes`, for tests that look at what a client wrote; what is broken or unfinished at the end is left out.
+    /// Decodes the commands in `bytes`, for tests that inspect what a client sent. Stops at the first invalid or
+    /// incomplete one.
     pub fn commands(bytes: &[u8]) -> Vec<Vec<Bytes>> {
         let mut decoder = Decoder::default();
         let mut buf = BytesMut::from(bytes);
@@ -308,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_read() {
+    fn every_type_of_reply_is_decoded() {
         for (text, value) in [
             ("+OK\r\n", Value::Simple(Bytes::from_static(b"OK"))),
             ("-ERR x\r\n", Value::Error(Bytes::from_static(b"ERR x"))),
@@ -343,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_replies_are_refused() {
+    fn malformed_replies_are_rejected() {
         assert_eq!(read("?\r\n"), Err(ValueError::Type(b'?')));
         assert_eq!(read(":abc\r\n"), Err(ValueError::Number));
         assert_eq!(read("=2\r\nab\r\n"), Err(ValueError::Number));

@@ -1,4 +1,5 @@
-//! Whatever arrives, in whatever pieces: no panic, and the pieces make no difference.
+//! Checks that no input makes the decoders panic, and that the result does not depend on how the input is split into
+//! reads.
 //!
 //! Runs on the stable toolchain; the loops are bounded by iterations, so a run always takes about the same time.
 //! `WEIR_FUZZ_ROUNDS` makes the second test longer.
@@ -40,7 +41,7 @@ fn feed(pieces: &[&[u8]]) -> Frames {
     (frames, None)
 }
 
-/// Bytes that look like the protocol often enough to get deep into it.
+/// Generates bytes that resemble RESP closely enough to reach the decoders' deeper states.
 fn protocol_like() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => (0usize..6).prop_map(|n| format!("*{n}\r\n").into_bytes()),
@@ -58,7 +59,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn pieces_make_no_difference_to_the_server_side(bytes in protocol_like(), cut in any::<prop::sample::Index>()) {
+    fn commands_decode_the_same_however_the_input_is_split(bytes in protocol_like(), cut in any::<prop::sample::Index>()) {
         let whole = feed(&[&bytes]);
         let cut = cut.index(bytes.len() + 1);
         prop_assert_eq!(&feed(&[&bytes[..cut], &bytes[cut..]]), &whole);
@@ -67,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_come_back_as_they_were_sent(
+    fn encoded_commands_decode_to_the_same_arguments(
         commands in prop::collection::vec(
             prop::collection::vec(prop::collection::vec(any::<u8>(), 0..30), 1..8), 1..8)
     ) {
@@ -81,7 +82,7 @@ proptest! {
     }
 
     #[test]
-    fn pieces_make_no_difference_to_the_client_side(bytes in protocol_like(), cut in any::<prop::sample::Index>()) {
+    fn replies_decode_the_same_however_the_input_is_split(bytes in protocol_like(), cut in any::<prop::sample::Index>()) {
         let cut = cut.index(bytes.len() + 1);
         let read = |pieces: &[&[u8]]| {
             let mut buf = BytesMut::new();
@@ -102,10 +103,10 @@ proptest! {
     }
 }
 
-/// A plain generator, so that this file needs no other crate.
-struct Dice(u64);
+/// A simple seeded random number generator, so that this file needs no other crate.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -121,24 +122,24 @@ fn damaged_pipelines_never_panic() {
     encode_command(["XADD", "stream", "*", "field", "value"], &mut good);
     encode_command(["XREADGROUP", "GROUP", "g", "c", "STREAMS", "stream", ">"], &mut good);
     good.extend_from_slice(b"SET \"a b\" '\\x00'\r\n\r\n%2\r\n+a\r\n:1\r\n_\r\n,1.5\r\n=5\r\ntxt:x\r\n");
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     for _ in 0..rounds {
         let mut bytes = good.clone();
-        for _ in 0..1 + dice.roll(6) {
-            let at = dice.roll(bytes.len());
-            match dice.roll(4) {
-                0 => bytes[at] = dice.roll(256) as u8,
+        for _ in 0..1 + rng.roll(6) {
+            let at = rng.roll(bytes.len());
+            match rng.roll(4) {
+                0 => bytes[at] = rng.roll(256) as u8,
                 1 => bytes.truncate(at.max(1)),
-                2 => bytes.insert(at, b"*$\r\n-+0123456789\"'"[dice.roll(18)]),
+                2 => bytes.insert(at, b"*$\r\n-+0123456789\"'"[rng.roll(18)]),
                 _ => {
-                    let from = dice.roll(bytes.len());
+                    let from = rng.roll(bytes.len());
                     let tail = bytes[from..].to_vec();
                     bytes.extend_from_slice(&tail);
                 }
             }
             bytes.truncate(4096);
         }
-        let cut = dice.roll(bytes.len());
+        let cut = rng.roll(bytes.len());
         assert_eq!(feed(&[&bytes[..cut], &bytes[cut..]]), feed(&[&bytes]));
         let mut buf = BytesMut::from(&bytes[..]);
         while let Ok(Some(_)) = decode_value(&mut buf) {}

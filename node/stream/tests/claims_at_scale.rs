@@ -92,7 +92,7 @@ fn a_claim_finds_the_one_idle_entry_among_a_million() {
 }
 
 #[test]
-fn a_summary_by_age_passes_over_what_is_young() {
+fn a_summary_by_age_skips_recent_entries() {
     let machine = pending(1_000_000);
     let range = PendingRange {
         min_idle_ms: IDLE_MS / 2,

@@ -83,7 +83,7 @@ fn rpush(key: String, len: usize) -> Command {
 
 /// One test, since the counter is the process'.
 #[test]
-fn what_is_told_of_memory_is_near_the_truth() {
+fn memory_estimates_are_close_to_measured_allocations() {
     const MANY: u64 = 60_000;
     // In no order, as most keys and members come.
     let mixed = |n: u64| n * 7_919 % 1_000_003;

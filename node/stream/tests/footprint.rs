@@ -30,7 +30,7 @@ fn filled(fields: usize, value_len: usize, entries: u64) -> Machine {
 
 /// One test, since the counter is the process'.
 #[test]
-fn entries_pending_rows_and_small_keys_are_small() {
+fn entries_pending_rows_and_small_keys_use_little_memory() {
     for (fields, value_len, bytes_max) in [(1, 10, 22.0), (5, 10, 72.0), (1, 200, 224.0)] {
         let before = live();
         let machine = filled(fields, value_len, ENTRIES);

@@ -70,7 +70,7 @@ fn measure(keys: u64) -> (f64, f64) {
 }
 
 #[test]
-fn queued_entries_and_keys_are_small_and_finished_keys_take_nothing() {
+fn queued_entries_use_little_memory_and_finished_keys_use_none() {
     for (keys, bytes_max) in [(1, 32.0), (400, 32.0), (ENTRIES, 200.0)] {
         let (queued, finished) = measure(keys);
         let each = queued / ENTRIES as f64;

@@ -57,7 +57,7 @@ fn refusal(name: &str, code: &str) -> Option<String> {
 }
 
 #[test]
-fn a_clock_has_no_name_in_the_crate() {
+fn code_that_uses_a_clock_does_not_compile_in_the_crate() {
     let pure =
         "pub fn later(now: core::time::Duration) -> alloc::string::String { alloc::format!(\"{now:?}\") }";
     assert_eq!(refusal("pure", pure), None);
@@ -70,7 +70,7 @@ fn a_clock_has_no_name_in_the_crate() {
 }
 
 #[test]
-fn no_file_of_the_crate_brings_std_back() {
+fn no_file_of_the_crate_imports_std() {
     let mut dirs = vec![source()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path())
@@ -86,7 +86,7 @@ fn no_file_of_the_crate_brings_std_back() {
 }
 
 #[test]
-fn the_crate_depends_on_nothing_but_the_allowed_few() {
+fn the_crate_has_only_allowed_dependencies() {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "-p", "weir-stream", "-e", "normal", "--prefix", "none", "--offline", "--locked"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))

@@ -122,7 +122,7 @@ mod tests {
 
     /// The expected values are the replies of Redis 8.10 to `XADD`.
     #[test]
-    fn ids_are_read_by_the_rules_of_c() {
+    fn ids_are_parsed_like_strtoull_in_redis() {
         let id = |text: &str| EntryId::parse(text.as_bytes(), 7).ok().map(|id| (id.ms, id.seq));
         for (text, meant) in [
             ("5", Some((5, 7))),

@@ -28,7 +28,7 @@ fn bit(number: i64, otherwise: &'static str) -> Parsed<bool> {
     bool::try_from(number).map_err(|_| Refused::from(otherwise))
 }
 
-/// The value that belongs to the word `arg`.
+/// Returns the value that `choices` gives for the keyword `arg`, or the error `otherwise`.
 fn choose<T: Copy>(arg: &[u8], choices: &[(&str, T)], otherwise: &'static str) -> Parsed<T> {
     let found = choices.iter().find(|(word, _)| is(arg, word));
     found.map(|(_, value)| *value).ok_or_else(|| Refused::from(otherwise))

@@ -1,4 +1,4 @@
-//! Commands over as many sorted sets as a number says.
+//! The sorted set commands that take `numkeys` and a list of keys.
 
 use super::scores::score_or;
 use super::*;
@@ -6,7 +6,7 @@ use weir_stream::{
     Aggregate, Combination, Command, Query, ScoreEnd, SetOperation, SortedSetEdit, SortedSetQuery,
 };
 
-/// The keys behind their number, and what follows them.
+/// Parses `numkeys key [key ...]`. Returns the keys and the remaining arguments.
 fn counted<'a>(args: &'a [Bytes], name: &'static str) -> Parsed<(&'a [Bytes], &'a [Bytes])> {
     let count = int(&args[0])?;
     if count < 1 {
@@ -15,7 +15,7 @@ fn counted<'a>(args: &'a [Bytes], name: &'static str) -> Parsed<(&'a [Bytes], &'
     counted_keys(args)
 }
 
-/// Reads the options behind the keys. Answers also whether scores are wanted.
+/// Parses the options after the keys. Also returns whether WITHSCORES was given.
 fn combination(
     operation: SetOperation,
     keys: usize,
@@ -107,7 +107,7 @@ pub(crate) fn zintercard(args: &[Bytes]) -> Parsed {
     Ok(Request::read(Query::SortedSets { keys: keys.to_vec(), query }))
 }
 
-// Taking out of the first that has members.
+// The commands that pop from the first key that has members.
 
 fn pop(keys: &[Bytes], edit: SortedSetEdit, block: Option<Block>) -> Parsed {
     Ok(Request::Write(Command::EditSortedSet { keys: keys.to_vec(), edit }, block))

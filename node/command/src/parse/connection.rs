@@ -1,4 +1,4 @@
-//! The connection itself: HELLO, PING and their like.
+//! Connection commands, such as HELLO and PING.
 
 use super::*;
 use crate::errors::wrong_arity;
@@ -57,7 +57,7 @@ pub(crate) fn hello(args: &[Bytes]) -> Parsed {
     Ok(Request::Control(Control::Hello { proto, auth, name }))
 }
 
-/// A name that `CLIENT LIST` can show; empty takes the name away.
+/// Parses a client name, which must be printable in `CLIENT LIST`. An empty name removes the current one.
 pub(super) fn client_name(arg: &Bytes) -> Parsed<Bytes> {
     if printable(arg) {
         Ok(arg.clone())

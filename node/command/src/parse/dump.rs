@@ -1,4 +1,4 @@
-//! DUMP, RESTORE and what is asked for in their place.
+//! DUMP, RESTORE and related commands.
 
 use super::*;
 use weir_stream::{Command, ExpireWhen, Query, load_dump};
@@ -7,7 +7,7 @@ pub(crate) fn dump(args: &[Bytes]) -> Parsed {
     Ok(Request::read(Query::Dump { key: args[1].clone() }))
 }
 
-/// Options of RESTORE. Access times and counts are checked and forgotten: nothing is evicted by them.
+/// The options of RESTORE. IDLETIME and FREQ are validated and then ignored, because Weir does not evict keys.
 pub(crate) struct RestoreOptions {
     pub(crate) replace: bool,
     absolute: bool,

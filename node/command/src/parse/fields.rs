@@ -1,13 +1,14 @@
-//! Options of the commands that name fields of a hash behind the word FIELDS and their number.
+//! The options of the hash commands that take `FIELDS numfields field [field ...]`.
 
 use super::keys::{invalid_expire, scaled};
 use super::*;
 use crate::errors::wrong_arity;
 use weir_stream::{ExpireCondition, ExpireWhen, FieldCondition, KeepUntil};
 
-/// Latest end of a field, Unix milliseconds.
+/// The latest expiry time of a field, in Unix milliseconds.
 const END_MS_MAX: i64 = (1 << 46) - 1;
-/// Longest time to live: what may be added to a clock until the year 2039. Later clocks get the latest end.
+/// The longest time to live. Until the year 2039, adding it to the clock stays within [`END_MS_MAX`]. After that, the
+/// sum is capped.
 const DELTA_MS_MAX: i64 = END_MS_MAX - (1 << 41);
 
 /// `FIELDS numfields field [field ...]` and nothing else.
@@ -24,7 +25,7 @@ pub(super) fn fields_alone(args: &[Bytes]) -> Parsed<Vec<Bytes>> {
     }
 }
 
-/// The end that a field gets.
+/// Parses the expiry time or time to live of a field.
 pub(super) fn end(value: &[u8], unit_ms: i64, absolute: bool, name: &'static str) -> Parsed<ExpireWhen> {
     let n = int(value)?;
     if n < 0 {
@@ -44,7 +45,7 @@ fn count(arg: &[u8], otherwise: &'static str) -> Parsed<usize> {
 }
 
 fn unknown(arg: &[u8]) -> Refused {
-    // Redis cuts line ends off the end of an error.
+    // Redis trims line breaks from the end of an error.
     Refused::from(format!("ERR unknown argument: {}", text(arg).trim_end_matches(['\r', '\n'])))
 }
 
@@ -52,7 +53,7 @@ const TWICE: &str = "ERR FIELDS keyword specified multiple times";
 const MISSING: &str = "ERR missing FIELDS argument";
 const TOO_FEW: &str = "ERR wrong number of arguments";
 
-/// What stands behind the time of HEXPIRE and its like, in any order.
+/// Parses the arguments after the time in HEXPIRE and similar commands. They may come in any order.
 pub(super) fn condition_and_fields(args: &[Bytes]) -> Parsed<(ExpireCondition, Vec<Bytes>)> {
     let conditions = [
         ("NX", ExpireCondition::IfNone),
@@ -93,18 +94,18 @@ pub(super) fn condition_and_fields(args: &[Bytes]) -> Parsed<(ExpireCondition, V
 
 const NO_FIELDS: &str = "ERR FIELDS requires at least numfields and one field argument";
 
-/// What HGETEX and HSETEX are told behind the key, in any order.
+/// The arguments of HGETEX and HSETEX after the key. They may come in any order.
 #[derive(Default)]
 pub(super) struct Options {
     /// EX, PX, EXAT, PXAT, PERSIST; KEEPTTL is `Some(None)`.
     pub(super) until: Option<Option<KeepUntil>>,
     pub(super) condition: Option<FieldCondition>,
-    /// With `pairs` field, value, field, value ...
+    /// The field names or, for HSETEX, alternating names and values.
     pub(super) fields: Vec<Bytes>,
 }
 
 impl Options {
-    /// `pairs`: as HSETEX takes them.
+    /// Parses the options. `pairs` means that each field has a value, as in HSETEX.
     pub(super) fn of(args: &[Bytes], pairs: bool, name: &'static str) -> Parsed<Options> {
         let units = [("EX", 1000, false), ("PX", 1, false), ("EXAT", 1000, true), ("PXAT", 1, true)];
         let conditions = [("FNX", FieldCondition::IfAbsent), ("FXX", FieldCondition::IfPresent)];

@@ -1,4 +1,4 @@
-//! FUNCTION. FCALL is parsed beside EVAL.
+//! FUNCTION. FCALL is parsed in `scripts.rs`, with EVAL.
 
 use super::{Parsed, is};
 use crate::request::functions::{Change, FunctionCall, Policy};

@@ -15,7 +15,7 @@ pub(crate) fn create(args: &[Bytes]) -> Parsed {
 
 pub(crate) fn setid(args: &[Bytes]) -> Parsed {
     let options = options(args, false)?;
-    // Unlike CREATE it takes the smallest and the largest id by their signs.
+    // Unlike CREATE, SETID accepts `-` and `+` for the lowest and the highest ID.
     let at = match &args[4][..] {
         b"$" => GroupStart::Last,
         arg => GroupStart::Id(id_or_bound(arg, 0)?),
@@ -51,7 +51,7 @@ pub(crate) fn are_too_many(args: &[Bytes], create: bool) -> bool {
     args.len() > most(create) && known_options(args, create).is_ok()
 }
 
-/// Arguments of CREATE, and of SETID.
+/// The maximum number of arguments of CREATE, or of SETID.
 fn most(create: bool) -> usize {
     if create { 8 } else { 7 }
 }

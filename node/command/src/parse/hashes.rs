@@ -86,7 +86,7 @@ pub(crate) fn hstrlen(args: &[Bytes]) -> Parsed {
     query(args, HashQuery::Strlen { field: args[2].clone() })
 }
 
-/// Most fields that are drawn with repetitions: one call must not fill the memory.
+/// The maximum number of fields that HRANDFIELD returns with repetitions, so that one call cannot exhaust memory.
 const DRAWS_MAX: i64 = 1_000_000;
 
 pub(crate) fn hrandfield(args: &[Bytes]) -> Parsed {
@@ -112,7 +112,7 @@ pub(crate) fn hrandfield(args: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn hscan(args: &[Bytes]) -> Parsed {
-    // NOVALUES stands alone, wherever an option may begin.
+    // NOVALUES takes no value, and may appear at the position of any option.
     let (mut options, mut values, mut at) = (args[..3].to_vec(), true, 3);
     while let Some(option) = args.get(at) {
         if is(option, "NOVALUES") {

@@ -1,4 +1,4 @@
-//! IDMP and IDMPAUTO of XADD, XCFGSET with the bounds of a stream, and XIDMPRECORD.
+//! XADD's options IDMP and IDMPAUTO, XCFGSET (including retention limits), and XIDMPRECORD.
 
 use super::policy::{Bare, quantity};
 use super::*;
@@ -7,16 +7,16 @@ use sha2::{Digest, Sha256};
 use weir_stream::delivery::DeliveryCommand;
 use weir_stream::{Command, Idempotent};
 
-/// IDMP or IDMPAUTO as it is met.
+/// A parsed IDMP or IDMPAUTO option.
 pub(super) enum Idmp {
-    /// The client names the add.
+    /// IDMP: the client supplies the idempotent ID.
     Given(Idempotent),
-    /// The fields name it.
+    /// IDMPAUTO, with the producer's ID. The idempotent ID is derived from the entry's fields.
     Auto(Bytes),
 }
 
 impl Idmp {
-    /// The name of an add with these fields and values.
+    /// Returns the producer and the idempotent ID of an add with these fields and values.
     pub(super) fn name(self, fields: &[Bytes]) -> Idempotent {
         match self {
             Idmp::Given(name) => name,
@@ -25,7 +25,7 @@ impl Idmp {
     }
 }
 
-/// Reads IDMP or IDMPAUTO at `at`; the position after it, or `None` when something else stands there.
+/// Parses IDMP or IDMPAUTO at `at`. Returns the position after it, or `None` if the argument is something else.
 pub(super) fn idmp_option(args: &[Bytes], at: usize, idmp: &mut Option<Idmp>) -> Parsed<Option<usize>> {
     let more = args.len() - at - 1;
     let (values, auto) = match &args[at] {
@@ -53,8 +53,10 @@ pub(super) fn idmp_option(args: &[Bytes], at: usize, idmp: &mut Option<Idmp>) ->
     Ok(Some(at + 1 + values))
 }
 
-/// 16 bytes that stand for fields and values in any order. Permanent: an add may be retried at a node of another
-/// version. A digest that cannot be steered, since two adds with the same id are one.
+/// Returns a 16-byte digest of the fields and values that does not depend on their order.
+///
+/// The algorithm must never change, because an add may be retried on a node of another version. It is cryptographic,
+/// because a forced collision would make one add pass for a duplicate of another.
 fn content_id(fields: &[Bytes]) -> Bytes {
     let mut pairs: Vec<&[Bytes]> = fields.chunks(2).collect();
     pairs.sort_unstable();
@@ -66,7 +68,8 @@ fn content_id(fields: &[Bytes]) -> Bytes {
     Bytes::copy_from_slice(&digest.finalize()[..16])
 }
 
-/// Options of XCFGSET, what they may be, and in what. Redis has the first two; of the others 0 stands for no bound.
+/// The name, allowed range and unit of each option of XCFGSET. Redis has only the first two. For the others, 0 means
+/// no limit.
 static XCFGSET_OPTIONS: [(&str, RangeInclusive<u64>, &str); 5] = [
     ("IDMP-DURATION", 1..=86_400, "seconds"),
     ("IDMP-MAXSIZE", 1..=10_000, "entries"),

@@ -4,7 +4,7 @@ use super::strings::{Given, end_option};
 use super::*;
 use weir_stream::{Bounded, Command, Extended, Increment, IncrementWithin, KeepUntil, StringEdit};
 
-/// The options as they were given. What is added is read at once, the rest once all of them are known.
+/// The options as given. The increment is parsed at once, and the other values after all options are known.
 #[derive(Default)]
 struct Options<'a> {
     by: Option<By>,

@@ -52,10 +52,10 @@ fn expire_in(args: &[Bytes], name: &'static str, unit_ms: i64) -> Parsed {
     Ok(Request::write(Command::Expire { key: args[1].clone(), when: ExpireWhen::In(delta), condition }))
 }
 
-/// Longest time to live; a little more could not be added to a clock.
+/// The longest time to live. Adding a much larger one to the clock would overflow.
 pub(super) const DELTA_MS_MAX: i64 = i64::MAX - (1 << 43);
 
-/// Seconds or milliseconds as milliseconds.
+/// Converts `n` units of `unit_ms` to milliseconds.
 pub(super) fn scaled(n: i64, unit_ms: i64, name: &'static str) -> Parsed<i64> {
     n.checked_mul(unit_ms).ok_or_else(|| invalid_expire(name))
 }
@@ -82,7 +82,7 @@ fn condition(options: &[Bytes]) -> Parsed<ExpireCondition> {
         (_, _, true, true) => Err(Refused::from("ERR GT and LT options at the same time are not compatible")),
         (_, true, _, true) => Ok(ExpireCondition::IfSomeAndSooner),
         (true, ..) => Ok(ExpireCondition::IfNone),
-        // A key without an end counts as infinitely late, so GT implies XX.
+        // A key without a deadline counts as expiring infinitely late, so GT implies XX.
         (_, _, true, _) => Ok(ExpireCondition::IfLater),
         (_, _, _, true) => Ok(ExpireCondition::IfSooner),
         (_, true, ..) => Ok(ExpireCondition::IfSome),
@@ -163,7 +163,7 @@ pub(crate) fn object_refcount(args: &[Bytes]) -> Parsed {
     Ok(Request::read(Query::RefCount { key: args[2].clone() }))
 }
 
-/// What Redis says without an eviction policy that counts.
+/// OBJECT FREQ gets the error that Redis returns when it has no LFU eviction policy.
 pub(crate) fn object_freq(_: &[Bytes]) -> Parsed {
     Err(Refused::from(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
@@ -197,7 +197,7 @@ pub(crate) fn memory_usage(args: &[Bytes]) -> Parsed {
     let disk = args[3..].split_last().filter(|(last, _)| is(last, "DISK")).map(|(_, options)| options);
     for option in disk.unwrap_or_else(|| &args[3..]).chunks(2) {
         match option {
-            // The estimate looks at everything, so it takes no samples.
+            // The estimate covers the whole value, so SAMPLES is ignored.
             [word, samples] if is(word, "SAMPLES") && int(samples)? >= 0 => {}
             _ => return Err(Refused::from(SYNTAX)),
         }

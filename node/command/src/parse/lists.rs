@@ -147,7 +147,7 @@ fn move_many((from, to): (End, End), options: &[Bytes]) -> Parsed<ListEdit> {
     Ok(ListEdit::MoveMany { from, to, count, exactly, one_by_one })
 }
 
-/// An integer that has an opposite.
+/// Parses an integer that can be negated, which excludes `i64::MIN`.
 fn reversible(arg: &[u8]) -> Parsed<i64> {
     let out = "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
     int(arg).and_then(|n| if n == i64::MIN { Err(Refused::from(out)) } else { Ok(n) })

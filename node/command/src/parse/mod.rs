@@ -1,6 +1,7 @@
-//! Arguments to requests, one file a family. Nothing here looks at state: what depends on it is decided in apply.
+//! Parses arguments into requests, with one file per command family. Parsers read no state: checks that depend on it
+//! happen in apply.
 //!
-//! Words are compared whatever their case. Errors have the texts of Redis, and come in its order.
+//! Keywords are case-insensitive. Errors have the same texts as in Redis, and are detected in the same order.
 
 pub(crate) mod acl;
 pub(crate) mod backup;
@@ -56,12 +57,12 @@ pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(crate) const BAD_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 
-/// Whether `arg` is this word.
+/// Whether `arg` is the keyword `word`, ignoring case.
 pub(crate) fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// As it is shown in an error: up to a byte of zero, as in Redis.
+/// Formats an argument for an error. As in Redis, it is cut off at a NUL byte.
 pub(crate) fn text(arg: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&arg[..arg.iter().position(|byte| *byte == 0).unwrap_or(arg.len())])
 }
@@ -81,7 +82,7 @@ pub(crate) fn int32(arg: &[u8]) -> Parsed<i32> {
     })
 }
 
-/// An integer of which the negative half means zero.
+/// Converts a negative integer to 0.
 pub(crate) fn not_negative(n: i64) -> u64 {
     u64::try_from(n).unwrap_or(0)
 }
@@ -100,7 +101,7 @@ fn id_or_bound(arg: &[u8], missing_seq: u64) -> Parsed<EntryId> {
     }
 }
 
-/// First id of an interval, made inclusive.
+/// Parses the start of a range. An exclusive bound is converted to an inclusive one.
 pub(crate) fn interval_start(arg: &[u8]) -> Parsed<EntryId> {
     match arg.strip_prefix(b"(") {
         None => id_or_bound(arg, 0),
@@ -111,7 +112,7 @@ pub(crate) fn interval_start(arg: &[u8]) -> Parsed<EntryId> {
     }
 }
 
-/// Last id of an interval, made inclusive.
+/// Parses the end of a range. An exclusive bound is converted to an inclusive one.
 pub(crate) fn interval_end(arg: &[u8]) -> Parsed<EntryId> {
     match arg.strip_prefix(b"(") {
         None => id_or_bound(arg, u64::MAX),
@@ -122,10 +123,10 @@ pub(crate) fn interval_end(arg: &[u8]) -> Parsed<EntryId> {
     }
 }
 
-/// Longest wait that can be asked for; anything above could not be added to a clock.
+/// The longest timeout. Adding a much larger one to the clock would overflow.
 const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 43);
 
-/// Milliseconds to wait; `None` is 0, for ever.
+/// Parses a timeout in milliseconds. 0 means no timeout, and gives `None`.
 pub(crate) fn timeout_ms(arg: &[u8]) -> Parsed<Option<Duration>> {
     match int_or(arg, "ERR timeout is not an integer or out of range")? {
         n if n < 0 => Err(Refused::from("ERR timeout is negative")),
@@ -135,10 +136,10 @@ pub(crate) fn timeout_ms(arg: &[u8]) -> Parsed<Option<Duration>> {
     }
 }
 
-/// Seconds to wait, parts of them too; 0 is for ever.
+/// Parses a timeout in seconds, which may have a fraction. 0 means no timeout.
 pub(crate) fn timeout_s(arg: &[u8]) -> Parsed<Block> {
     let seconds = scores::score_or(arg, "ERR timeout is not a float or out of range")?;
-    // Less than a millisecond is one.
+    // Round up, so that a very short timeout does not become 0.
     match (seconds * 1000.0).ceil() {
         ms if ms < 0.0 => Err(Refused::from("ERR timeout is negative")),
         ms if ms > TIMEOUT_MS_MAX as f64 => Err(Refused::from("ERR timeout is out of range")),
@@ -146,7 +147,7 @@ pub(crate) fn timeout_s(arg: &[u8]) -> Parsed<Block> {
     }
 }
 
-/// `numkeys key [key ...]`, and what stands behind it.
+/// Parses `numkeys key [key ...]`. Returns the keys and the remaining arguments.
 pub(crate) fn counted_keys(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
     let count = args.first().and_then(|count| weir_resp::parse_i64(count)).filter(|count| *count > 0);
     let count = count.ok_or_else(|| Refused::from("ERR numkeys should be greater than 0"))?;
@@ -154,7 +155,7 @@ pub(crate) fn counted_keys(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
     args[1..].split_at_checked(count).ok_or_else(|| Refused::from(SYNTAX))
 }
 
-/// Options of the container's subcommand that do not fit.
+/// The error for a subcommand with invalid options.
 pub(crate) fn sub_syntax(args: &[Bytes]) -> Refused {
     Refused::from(format!(
         "ERR unknown subcommand or wrong number of arguments for '{}'. Try {} HELP.",
@@ -163,13 +164,13 @@ pub(crate) fn sub_syntax(args: &[Bytes]) -> Refused {
     ))
 }
 
-/// The answer to `... HELP`.
+/// The reply to a HELP subcommand.
 pub(crate) fn help(head: &'static str, lines: &'static [&'static str]) -> Parsed {
     let lines = std::iter::once(&head).chain(lines).map(|line| Reply::Simple(line)).collect();
     Ok(Request::Ready(Reply::Array(lines)))
 }
 
-/// What SSCAN and its like are asked.
+/// The arguments of SSCAN and similar commands.
 pub(crate) struct MemberScan {
     pub(crate) cursor: u64,
     pub(crate) count: u64,
@@ -178,7 +179,7 @@ pub(crate) struct MemberScan {
 
 pub(crate) const BAD_CURSOR: &str = "ERR invalid cursor";
 
-/// Cursor and options behind a key.
+/// Parses the cursor and the options that follow the key.
 pub(crate) fn member_scan(args: &[Bytes]) -> Parsed<MemberScan> {
     let cursor = weir_stream::parse_u64(&args[2]).map_err(|_| Refused::from(BAD_CURSOR))?;
     let mut scan = MemberScan { cursor, count: 10, pattern: None };

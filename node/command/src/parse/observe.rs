@@ -1,4 +1,4 @@
-//! SLOWLOG, LATENCY, MEMORY, MONITOR, SAVE and their like.
+//! SLOWLOG, LATENCY, MEMORY, MONITOR, SAVE and similar commands.
 
 use super::*;
 use crate::request::Control;

@@ -71,7 +71,7 @@ pub(crate) fn xpending(args: &[Bytes]) -> Parsed {
 
 pub(crate) fn xclaim(args: &[Bytes]) -> Parsed {
     let min_idle_ms = not_negative(int_or(&args[4], "ERR Invalid min-idle-time argument for XCLAIM")?);
-    // Ids run up to the first word that is none; the rest are options.
+    // The IDs end at the first argument that is not an ID. The rest are options.
     let ids: Vec<EntryId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
     let mut claim = Xclaim {
         key: args[1].clone(),
@@ -127,7 +127,7 @@ pub(crate) fn xautoclaim(args: &[Bytes]) -> Parsed {
     let mut at = 6;
     while at < args.len() {
         if is(&args[at], "COUNT") && at + 1 < args.len() {
-            // Sixteen bytes an id and ten looks an entry must stay countable.
+            // COUNT must not overflow when it is multiplied by 16 bytes per ID, or by the 10 attempts per entry.
             count = match weir_resp::parse_i64(&args[at + 1]) {
                 Some(n) if n > 0 && n <= i64::MAX / 16 => n as u64,
                 _ => return Err(Refused::from("ERR COUNT must be > 0")),

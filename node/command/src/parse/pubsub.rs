@@ -1,4 +1,4 @@
-//! PUBLISH, SUBSCRIBE and their like.
+//! PUBLISH, SUBSCRIBE and similar commands.
 
 use super::*;
 use crate::request::Control;

@@ -3,7 +3,7 @@
 use super::*;
 use weir_stream::{Command, GroupReadId, Query, ReadId, ReadLimits, Xreadgroup};
 
-/// Options of both.
+/// The options of XREAD and XREADGROUP.
 #[derive(Default)]
 struct Options {
     count: Option<u64>,
@@ -49,7 +49,7 @@ pub(crate) fn xreadgroup(args: &[Bytes]) -> Parsed {
         b"+" => Err(meaningless('+')),
         _ => Ok(GroupReadId::After(id(arg)?)),
     })?;
-    // Only new entries are waited for.
+    // Only a read of new entries can block.
     let block = options.block.filter(|_| keys.iter().all(|(_, id)| *id == GroupReadId::New));
     let (count, noack) = (options.count, options.noack);
     let read = Xreadgroup { group, consumer, count, noack, keys, woken: false };
@@ -60,13 +60,13 @@ pub(crate) fn xreadgroup(args: &[Bytes]) -> Parsed {
     Ok(Request::Write(command, block))
 }
 
-/// Keys in the first half, ids in the second.
+/// Pairs the keys in the first half of `streams` with the IDs in the second half.
 fn pairs<T>(streams: &[Bytes], id: impl Fn(&[u8]) -> Parsed<T>) -> Parsed<Vec<(Bytes, T)>> {
     let (keys, ids) = streams.split_at(streams.len() / 2);
     keys.iter().zip(ids).map(|(key, arg)| Ok((key.clone(), id(arg)?))).collect()
 }
 
-/// A bound of at least one.
+/// Parses a limit, which must be at least 1.
 fn positive(arg: &[u8], name: &str) -> Parsed<u64> {
     let value = u64::try_from(int(arg)?).ok().filter(|value| *value > 0);
     value.ok_or_else(|| Refused::from(format!("ERR {name} must be a positive integer")))
@@ -76,7 +76,7 @@ fn max_below_count(options: &Options) -> bool {
     options.limits.max_count.is_some_and(|max| options.count.is_some_and(|count| max < count))
 }
 
-/// Everything before the keys, and keys with ids.
+/// Parses the options before STREAMS. Also returns the keys and IDs after it.
 fn options(args: &[Bytes], group_read: bool) -> Parsed<(Options, &[Bytes])> {
     let mut options = Options::default();
     let mut at = 1;

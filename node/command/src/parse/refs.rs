@@ -3,13 +3,13 @@
 use super::*;
 use weir_stream::{Command, Refs};
 
-/// The word at hand, if it is one of the three.
+/// Parses KEEPREF, DELREF or ACKED. Returns `None` for any other argument.
 pub(super) fn refs_option(arg: &[u8]) -> Option<Refs> {
     let words = [("KEEPREF", Refs::Keep), ("DELREF", Refs::Delete), ("ACKED", Refs::Acked)];
     words.into_iter().find(|(word, _)| is(arg, word)).map(|(_, refs)| refs)
 }
 
-/// An XADD or XTRIM, with its references if they are not simply kept.
+/// Wraps an XADD or XTRIM in its DELREF or ACKED option. KEEPREF is the default, and needs no wrapper.
 pub(super) fn with_refs(refs: Option<Refs>, command: Command) -> Command {
     match refs {
         None | Some(Refs::Keep) => command,

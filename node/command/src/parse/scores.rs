@@ -3,7 +3,7 @@
 use super::*;
 use weir_stream::{MemberBound, ScoreBound};
 
-/// A number as strtod of C reads it, with nothing behind it.
+/// Parses a number as C's `strtod` does, but rejects trailing characters.
 fn number(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let Some(digits) = unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X")) else {
@@ -24,7 +24,7 @@ fn hexadecimal(text: &str) -> Option<f64> {
     Some(number? * 2f64.powi(exponent.saturating_sub(4 * part.len() as i32)))
 }
 
-/// A score: a number or an infinity. What is too large or too small to be told from these is refused.
+/// Parses a score: a number or an infinity. A value that overflows to infinity or underflows to 0 is rejected.
 pub(super) fn score_or(arg: &[u8], otherwise: &'static str) -> Parsed<f64> {
     let refused = || Refused::from(otherwise);
     let text = std::str::from_utf8(arg).map_err(|_| refused())?;
@@ -42,7 +42,8 @@ pub(super) fn score(arg: &[u8]) -> Parsed<f64> {
     score_or(arg, "ERR value is not a valid float")
 }
 
-/// A bound of scores. It ends at a byte of zero. Nothing at all counts as zero, and space before the number as nothing.
+/// Parses the bound of a score range. As in Redis, it ends at a NUL byte, leading spaces are ignored, and an empty
+/// bound means 0.
 pub(super) fn score_bound(arg: &[u8]) -> Parsed<ScoreBound> {
     let arg = arg.split(|byte| *byte == 0).next().unwrap_or(arg);
     let open = arg.strip_prefix(b"(");
@@ -58,7 +59,7 @@ pub(super) fn score_bound(arg: &[u8]) -> Parsed<ScoreBound> {
     }
 }
 
-/// A bound of members.
+/// Parses the bound of a lexicographic range.
 pub(super) fn member_bound(arg: &Bytes) -> Parsed<MemberBound> {
     match &arg[..] {
         b"-" => Ok(MemberBound::First),
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_read_more_freely() {
+    fn bounds_are_parsed_more_leniently_than_scores() {
         let read = |text: &str| score_bound(text.as_bytes()).ok().map(|bound| (bound.score, bound.excluded));
         for (text, bound) in [
             ("", Some((0.0, false))),

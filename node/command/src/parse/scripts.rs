@@ -1,4 +1,4 @@
-//! EVAL and its like, and SCRIPT.
+//! EVAL, EVALSHA, FCALL, their read-only forms, and SCRIPT.
 
 use super::{Parsed, int, is};
 use crate::request::scripts::{ScriptCall, Scripting, Text};

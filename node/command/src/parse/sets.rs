@@ -3,7 +3,8 @@
 use super::*;
 use weir_stream::{Combine, Command, Query, SetEdit, SetQuery};
 
-/// Most members that SRANDMEMBER draws when some may be the same: they would not end with the set.
+/// The maximum number of members that SRANDMEMBER returns with repetitions. The size of the set does not limit such a
+/// reply.
 const DRAWS_MAX: i64 = 1_000_000;
 
 fn edit(keys: &[Bytes], edit: SetEdit) -> Parsed {
@@ -68,7 +69,7 @@ pub(crate) fn smismember(args: &[Bytes]) -> Parsed {
     look(&args[1..2], SetQuery::HasEach { members: args[2..].to_vec() })
 }
 
-/// How many members are drawn; below zero some may be the same.
+/// Parses the number of random members to return. A negative number allows repetitions.
 pub(super) fn draws(arg: &[u8]) -> Parsed<i64> {
     match int(arg)? {
         i64::MIN => {
@@ -129,7 +130,7 @@ fn count(args: &[Bytes], how: Combine) -> Parsed {
     loop {
         options = match options {
             [] => return look(keys, SetQuery::CombinedCount { how, limit }),
-            // A hint: the count is exact all the same.
+            // APPROX is only a hint, and the count is still exact.
             [word, rest @ ..] if is(word, "APPROX") && how == Combine::Unite => rest,
             [word, most, rest @ ..] if is(word, "LIMIT") => {
                 const NEGATIVE: &str = "ERR LIMIT can't be negative";

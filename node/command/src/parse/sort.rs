@@ -83,7 +83,7 @@ fn elsewhere(option: &str) -> Refused {
     ))
 }
 
-/// The slot of all keys that the pattern may name, if that is one.
+/// Returns the slot of the keys that the pattern can name, if they all have the same one.
 fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     let star = pattern.iter().position(|byte| *byte == b'*');
     let tag = pattern.iter().position(|byte| *byte == b'{').and_then(|from| {

@@ -1,4 +1,4 @@
-//! Sorted sets, one at a time. Several at once: `combinations.rs`.
+//! The commands on a single sorted set. Those on several are in `combinations.rs`.
 
 use super::scores::{member_bound, score, score_bound};
 use super::sets::draws;
@@ -17,7 +17,7 @@ pub(crate) fn zadd(args: &[Bytes]) -> Parsed {
     add(args, false)
 }
 
-/// Options are read here too, but leave nothing to add.
+/// As in Redis, ZINCRBY also recognizes the options of ZADD, but one of them leaves too few arguments.
 pub(crate) fn zincrby(args: &[Bytes]) -> Parsed {
     add(args, true)
 }
@@ -96,7 +96,7 @@ fn rank(args: &[Bytes], name: &'static str, reverse: bool) -> Parsed {
     query(args, SortedSetQuery::Rank { member: args[2].clone(), reverse, with_score })
 }
 
-// Stretches. Bounds are given as they are met: against the order the highest comes first.
+// Ranges. The bounds are given in the direction of the scan, so a reverse range has its highest bound first.
 
 fn ranks(args: &[Bytes]) -> Parsed<Span> {
     Ok(Span::Ranks(int(&args[0])?, int(&args[1])?))
@@ -130,7 +130,7 @@ pub(crate) fn zremrangebylex(args: &[Bytes]) -> Parsed {
     edit(args, SortedSetEdit::RemoveSpan(members(&args[2..])?))
 }
 
-/// What a range goes by.
+/// What the bounds of a range refer to.
 #[derive(Clone, Copy, PartialEq)]
 enum By {
     Rank,
@@ -138,8 +138,8 @@ enum By {
     Member,
 }
 
-/// Reads `first last [options]`. What the command's name says is given; the rest is up to the options. Answers also
-/// whether scores are wanted.
+/// Parses `first last [options]`. The caller passes what the command's name implies, and options decide the rest.
+/// Also returns whether WITHSCORES was given.
 fn range(
     args: &[Bytes],
     by: Option<By>,
@@ -224,7 +224,7 @@ pub(crate) fn zrangestore(args: &[Bytes]) -> Parsed {
     Ok(Request::write(Command::EditSortedSet { keys: args[1..3].to_vec(), edit }))
 }
 
-// Taking out.
+// Commands that pop members.
 
 pub(crate) fn zpopmin(args: &[Bytes]) -> Parsed {
     pop(args, ScoreEnd::Min)
@@ -246,7 +246,7 @@ fn pop(args: &[Bytes], end: ScoreEnd) -> Parsed {
     edit(args, SortedSetEdit::Pop { end, count })
 }
 
-// What depends on chance or on a cursor.
+// Commands that sample or scan.
 
 pub(crate) fn zrandmember(args: &[Bytes]) -> Parsed {
     let count = args.get(2).map(|count| int(count)).transpose()?;

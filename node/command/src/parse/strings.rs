@@ -46,7 +46,7 @@ pub(crate) fn set(args: &[Bytes]) -> Parsed {
     Ok(Request::write(Command::Set(set)))
 }
 
-/// The condition at hand. It may be repeated, but not joined by another.
+/// Parses a condition at the start of `args`. The same condition may be repeated, but not combined with another.
 fn condition_option(args: &[Bytes], before: &SetCondition) -> Option<SetCondition> {
     let condition = match (&args[0], args.get(1)) {
         (word, _) if is(word, "NX") => SetCondition::IfAbsent,
@@ -119,7 +119,8 @@ impl Given<'_> {
     }
 }
 
-/// The option at hand if it is one of those. It may be repeated, but not joined by another.
+/// Parses EX, PX, EXAT or PXAT at the start of `args`. The same option may be repeated, but not combined with
+/// another.
 pub(super) fn end_option<'a>(args: &'a [Bytes], before: Option<&Given<'a>>) -> Option<Given<'a>> {
     let units = [("EX", 1000, false), ("PX", 1, false), ("EXAT", 1000, true), ("PXAT", 1, true)];
     let [option, value, ..] = args else { return None };

@@ -4,7 +4,7 @@ use super::refs::{refs_option, with_refs};
 use super::*;
 use weir_stream::{Command, Trim, TrimTo};
 
-/// MAXLEN / MINID with `=`, `~` and LIMIT as they are met.
+/// Collects MAXLEN or MINID, `=` or `~`, and LIMIT while the arguments are parsed.
 #[derive(Default)]
 pub(super) struct TrimOptions {
     to: Option<TrimTo>,
@@ -13,7 +13,7 @@ pub(super) struct TrimOptions {
 }
 
 impl TrimOptions {
-    /// What can only be judged when all options are read.
+    /// Makes the checks that need all options, and returns the trim if one was given.
     pub(super) fn finish(self) -> Parsed<Option<Trim>> {
         let limited = self.limit.is_some_and(|limit| limit > 0);
         match self.to {
@@ -29,7 +29,7 @@ impl TrimOptions {
     }
 }
 
-/// Reads one trim option at `at`; the position after it, or `None` when something else stands there.
+/// Parses one trim option at `at`. Returns the position after it, or `None` if the argument is something else.
 pub(super) fn trim_option(args: &[Bytes], at: usize, options: &mut TrimOptions) -> Parsed<Option<usize>> {
     let (arg, more) = (&args[at], args.len() - at - 1);
     if more == 0 {

@@ -15,9 +15,9 @@ pub enum AclCall {
     GetUser(Bytes),
     /// SETUSER.
     SetUser {
-        /// Which.
+        /// The name of the user.
         name: Bytes,
-        /// In their order.
+        /// The rules, in the order in which they apply.
         rules: Vec<Bytes>,
     },
     /// DELUSER.
@@ -28,12 +28,12 @@ pub enum AclCall {
     Category(&'static str),
     /// GENPASS.
     GenPass {
-        /// Length of the answer.
+        /// The number of hex digits to generate.
         digits: usize,
     },
     /// LOG.
     Log {
-        /// At most so many entries.
+        /// The maximum number of entries to return.
         count: usize,
     },
     /// LOG RESET.
@@ -48,7 +48,7 @@ pub enum AclCall {
 }
 
 impl AclCall {
-    /// Whether it changes the users of the cluster, which takes a round among the nodes.
+    /// Whether the call changes the cluster's users, and so goes through the metadata group.
     pub fn changes(&self) -> bool {
         matches!(self, AclCall::SetUser { .. } | AclCall::DelUser(_))
     }
@@ -57,7 +57,7 @@ impl AclCall {
 /// The user of connections that did not log in.
 pub const DEFAULT: &[u8] = b"default";
 
-/// Whether a name or pattern could not be told apart in a list of rules.
+/// Whether a name or pattern has a character that would make it ambiguous in a list of rules.
 pub fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|b| b.is_ascii_whitespace() || *b == 0 || *b == 0x0b)
 }

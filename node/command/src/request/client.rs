@@ -20,22 +20,22 @@ pub enum ClientCall {
     SetLibraryVersion(Bytes),
     /// LIST.
     List(Box<ClientFilter>),
-    /// KILL with options; answers how many.
+    /// KILL with filters. Returns the number of connections closed.
     Kill(Box<ClientFilter>),
-    /// KILL addr:port; answers OK or an error.
+    /// KILL addr:port. Returns OK or an error.
     KillAddress(Box<ClientFilter>),
     /// UNBLOCK.
     Unblock {
         /// Connection.
         id: u64,
-        /// With an error instead of as by timeout.
+        /// Whether the client gets an error, instead of the reply for a timeout.
         error: bool,
     },
     /// PAUSE.
     Pause {
-        /// From now.
+        /// How long the pause lasts.
         limit: Duration,
-        /// Reads go on.
+        /// Whether only writes are paused.
         writes_only: bool,
     },
     /// UNPAUSE.
@@ -49,39 +49,39 @@ pub enum ClientCall {
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyMode {
-    /// Answers are sent.
+    /// Replies are sent.
     On,
-    /// Answers are not sent.
+    /// Replies are not sent.
     Off,
-    /// The next answer is not sent.
+    /// The next reply is not sent.
     Skip,
 }
 
-/// Kinds of connections that CLIENT LIST TYPE tells apart.
+/// The connection types of CLIENT LIST TYPE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientType {
-    /// Every client that listens to nothing.
+    /// A client without subscriptions.
     Normal,
-    /// A client that listens to channels.
+    /// A client with subscriptions.
     PubSub,
-    /// Kinds that do not connect here.
+    /// A type that never connects to Weir, such as a Redis replica.
     Other,
 }
 
-/// Which connections are meant. All conditions must hold.
+/// Selects connections. All conditions must hold.
 #[derive(Debug, Clone, Default)]
 pub struct ClientFilter {
-    /// One of these numbers.
+    /// The connection has one of these IDs.
     pub ids: Option<Vec<u64>>,
     /// Of this type.
     pub kind: Option<ClientType>,
-    /// With this other end, `ip:port`.
+    /// The client's address is this `ip:port`.
     pub addr: Option<String>,
-    /// With this own end.
+    /// The server's address is this `ip:port`.
     pub local_addr: Option<String>,
     /// Running as this user.
     pub user: Option<Bytes>,
-    /// Not the caller.
+    /// Whether to exclude the calling connection.
     pub skip_me: bool,
     /// At least this old, in seconds.
     pub age_s_min: u64,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// A parsed call.
 #[derive(Debug)]
 pub enum ObserveCall {
-    /// SLOWLOG GET; at most so many.
+    /// SLOWLOG GET, with the maximum number of entries.
     SlowLog(usize),
     /// SLOWLOG LEN.
     SlowLogLen,
@@ -37,7 +37,7 @@ pub enum ObserveCall {
     Save,
     /// DEBUG, with all arguments.
     Debug(Vec<Bytes>),
-    /// SHUTDOWN; `save` asks for snapshots before.
+    /// SHUTDOWN. With `save`, the node takes snapshots first.
     Shutdown {
         /// SAVE.
         save: bool,
@@ -45,7 +45,7 @@ pub enum ObserveCall {
 }
 
 impl ObserveCall {
-    /// Whether it takes its time.
+    /// Whether the call may have to wait before it can reply.
     pub fn waits(&self) -> bool {
         matches!(self, ObserveCall::Save | ObserveCall::Debug(_) | ObserveCall::Shutdown { .. })
     }

@@ -18,7 +18,7 @@ pub enum FunctionCall {
     Stats,
     /// KILL.
     Kill,
-    /// What changes the libraries.
+    /// A subcommand that changes the libraries.
     Change(Change),
 }
 
@@ -27,7 +27,7 @@ pub enum FunctionCall {
 pub enum Change {
     /// LOAD.
     Load {
-        /// With its first line, which names it.
+        /// The library's code, including the `#!` line that names it.
         text: Bytes,
         /// REPLACE.
         replace: bool,
@@ -38,20 +38,20 @@ pub enum Change {
     Flush,
     /// RESTORE.
     Restore {
-        /// What DUMP answered.
+        /// The reply of FUNCTION DUMP.
         payload: Bytes,
-        /// What becomes of those that are there.
+        /// What happens to the existing libraries.
         policy: Policy,
     },
 }
 
-/// What RESTORE does with libraries that are there.
+/// What FUNCTION RESTORE does with the existing libraries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
-    /// They stay, and none of the payload may have the name of one.
+    /// Keeps them, and fails if the payload has a library of the same name.
     Append,
-    /// Those of the same names go.
+    /// Replaces those that the payload has too.
     Replace,
-    /// All go.
+    /// Deletes all of them first.
     Flush,
 }

@@ -1,6 +1,6 @@
-//! HIMPORT: a connection says once which fields its hashes have, and then sends values alone.
+//! HIMPORT: a connection declares the fields of its hashes once, as a *fieldset*, and then sends only values.
 //!
-//! What was prepared is the connection's, or the running script's. It never reaches the log, which gets whole hashes.
+//! Fieldsets belong to the connection or the running script. They never reach the log, which gets whole hashes.
 
 use super::{Control, Request};
 use crate::errors::{Refused, error};
@@ -12,7 +12,7 @@ use weir_stream::{Command, HashEdit, Reply};
 /// HIMPORT PREPARE, DISCARD and DISCARDALL.
 #[derive(Debug, Clone)]
 pub enum FieldsetCall {
-    /// PREPARE: a name, and different fields.
+    /// PREPARE, with the fieldset's name and its distinct fields.
     Prepare(Bytes, Vec<Bytes>),
     /// DISCARD.
     Discard(Bytes),
@@ -23,26 +23,26 @@ pub enum FieldsetCall {
 /// HIMPORT SET.
 #[derive(Debug)]
 pub struct Import {
-    /// Where the hash goes.
+    /// The key of the hash.
     pub key: Bytes,
-    /// What was prepared.
+    /// The name of the fieldset.
     pub fieldset: Bytes,
     /// A value for each field, in the order in which fields were prepared.
     pub values: Vec<Bytes>,
 }
 
-/// Fields by the name under which they were prepared. A copy shares them.
+/// The prepared fieldsets, by name. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Fieldsets {
     sets: Arc<BTreeMap<Bytes, Vec<Bytes>>>,
     bytes: usize,
 }
 
-/// What a name takes beside its bytes.
+/// The memory overhead of a name.
 const NAME_BYTES: usize = size_of::<Bytes>();
 
 impl Fieldsets {
-    /// Answers a call; nothing is prepared beyond `bytes_max`.
+    /// Executes a call and returns its reply. PREPARE fails if the fieldsets would exceed `bytes_max`.
     pub fn change(&mut self, call: FieldsetCall, bytes_max: usize) -> Reply {
         match call {
             FieldsetCall::Prepare(name, fields) => {
@@ -64,7 +64,7 @@ impl Fieldsets {
         }
     }
 
-    /// The request as it is, or the write that an import stands for.
+    /// Expands HIMPORT SET into its write, and returns any other request unchanged.
     pub fn resolve(&self, request: Request) -> Result<Request, Refused> {
         match request {
             Request::Control(Control::Import(import)) => self.command(import).map(Request::write),
@@ -92,7 +92,7 @@ fn weight(name: &Bytes, fields: &[Bytes]) -> usize {
     std::iter::once(name).chain(fields).map(|name| name.len() + NAME_BYTES).sum()
 }
 
-/// In memory of their own: what a client sent would keep all that came with it.
+/// Copies the fields, so that they do not keep the client's whole input buffer alive.
 fn copied(fields: &[Bytes]) -> Vec<Bytes> {
     let mut all = Bytes::from(fields.concat());
     fields.iter().map(|field| all.split_to(field.len())).collect()
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_discarded_makes_room_again() {
+    fn discarding_a_fieldset_frees_its_room() {
         let mut sets = Fieldsets::default();
         let room = weight(&"one".into(), &["a".into(), "b".into()]);
         for _ in 0..3 {

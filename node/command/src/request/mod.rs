@@ -23,19 +23,19 @@ use weir_stream::{Command, Query, Reply};
 /// A parsed call.
 #[derive(Debug)]
 pub enum Request {
-    /// Goes into the log of the shard of its keys.
+    /// A write, which is proposed to the shard of its keys.
     Write(Command, Option<Block>),
-    /// Is answered from a shard's state.
+    /// A read, which is served from a shard's state.
     Read(Query, Option<Block>),
     /// Runs a script.
     Script(Box<ScriptCall>),
-    /// Is answered by the node.
+    /// A command that the node handles itself.
     Control(Control),
-    /// The answer is known already.
+    /// A command whose reply is already known after parsing.
     Ready(Reply),
 }
 
-/// `BLOCK`: how long to wait when there is nothing; `None` is for ever.
+/// How long a blocking command waits for data. `None` means no timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Block(pub Option<Duration>);
 
@@ -58,7 +58,7 @@ impl Request {
     }
 }
 
-/// What the node answers itself.
+/// A command that the node handles itself.
 #[derive(Debug)]
 pub enum Control {
     /// PING, with or without a message.
@@ -71,7 +71,7 @@ pub enum Control {
     Reset,
     /// HELLO.
     Hello {
-        /// Version to change to.
+        /// The protocol version to switch to.
         proto: Option<Proto>,
         /// AUTH: user and password.
         auth: Option<(Bytes, Bytes)>,
@@ -80,9 +80,9 @@ pub enum Control {
     },
     /// AUTH.
     Auth {
-        /// Without one, the default user.
+        /// The user name. `None` means the default user.
         user: Option<Bytes>,
-        /// What the user knows.
+        /// The password.
         password: Bytes,
     },
     /// ACL.
@@ -91,11 +91,11 @@ pub enum Control {
     Scripting(Scripting),
     /// FUNCTION.
     Function(FunctionCall),
-    /// PUBLISH, SUBSCRIBE and their like.
+    /// PUBLISH, SUBSCRIBE and similar commands.
     PubSub(pubsub::PubSubCall),
-    /// HIMPORT PREPARE and its like.
+    /// HIMPORT PREPARE, DISCARD and DISCARDALL.
     Fieldset(import::FieldsetCall),
-    /// HIMPORT SET: a write, once it is known what was prepared.
+    /// HIMPORT SET. It becomes a write once its fieldset has been looked up.
     Import(import::Import),
     /// CLIENT.
     Client(ClientCall),
@@ -123,7 +123,7 @@ pub enum Control {
     ConfigRewrite,
     /// CONFIG RESETSTAT.
     ConfigResetStat,
-    /// SLOWLOG, LATENCY, MONITOR, SAVE and their like.
+    /// SLOWLOG, LATENCY, MONITOR, SAVE and similar commands.
     Observe(ObserveCall),
     /// CLUSTER, with all arguments.
     Cluster(Vec<Bytes>),
@@ -145,18 +145,18 @@ pub enum Control {
     Time,
     /// WAIT.
     Wait {
-        /// Other voters wanted.
+        /// The number of other voters that must have the writes.
         replicas: usize,
-        /// `None` waits for ever.
+        /// `None` means no timeout.
         timeout: Option<Duration>,
     },
     /// WAITAOF.
     WaitAof {
         /// 1 when this node must have it synced.
         local: usize,
-        /// Other voters wanted.
+        /// The number of other voters that must have the writes.
         replicas: usize,
-        /// `None` waits for ever.
+        /// `None` means no timeout.
         timeout: Option<Duration>,
     },
     /// The operator commands.
@@ -174,7 +174,7 @@ impl Control {
         }
     }
 
-    /// Whether it can be part of a transaction: nothing waits there, and no other shard is asked.
+    /// Whether the command is allowed in a transaction, where it can neither wait nor ask other shards.
     pub fn fits_transaction(&self) -> bool {
         if let Control::Observe(call) = self {
             return !call.waits() && !matches!(call, ObserveCall::Monitor);
@@ -194,7 +194,7 @@ impl Control {
         )
     }
 
-    /// Whether the answer depends on what this connection sent before, so that those answers must come first.
+    /// Whether the reply depends on the connection's earlier commands, so that those must complete first.
     pub fn looks_at_state(&self) -> bool {
         if let Control::Acl(call) = self {
             return call.changes();
@@ -235,7 +235,7 @@ impl Control {
 /// SCAN.
 #[derive(Debug)]
 pub struct ScanCall {
-    /// Where to go on; 0 is the beginning.
+    /// The cursor to continue from, or 0 to start.
     pub cursor: u64,
     /// MATCH.
     pub pattern: Option<Bytes>,

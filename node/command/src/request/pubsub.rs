@@ -29,7 +29,7 @@ pub enum Question {
 }
 
 impl PubSubCall {
-    /// Whether the leader of the channel's shard has to be asked.
+    /// Whether the call is routed to the leader of the channel's shard.
     pub fn is_routed(&self) -> bool {
         matches!(
             self,
@@ -62,7 +62,7 @@ impl<T: Subscribers> Subscribers for Arc<T> {
 }
 
 impl Question {
-    /// The answer of this node.
+    /// Returns the reply for the subscriptions on this node.
     pub fn answer(self, hub: &impl Subscribers) -> Reply {
         match self {
             Question::Names(kind, pattern) => {
@@ -80,26 +80,26 @@ impl Question {
     }
 }
 
-/// The two worlds of channels.
+/// Which nodes receive a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// PUBLISH, SUBSCRIBE and PSUBSCRIBE: all nodes.
     Cluster,
     /// SPUBLISH and SSUBSCRIBE: the nodes with a replica of the channel's shard.
     Shard,
-    /// Keyspace notifications. As in a Redis cluster, each node tells those who listen to it; clients that know no cluster
-    /// hear of all nodes.
+    /// Keyspace notifications. As in a Redis cluster, each node notifies its own subscribers. Clients on the plain
+    /// port get the notifications of all nodes.
     Keyspace,
 }
 
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Who may hear it.
+    /// Which nodes receive it.
     pub scope: Scope,
-    /// Where it was published.
+    /// The channel that it was published to.
     pub channel: Bytes,
-    /// What was published.
+    /// The content of the message.
     pub payload: Bytes,
 }
 

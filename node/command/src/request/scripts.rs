@@ -4,35 +4,35 @@ use bytes::Bytes;
 use std::sync::Arc;
 use weir_stream::Reply;
 
-/// EVAL and its like.
+/// EVAL, EVALSHA, FCALL or one of their read-only forms.
 #[derive(Debug)]
 pub struct ScriptCall {
-    /// What runs.
+    /// The script or function to run.
     pub text: Text,
     /// `KEYS`.
     pub keys: Vec<Bytes>,
     /// `ARGV`.
     pub args: Vec<Bytes>,
-    /// It may not write.
+    /// Whether writes are forbidden.
     pub read_only: bool,
 }
 
-/// How a call tells its script.
+/// How a call identifies its script.
 #[derive(Debug)]
 pub enum Text {
     /// EVAL: the text.
     Given(Bytes),
-    /// EVALSHA: the name of a text that was seen before.
+    /// EVALSHA: the SHA-1 of a cached script.
     Named(Bytes),
     /// FCALL: the name of a function.
     Function(Bytes),
 }
 
 impl Text {
-    /// The script.
+    /// Looks up the script in `cache`.
     ///
     /// # Errors
-    /// What the client is answered: nobody knows it here, or its first line makes no sense.
+    /// The error reply for an unknown script, or for a malformed `#!` line.
     pub fn source<C: ScriptCache>(&self, cache: &C) -> Result<C::Source, Reply> {
         cache.resolve(self)
     }
@@ -72,7 +72,7 @@ pub enum Scripting {
 }
 
 impl Scripting {
-    /// Whether it changes what the cluster knows, which takes a round among the nodes.
+    /// Whether the call changes the cluster's scripts, and so goes through the metadata group.
     pub fn changes(&self) -> bool {
         matches!(self, Scripting::Load(_) | Scripting::Flush)
     }

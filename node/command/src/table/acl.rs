@@ -1,4 +1,4 @@
-//! Rows of users and their rights.
+//! The ACL and AUTH commands in the command table.
 
 use super::*;
 use crate::parse::acl;

@@ -1,4 +1,4 @@
-//! `COMMAND` and its subcommands, answered from the table.
+//! `COMMAND` and its subcommands, whose replies are built from the command table.
 
 use super::{FLAG_NAMES, KeyUse, Keys, PUBSUB, Row};
 use crate::errors::Refused;
@@ -8,7 +8,8 @@ use crate::{facts, syntax, table};
 use bytes::Bytes;
 use weir_stream::{Reply, glob};
 
-/// Names in one COMMAND INFO or COMMAND DOCS: several times the command table. Each adds kilobytes to the reply.
+/// The maximum number of names in one COMMAND INFO or COMMAND DOCS, because each adds kilobytes to the reply. It is
+/// several times the size of the command table.
 const NAMES_MAX: usize = 2048;
 
 fn too_many_names() -> Reply {
@@ -162,9 +163,9 @@ fn flags(row: &Row) -> Reply {
     }
 }
 
-/// What cluster clients may assume: whom to ask, and how to put answers together.
+/// The command tips: which nodes a cluster client should send the command to, and how to combine their replies.
 fn tips(row: &Row) -> &'static [&'static str] {
-    // Users are the cluster's: any node will do.
+    // Users are cluster-wide in Weir, so a client can send an ACL command to any one node.
     let fact = facts::of(row.name).filter(|_| !row.name.starts_with("acl|"));
     fact.map_or(&[], |fact| &fact.tips)
 }

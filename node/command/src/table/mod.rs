@@ -1,7 +1,7 @@
-//! One row a command: all that is known about it without looking at its arguments.
+//! The command table. Each row holds everything that is known about a command without looking at its arguments.
 //!
-//! Arity errors, routing, `COMMAND` and its subcommands, and later access rules and documentation come from here.
-//! Subcommands are rows of their own, named `xgroup|create`.
+//! Arity checks, routing, `COMMAND`, ACL rules and the command reference all use it. A subcommand has its own row,
+//! with a name such as `xgroup|create`.
 
 mod acl;
 mod bits;
@@ -27,36 +27,36 @@ use crate::request::Request;
 use bytes::Bytes;
 use std::sync::LazyLock;
 
-/// Facts about a command, as bits; [`FLAG_NAMES`] spells those that `COMMAND` shows.
+/// The flags of a command, as bits. [`FLAG_NAMES`] has the names of those that `COMMAND` shows.
 pub type Flags = u32;
 
-/// Goes into the log.
+/// The command is a write, and goes through the log.
 pub const WRITE: Flags = 1;
 /// Reads keys only.
 pub const READONLY: Flags = 1 << 1;
-/// May grow memory: refused when it is full.
+/// The command may use more memory, so it is rejected above `maxmemory`.
 pub const DENYOOM: Flags = 1 << 2;
 /// Constant or logarithmic work.
 pub const FAST: Flags = 1 << 3;
-/// May wait.
+/// The command may block.
 pub const BLOCKING: Flags = 1 << 4;
-/// Keys stand after a keyword, not at fixed places.
+/// The positions of the keys depend on the arguments.
 pub const MOVABLEKEYS: Flags = 1 << 5;
 /// For operators.
 pub const ADMIN: Flags = 1 << 6;
-/// Not from scripts.
+/// The command is not allowed in scripts.
 pub const NOSCRIPT: Flags = 1 << 7;
-/// Answered while data is loading.
+/// The command is allowed while data is loading.
 pub const LOADING: Flags = 1 << 8;
-/// Answered by a replica that lost its leader.
+/// The command is allowed on a replica that has lost its leader.
 pub const STALE: Flags = 1 << 9;
-/// Before authentication.
+/// The command is allowed before authentication.
 pub const NO_AUTH: Flags = 1 << 10;
 /// Refused inside a transaction.
 pub const NO_MULTI: Flags = 1 << 11;
 /// Not shown in `COMMAND`: only adds the `@dangerous` category.
 pub const DANGEROUS: Flags = 1 << 12;
-/// Not shown in `COMMAND`: answered by the shard's leader even on a `READONLY` connection.
+/// The shard's leader serves the command even on a `READONLY` connection. `COMMAND` does not show this flag.
 pub const LEADER_ONLY: Flags = 1 << 13;
 
 /// Publishes or subscribes.
@@ -79,7 +79,7 @@ pub const FLAG_NAMES: [(Flags, &str); 13] = [
     (NO_MULTI, "no_multi"),
 ];
 
-/// Where the keys of a command stand.
+/// The positions of a command's keys among its arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keys {
     /// No key.
@@ -90,21 +90,22 @@ pub enum Keys {
         first: usize,
         /// Position of the last key.
         last: isize,
-        /// Distance.
+        /// The distance between consecutive keys.
         step: usize,
     },
     /// The first half of what follows the word `STREAMS`.
     Streams,
-    /// The first argument, and what follows the last option `STORE`: those of SORT.
+    /// The keys of SORT: the first argument, and the value of the last `STORE` option.
     Sorted,
-    /// As many as the number at `count` says, behind it; with `target` also the first argument.
+    /// The argument at `count` is the number of keys, and they follow it. With `target`, the first argument is a key
+    /// too.
     Counted {
         /// Position of the number; the name is 0.
         count: usize,
-        /// Whether the argument behind the name is a key too.
+        /// Whether the argument after the command's name is also a key.
         target: bool,
     },
-    /// As many as the first argument says, behind it, each with its value.
+    /// The first argument is the number of keys. They follow it, each with a value.
     CountedPairs,
     /// The argument after the subcommand, and the value of `DEADLETTER`: those of XGROUP POLICY.
     Policy,
@@ -136,11 +137,11 @@ pub enum KeyUse {
     Delete,
     /// Replaces it.
     Overwrite,
-    /// Nothing: it is the name of a shard channel, routed like a key.
+    /// The argument is not a key but a shard channel, which is routed like one.
     Channel,
 }
 
-/// Turns arguments (the name is the first) into a request.
+/// A parser, which turns a command's arguments into a request. The first argument is the command's name.
 pub type Parse = fn(&[Bytes]) -> Result<Request, Refused>;
 
 /// One command or subcommand.
@@ -148,13 +149,14 @@ pub type Parse = fn(&[Bytes]) -> Result<Request, Refused>;
 pub struct Row {
     /// Lower case; `container|sub` for a subcommand.
     pub name: &'static str,
-    /// Number of arguments with the name(s); negative: at least that many.
+    /// The number of arguments, including the command and subcommand names. A negative arity means at least that
+    /// many.
     pub arity: i32,
     /// See the constants of this module.
     pub flags: Flags,
-    /// Where its keys stand.
+    /// The positions of its keys.
     pub keys: Keys,
-    /// What it does to them.
+    /// How it uses its keys.
     pub key_use: KeyUse,
     /// Argument parser; `None` for a pure container.
     pub parse: Option<Parse>,
@@ -164,7 +166,7 @@ pub struct Row {
     pub since: &'static str,
     /// Cost in big O.
     pub complexity: &'static str,
-    /// One sentence.
+    /// A one-sentence description.
     pub summary: &'static str,
     /// Arguments in the usual notation: `[optional]`, `a|b`, `repeated ...`, capitals for literal words.
     pub syntax: &'static str,
@@ -172,7 +174,7 @@ pub struct Row {
     pub subs: &'static [Row],
 }
 
-/// A row before its documentation.
+/// Creates a row. [`Row::doc`] adds its documentation.
 const fn row(name: &'static str, arity: i32, flags: Flags, keys: Keys, key_use: KeyUse, parse: Parse) -> Row {
     Row {
         name,
@@ -245,12 +247,13 @@ impl Row {
         self.name.split_once('|').map_or(self.name, |(_, sub)| sub)
     }
 
-    /// Whether keys stand in its arguments, and not shard channels.
+    /// Whether the command takes keys, as opposed to shard channels or nothing.
     pub fn has_keys(&self) -> bool {
         self.keys != Keys::None && self.key_use != KeyUse::Channel
     }
 
-    /// Positions of the keys in `args`. Nothing if the arguments make no sense; parsing then says why.
+    /// Returns the positions of the keys in `args`. There are none if the arguments are malformed, and the parser
+    /// then reports the error.
     pub fn key_positions(&self, args: &[Bytes]) -> KeyPositions {
         let none = KeyPositions { target: None, next: 0, end: 0, step: 1 };
         match self.keys {
@@ -287,7 +290,7 @@ impl Row {
             Keys::CountedPairs => {
                 let pairs = args.get(1).and_then(|arg| weir_resp::parse_i64(arg));
                 let pairs = pairs.and_then(|pairs| usize::try_from(pairs).ok()).unwrap_or(0);
-                // The last value may be missing: that is said later.
+                // The last value may be missing. The parser reports that later.
                 let end = pairs.saturating_mul(2).saturating_add(1);
                 let end = if end > args.len() { 0 } else { end };
                 KeyPositions { target: None, next: 2, end, step: 2 }
@@ -349,7 +352,7 @@ impl Row {
     }
 }
 
-/// Where the options of a SORT stand, each with its values behind it.
+/// The positions of the options of a SORT. Each is followed by its values.
 pub fn sort_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     let mut next = 2;
     std::iter::from_fn(move || {
@@ -363,7 +366,8 @@ pub fn sort_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The number that an argument begins with. Keys are looked for before it is known whether the whole is a number.
+/// Parses the digits at the start of an argument. Keys are located before the parser has checked that the whole
+/// argument is a number.
 fn leading_number(arg: &[u8]) -> usize {
     let text = arg.trim_ascii_start();
     let digits = text.strip_prefix(b"+").unwrap_or(text).split(|byte| !byte.is_ascii_digit()).next();
@@ -419,7 +423,7 @@ static SORTED: LazyLock<Vec<&'static Row>> = LazyLock::new(|| {
     rows
 });
 
-/// All commands in the order of their names; subcommands stand in their container's row.
+/// All commands, sorted by name. Subcommands are in their container's row.
 pub fn rows() -> &'static [&'static Row] {
     &SORTED
 }
@@ -427,7 +431,7 @@ pub fn rows() -> &'static [&'static Row] {
 /// The longest name that is looked up.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The row of a command, whatever its case.
+/// Looks up a command, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Row> {
     let mut lower = [0u8; NAME_BYTES_MAX];
     let lower = lower.get_mut(..name.len())?;
@@ -449,7 +453,7 @@ fn prefix(name: &[u8]) -> u64 {
     name.iter().zip((0..8).rev()).map(|(byte, place)| u64::from(*byte) << (8 * place)).sum()
 }
 
-/// The row of a subcommand, whatever its case.
+/// Looks up a subcommand, ignoring case.
 pub fn find_sub(container: &'static Row, name: &[u8]) -> Option<&'static Row> {
     container.subs.iter().find(|row| row.short_name().as_bytes().eq_ignore_ascii_case(name))
 }
@@ -462,7 +466,8 @@ pub fn find_full(name: &[u8]) -> Option<&'static Row> {
     }
 }
 
-/// The row that `args` calls, after the checks that need no parsing: known command, known subcommand, arity.
+/// Looks up the command in `args`, and makes the checks that need no parser: the command and subcommand must exist,
+/// and the arity must match.
 ///
 /// # Errors
 /// [`Refused`] with the text of Redis.
@@ -470,7 +475,7 @@ pub fn resolve(args: &[Bytes]) -> Result<&'static Row, Refused> {
     resolve_found(find(&args[0]), args)
 }
 
-/// As [`resolve`], where the first word was looked up before.
+/// Like [`resolve`], for a caller that has already looked up the first argument with [`find`].
 ///
 /// # Errors
 /// As [`resolve`].
@@ -518,7 +523,7 @@ fn preview(arg: &[u8], max: usize) -> String {
     String::from_utf8_lossy(preview_of(arg, max)).into_owned()
 }
 
-/// At most `max` bytes of `arg`. A byte of zero ends what Redis shows.
+/// Returns at most `max` bytes of `arg`. As in Redis, it is cut off at a NUL byte.
 fn preview_of(arg: &[u8], max: usize) -> &[u8] {
     let arg = &arg[..arg.len().min(max)];
     &arg[..arg.iter().position(|byte| *byte == 0).unwrap_or(arg.len())]

@@ -1,4 +1,4 @@
-//! Rows of what operators look at, and of snapshots and the end.
+//! The diagnostic, snapshot and shutdown commands in the command table.
 
 use super::*;
 use crate::parse::{keys, observe};

@@ -6,7 +6,7 @@ use crate::parse::{functions, scripts};
 
 const SCRIPTING: &str = "scripting";
 const RUNS: Flags = NOSCRIPT | STALE | MOVABLEKEYS;
-/// Behind the text, or the name, and their number.
+/// The keys follow the script (or its name) and `numkeys`.
 const KEYS: Keys = Keys::Counted { count: 2, target: false };
 const COST: &str = "depends on the script";
 const BY_TEXT: &str = "script numkeys [key ...] [arg ...]";

@@ -6,7 +6,7 @@ use crate::parse::sets;
 
 const SET: &str = "set";
 
-/// As many keys as the first argument says, behind it.
+/// The first argument is `numkeys`, and the keys follow it.
 const COUNTED: Keys = Keys::Counted { count: 1, target: false };
 
 pub(super) const ROWS: &[Row] = &[

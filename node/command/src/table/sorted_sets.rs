@@ -5,11 +5,11 @@ use super::*;
 use crate::parse::{combinations, sorted_sets};
 
 const SORTED_SET: &str = "sorted-set";
-/// As many keys as the first argument says.
+/// The first argument is `numkeys`, and the keys follow it.
 const COUNTED: Keys = Keys::Counted { count: 1, target: false };
-/// The same behind a timeout.
+/// A timeout, then `numkeys` and the keys.
 const TIMED: Keys = Keys::Counted { count: 2, target: false };
-/// A key to store in, then as many as the second argument says.
+/// A destination key, then `numkeys` and the source keys.
 const COUNTED_TO: Keys = Keys::Counted { count: 2, target: true };
 
 pub(super) const ROWS: &[Row] = &[

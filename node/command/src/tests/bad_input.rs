@@ -1,6 +1,6 @@
-//! What is refused changes nothing: every example of `tests/compat/bad-input.txt` with every argument left out, doubled,
-//! swapped and replaced by nonsense, applied to a machine that holds something. That the texts are those of Redis is
-//! for `tests/compat/differential`, which asks a server.
+//! Checks that a rejected command changes nothing. Each example in `tests/compat/bad-input.txt` is applied to a
+//! machine with data, with each argument in turn omitted, doubled, swapped or replaced by nonsense.
+//! `tests/compat/differential` compares the error texts with those of a Redis server.
 
 use crate::request::Request;
 use crate::table::{self, parse};
@@ -72,7 +72,7 @@ fn machine() -> Machine {
     machine
 }
 
-/// Variants of a command, each argument after the name(s) spoiled in every way.
+/// Calls `each` with every way of corrupting one argument after the command's name.
 fn spoiled(args: &[Bytes], mut each: impl FnMut(Vec<Bytes>)) {
     each(args.to_vec());
     for at in 1..args.len() {
@@ -91,7 +91,7 @@ fn spoiled(args: &[Bytes], mut each: impl FnMut(Vec<Bytes>)) {
 }
 
 #[test]
-fn what_is_refused_changes_nothing() {
+fn a_rejected_command_changes_nothing() {
     let machine = machine();
     let before = machine.state_hash();
     let (mut refused_early, mut refused, mut done) = (0, 0, 0);
@@ -102,7 +102,7 @@ fn what_is_refused_changes_nothing() {
                 return;
             };
             let mut tried = machine.clone();
-            // The time of a command is kept whatever becomes of it, so that of the setup is used again.
+            // Even a rejected command advances the machine's time, so reuse the time of the setup.
             let reply = tried.apply(Stamp { now_ms: 1000 }, &command, true).reply;
             if matches!(reply, Reply::Error(_)) {
                 assert_eq!(tried.state_hash(), before, "{args:?} was refused: {reply:?}");

@@ -1,5 +1,6 @@
-//! `docs/reference/commands.md`: every command of Redis and what becomes of it here, made from the table of commands and from what was
-//! recorded of Redis. How answers differ is told in `docs/compatibility.md` alone; the page points there.
+//! Generates `docs/reference/commands.md`, which lists every Redis command and whether Weir supports it, from the
+//! command table and the metadata recorded from Redis. For differences in replies, the page refers to
+//! `docs/compatibility.md`.
 
 use crate::{facts, table};
 use std::fmt::Write;
@@ -38,7 +39,7 @@ const FAMILIES: [(&str, &str); 18] = [
     ("module", "Vector sets"),
 ];
 
-/// Why Weir lacks a command or what to use instead, by its name or that of what holds it, or by its family.
+/// Why Weir lacks a command, or what to use instead. The key is the name of the command, its container or its family.
 const ABSENT: [(&str, &str); 24] = [
     ("array", "use a list, or a string with SETRANGE and GETRANGE"),
     ("backup", "use `weir backup`"),
@@ -67,16 +68,16 @@ const ABSENT: [(&str, &str); 24] = [
 ];
 
 fn absent(name: &str, group: &str) -> Option<&'static str> {
-    // The family `module` of Redis is that of its vector sets; MODULE itself is of the server.
+    // In Redis, the group `module` holds the vector set commands. MODULE itself is in the group `server`.
     let group = if group == "module" { "vector" } else { group };
     let holder = name.split('|').next().unwrap_or(name);
     let find = |wanted: &str| ABSENT.iter().find(|(key, _)| *key == wanted).map(|(_, text)| *text);
     find(name).or_else(|| find(holder)).or_else(|| find(group))
 }
 
-/// Whether a row of the table of refusals in `docs/compatibility.md` names the command: all of its words. Rows that begin
-/// with what holds commands name those that it holds.
-fn is_told(refusals: &[&str], name: &str) -> bool {
+/// Whether the table of rejected commands in `docs/compatibility.md` names the command, with all its words. A row
+/// that starts with a container lists that container's subcommands.
+fn is_listed(refusals: &[&str], name: &str) -> bool {
     let words = |row: &str| {
         let row = row.split(" inside ").next().unwrap_or_default().to_lowercase();
         row.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_')
@@ -89,14 +90,14 @@ fn is_told(refusals: &[&str], name: &str) -> bool {
     })
 }
 
-/// What becomes of a command here.
-fn fate(name: &str, group: &str, refusals: &[&str]) -> String {
+/// Describes Weir's support for a command.
+fn support(name: &str, group: &str, refusals: &[&str]) -> String {
     let told = "[Compatibility](../compatibility.md#what-weir-does-not-do)";
     let Some(row) = table::find_full(name.as_bytes()) else {
         return format!("no: {}", absent(name, group).unwrap_or_else(|| panic!("ABSENT lacks {name}")));
     };
     let why = row.summary.trim_end_matches('.').split_once(": ");
-    match (why, is_told(refusals, name)) {
+    match (why, is_listed(refusals, name)) {
         (Some(("Refused" | "Not supported", why)), _) => format!("returns an error: {why}"),
         _ if row.summary.starts_with("Refused") => format!("returns an error; see {told}"),
         (_, true) => format!("yes, with restrictions; see {told}"),
@@ -113,10 +114,10 @@ fn page(compatibility: &str) -> String {
     for (group, title) in FAMILIES {
         let _ = write!(page, "\n## {title}\n\n| Command | Since Redis | Supported |\n|---|---|---|\n");
         for (name, fact) in facts::all().iter().filter(|(_, fact)| fact.group == group) {
-            // What only holds others is told by them.
+            // A pure container is covered by the rows of its subcommands.
             if !facts::has_subcommands(name) || *name == "command" {
                 let shown = name.to_uppercase().replace('|', " ");
-                let _ = writeln!(page, "| {shown} | {} | {} |", fact.since, fate(name, group, &refusals));
+                let _ = writeln!(page, "| {shown} | {} | {} |", fact.since, support(name, group, &refusals));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Lines as a client types them, and what becomes of them.
+//! Tests the requests and errors that command lines parse to.
 
 use crate::request::import::Fieldsets;
 use crate::request::{Block, Control, Request};
@@ -42,7 +42,7 @@ const INT: &str = "ERR value is not an integer or out of range";
 const ID: &str = "ERR Invalid stream ID specified as stream command argument";
 const SYNTAX: &str = "ERR syntax error";
 
-/// What is wrong, and the text of Redis for it.
+/// Invalid command lines, each with the error that Redis returns.
 const REFUSED: &[(&str, &str)] = &[
     ("NOSUCH", "ERR unknown command 'NOSUCH'"),
     ("nosuch a bc", "ERR unknown command 'nosuch', with args beginning with: 'a' 'bc' "),
@@ -273,7 +273,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn what_makes_no_sense_is_refused_in_the_words_of_redis() {
+fn invalid_arguments_get_the_same_errors_as_in_redis() {
     for (line, text) in REFUSED {
         assert_eq!(refused(line), *text, "{line}");
     }
@@ -324,7 +324,7 @@ fn xadd_takes_its_options_in_any_order_before_the_id() {
 }
 
 #[test]
-fn an_idempotent_add_is_named_by_the_client_or_by_its_fields_in_any_order() {
+fn an_idempotent_id_comes_from_the_client_or_from_the_fields_in_any_order() {
     let named = |line: &str| match write(line) {
         Command::Xadd(Xadd { id: AddId::Once(once), .. }) => (once.producer, once.iid),
         other => panic!("{line}: {other:?}"),
@@ -333,7 +333,7 @@ fn an_idempotent_add_is_named_by_the_client_or_by_its_fields_in_any_order() {
     assert_eq!((&producer[..], &iid[..]), (&b"p"[..], &b"i"[..]));
     let (producer, iid) = named("XADD k MAXLEN 5 IDMPAUTO p * a 1 b 2");
     assert_eq!((&producer[..], iid.len()), (&b"p"[..], 16));
-    // Permanent: retries may meet a node of another version.
+    // This digest must never change, because a retry may reach a node of another version.
     assert_eq!(iid[..4], [143, 59, 56, 250], "{iid:x?}");
     assert_eq!(named("XADD k IDMPAUTO p * b 2 a 1"), (producer, iid.clone()));
     for other in ["a 2 b 1", "a 1 b 3", "a 1", "a1 b 2 ''", "a 1 b 2 b 2"] {
@@ -342,7 +342,7 @@ fn an_idempotent_add_is_named_by_the_client_or_by_its_fields_in_any_order() {
 }
 
 #[test]
-fn only_what_needs_them_is_written_with_references_claims_and_limits() {
+fn newer_command_variants_are_used_only_when_their_options_are_given() {
     assert!(matches!(write("XADD k KEEPREF MAXLEN 5 * f v"), Command::Xadd(_)));
     assert!(matches!(write("XADD k ACKED * f v"), Command::Xadd(_)));
     let Command::WithRefs { refs: Refs::Acked, command } = write("XTRIM k MAXLEN ~ 5 ACKED LIMIT 9") else {
@@ -356,7 +356,7 @@ fn only_what_needs_them_is_written_with_references_claims_and_limits() {
         panic!()
     };
     assert_eq!((claim_min_idle_ms, limits), (Some(7), ReadLimits { max_count: Some(4), max_size: None }));
-    // Values that read like the word behind which the keys stand.
+    // These option values look like the keyword that precedes the keys.
     let keys = |line: &str| {
         let args = words(line);
         let row = table::resolve(&args).expect("a command");
@@ -378,7 +378,7 @@ fn ranges_are_inclusive_after_parsing() {
 }
 
 #[test]
-fn reads_pair_keys_with_ids_and_know_how_long_to_wait() {
+fn reads_pair_keys_with_ids_and_parse_their_timeout() {
     let Request::Read(Query::Xread { keys, count }, block) =
         request("XREAD COUNT 0 BLOCK 0 STREAMS a b c $ + 3")
     else {
@@ -402,7 +402,7 @@ fn reads_pair_keys_with_ids_and_know_how_long_to_wait() {
 }
 
 #[test]
-fn claims_end_their_ids_at_the_first_option() {
+fn the_ids_of_a_claim_end_at_the_first_option() {
     let line = "XCLAIM k g c -5 1-1 2-2 IDLE 3 TIME 9 RETRYCOUNT 4 FORCE JUSTID LASTID 7";
     let Command::Xclaim(claim) = write(line) else { panic!() };
     assert_eq!(claim.ids, [EntryId::new(1, 1), EntryId::new(2, 2)]);
@@ -412,7 +412,7 @@ fn claims_end_their_ids_at_the_first_option() {
 }
 
 #[test]
-fn set_knows_its_options() {
+fn set_parses_its_options() {
     let Command::Set(set) = write("SET k v px 1500 NX GET") else { panic!() };
     assert_eq!(
         (set.expire, set.condition, set.get),
@@ -521,10 +521,10 @@ fn command_info_has_ten_fields_and_docs_are_maps() {
         assert_eq!(fields.len(), 10);
     }
     assert_eq!(introspect::info(&words("nosuch")), Reply::Array(vec![Reply::NilBulk]));
-    // Whom a cluster client asks.
+    // The tips tell a cluster client which nodes to ask.
     let Reply::Array(keys) = introspect::info(&words("keys")) else { panic!() };
     assert!(format!("{keys:?}").contains("request_policy:all_shards"), "{keys:?}");
-    // What changes who has an entry is a write, reads of a group among it.
+    // Every command that changes the owner of an entry is a write, including group reads.
     for name in ["xreadgroup", "xack", "xclaim", "xautoclaim", "xnack", "xackdel"] {
         let Reply::Array(rows) = introspect::info(&words(name)) else { panic!() };
         let Reply::Array(fields) = &rows[0] else { panic!() };
@@ -537,10 +537,10 @@ fn command_info_has_ten_fields_and_docs_are_maps() {
     assert_eq!(docs.len(), 2);
 }
 
-/// A plain generator: the same lines in every run.
-struct Dice(u64);
+/// A seeded random number generator, so that every run tests the same lines.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -549,7 +549,7 @@ impl Dice {
     }
 }
 
-/// Every word that means something somewhere, and some that mean nothing anywhere.
+/// Every keyword of any command, and some invalid words.
 const WORDS: &[&str] = &[
     "",
     "*",
@@ -627,13 +627,13 @@ fn no_line_of_words_makes_a_parser_panic() {
         names.push(vec![row.name]);
         names.extend(row.subs.iter().map(|sub| vec![row.name, sub.short_name()]));
     }
-    let mut dice = Dice(0x2545_f491_4f6c_dd1d);
+    let mut rng = Rng(0x2545_f491_4f6c_dd1d);
     let (mut parsed, mut refused) = (0, 0);
     for _ in 0..200_000 {
         let mut args: Vec<Bytes> =
-            names[dice.roll(names.len())].iter().map(|name| Bytes::from_static(name.as_bytes())).collect();
-        for _ in 0..dice.roll(10) {
-            args.push(Bytes::from_static(WORDS[dice.roll(WORDS.len())].as_bytes()));
+            names[rng.roll(names.len())].iter().map(|name| Bytes::from_static(name.as_bytes())).collect();
+        for _ in 0..rng.roll(10) {
+            args.push(Bytes::from_static(WORDS[rng.roll(WORDS.len())].as_bytes()));
         }
         if let Ok(row) = table::resolve(&args) {
             assert!(row.key_positions(&args).all(|at| at < args.len()));

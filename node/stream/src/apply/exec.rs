@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use core::mem::replace;
 use weir_types::Database;
 
-/// A write's reply up to this size is kept even past the limit, so that the client learns the outcome.
+/// A reply to a write is kept even beyond the reply limit if it is at most this large, so that the client learns the
+/// outcome.
 const KEPT_BYTES_MAX: usize = 1024;
 
 impl Machine {
@@ -27,7 +28,8 @@ impl Machine {
                 Op::Command(Command::InDatabase { command, .. }) => Some(&**command),
                 _ => None,
             };
-            // The keys were expired beforehand, but a swap gives their names to others.
+            // The transaction's keys were expired before it started, but after SWAPDB the same names refer to other
+            // keys.
             if swapped || matches!(in_database, Some(Command::ExpireDue { .. })) {
                 self.expire_due(unit, |visit| op.visit(Database::ZERO, visit));
             }
@@ -86,7 +88,7 @@ impl Machine {
         unit.reply(|| Reply::Array(replies))
     }
 
-    /// Whether the replies to the queries among `ops` fit. Holds only one of them at a time.
+    /// Whether the replies to the queries among `ops` fit within the limit. Only one reply is in memory at a time.
     fn reads_fit(&self, now_ms: u64, ops: &[Op], total: ReplyMeter) -> bool {
         ops.iter().all(|op| {
             let Op::Query(query) = op else { return true };
@@ -105,7 +107,7 @@ impl Machine {
         if seen.iter().any(|(key, state)| self.keyspace.state_of(key) != *state) {
             return Reply::NilArray;
         }
-        // The replies are known: the script has had them.
+        // Build no replies: the script already got them when it ran on the leader.
         let (now_ms, want_reply) = (unit.now_ms, unit.want_reply);
         (unit.now_ms, unit.want_reply) = (at_ms, false);
         self.exec(unit, writes);
@@ -119,13 +121,15 @@ impl Machine {
         conditions: &[Condition],
         command: &Command,
     ) -> Result<Reply, Refusal> {
-        // A fingerprint is that of the state with its due keys, and the versions of keys are those without.
+        // Check fingerprints before expiry and versions after it, because a fingerprint includes the keys that are
+        // due to expire, whereas versions were read without them.
         let is_fingerprint = |condition: &&Condition| matches!(condition, Condition::Fingerprint(..));
         if !conditions.iter().filter(is_fingerprint).all(|one| self.holds(one)) {
             return Ok(Reply::NilArray);
         }
         if let Command::Script { at_ms, seen, .. } = command {
-            // At the batch's later time, a script that uses many expiring keys would never count.
+            // Expire keys as of the time at which the script ran. At the batch's later time more keys could have
+            // expired, so a script that uses many expiring keys might never pass its conditions.
             let now_ms = replace(&mut unit.now_ms, *at_ms);
             self.expire_due(unit, |visit| {
                 seen.iter().try_for_each(|(key, _)| visit(Touch::Key(Database::ZERO, key)))?;
@@ -153,11 +157,12 @@ fn cost(op: &Op) -> Cost {
     if let Op::Command(command) = op { command.cost() } else { Cost::default() }
 }
 
-/// Room beyond the reply limit for destructive reads. It has an end because COPY or SETID could refill a key endlessly.
+/// Extra room beyond the reply limit, for replies whose data would otherwise be lost, such as pops and group reads.
+/// It is bounded, because COPY or XGROUP SETID could refill a key any number of times.
 struct Allowance {
-    /// Holds all that the shard had, and all that the transaction brings.
+    /// The room for pops. It is enough for all data in the shard, plus all that the transaction adds.
     popped: ReplyMeter,
-    /// The leader has bounded the group reads, but each may exceed its share by one entry.
+    /// The room for group reads. The leader has already limited them, but each may exceed its share by one entry.
     delivered: ReplyMeter,
 }
 

@@ -1,6 +1,7 @@
 //! The keyspace events `new`, `overwritten` and `type_changed`.
 //!
-//! They follow from a command's own events and from which of its keys existed before it, so commands do not emit them.
+//! Commands do not emit these events themselves. They are derived from a command's other events, and from which of
+//! its keys existed before it.
 
 use crate::command::{Command, HashEdit, Touch};
 use crate::machine::{Effect, Event, EventClass, Machine, Unit};
@@ -24,7 +25,7 @@ const STORES: [&str; 9] = [
 ];
 /// Events of commands that delete their destination and create it again.
 const RECREATES: [&str; 3] = ["rename_to", "copy_to", "restore"];
-/// Events that precede the destination's own, although it already exists by then.
+/// Events of a source key. They are emitted before the destination's event, when the destination already exists.
 const DEPARTURES: [&str; 2] = ["rename_from", "move_from"];
 
 impl Machine {
@@ -71,7 +72,7 @@ impl Machine {
     }
 }
 
-/// Whether it only executes other commands.
+/// Whether the command only runs other commands, which emit their own events.
 fn holds_commands(command: &Command) -> bool {
     matches!(
         command,
@@ -86,8 +87,10 @@ fn holds_commands(command: &Command) -> bool {
     )
 }
 
-/// `event` with those that go before and after it. `change` has the types of its key before and after, if it exists now.
-/// `stores`: the command replaces the value in place.
+/// Returns `event` together with the events derived from it, in the order of Redis.
+///
+/// `change` holds the type of the key before and after the command, if the key exists now. `stores` says whether the
+/// command replaces the value in place.
 fn surround(
     event: Event,
     departure: Option<Event>,

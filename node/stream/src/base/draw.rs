@@ -1,22 +1,22 @@
-//! Random draws that every replica makes alike: they follow from the time and the state, and look like chance.
+//! Pseudo-random numbers that are the same on every replica, because they are derived from the time and the state.
 
 use alloc::collections::BTreeSet;
 
-/// A source of numbers. Two with equal seeds draw the same.
+/// A deterministic random number generator. Equal seeds give equal sequences.
 pub(crate) struct Draw {
     state: u64,
 }
 
 impl Draw {
-    /// `now_ms` is that of the stamp or query. `salt` tells apart what is drawn in one millisecond: for a write the
-    /// version of the keyspace, which every change raises.
+    /// `now_ms` is the time of the batch or query. `salt` distinguishes generators within one millisecond. Writes
+    /// pass the version of the keyspace, which every change increases.
     pub(crate) fn new(now_ms: u64, salt: u64) -> Draw {
         let mut draw = Draw { state: now_ms };
         draw.state = draw.next() ^ salt;
         draw
     }
 
-    /// Any number (SplitMix64).
+    /// Returns the next number, using SplitMix64.
     pub(crate) fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.state;
@@ -25,16 +25,17 @@ impl Draw {
         mixed ^ mixed >> 31
     }
 
-    /// A number below `bound`, each as likely as the others; 0 if there is none.
+    /// Returns a uniformly distributed number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        // The high half of the product. No bound is large enough for its error to be noticed.
+        // Take the high half of the product. The bias is negligible for the bounds that occur.
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// `count` different numbers below `bound`, or all of them; each choice as likely as the others.
+    /// Returns `count` distinct numbers below `bound`, or all of them if there are fewer. Every subset is equally
+    /// likely.
     pub(crate) fn some_below(&mut self, count: u64, bound: u64) -> BTreeSet<u64> {
         let mut chosen = BTreeSet::new();
-        // Floyd's way: whenever a number is there already, the new upper end takes its place.
+        // Floyd's algorithm: if a number was already chosen, take the current upper end instead.
         for end in bound.saturating_sub(count)..bound {
             let number = self.below(end + 1);
             if !chosen.insert(number) {

@@ -1,11 +1,11 @@
-//! Patterns as `SCAN`, `CONFIG GET` and `COMMAND LIST` take them: `*`, `?`, `[a-z]`, `[^a]`, `\x`.
+//! Glob patterns, as used by `SCAN`, `CONFIG GET` and `COMMAND LIST`: `*`, `?`, `[a-z]`, `[^a]` and `\x`.
 
-/// Whether all of `text` fits `pattern`; letters fit whatever their case.
+/// Whether all of `text` matches `pattern`, ignoring case.
 pub fn fits(pattern: &[u8], text: &[u8]) -> bool {
     matches(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
 
-/// Whether all of `key` fits `pattern`, letter for letter.
+/// Whether all of `key` matches `pattern`, with case sensitivity.
 pub fn fits_key(pattern: &[u8], key: &[u8]) -> bool {
     matches(pattern, key)
 }
@@ -36,7 +36,7 @@ fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Bytes of the pattern used up by its first element if `byte` fits it.
+/// If `byte` matches the first element of `pattern`, returns the length of that element.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     let same = |a: u8| a == byte;
     match pattern {
@@ -75,7 +75,7 @@ mod tests {
     use super::{fits, fits_key};
 
     #[test]
-    fn keys_fit_letter_for_letter() {
+    fn key_patterns_are_case_sensitive() {
         assert!(fits_key(b"k[a-c]*", b"kbX") && fits_key(b"[c-a]", b"b"));
         assert!(!fits_key(b"k*", b"Kx") && !fits_key(b"[a-c]", b"B"));
     }

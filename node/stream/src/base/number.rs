@@ -1,14 +1,15 @@
-//! Numbers as INCRBYFLOAT, HINCRBYFLOAT and INCREX count them.
+//! The floating-point arithmetic of INCRBYFLOAT, HINCRBYFLOAT and INCREX.
 //!
-//! Redis adds with the 80 bits of an x86 processor and shows 17 digits behind the point. This is the same in whole
-//! numbers, so that every replica gets the same on every processor.
+//! Redis adds in the 80-bit `long double` of x86, and prints 17 decimal places. This module emulates that with
+//! integers, so that every replica gets the same result on any processor.
 
 use alloc::string::{String, ToString};
 use alloc::{format, vec, vec::Vec};
 use core::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
-/// `mantissa * 2^exponent`. The mantissa's highest bit is set, but for zero; an infinite number has a mantissa too.
+/// An 80-bit float with the value `mantissa * 2^exponent`. The mantissa's highest bit is set unless the value is
+/// zero. That includes the infinities.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(into = "(bool, u64, i32)", try_from = "(bool, u64, i32)")]
 pub struct Extended {
@@ -17,28 +18,28 @@ pub struct Extended {
     exponent: i32,
 }
 
-/// Longest text of a number that is read, exclusive.
+/// The text of a number must be shorter than this.
 const TEXT_BYTES: usize = 5 * 1024;
-/// Decimal digits before the point of the largest number, and some more.
+/// A little more than the number of decimal digits in the largest finite value.
 const DIGITS_MAX: i64 = 4_950;
-/// The place of the lowest bit that any number has.
+/// The exponent of the lowest bit that any number can have.
 const EXPONENT_MIN: i32 = -16_445;
-/// That of the lowest bit of the largest numbers.
+/// The exponent of the largest finite numbers.
 const EXPONENT_MAX: i32 = 16_320;
-/// That of the lowest bit of the smallest number, which has one bit, once the mantissa is filled up with zeros.
+/// The exponent of the smallest positive number, once its single bit is shifted to the top of the mantissa.
 const EXPONENT_LOW: i32 = EXPONENT_MIN - 63;
 const INFINITE: i32 = i32::MAX;
-/// Digits behind the point that are shown.
+/// The number of decimal places that are printed.
 const PLACES: usize = 17;
 
 impl Extended {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Extended = Extended { negative: false, mantissa: 0, exponent: 0 };
     /// The largest number that is not infinite.
     pub const MAX: Extended = Extended { negative: false, mantissa: u64::MAX, exponent: EXPONENT_MAX };
 
-    /// Reads what Redis takes for a number: decimal or hexadecimal, with or without an exponent, or infinite. `None`
-    /// also for what is too large, or too small to be told from zero.
+    /// Parses a number as Redis does: decimal or hexadecimal, with an optional exponent, or an infinity. Returns
+    /// `None` if the text is invalid, overflows, or underflows to zero.
     pub fn parse(text: &[u8]) -> Option<Extended> {
         if text.len() >= TEXT_BYTES {
             return None;
@@ -58,18 +59,18 @@ impl Extended {
         (!number.is_infinite()).then_some(Extended { negative, ..number })
     }
 
-    /// Whether it is beyond all numbers.
+    /// Whether the number is positive or negative infinity.
     pub fn is_infinite(self) -> bool {
         self.exponent == INFINITE
     }
 
-    /// The sum. Of two infinite numbers it is the first.
+    /// Returns the sum. If both numbers are infinite, returns `self`.
     pub fn plus(self, other: Extended) -> Extended {
         let (large, small) = if self.size() >= other.size() { (self, other) } else { (other, self) };
         if small.mantissa == 0 || large.is_infinite() {
             return large;
         }
-        // Two bits are free for the carry, and what is shifted out cannot decide more than the last bit.
+        // Leave two bits for the carry. Bits that are shifted out can then affect only the rounding of the last bit.
         const ROOM: u32 = 62;
         let shift = large.exponent.abs_diff(small.exponent);
         let bits = u128::from(small.mantissa) << ROOM;
@@ -84,17 +85,17 @@ impl Extended {
         Extended { negative, ..rounded(sum, large.exponent - ROOM as i32, false) }
     }
 
-    /// The number on the other side of zero.
+    /// Returns the number with the opposite sign.
     pub fn negated(self) -> Extended {
         Extended { negative: !self.negative, ..self }
     }
 
-    /// Order without the sign.
+    /// A sort key for the absolute value.
     fn size(self) -> (bool, i32, u64) {
         (self.mantissa != 0, self.exponent, self.mantissa)
     }
 
-    /// As Redis shows it.
+    /// Formats the number as Redis does.
     pub fn text(self) -> String {
         if self.is_infinite() {
             return if self.negative { "-inf" } else { "inf" }.to_string();
@@ -167,7 +168,7 @@ impl PartialEq for Extended {
 
 impl Eq for Extended {}
 
-/// A number below 2^64 with at most [`PLACES`] digits behind the point, the last one rounded, a tie to the even digit.
+/// Formats a number below 2^64 with at most [`PLACES`] decimal places. Ties round to the even digit.
 fn fraction(mantissa: u64, down: u32) -> String {
     const ONE: u128 = 10u128.pow(PLACES as u32);
     let scaled = u128::from(mantissa) * ONE;
@@ -182,8 +183,8 @@ fn fraction(mantissa: u64, down: u32) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-/// The number nearest to `bits * 2^exponent`, a tie to the even mantissa. `more`: there is something behind the bits, of
-/// which there are more than 64 then.
+/// Returns the number nearest to `bits * 2^exponent`. Ties round to the even mantissa. `more` means that nonzero bits
+/// follow `bits`, which must then have more than 64 bits.
 fn rounded(bits: u128, exponent: i32, more: bool) -> Extended {
     let width = 128 - bits.leading_zeros() as i32;
     let dropped = (width - 64).max(EXPONENT_MIN - exponent).max(0);
@@ -208,8 +209,8 @@ fn rounded(bits: u128, exponent: i32, more: bool) -> Extended {
     Extended { negative: false, mantissa, exponent }
 }
 
-/// Digits with at most one point among them, and the exponent behind `mark`. Answers the digits without the point, how
-/// many of them stand behind it, and the exponent.
+/// Parses digits with at most one point, and an exponent after `mark`. Returns the digits without the point, how many
+/// of them follow it, and the exponent.
 fn parts(text: &[u8], mark: u8) -> Option<(Vec<u8>, i64, i64)> {
     let at = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark));
     let (digits, exponent) = match at {
@@ -223,7 +224,7 @@ fn parts(text: &[u8], mark: u8) -> Option<(Vec<u8>, i64, i64)> {
     (!digits.is_empty()).then_some((digits, behind as i64, exponent))
 }
 
-/// A whole number with or without a sign. Those that are out of all reach are cut.
+/// Parses an exponent with an optional sign. A value that is far out of range is clamped.
 fn exponent(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -265,7 +266,7 @@ fn decimal(text: &[u8]) -> Option<Extended> {
         return Some(Extended::ZERO);
     }
     let exponent = exponent - behind;
-    // The bounds keep what follows small.
+    // Handle extreme magnitudes here, so that the big integers below stay small.
     if (digits.len() as i64 + exponent).abs() > DIGITS_MAX {
         return None;
     }
@@ -281,7 +282,7 @@ fn decimal(text: &[u8]) -> Option<Extended> {
     (number.mantissa != 0).then_some(number)
 }
 
-/// A whole number of any size, the lowest word first. No word of zero stands at the end.
+/// An unsigned integer of any size, lowest word first. The last word is never zero.
 struct Big(Vec<u32>);
 
 impl Big {
@@ -326,7 +327,7 @@ impl Big {
         }
     }
 
-    /// Takes `other` away if it is not larger.
+    /// Subtracts `other` unless it is larger, and returns whether it did.
     fn take(&mut self, other: &Big) -> bool {
         let order =
             self.0.len().cmp(&other.0.len()).then_with(|| self.0.iter().rev().cmp(other.0.iter().rev()));
@@ -343,7 +344,8 @@ impl Big {
         true
     }
 
-    /// The quotient as `bits * 2^exponent`, with more bits than a mantissa has, and whether something is left.
+    /// Returns the quotient as `bits * 2^exponent`, with more bits than a mantissa has, and whether there is a
+    /// remainder.
     fn divided(mut self, mut by: Big) -> (u128, i32, bool) {
         const BITS: i32 = 68;
         let exponent = self.width() - by.width();
@@ -373,7 +375,7 @@ impl Big {
     }
 }
 
-/// The number that a string spells in its one usual form.
+/// Parses an integer that is written in canonical form.
 pub(crate) fn canonical_int(text: &[u8]) -> Option<i64> {
     let number: i64 = core::str::from_utf8(text).ok()?.parse().ok()?;
     (format!("{number}").as_bytes() == text).then_some(number)
@@ -387,9 +389,9 @@ mod tests {
         Extended::parse(text.as_bytes())
     }
 
-    /// What Redis 8.10 answers on x86.
+    /// The expected values are the replies of Redis 8.10 on x86.
     #[test]
-    fn sums_are_those_of_a_processor_with_80_bits() {
+    fn sums_match_80_bit_floating_point() {
         for (old, by, sum) in [
             ("0.1", "0.2", "0.3"),
             ("10.6", "5.0e3", "5010.60000000000000009"),
@@ -419,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_or_out_of_reach_is_not_read() {
+    fn invalid_and_out_of_range_numbers_are_rejected() {
         let long = "0".repeat(TEXT_BYTES);
         for text in [
             "",

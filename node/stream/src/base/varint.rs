@@ -1,11 +1,12 @@
-//! Numbers and strings in the engine's own byte formats: LEB128, and strings behind their length.
+//! Numbers and strings in the state machine's own formats: LEB128 varints, and strings that are preceded by their
+//! length.
 //!
-//! The readers never panic: past the end they answer zero or an empty string. What comes from outside
-//! (snapshots) is checked where it is read; blocks in memory are sound.
+//! The readers never panic: past the end of the input, they return zero or an empty string. External input such as
+//! snapshots is validated where it is read, and blocks in memory are known to be valid.
 
 use alloc::vec::Vec;
 
-/// Bytes that `value` takes.
+/// The length of the varint for `value`.
 pub(crate) fn len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
@@ -35,7 +36,7 @@ pub(crate) fn take_str<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
     try_take_str(rest).unwrap_or(&[])
 }
 
-/// `None`: the bytes end early or the number does not fit.
+/// Reads a varint. Returns `None` if the input is truncated or the number overflows.
 #[inline]
 pub(crate) fn try_take_u64(rest: &mut &[u8]) -> Option<u64> {
     // Most numbers are small.
@@ -68,7 +69,7 @@ fn try_take_long(rest: &mut &[u8]) -> Option<u64> {
     }
 }
 
-/// `None`: the bytes end early.
+/// Reads a string. Returns `None` if the input is truncated.
 pub(crate) fn try_take_str<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(try_take_u64(rest)?).ok()?;
     let (s, tail) = rest.split_at_checked(len)?;
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_comes_back_in_the_length_told() {
+    fn varints_round_trip_and_have_the_predicted_length() {
         for value in (0..64).flat_map(|bit| [(1u64 << bit) - 1, 1 << bit]).chain([u64::MAX]) {
             let mut out = Vec::new();
             put_u64(&mut out, value);

@@ -6,14 +6,14 @@ use bytes::Bytes;
 /// What a command waits for at its keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Awaited {
-    /// Entries for a group: new ones, and with an age pending ones that were delivered so long ago.
+    /// New entries for a group or, with CLAIM, pending entries that have been idle long enough.
     Entries {
-        /// Its name.
+        /// The name of the group.
         group: Bytes,
-        /// The age in ms.
+        /// The minimum idle time of CLAIM, in milliseconds.
         claim_min_idle_ms: Option<u64>,
     },
-    /// As many elements of a list.
+    /// This many elements of a list.
     Elements(u64),
     /// A member of a sorted set.
     Member,
@@ -33,7 +33,7 @@ impl Awaited {
 }
 
 impl Command {
-    /// What it waits for when it finds nothing and was asked to block; `None`: nothing can be waited for.
+    /// What the command waits for if it finds nothing and was asked to block. `None` if the command cannot block.
     pub fn awaits(&self) -> Option<Awaited> {
         match self.inner() {
             Command::EditList { edit: ListEdit::MoveMany { count, exactly: true, .. }, .. } => {
@@ -70,7 +70,7 @@ impl Command {
     /// The keys at which it waits.
     pub fn awaited_keys(&self) -> Keys<'_> {
         match self.inner() {
-            // Where elements go to may be empty.
+            // Only the source list is awaited. The destination may be empty.
             Command::EditList { keys, edit: ListEdit::Move { .. } | ListEdit::MoveMany { .. } } => {
                 Keys::many(&keys[..keys.len().min(1)])
             }

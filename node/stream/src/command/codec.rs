@@ -1,4 +1,4 @@
-//! Batches as bytes: a version byte, then postcard.
+//! Encodes a batch for the log: a version byte, followed by the batch in postcard.
 //!
 //! Positions of variants and fields are permanent within a version. A node refuses a version that it does not
 //! know; a new one is written only after every node can read it.
@@ -13,22 +13,23 @@ use serde::Deserialize;
 /// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A
 /// batch gets the oldest version that can hold it. `docs/internals/formats.md` lists what each version adds.
 const VERSIONS: [[u8; 2]; 8] = [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16], [17, 18]];
-/// The newest version read.
+/// The newest version that this build can read.
 const VERSION_MAX: u8 = VERSIONS[VERSIONS.len() - 1][1];
-/// The oldest version read: what came later are variants behind the others.
+/// The oldest version that this build can read. Later versions only add variants at the end, so one decoder reads
+/// them all.
 const VERSION_MIN: u8 = 1;
 
-/// Bytes that are not a batch this node can read.
+/// The reason why a batch cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecodeError {
     /// Written by a newer Weir: upgrade this node first.
     Version(u8),
-    /// Not a batch.
+    /// The bytes are not a valid batch.
     Malformed,
 }
 
 impl Batch {
-    /// The form in which a batch goes into the log.
+    /// Encodes the batch as the payload of a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
         let level = newest(self.commands.iter().map(Command::format)).level();
@@ -63,8 +64,8 @@ impl Batch {
     /// Reads what [`Batch::encode`] wrote.
     ///
     /// # Errors
-    /// [`DecodeError`]: the bytes are of another version or damaged; the caller must not go on as if the
-    /// entry were empty.
+    /// The bytes have an unknown version, or are damaged. The caller must not skip the entry, or its replica would
+    /// diverge.
     pub fn decode(bytes: &[u8]) -> Result<Batch, DecodeError> {
         match bytes.split_first() {
             Some((VERSION_MIN..=VERSION_MAX, rest)) => match postcard::take_from_bytes(rest) {

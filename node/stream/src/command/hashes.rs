@@ -1,4 +1,4 @@
-//! What can be asked of a hash.
+//! The arguments of hash commands.
 
 use super::{Cost, ExpireCondition, ExpireWhen, Growth, KeepUntil};
 use crate::base::Extended;
@@ -10,28 +10,30 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum HashEdit {
-    /// HSET and HMSET (`says_ok`). Answers the number of new fields, or OK.
+    /// HSET and HMSET (`says_ok`). Returns the number of new fields, or OK.
     Set { pairs: Vec<(Bytes, Bytes)>, says_ok: bool },
-    /// HSETNX. 1 or 0.
+    /// HSETNX. Returns 1 or 0.
     SetNew { field: Bytes, value: Bytes },
-    /// HDEL. Answers how many went.
+    /// HDEL. Returns the number of fields removed.
     Remove { fields: Vec<Bytes> },
-    /// HINCRBY. Answers the new number.
+    /// HINCRBY. Returns the new number.
     Increment { field: Bytes, by: i64 },
-    /// HINCRBYFLOAT. Answers the new number.
+    /// HINCRBYFLOAT. Returns the new number.
     IncrementFloat { field: Bytes, by: Extended },
-    /// HGETDEL. Answers the old values.
+    /// HGETDEL. Returns the old values.
     GetRemove { fields: Vec<Bytes> },
-    /// HGETEX with an option. Answers the values.
+    /// HGETEX with an option. Returns the values.
     GetExpire { fields: Vec<Bytes>, until: KeepUntil },
-    /// HSETEX; `until`: `None` keeps the end that a field has. 1 or 0: all or none.
+    /// HSETEX. Sets all fields and returns 1, or sets none and returns 0. If `until` is `None`, each field keeps its
+    /// deadline.
     SetExpire { pairs: Vec<(Bytes, Bytes)>, condition: FieldCondition, until: Option<KeepUntil> },
-    /// HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT. Answers for each field 1, 0 for the condition, 2 if it went at once, -2
-    /// without one.
+    /// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT. Returns a code per field: 1 if its deadline was set, 0 if the
+    /// condition failed, 2 if it was deleted at once, and -2 if it does not exist.
     Expire { fields: Vec<Bytes>, when: ExpireWhen, condition: ExpireCondition },
-    /// HPERSIST. Answers for each field 1, -1 if it does not end, -2 without one.
+    /// HPERSIST. Returns a code per field: 1 if its deadline was removed, -1 if it had none, and -2 if it does not
+    /// exist.
     Persist { fields: Vec<Bytes> },
-    /// HIMPORT SET: the hash is these alone, and has no end. Answers OK.
+    /// HIMPORT SET. Replaces the hash with these fields, without a deadline. Returns OK.
     Replace { pairs: Vec<(Bytes, Bytes)> },
 }
 
@@ -47,7 +49,7 @@ pub enum FieldCondition {
 }
 
 impl HashEdit {
-    /// Whether it may add data: refused on a full disk.
+    /// Whether it may add data, and so is refused on a full disk.
     pub fn grows(&self) -> bool {
         match self {
             HashEdit::Set { .. }
@@ -64,7 +66,7 @@ impl HashEdit {
         }
     }
 
-    /// Bytes of its arguments, roughly.
+    /// The approximate size of its arguments in bytes.
     pub fn weight(&self) -> usize {
         match self {
             HashEdit::Set { pairs, .. } | HashEdit::SetExpire { pairs, .. } | HashEdit::Replace { pairs } => {
@@ -100,7 +102,7 @@ impl HashEdit {
     }
 }
 
-/// A look at one hash.
+/// A read of one hash.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum HashQuery {
@@ -116,7 +118,7 @@ pub enum HashQuery {
     Values,
     /// HLEN.
     Count,
-    /// HEXISTS. 1 or 0.
+    /// HEXISTS. Returns 1 or 0.
     Has { field: Bytes },
     /// HSTRLEN.
     Strlen { field: Bytes },
@@ -124,6 +126,7 @@ pub enum HashQuery {
     Draw { count: Option<i64>, values: bool },
     /// HSCAN: the next cursor (0 at the end) and about `count` fields, without those that do not fit the pattern.
     Scan { cursor: u64, count: u64, pattern: Option<Bytes>, values: bool },
-    /// HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME: for each field its time, -1 if it does not end, -2 without one.
+    /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Returns the time of each field, -1 if it has no deadline, or -2 if
+    /// it does not exist.
     Ends { fields: Vec<Bytes>, seconds: bool, absolute: bool },
 }

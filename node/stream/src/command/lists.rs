@@ -1,4 +1,4 @@
-//! What can be asked of lists.
+//! The arguments of list commands.
 
 use super::Cost;
 use alloc::vec::Vec;
@@ -14,45 +14,46 @@ pub enum End {
     Right,
 }
 
-/// A change of lists. Its keys stand beside it, in the order of the command's arguments. Positions of variants are
+/// A write to lists. The command holds the keys, in the order of its arguments. The positions of variants are
 /// permanent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum ListEdit {
-    /// LPUSH, RPUSH, LPUSHX, RPUSHX. Answers the new length.
+    /// LPUSH, RPUSH, LPUSHX, RPUSHX. Returns the new length.
     Push { end: End, elements: Vec<Bytes>, only_if_present: bool },
-    /// LPOP, RPOP. Answers the element, or with a count a list of them.
+    /// LPOP, RPOP. Returns the element, or with a count a list of them.
     Pop { end: End, count: Option<u64> },
-    /// BLPOP, BRPOP; with a count LMPOP, BLMPOP. Answers the first key that holds a list, and what was taken from there.
+    /// BLPOP, BRPOP; with a count LMPOP, BLMPOP. Returns the first key that holds a list, and what was taken from there.
     PopAny { end: End, count: Option<u64> },
-    /// LMOVE, BLMOVE, RPOPLPUSH, BRPOPLPUSH. Answers the element.
+    /// LMOVE, BLMOVE, RPOPLPUSH, BRPOPLPUSH. Returns the element.
     Move { from: End, to: End },
-    /// LMOVEM, BLMOVEM. Answers the elements as they lie at their new place. `exactly`: all of `count` or none;
-    /// `one_by_one`: where both ends are the same, the order turns.
+    /// LMOVEM and BLMOVEM. Returns the elements in their order at the destination. With `exactly`, it moves `count`
+    /// elements or none. With `one_by_one`, their order is reversed if `from` and `to` are the same end.
     MoveMany { from: End, to: End, count: u64, exactly: bool, one_by_one: bool },
     /// LSET. A negative position counts from the tail.
     Set { index: i64, element: Bytes },
-    /// LINSERT BEFORE or AFTER. Answers the new length, or -1 without the pivot.
+    /// LINSERT BEFORE or AFTER. Returns the new length, or -1 without the pivot.
     Insert { before: bool, pivot: Bytes, element: Bytes },
-    /// LREM: the first that equal `element`, with a negative count the last, with 0 all. Answers how many.
+    /// LREM. Removes the first `count` elements that equal `element`, the last ones if `count` is negative, or all if
+    /// it is 0. Returns their number.
     Remove { count: i64, element: Bytes },
     /// LTRIM.
     Trim { start: i64, end: i64 },
 }
 
 impl ListEdit {
-    /// Whether it may add data: refused on a full disk.
+    /// Whether it may add data, and so is refused on a full disk.
     pub fn grows(&self) -> bool {
         match self {
             ListEdit::Push { .. } | ListEdit::Set { .. } | ListEdit::Insert { .. } => true,
             ListEdit::Pop { .. } | ListEdit::PopAny { .. } => false,
-            // What lies elsewhere afterwards takes no more room.
+            // Moving elements adds no data.
             ListEdit::Move { .. } | ListEdit::MoveMany { .. } => false,
             ListEdit::Remove { .. } | ListEdit::Trim { .. } => false,
         }
     }
 
-    /// Bytes of its arguments, roughly.
+    /// The approximate size of its arguments in bytes.
     pub fn weight(&self) -> usize {
         match self {
             ListEdit::Push { elements, .. } => elements.iter().map(|element| element.len() + 8).sum(),
@@ -81,7 +82,7 @@ impl ListEdit {
     }
 }
 
-/// A look at one list.
+/// A read of one list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum ListQuery {
@@ -91,7 +92,7 @@ pub enum ListQuery {
     Length,
     /// LINDEX.
     Index { index: i64 },
-    /// LPOS. `rank`: the first match that counts, negative from the tail; `count`: the answer is a list, of all for 0;
-    /// `compared_max`: elements looked at, 0 for all.
+    /// LPOS. `rank` selects the first match to return, and counts from the tail if negative. With `count`, the reply
+    /// is a list, and 0 means all matches. `compared_max` limits the elements examined, and 0 means no limit.
     Position { element: Bytes, rank: i64, count: Option<u64>, compared_max: u64 },
 }

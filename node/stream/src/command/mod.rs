@@ -97,9 +97,9 @@ pub type Key = Bytes;
 /// Commands that share one stamp and one log entry, applied in order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Fixed by the leader.
+    /// The time of all commands in the batch, chosen by the leader.
     pub stamp: Stamp,
-    /// Applied in this order.
+    /// The commands, in the order in which they are applied.
     pub commands: Vec<Command>,
 }
 
@@ -143,13 +143,14 @@ pub enum Command {
     Expire { key: Key, when: ExpireWhen, condition: ExpireCondition },
     /// PERSIST.
     Persist { key: Key },
-    /// Proposed by a leader that met keys whose deadline has passed: those due at the stamp are deleted.
+    /// Deletes those of `keys` that have expired by the batch's time. The leader proposes it when it finds expired
+    /// keys.
     ExpireDue { keys: Vec<Key> },
-    /// MULTI .. EXEC: one unit, all in one log entry. Returns an array of replies.
+    /// MULTI ... EXEC. The whole transaction is in one log entry. Returns an array of replies.
     Exec(Vec<Op>),
-    /// The slots this shard serves from here on (first entry of a new shard; later migrations).
+    /// Sets the slots that this shard serves from now on. It is the first entry in a new shard's log.
     SetOwnedSlots { ranges: Vec<SlotRange> },
-    /// Settings that change outcomes, as replicated state.
+    /// Replaces the shard's replicated settings.
     Configure(Settings),
     /// Deletes the shard's keys in the selected database.
     Flush,
@@ -161,9 +162,10 @@ pub enum Command {
     Xidmprecord { key: Key, add: Idempotent, id: EntryId },
     /// An XADD or XTRIM with DELREF or ACKED.
     WithRefs { refs: Refs, command: Box<Command> },
-    /// XDELEX. Returns for each id 1: deleted, 2: held by a group, -1: not there.
+    /// XDELEX. Returns a code per ID: 1 if it was deleted, 2 if a group still needs it, and -1 if it does not exist.
     Xdelex { key: Key, refs: Refs, ids: Vec<EntryId> },
-    /// XACKDEL. As XDELEX, -1: not pending in the group. Ids arrive unparsed, as XACK's do.
+    /// XACKDEL. Returns the codes of XDELEX, except that -1 means not pending in the group. IDs are unparsed, as in
+    /// XACK.
     Xackdel { key: Key, group: Bytes, refs: Refs, ids: Vec<Bytes> },
     /// XNACK. Returns the number of entries released.
     Xnack(Xnack),
@@ -171,11 +173,11 @@ pub enum Command {
     XreadgroupWithin { read: Xreadgroup, claim_min_idle_ms: Option<u64>, limits: ReadLimits },
     /// EXEC after WATCH. Does nothing and returns a nil array if a key's version differs from [`Query::Versions`].
     ExecWatched { watched: Vec<(Key, u64)>, ops: Vec<Op> },
-    /// COPY. 1 or 0.
+    /// COPY. Returns 1 if the key was copied, and 0 otherwise.
     Copy { from: Key, to: Key, replace: bool },
-    /// A write to one string that depends on what it was.
+    /// A write to a string that depends on its previous value.
     EditString { key: Key, edit: StringEdit },
-    /// MSET; MSETNX and SETNX (1 or 0): all or none.
+    /// MSET, MSETNX and SETNX. Sets either all keys or none. The last two return 1 or 0 accordingly.
     SetMany { pairs: Vec<(Key, Bytes)>, only_if_absent: bool },
     /// RESTORE. `value` is what [`crate::load_dump`] made of the payload.
     Restore { key: Key, value: Bytes, ends: Option<ExpireWhen>, replace: bool },
@@ -189,12 +191,13 @@ pub enum Command {
     EditList { keys: Vec<Key>, edit: ListEdit },
     /// SORT with STORE. Returns the length of the list that it leaves.
     Sort { from: Key, to: Key, sort: Sort },
-    /// MSETEX: all or none. 1 or 0.
+    /// MSETEX. Sets all keys and returns 1, or sets none and returns 0.
     SetManyIf(SetMany),
     /// The writes of a script's [`crate::Trial`], applied at the time `at_ms`. Does nothing and returns a nil array if a
     /// key has changed since it was `seen`.
     Script { at_ms: u64, seen: Vec<(Key, u64)>, ops: Vec<Op> },
-    /// XCFGSET with bounds: entries and seconds that the stream keeps, 0 = all. `idmp` as in [`Command::Xcfgset`].
+    /// XCFGSET with retention limits in entries and seconds, where 0 means no limit. `idmp` is as in
+    /// [`Command::Xcfgset`].
     Retain { key: Key, idmp: (Option<u32>, Option<u32>), maxlen: Option<u64>, retain_s: Option<u32> },
     /// A step of a slot migration, a restore or an import. Needs format level 3.
     Transfer(Transfer),
@@ -204,11 +207,11 @@ pub enum Command {
     ExpireRecords { limit: u32 },
     /// A command in a database that the shard holds whole. This and all later variants need format level 4.
     InDatabase { database: Database, command: Box<Command> },
-    /// A transaction or script, or nothing and a nil array if a condition does not hold.
+    /// Runs a transaction or script if all conditions hold. Otherwise does nothing, and returns a nil array.
     Checked { conditions: Vec<Condition>, command: Box<Command> },
-    /// MOVE. 1 or 0.
+    /// MOVE. Returns 1 if the key was moved, and 0 otherwise.
     Move { key: Key, database: Database },
-    /// COPY to another database. 1 or 0.
+    /// COPY to another database. Returns 1 if the key was copied, and 0 otherwise.
     CopyTo { from: Key, to: Key, database: Database, replace: bool },
     /// SWAPDB.
     SwapDatabases(Database, Database),
@@ -216,9 +219,10 @@ pub enum Command {
     FlushAll,
     /// A stream command with settings other than the shard's. Needs format level 4.
     WithSettings { settings: StreamSettings, command: Box<Command> },
-    /// Changes nothing. The last command of a batch that has forwarded writes.
+    /// Identifies the forwarded writes of a batch, and is its last command. It changes no state.
     Receipts(Vec<Receipt>),
-    /// As [`Command::Retain`], with a bound on the size of the entries, 0 = none. Needs format level 5.
+    /// Like [`Command::Retain`], with a limit on the size of the entries, where 0 means no limit. Needs format level
+    /// 5.
     RetainBytes {
         key: Key,
         idmp: (Option<u32>, Option<u32>),
@@ -233,7 +237,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// The group read that this is, and the age in ms of the pending entries that it claims.
+    /// If this is an XREADGROUP, returns its arguments and the minimum idle time of its CLAIM option, in
+    /// milliseconds.
     pub fn group_read(&self) -> Option<(&Xreadgroup, Option<u64>)> {
         match self.inner() {
             Command::Xreadgroup(read) => Some((read, None)),
@@ -250,7 +255,7 @@ impl Command {
         }
     }
 
-    /// The same group read, asked again for a reader that was woken.
+    /// Marks a group read as the retry of a blocked reader that was woken.
     pub fn woken(mut self) -> Command {
         if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = self.inner_mut() {
             read.woken = true;
@@ -264,9 +269,9 @@ impl Command {
 pub enum Op {
     /// A write.
     Command(Command),
-    /// A read, answered from the state inside the transaction. Uses the batch's stamp as time.
+    /// A read. It sees the transaction's earlier writes, and runs at the batch's time.
     Query(Query),
-    /// A command that the server returns itself (PING, ECHO inside MULTI): the reply stands ready.
+    /// The reply to a command that the server has handled itself, such as PING or ECHO inside MULTI.
     Answer(ReadyAnswer),
 }
 
@@ -281,9 +286,10 @@ pub enum ReadyAnswer {
     Error(Bytes),
 }
 
-/// Leader-fixed inputs of one batch. Apply clamps `now_ms` so that a shard's time never runs back.
+/// The timestamp of a batch, chosen by the leader. Apply raises `now_ms` if necessary, so that a shard's time never
+/// goes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Milliseconds since the Unix epoch by the leader's slewed clock.
+    /// The cluster time as the leader knows it, in Unix milliseconds.
     pub now_ms: u64,
 }

@@ -47,7 +47,7 @@ pub enum Query {
     XreadWithin { keys: Vec<(Key, ReadId)>, count: Option<u64>, limits: ReadLimits },
     /// WATCH. Returns the version of each key, or 0 if it is missing. A key that was created and deleted looks unchanged.
     Versions { keys: Vec<Key> },
-    /// MGET: nil for what is missing or no string.
+    /// MGET. Returns nil for a key that is missing or is not a string.
     GetMany { keys: Vec<Key> },
     /// STRLEN.
     Strlen { key: Key },
@@ -61,7 +61,7 @@ pub enum Query {
     MemoryUsage { key: Key },
     /// Part of SCAN: the next cursor (0 at the end), then key and type of about `count` keys from `cursor` on.
     Scan { cursor: u64, count: u64 },
-    /// Whether XREADGROUP finds the group at each key: OK, or its refusal.
+    /// Checks that each key has the group. Returns OK, or the error that XREADGROUP would return.
     HaveGroup { keys: Vec<Key>, group: Bytes },
     /// DIGEST; nil without a key.
     Digest { key: Key },
@@ -120,7 +120,7 @@ impl Query {
         }
     }
 
-    /// The stream read that this is: its keys.
+    /// If this is an XREAD, returns its keys and start IDs.
     pub fn stream_read(&self) -> Option<&[(Key, ReadId)]> {
         match self.inner() {
             Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } => Some(keys),
@@ -128,7 +128,7 @@ impl Query {
         }
     }
 
-    /// The same stream read with other places to start from.
+    /// Replaces the keys and start IDs of an XREAD.
     pub fn with_read_ids(mut self, ids: Vec<(Key, ReadId)>) -> Query {
         if let Query::Xread { keys, .. } | Query::XreadWithin { keys, .. } = self.inner_mut() {
             *keys = ids;

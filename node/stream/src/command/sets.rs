@@ -1,11 +1,11 @@
-//! What can be asked of sets.
+//! The arguments of set commands.
 
 use super::{Cost, Growth};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What is made of several sets.
+/// An operation that combines several sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Combine {
     /// SINTER: members of all.
@@ -16,27 +16,28 @@ pub enum Combine {
     Subtract,
 }
 
-/// A change of sets. Its keys stand beside it, in the order of the command's arguments. Positions of variants are
+/// A write to sets. The command holds the keys, in the order of its arguments. The positions of variants are
 /// permanent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum SetEdit {
-    /// SADD. Answers the number of new members.
+    /// SADD. Returns the number of new members.
     Add { members: Vec<Bytes> },
-    /// SREM. Answers how many went.
+    /// SREM. Returns the number of members removed.
     Remove { members: Vec<Bytes> },
     /// SPOP: one member, or a set of up to `count`.
     Pop { count: Option<u64> },
-    /// SMOVE from the first key to the second. 1 or 0.
+    /// SMOVE from the first key to the second. Returns 1 or 0.
     Move { member: Bytes },
-    /// SINTERSTORE, SUNIONSTORE, SDIFFSTORE: of the keys behind the first, to the first. Answers the number of members.
+    /// SINTERSTORE, SUNIONSTORE and SDIFFSTORE. The first key is the destination. Returns the number of members
+    /// stored.
     Store { how: Combine },
-    /// What SPOP took out when a script tried it, see [`crate::Trial`]. Answers how many went.
+    /// Removes the members that a script's SPOP chose on the leader (see [`crate::Trial`]). Returns their number.
     Take { members: Vec<Bytes> },
 }
 
 impl SetEdit {
-    /// Whether it may add data: refused on a full disk.
+    /// Whether it may add data, and so is refused on a full disk.
     pub fn grows(&self) -> bool {
         match self {
             SetEdit::Add { .. } | SetEdit::Store { .. } => true,
@@ -46,7 +47,7 @@ impl SetEdit {
         }
     }
 
-    /// Bytes of its arguments, roughly.
+    /// The approximate size of its arguments in bytes.
     pub fn weight(&self) -> usize {
         match self {
             SetEdit::Add { members } | SetEdit::Remove { members } | SetEdit::Take { members } => {
@@ -68,7 +69,7 @@ impl SetEdit {
     }
 }
 
-/// A look at sets.
+/// A read of sets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum SetQuery {
@@ -76,7 +77,7 @@ pub enum SetQuery {
     Members,
     /// SCARD.
     Count,
-    /// SISMEMBER. 1 or 0.
+    /// SISMEMBER. Returns 1 or 0.
     Has { member: Bytes },
     /// SMISMEMBER. 1 or 0 for each.
     HasEach { members: Vec<Bytes> },

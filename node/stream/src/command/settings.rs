@@ -65,7 +65,7 @@ impl Command {
     }
 }
 
-/// Settings that change what a command does; replicated, never read from a node's configuration in apply.
+/// The settings that affect the outcome of commands. They are replicated: apply never reads a node's configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// `stream-node-max-entries`; 0 = no bound.

@@ -1,21 +1,22 @@
-//! What SORT is asked.
+//! The arguments of SORT.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// How the elements of a list, a set or a sorted set are ordered, and what is answered of each.
+/// How SORT orders the elements of a list, set or sorted set, and what it returns for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sort {
-    /// BY with a star: elements are compared by what stands at this key, with them in the place of the star.
+    /// BY with a `*`: elements are compared by the value of the key that results from substituting them for the `*`.
     pub by: Option<Bytes>,
-    /// BY without a star: they stay in the order that they have.
+    /// BY without a `*`: the elements are not sorted.
     pub unsorted: bool,
-    /// GET: what stands at these keys, or for `#` the element, is answered instead of it.
+    /// GET: patterns of the keys whose values are returned instead of each element. `#` stands for the element
+    /// itself.
     pub get: Vec<Bytes>,
-    /// LIMIT: elements passed over.
+    /// LIMIT: the number of elements to skip.
     pub offset: u64,
-    /// LIMIT: most elements.
+    /// LIMIT: the maximum number of elements to return.
     pub count: Option<u64>,
     /// DESC.
     pub descending: bool,
@@ -29,7 +30,7 @@ impl Sort {
         !self.get.is_empty() || self.by.is_some() && self.alpha
     }
 
-    /// Bytes of its arguments, roughly.
+    /// The approximate size of its arguments in bytes.
     pub fn weight(&self) -> usize {
         self.by.iter().chain(&self.get).map(|pattern| pattern.len() + 8).sum::<usize>() + 32
     }

@@ -1,40 +1,42 @@
-//! What can be asked of sorted sets.
+//! The arguments of sorted set commands.
 
 use super::{Cost, Growth};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A change of sorted sets. Its keys stand beside it, in the order of the command's arguments. Positions of variants are
+/// A write to sorted sets. The command holds the keys, in the order of its arguments. The positions of variants are
 /// permanent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum SortedSetEdit {
-    /// ZADD. Answers the number of new members; `tells_changed`: also of those with a new score.
+    /// ZADD. Returns the number of new members. With `tells_changed` (CH), it also counts those whose score changed.
     Add { members: Vec<(f64, Bytes)>, only: AddOnly, tells_changed: bool },
-    /// ZINCRBY and ZADD with INCR. Answers the new score, or nil if `only` forbids it.
+    /// ZINCRBY and ZADD with INCR. Returns the new score, or nil if `only` forbids it.
     Increment { by: f64, member: Bytes, only: AddOnly },
-    /// ZREM. Answers how many went.
+    /// ZREM. Returns the number of members removed.
     Remove { members: Vec<Bytes> },
-    /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. Answers how many went.
+    /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. Returns the number of members removed.
     RemoveSpan(Span),
     /// ZPOPMIN and ZPOPMAX. Without a count: the member and its score, without a pair around them.
     Pop { end: ScoreEnd, count: Option<u64> },
-    /// ZMPOP, BZMPOP: from the first key that has members. Answers the key and what was taken, or a nil array. Without a
+    /// ZMPOP, BZMPOP: from the first key that has members. Returns the key and what was taken, or a nil array. Without a
     /// count, BZPOPMIN and BZPOPMAX: the key, the member and its score.
     PopFirst { end: ScoreEnd, count: Option<u64> },
-    /// ZRANGESTORE: the second key's into the first. Answers how many.
+    /// ZRANGESTORE. Stores a range of the second key at the first, and returns its number of members.
     StoreRange(MemberRange),
-    /// ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE: into the first key. Answers how many.
+    /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE. Stores the result at the first key, and returns its number of
+    /// members.
     StoreCombined(Combination),
 }
 
-/// What ZADD may touch.
+/// The conditions of ZADD.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddOnly {
-    /// XX: members that are there; NX: those that are not.
+    /// `Some(true)` is XX, which only updates members. `Some(false)` is NX, which only adds them.
     pub present: Option<bool>,
-    /// GT: scores that rise; LT: those that fall. New members are free of it.
+    /// `Some(true)` is GT, which only raises scores. `Some(false)` is LT, which only lowers them. Neither affects new
+    /// members.
     pub rising: Option<bool>,
 }
 
@@ -47,7 +49,7 @@ pub enum ScoreEnd {
     Max,
 }
 
-/// A stretch of a sorted set.
+/// A range of a sorted set.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Span {
     /// First and last rank, counted from the end where negative.
@@ -63,7 +65,7 @@ pub enum Span {
 pub struct ScoreBound {
     /// A number or an infinity.
     pub score: f64,
-    /// Whether this score itself is outside.
+    /// Whether the bound is exclusive.
     pub excluded: bool,
 }
 
@@ -80,42 +82,42 @@ pub enum MemberBound {
     Last,
 }
 
-/// What ZRANGE and its like ask for.
+/// The arguments of ZRANGE and similar commands.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberRange {
-    /// Where from. Ranks count in the direction of the walk.
+    /// The range. Ranks count in the direction of the scan.
     pub span: Span,
     /// The highest score first.
     pub reverse: bool,
-    /// Members passed over.
+    /// The number of members to skip.
     pub skip: u64,
-    /// Most members answered.
+    /// The maximum number of members to return.
     pub limit: Option<u64>,
 }
 
 /// A union, intersection or difference. Sets count as sorted sets with scores of 1.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Combination {
-    /// What is made of the members.
+    /// How the members are combined.
     pub operation: SetOperation,
     /// Factor of each key's scores; empty: 1 for all.
     pub weights: Vec<f64>,
-    /// What is made of the scores.
+    /// How the scores are combined.
     pub aggregate: Aggregate,
 }
 
-/// What is made of the members of several sets.
+/// How the members of several sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetOperation {
-    /// In any.
+    /// The members of any set.
     Union,
-    /// In all.
+    /// The members of all sets.
     Intersection,
-    /// In the first alone.
+    /// The members that only the first set has.
     Difference,
 }
 
-/// What is made of the scores that a member has in several sets.
+/// How a member's scores in several sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aggregate {
     /// Their sum.
@@ -129,7 +131,7 @@ pub enum Aggregate {
 }
 
 impl SortedSetEdit {
-    /// Whether it may add data: refused on a full disk.
+    /// Whether it may add data, and so is refused on a full disk.
     pub fn grows(&self) -> bool {
         match self {
             SortedSetEdit::Add { .. }
@@ -143,7 +145,7 @@ impl SortedSetEdit {
         }
     }
 
-    /// Bytes of its arguments, roughly.
+    /// The approximate size of its arguments in bytes.
     pub fn weight(&self) -> usize {
         match self {
             SortedSetEdit::Add { members, .. } => members.iter().map(|(_, member)| member.len() + 16).sum(),
@@ -181,7 +183,7 @@ impl Span {
     }
 }
 
-/// A look at sorted sets.
+/// A read of sorted sets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum SortedSetQuery {
@@ -195,7 +197,7 @@ pub enum SortedSetQuery {
     Rank { member: Bytes, reverse: bool, with_score: bool },
     /// ZCOUNT, ZLEXCOUNT.
     Count(Span),
-    /// ZRANGE and its like.
+    /// ZRANGE and similar commands.
     Range { range: MemberRange, with_scores: bool },
     /// ZUNION, ZINTER, ZDIFF.
     Combined { combination: Combination, with_scores: bool },

@@ -17,18 +17,18 @@ pub struct Xadd {
     pub trim: Option<Trim>,
     /// `*`, `ms-*` or explicit.
     pub id: AddId,
-    /// Field, value, field, value ...; never empty, even length.
+    /// The field names and values, alternating. There is at least one pair.
     pub fields: Vec<Bytes>,
 }
 
 /// How XADD chooses the id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AddId {
-    /// `*`: from the stamp and the last id.
+    /// `*`: the batch's time, or the ID after the stream's last one if that is higher.
     Auto,
-    /// `ms-*`: next free sequence in this millisecond.
+    /// `ms-*`: the next free sequence number in the given millisecond.
     AutoSeq(u64),
-    /// Explicit.
+    /// An ID that the client chose.
     Given(EntryId),
     /// `*` with deduplication: a repeated append adds nothing and returns the original ID.
     Once(Box<Idempotent>),
@@ -46,11 +46,12 @@ pub struct Idempotent {
 /// MAXLEN / MINID.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Trim {
-    /// What stays.
+    /// The threshold to trim to.
     pub to: TrimTo,
     /// `~`: whole blocks only.
     pub approximate: bool,
-    /// LIMIT: most entries removed by this call; `None` = not given (default 100 x block entries when `~`, else none); `Some(0)` = no limit.
+    /// LIMIT: the maximum number of entries to remove, or `Some(0)` for no limit. Without the option, an approximate
+    /// trim removes at most 100 times `stream-node-max-entries`, and an exact trim has no limit.
     pub limit: Option<u64>,
 }
 
@@ -59,16 +60,16 @@ pub struct Trim {
 pub enum TrimTo {
     /// At most this many entries stay.
     MaxLen(u64),
-    /// Entries below this id go.
+    /// Entries below this ID are removed.
     MinId(EntryId),
 }
 
-/// What happens to the references of groups when an entry is deleted.
+/// What happens to an entry's references in pending lists when it is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refs {
-    /// KEEPREF: they stay.
+    /// KEEPREF: the entry stays in the pending lists.
     Keep,
-    /// DELREF: they go too.
+    /// DELREF: the entry is also removed from the pending lists.
     Delete,
     /// ACKED: the entry stays while a group has it pending or has not read it.
     Acked,
@@ -78,15 +79,15 @@ pub enum Refs {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a variant's line says what its fields are")]
 pub enum GroupChange {
-    /// CREATE. BUSYGROUP if present.
+    /// CREATE. Fails with `BUSYGROUP` if the group exists.
     Create { at: GroupStart, mkstream: bool, entries_read: Option<i64> },
     /// SETID.
     SetId { at: GroupStart, entries_read: Option<i64> },
-    /// DESTROY. 1 or 0.
+    /// DESTROY. Returns 1 if the group existed, and 0 otherwise.
     Destroy,
-    /// CREATECONSUMER. 1 or 0.
+    /// CREATECONSUMER. Returns 1 if the consumer is new, and 0 otherwise.
     CreateConsumer { consumer: Bytes },
-    /// DELCONSUMER. Returns how many pending entries went with it.
+    /// DELCONSUMER. Returns the number of pending entries that the consumer had.
     DelConsumer { consumer: Bytes },
 }
 
@@ -106,7 +107,7 @@ pub struct Xreadgroup {
     pub group: Bytes,
     /// Consumer name; created when absent.
     pub consumer: Bytes,
-    /// COUNT; `None` = no limit (0 and negative too).
+    /// COUNT. `None` means no limit, and also stands for a count of 0 or less.
     pub count: Option<u64>,
     /// NOACK.
     pub noack: bool,
@@ -137,7 +138,7 @@ impl Xreadgroup {
     }
 }
 
-/// `>` or history.
+/// Whether XREADGROUP reads new entries or the consumer's pending ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupReadId {
     /// `>`: entries never delivered to the group.
@@ -153,12 +154,12 @@ impl GroupReadId {
     }
 }
 
-/// Bounds of one read over all its streams.
+/// Limits on one read, summed over all its streams.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadLimits {
-    /// MAXCOUNT: entries.
+    /// MAXCOUNT: the maximum number of entries.
     pub max_count: Option<u64>,
-    /// MAXSIZE: bytes of the reply, roughly. It is exceeded by one entry at most.
+    /// MAXSIZE: the approximate maximum size of the reply, in bytes. It is exceeded by at most one entry.
     pub max_size: Option<u64>,
 }
 
@@ -190,11 +191,11 @@ pub struct Xclaim {
 /// Delivery time set by XCLAIM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimTime {
-    /// Neither: now.
+    /// Neither IDLE nor TIME was given, so it is the current time.
     Now,
-    /// IDLE ms: now minus this; negative becomes now.
+    /// IDLE: this many milliseconds ago. A value that gives a future or negative time means the current time.
     Idle(i64),
-    /// TIME unix-ms: future or negative becomes now.
+    /// TIME, in Unix milliseconds. A future or negative time means the current time.
     At(i64),
 }
 
@@ -209,9 +210,9 @@ pub struct Xnack {
     pub mode: NackMode,
     /// Entries to release.
     pub ids: Vec<EntryId>,
-    /// RETRYCOUNT, whatever the mode.
+    /// RETRYCOUNT: the new delivery count. It overrides `mode`.
     pub retry_count: Option<u64>,
-    /// FORCE: entries that are not pending become so.
+    /// FORCE: also releases entries that are not pending, which makes them pending.
     pub force: bool,
 }
 
@@ -220,7 +221,7 @@ pub struct Xnack {
 pub enum NackMode {
     /// SILENT: the delivery does not count.
     Silent,
-    /// FAIL: a failure.
+    /// FAIL: the delivery counts as a failed attempt.
     Fail,
     /// FATAL: the entry has failed permanently.
     Fatal,
@@ -246,8 +247,8 @@ pub struct PendingRange {
     pub start: EntryId,
     /// Inclusive.
     pub end: EntryId,
-    /// Most rows.
+    /// The maximum number of pending entries to return.
     pub count: u64,
-    /// Only this consumer's.
+    /// If set, returns only this consumer's entries.
     pub consumer: Option<Bytes>,
 }

@@ -19,7 +19,7 @@ pub struct Set {
     pub keep_ttl: bool,
     /// NX, XX, IFEQ, IFNE.
     pub condition: SetCondition,
-    /// GET: answer the old value.
+    /// GET: return the old value.
     pub get: bool,
 }
 

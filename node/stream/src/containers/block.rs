@@ -1,20 +1,20 @@
-//! A compact run of entries: the role of Redis' listpack node.
+//! A block packs consecutive stream entries into one buffer. It plays the role of a listpack node in Redis.
 //!
 //! # Layout
 //!
-//! `names, entry, entry, ...` in one buffer. `names` is the field names of the first entry: a count, then
-//! the strings. An entry is
+//! The buffer holds `names, entry, entry, ...`. `names` is the field names of the first entry: a count, followed by
+//! the strings. Each entry consists of these parts:
 //!
 //! | part | meaning |
 //! |---|---|
 //! | flags, 1 byte | bit 0: deleted; bit 1: the field names are the block's |
 //! | varint | milliseconds since the entry before it (the first: since `first`) |
-//! | varint | sequence: a difference in the same millisecond, else the number itself |
+//! | varint | the sequence number, as a difference from the previous entry's if the millisecond is the same |
 //! | varint | length of the body in bytes |
-//! | body | values; with names of its own: a count of fields, then name, value, name, value ... |
+//! | body | the values if the entry uses the block's names; otherwise a count of fields, then alternating names and values |
 //!
-//! A string is a varint length and its bytes. A varint is LEB128: seven bits a byte, lowest first.
-//! The buffer is stored in snapshots as it is, so this layout is part of the snapshot format.
+//! A string is a varint length, followed by its bytes. A varint is LEB128: seven bits per byte, lowest first.
+//! Snapshots store the buffer unchanged, so this layout is part of the snapshot format.
 
 use crate::base::varint::{self, put_str, put_u64};
 use alloc::vec::Vec;
@@ -23,18 +23,19 @@ use weir_types::EntryId;
 const DELETED: u8 = 1;
 const BLOCK_NAMES: u8 = 2;
 
-/// Bounds that hold even where the settings say "no bound", so that one block never gets long to copy.
+/// Limits that apply even if the settings say "no limit", so that copying one block never takes long.
 const ENTRIES_MAX: u32 = 4096;
 const BYTES_MAX: usize = 64 * 1024;
-/// What is given back or copied when a block is sealed is less than this: the allocator's sizes are multiples of it.
+/// A new block's capacity is rounded up to a multiple of this, which matches the allocator's size classes. Sealing
+/// then usually has little or nothing to free or copy.
 const ROOM_STEP: usize = 128;
 /// The memory of a block apart from its buffer.
 pub(crate) const OVERHEAD_BYTES: u64 = 112;
 
-/// Entries with rising ids. At least one of them is not deleted while the block is part of a stream.
+/// Consecutive entries in ID order. While the block is part of a stream, at least one of them is not deleted.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Block {
-    /// Id of the first entry ever, deleted or not; the block is found under it.
+    /// The ID of the first entry, even if it is deleted. This is the block's key in its stream.
     pub(crate) first: EntryId,
     /// Id of the last entry, deleted or not.
     pub(crate) last: EntryId,
@@ -46,12 +47,12 @@ pub(crate) struct Block {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// One entry while walking.
+/// A view of one entry in a block.
 #[derive(Clone, Copy)]
 pub(crate) struct EntryView<'a> {
     pub(crate) id: EntryId,
     pub(crate) deleted: bool,
-    /// Where the flags byte lies in the block's buffer.
+    /// The offset of the entry's flags byte in the block's buffer.
     flags_at: usize,
     /// Names of the block, for entries that share them.
     shared_names: Option<&'a [u8]>,
@@ -60,7 +61,8 @@ pub(crate) struct EntryView<'a> {
 }
 
 impl Block {
-    /// A block that holds one entry. It will probably get as long as the one before it, of `before` bytes.
+    /// Creates a block with one entry. It reserves `before` bytes, the size of the previous block, because this one
+    /// will probably grow as large.
     pub(crate) fn new(id: EntryId, fields: &[impl AsRef<[u8]>], before: usize) -> Block {
         let bytes_len = fields.iter().map(|s| s.as_ref().len() + 2).sum::<usize>() + 8;
         let room = bytes_len.max(before.next_multiple_of(ROOM_STEP));
@@ -73,7 +75,7 @@ impl Block {
         block
     }
 
-    /// Whether an entry of these fields belongs into the next block. Zero = no bound.
+    /// Whether the block is too full for an entry with these fields. A limit of 0 means no limit.
     pub(crate) fn is_full_for(&self, fields: &[impl AsRef<[u8]>], entries_max: u32, bytes_max: u32) -> bool {
         let entries_max = if entries_max == 0 { ENTRIES_MAX } else { entries_max.min(ENTRIES_MAX) };
         let bytes_max = if bytes_max == 0 { BYTES_MAX } else { (bytes_max as usize).min(BYTES_MAX) };
@@ -81,7 +83,7 @@ impl Block {
         self.count >= entries_max || self.bytes.len().saturating_add(adds) >= bytes_max
     }
 
-    /// Adds an entry behind the last one. `id` has to be above it.
+    /// Appends an entry. `id` must be above the last ID in the block.
     pub(crate) fn append(&mut self, id: EntryId, fields: &[impl AsRef<[u8]>]) {
         debug_assert!(self.count == 0 || id > self.last, "{id} follows {}", self.last);
         let shared = self.count == 0 || self.has_names(fields);
@@ -140,7 +142,7 @@ impl Block {
         self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
     }
 
-    /// Marks an entry as deleted; false if it is not there.
+    /// Marks an entry as deleted. Returns whether it was live.
     pub(crate) fn delete(&mut self, id: EntryId) -> bool {
         let Some(entry) = self.find(id).filter(|entry| !entry.deleted) else { return false };
         let at = entry.flags_at;
@@ -149,7 +151,7 @@ impl Block {
         true
     }
 
-    /// Marks entries as deleted from the front while `wanted` says so; answers how many.
+    /// Marks entries as deleted from the front for as long as `wanted` returns true, and returns their number.
     pub(crate) fn delete_front(&mut self, mut wanted: impl FnMut(EntryId) -> bool) -> u32 {
         let marks: Vec<usize> = self
             .iter()
@@ -186,7 +188,7 @@ impl Block {
         self.iter().filter(|entry| !entry.deleted).last().map(|entry| entry.id)
     }
 
-    /// Cuts off what is deleted behind the last live entry.
+    /// Removes the deleted entries after the last live one.
     pub(crate) fn cut_deleted_tail(&mut self) {
         let Some((at, end)) = self.iter().enumerate().filter(|(_, entry)| !entry.deleted).last() else {
             return;
@@ -199,12 +201,13 @@ impl Block {
         }
     }
 
-    /// Whether counts and ids are what the buffer says: asked of blocks that come from a snapshot.
+    /// Whether the buffer is well formed, and matches the block's counts and IDs. This validates blocks from a
+    /// snapshot.
     pub(crate) fn is_sound(&self) -> bool {
         self.check().is_some()
     }
 
-    /// Goes through the buffer once. `None`: something does not fit.
+    /// Validates the buffer in one pass. Returns `None` at the first inconsistency.
     fn check(&self) -> Option<()> {
         let mut rest = &self.bytes[..];
         let names = varint::try_take_u64(&mut rest)?;
@@ -234,18 +237,19 @@ impl Block {
         (live > 0 && before == self.last && (count, live) == (self.count, self.live)).then_some(())
     }
 
-    /// Bytes in memory, roughly: the buffer and what surrounds it.
+    /// An estimate of the block's memory: its buffer plus a fixed overhead.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.bytes.len() as u64 + OVERHEAD_BYTES
     }
 
-    /// Gives back what the buffer has to spare; called when the block is sealed.
+    /// Frees the buffer's spare capacity, once no more entries will be appended.
     pub(crate) fn seal(&mut self) {
         self.bytes.shrink_to_fit();
     }
 }
 
-/// `None`: there are fewer. Each takes a byte at least, so a count that is damage ends soon.
+/// Skips `count` strings, or returns `None` if there are fewer. Each takes at least one byte, so a corrupt count
+/// cannot cause a long loop.
 fn skip_strings(rest: &mut &[u8], count: u64) -> Option<()> {
     (0..count).try_for_each(|_| varint::try_take_str(rest).map(drop))
 }
@@ -329,7 +333,7 @@ impl<'a> EntryView<'a> {
         self.fields
     }
 
-    /// Field, value, field, value ...
+    /// Iterates over the field names and values, alternating.
     pub(crate) fn strings(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (mut names, mut body, mut left) = (self.shared_names, self.body, self.fields * 2);
         core::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! Streams, groups and consumers in numbers: for metrics, and for whoever looks for what holds the memory.
+//! Statistics of streams, groups and consumers, for metrics and for finding out what uses memory.
 
 use crate::command::Key;
 use crate::machine::Machine;
@@ -6,14 +6,14 @@ use crate::stream::{Consumer, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// Ages by which pending entries are counted, the youngest first.
+/// The age thresholds for counting pending entries, in ascending order.
 pub const AGES_MS: [u64; 4] = [60_000, 300_000, 900_000, 3_600_000];
 
-/// Most blocks that one call of [`Machine::stream_stats`] counts entries in.
+/// The maximum number of blocks in which one call of [`Machine::stream_stats`] counts entries.
 const BLOCKS_MAX: usize = 16_384;
-/// Chunks of a pending list whose rows are counted one by one.
+/// The maximum number of chunks of a pending list whose rows are counted exactly.
 pub(crate) const CHUNKS_OPENED: usize = 256;
-/// Pending entries of a shard below which nobody need know how many are gone.
+/// Below this many pending entries, dangling ones are not worth reporting.
 const PENDING_FEW: u64 = 1000;
 
 /// One stream, for metrics.
@@ -35,7 +35,7 @@ pub struct StreamStats {
     pub disk_bytes: u64,
     /// Memory of the pending lists, a part of `memory_bytes`.
     pub pending_bytes: u64,
-    /// Groups by name, as far as they were asked for.
+    /// The groups in name order, up to the requested limit.
     pub groups: Vec<GroupStats>,
 }
 
@@ -48,16 +48,17 @@ pub struct GroupStats {
     pub consumers: u64,
     /// Pending entries.
     pub pending: u64,
-    /// Of them, those delivered so long ago, by [`AGES_MS`]. Where very many are old, neighbours count as the oldest of
-    /// them.
+    /// The number of pending entries that are older than each of [`AGES_MS`]. If very many are old, this is an
+    /// estimate, in which the entries of a chunk count as old as its oldest.
     pub pending_older: [u64; AGES_MS.len()],
-    /// Consumers by name, as far as they were asked for.
+    /// The consumers in name order, up to the requested limit.
     pub members: Vec<ConsumerStats>,
     /// The cursor.
     pub last_delivered_id: EntryId,
     /// Milliseconds between the cursor and the newest id of the stream.
     pub distance_ms: u64,
-    /// Entries still to be read, counted where XINFO does not know; `None` where that would take long.
+    /// The number of entries that were not delivered yet. They are counted if XINFO would report the lag as unknown.
+    /// `None` if counting would take too long.
     pub lag: Option<u64>,
     /// Delivery time (Unix ms) of the entry pending longest.
     pub oldest_delivery_ms: Option<u64>,
@@ -70,13 +71,13 @@ pub struct ConsumerStats {
     pub name: Key,
     /// Pending entries.
     pub pending: u64,
-    /// When it last asked for something, Unix ms.
+    /// The time of its last attempt to read or claim, in Unix milliseconds.
     pub seen_ms: u64,
-    /// When it last got something, Unix ms.
+    /// The time of its last successful read or claim, in Unix milliseconds.
     pub active_ms: Option<u64>,
 }
 
-/// A group whose pending list is mostly about entries that left the stream.
+/// A group whose pending entries are mostly dangling: they are no longer in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ghosts {
     /// The stream.
@@ -85,14 +86,14 @@ pub struct Ghosts {
     pub group: Key,
     /// Pending entries.
     pub pending: u64,
-    /// Of them, those that are gone; at least.
+    /// A lower bound on the number of dangling pending entries.
     pub gone: u64,
 }
 
 impl Machine {
-    /// Up to `limit` streams behind the key `after`, in order of slot and key; with them up to `limit` groups and
-    /// up to `limit` consumers in all. For metrics: costs what it lists, however much is pending, and little more where
-    /// much of it is old.
+    /// Returns up to `limit` streams after the key `after`, ordered by slot and key, with up to `limit` groups and
+    /// `limit` consumers in total. The cost depends on what is listed, and only slightly on the number of old pending
+    /// entries.
     pub fn stream_stats(&self, now_ms: u64, after: Option<&Key>, limit: usize) -> Vec<(Key, StreamStats)> {
         let mut left = Left { groups: limit, consumers: limit, blocks: BLOCKS_MAX };
         let now_ms = now_ms.max(self.last_stamp_ms);
@@ -104,8 +105,8 @@ impl Machine {
             .collect()
     }
 
-    /// Groups whose pending lists are mostly about entries that are gone, the most of them first. Walks all keys: ask a
-    /// clone.
+    /// Returns the groups whose pending entries are mostly dangling, the one with the most first. It visits all keys,
+    /// so call it on a clone.
     pub fn ghosts(&self) -> Vec<Ghosts> {
         if self.stats().pending < PENDING_FEW {
             return Vec::new();
@@ -118,7 +119,8 @@ impl Machine {
             let (pending, entries) = (group.pending.len(), &stream.entries);
             let trimmed =
                 if entries.len == 0 { pending } else { group.pending.count_below(entries.first_id) };
-            // Each entry that is there can be pending once.
+            // Each entry of the stream can be pending only once, so any pending entries beyond its length are
+            // dangling.
             let gone = trimmed.max(pending.saturating_sub(entries.len));
             Ghosts { key: Key::copy_from_slice(key), group: name.clone(), pending, gone }
         });

@@ -1,7 +1,8 @@
 //! Finds the streams in which the leader has background work to propose.
 //!
-//! These indexes are derived from the streams and are not stored. They are separate from the deadlines of keys, because
-//! a due deadline turns reads into writes, and decides what older log entries do.
+//! These indexes are derived from the streams, and are not stored. They are separate from the index of key deadlines
+//! for two reasons: a key with a passed deadline turns reads into writes, and deadlines affect how older log entries
+//! replay.
 
 use super::{Indexed, Keyspace, SlotData};
 use crate::containers::CowMap;

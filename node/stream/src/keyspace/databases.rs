@@ -16,7 +16,8 @@ use weir_types::{Database, Slot};
 pub(crate) struct Databases {
     current: Keyspace,
     selected: Database,
-    /// By number, and only as long as needed. The place of the selected database is empty.
+    /// The databases that are not selected, indexed by number. The vector is only as long as needed, and the element
+    /// of the selected database is empty.
     others: Arc<Vec<Keyspace>>,
 }
 
@@ -58,7 +59,7 @@ impl Databases {
         Databases { current, selected: database, others: Arc::default() }
     }
 
-    /// `None` or an empty keyspace if the database has no keys.
+    /// Returns the keyspace of a database. If the database has no keys, the result is `None` or an empty keyspace.
     pub(crate) fn database(&self, database: Database) -> Option<&Keyspace> {
         match database == self.selected {
             true => Some(&self.current),
@@ -102,7 +103,7 @@ impl Databases {
         self.current.set_version(version);
     }
 
-    /// Takes the keys of all databases out.
+    /// Removes the keys of all databases and returns them.
     pub(crate) fn take_everything(&mut self) -> Databases {
         Databases {
             current: self.current.take_all(),
@@ -111,14 +112,15 @@ impl Databases {
         }
     }
 
-    /// Gives all keys up, to be freed where nobody waits.
+    /// Turns all keys into garbage, to be freed in the background.
     pub(crate) fn discard(self) -> Garbage {
         let others = Arc::unwrap_or_clone(self.others).into_iter().map(Garbage::of_keyspace);
         others.fold(Garbage::of_keyspace(self.current), Garbage::and)
     }
 }
 
-/// Whole slots, each with the database whose home it is. Database 0 must be selected.
+/// Operations on whole slots. A slot includes the numbered database whose home slot it is. Database 0 must be
+/// selected.
 impl Databases {
     /// The slots that hold keys, and their totals. A home slot may appear twice.
     pub(crate) fn slot_totals(&self) -> impl Iterator<Item = (Slot, Stats)> {
@@ -137,7 +139,7 @@ impl Databases {
         copy
     }
 
-    /// Takes these slots out.
+    /// Removes these slots and returns them.
     pub(crate) fn cut(&mut self, slots: &SlotSet) -> Databases {
         let cut = self.copy_slots(slots);
         self.current.remove_slots_of(&cut.current);
@@ -147,7 +149,7 @@ impl Databases {
         cut
     }
 
-    /// Puts the slots of `other` in place of its own.
+    /// Replaces slots with those that `other` has.
     pub(crate) fn adopt(&mut self, other: &Databases) {
         self.current.put_slots_of(&other.current);
         for (database, keys) in other.in_use().filter(|(database, _)| *database != Database::ZERO) {

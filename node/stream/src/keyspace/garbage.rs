@@ -1,4 +1,4 @@
-//! Large values on their way out, dropped in slices where nobody waits.
+//! Frees large removed values incrementally, so that freeing them does not delay apply.
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
@@ -12,8 +12,8 @@ use bytes::Bytes;
 use core::fmt;
 use weir_types::EntryId;
 
-/// A large value on its way out. Free it in slices off the apply path; dropping it at once is correct too,
-/// only slow.
+/// A large value that was removed from the state. Free it with [`Garbage::drop_slice`], outside apply. Dropping it at
+/// once is also correct, but slow.
 pub struct Garbage {
     heaps: Vec<Heap>,
 }
@@ -37,11 +37,11 @@ enum Heap {
     Tuples(Debris<Tuple, Arc<[u8]>>),
 }
 
-/// What weighs less is dropped on the spot, in bytes.
+/// A value of fewer bytes than this is freed immediately.
 const SMALL_BYTES: u64 = 256 * 1024;
 
 impl Garbage {
-    /// Drops about `budget` items (entries blocks, rows, keys); answers whether anything is left.
+    /// Frees about `budget` items, such as blocks, pending entries or keys. Returns whether any remain.
     pub fn drop_slice(&mut self, budget: usize) -> bool {
         let mut budget = budget.max(1);
         while budget > 0 {
@@ -55,7 +55,7 @@ impl Garbage {
         !self.heaps.is_empty()
     }
 
-    /// A removed value, if it is worth the trouble.
+    /// Wraps a removed value if it is large, and frees it immediately otherwise.
     pub(crate) fn of_item(item: Item) -> Option<Garbage> {
         match item.into_large()? {
             Value::Stream(stream) if stream.memory_bytes() > SMALL_BYTES => {
@@ -73,13 +73,13 @@ impl Garbage {
         }
     }
 
-    /// Trimmed blocks, if they are many.
+    /// Wraps trimmed blocks if there are many, and frees them immediately otherwise.
     pub(crate) fn of_blocks(blocks: Blocks) -> Option<Garbage> {
         let many = blocks.len() as u64 * 4096 > SMALL_BYTES;
         many.then(|| Garbage { heaps: alloc::vec![Heap::Blocks(blocks.into_debris())] })
     }
 
-    /// A destroyed group, if it is large.
+    /// Wraps a destroyed group if it is large, and frees it immediately otherwise.
     pub(crate) fn of_group(group: Arc<Group>) -> Option<Garbage> {
         if (group.pending.len() + group.queued() + group.consumers.len() as u64) * 32 <= SMALL_BYTES {
             return None;
@@ -89,19 +89,19 @@ impl Garbage {
         Some(Garbage { heaps })
     }
 
-    /// Forgotten producers, if they are many.
+    /// Wraps removed deduplication records if there are many, and frees them immediately otherwise.
     pub(crate) fn of_producers(producers: Producers) -> Option<Garbage> {
         let records: usize = producers.iter().map(|(_, producer)| producer.records.len()).sum();
         let many = records as u64 * 128 > SMALL_BYTES;
         many.then(|| Garbage { heaps: alloc::vec![Heap::Producers(producers.into_debris())] })
     }
 
-    /// Everything.
+    /// Wraps a whole keyspace.
     pub(crate) fn of_keyspace(keyspace: Keyspace) -> Garbage {
         Garbage { heaps: alloc::vec![Heap::Slots(keyspace.into_slots().into_debris())] }
     }
 
-    /// Both together.
+    /// Combines the garbage of `self` and `other`.
     pub(crate) fn and(mut self, mut other: Garbage) -> Garbage {
         self.heaps.append(&mut other.heaps);
         self
@@ -146,7 +146,7 @@ impl Heap {
 }
 
 fn shed_stream(stream: Arc<Stream>, heaps: &mut Vec<Heap>) {
-    // What a snapshot still holds is the snapshot's to drop.
+    // If a snapshot still shares the stream, it is freed when the snapshot is dropped.
     if let Some(stream) = Arc::into_inner(stream) {
         push_map(stream.entries.sealed, Heap::Blocks, heaps);
         push_map(stream.groups, Heap::Groups, heaps);

@@ -24,32 +24,35 @@ use bytes::Bytes;
 use core::convert::Infallible;
 use weir_types::{Slot, key_slot};
 
-/// Keys of one slot. An item has its key in itself.
+/// The keys of one slot. The map needs no values, because an [`Item`] holds both a key and its value.
 pub(crate) type SlotKeys = CowMap<Item, ()>;
 
-// Memory of a slot with keys, as tests/estimates.rs counts it.
+// The memory overhead of a slot that has keys, as measured by tests/estimates.rs.
 const SLOT_BYTES: u64 = 280;
 
 /// Everything about one slot, so that it moves between keyspaces in constant time.
 ///
-/// Invariants: `deadlines` holds exactly the next ends of the items; `stats` is the sum over all items.
+/// Invariants: `deadlines` holds exactly the next expiry time of each item that has one, and `stats` is the sum over
+/// all items.
 #[derive(Clone, Default)]
 pub(crate) struct SlotData {
     pub(crate) keys: SlotKeys,
-    /// (next end, key)
+    /// The keys that expire in whole or in part, ordered by their next expiry time.
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
-    /// (due time, key) for each [`Agenda`]
+    /// For each [`Agenda`], the keys that have such work, ordered by its due time.
     pub(crate) agendas: [CowMap<(u64, Bytes), ()>; AGENDAS],
     stats: Stats,
     fingerprint: u64,
 }
 
-/// Invariants: no slot without keys; `deadlines` holds the first deadline of each slot; `stats` is the sum over all
-/// slots.
+/// The keys of one database, grouped by slot.
+///
+/// Invariants: every slot in the map has keys, `deadlines` holds the first deadline of each slot, and `stats` is the
+/// sum over all slots.
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
     slots: CowMap<u16, SlotData>,
-    /// (next end, slot)
+    /// The slots that have expiring keys, ordered by their next expiry time.
     deadlines: CowMap<(u64, u16), ()>,
     agendas: Agendas,
     stats: Stats,
@@ -167,7 +170,7 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::collection`], but only how many members it has.
+    /// Like [`Keyspace::collection`], but returns only the number of members.
     pub(crate) fn len_of<T: Typed>(&self, key: &[u8]) -> Result<Option<u64>, Refusal> {
         match self.get(key) {
             None => Ok(None),
@@ -175,24 +178,25 @@ impl Keyspace {
         }
     }
 
-    /// Changes the stream at `key`; `None` if there is none.
+    /// Calls `change` on the stream at `key`. Returns `None` if there is no such stream.
     pub(crate) fn change_stream<R>(
         &mut self,
         key: &[u8],
         change: impl FnOnce(&mut Stream) -> R,
     ) -> Option<R> {
         match self.try_change_stream(key, |stream| Ok::<R, Infallible>(change(stream))) {
-            Some(Ok(answer)) => Some(answer),
+            Some(Ok(result)) => Some(result),
             None => {
-                // It counts all the same, as it did when older parts of a log were applied first.
+                // Use up a version even though nothing changed. Earlier releases did, and their log entries must
+                // replay with the same versions.
                 self.version += 1;
                 None
             }
         }
     }
 
-    /// As [`Keyspace::change_stream`], for a change that may be refused before it did anything. Then, and without a stream,
-    /// nothing changes, versions included.
+    /// Like [`Keyspace::change_stream`], for a change that may fail before it has modified anything. If it fails, or
+    /// there is no stream, not even a version changes.
     pub(crate) fn try_change_stream<R, E>(
         &mut self,
         key: &[u8],
@@ -259,19 +263,20 @@ impl Keyspace {
         Some(answer)
     }
 
-    /// Puts a value in, under a new version; returns what was there.
+    /// Stores a value with a new version, and returns the item that it replaces.
     pub(crate) fn put(&mut self, key: &[u8], value: Value, deadline_ms: Option<u64>) -> Option<Item> {
         self.version += 1;
         self.put_item(Item::new(Head { key, deadline_ms, version: self.version }, value))
     }
 
-    /// As [`Keyspace::put`] with a copy: a command's bytes are a slice of a whole log record, which must not be kept alive.
+    /// Like [`Keyspace::put`], for a string. The bytes are copied, because a command's arguments are slices of a
+    /// whole log entry, which must not be kept alive.
     pub(crate) fn put_string(&mut self, key: &[u8], value: &[u8], deadline_ms: Option<u64>) -> Option<Item> {
         self.version += 1;
         self.put_item(Item::of_string(Head { key, deadline_ms, version: self.version }, value))
     }
 
-    /// Puts an item in as it is; returns what was there.
+    /// Stores an item without changing its version, and returns the item that it replaces.
     pub(crate) fn put_item(&mut self, item: Item) -> Option<Item> {
         let (after, slot) = (Indexed::of(&item), key_slot(item.key()).0);
         let data = match self.slots.get_mut(&slot) {
@@ -288,7 +293,7 @@ impl Keyspace {
         old
     }
 
-    /// Takes a key out.
+    /// Removes a key and returns its item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let slot = key_slot(key).0;
         if !self.slots.get(&slot)?.keys.contains_key(key) {
@@ -313,7 +318,7 @@ impl Keyspace {
         });
     }
 
-    /// Keys of which something is due at `now_ms`, the earliest first.
+    /// The keys that have expired in whole or in part by `now_ms`, earliest first.
     pub(crate) fn due(&self, now_ms: u64) -> impl Iterator<Item = &Key> {
         let mut slots = self.deadlines.iter().map(|(first, ())| *first).peekable();
         // The next key of each slot that has been opened, and the keys after it.
@@ -332,7 +337,7 @@ impl Keyspace {
         })
     }
 
-    /// The earliest end of a key or a part of one.
+    /// The earliest time at which a key, or a part of one, expires.
     pub(crate) fn next_deadline_ms(&self) -> Option<u64> {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
@@ -346,7 +351,7 @@ impl Keyspace {
         self.slots.iter_from(Start::At(&first)).map(|(slot, data)| (*slot, &data.keys))
     }
 
-    /// Everything behind `after` in order of slot and key.
+    /// Iterates over the items after the key `after`, ordered by slot and key.
     pub(crate) fn items_after<'a>(
         &'a self,
         after: Option<&'a [u8]>,
@@ -371,9 +376,9 @@ impl Keyspace {
         slots.flat_map(|(_, data)| data.keys.iter()).map(|(item, ())| item)
     }
 
-    /// Takes all slots out, for dropping in slices.
+    /// Removes all slots and returns them, so that they can be freed incrementally.
     pub(crate) fn take_all(&mut self) -> Keyspace {
-        // Versions go on, so that no key comes back with one that was seen before.
+        // Keep the version counter, so that a key that is created again cannot get a version that was seen before.
         core::mem::replace(self, Keyspace { version: self.version, ..Keyspace::default() })
     }
 
@@ -382,7 +387,7 @@ impl Keyspace {
         self.get(key).map(|item| item.stats().memory_bytes)
     }
 
-    /// The version of a key, 0 without one.
+    /// The version of a key, or 0 if the key does not exist.
     pub(crate) fn version_of(&self, key: &[u8]) -> u64 {
         self.get(key).map_or(0, Item::version)
     }
@@ -407,7 +412,7 @@ impl Keyspace {
         self.version = version;
     }
 
-    /// For dropping in slices.
+    /// Returns the slots, so that they can be freed incrementally.
     pub(crate) fn into_slots(self) -> CowMap<u16, SlotData> {
         self.slots
     }
@@ -417,9 +422,9 @@ impl Keyspace {
     }
 }
 
-/// Whole slots. Each takes constant time, whatever it holds.
+/// Operations on whole slots. They take constant time per slot, however many keys it has.
 impl Keyspace {
-    /// What each slot with keys holds.
+    /// The statistics of each slot that has keys.
     pub(crate) fn slot_stats(&self) -> impl Iterator<Item = (Slot, Stats)> {
         self.slots.iter().map(|(slot, data)| (Slot(*slot), data.stats))
     }
@@ -459,7 +464,7 @@ impl Keyspace {
         other.slots.iter().for_each(|(slot, _)| self.remove_slot(*slot));
     }
 
-    /// Puts the slots of `other` in place of its own.
+    /// Replaces slots with those that `other` has.
     pub(crate) fn put_slots_of(&mut self, other: &Keyspace) {
         other.slots.iter().for_each(|(slot, data)| self.put_slot(*slot, data.clone()));
     }
@@ -492,7 +497,7 @@ impl Keyspace {
     }
 }
 
-/// Names a list of keys without holding them.
+/// Copies keys, so that the list does not keep their original buffers alive.
 pub(crate) fn owned_keys<'a>(keys: impl Iterator<Item = &'a Key>) -> Vec<Key> {
     keys.map(|key| Bytes::copy_from_slice(key)).collect()
 }

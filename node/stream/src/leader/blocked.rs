@@ -10,16 +10,16 @@ use weir_types::Database;
 /// What a blocked command would find.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Ready {
-    /// It goes on waiting.
+    /// Nothing is available, so the command keeps waiting.
     Nothing,
-    /// Enough for so many commands; counting stops soon after [`Ready::ENOUGH`].
+    /// There is enough for this many commands. Counting stops soon after [`Ready::ENOUGH`].
     For(u64),
-    /// Key or group are gone: the wait ends with this reply.
+    /// The key or the group no longer exists, so the command is unblocked with this reply.
     Gone(Reply),
 }
 
 impl Ready {
-    /// More than this need not be counted.
+    /// The number of commands beyond which counting may stop.
     pub const ENOUGH: u64 = 4096;
 }
 
@@ -43,7 +43,7 @@ impl Machine {
                     Err(refusal) => return Ready::Gone(Reply::Error(refusal)),
                 }
             }
-            // A key of another type is as good as none.
+            // A key of another type counts as missing.
             Awaited::Elements(wanted) => self.members::<List>(key) / wanted.max(&1),
             Awaited::Member => self.members::<SortedSet>(key),
         };

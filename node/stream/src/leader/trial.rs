@@ -14,9 +14,9 @@ use alloc::{boxed::Box, collections::BTreeMap, vec, vec::Vec};
 use core::ops::ControlFlow;
 use weir_types::{Database, Slot};
 
-/// See the module.
+/// A speculative execution in progress: a clone of the state, with a record of the keys read and the writes made.
 pub struct Trial {
-    /// As it was at first, to go back to.
+    /// The state at the start, for rolling back.
     before: Machine,
     machine: Machine,
     now_ms: u64,
@@ -36,17 +36,17 @@ pub struct Trial {
     out_of_memory: bool,
 }
 
-/// What was tried for some keys.
+/// The result of a speculative execution: the keys that it touched, and its writes.
 #[derive(Default)]
 pub struct Tried {
-    /// Touched keys as they were before.
+    /// The version of each touched key before the trial.
     seen: BTreeMap<(Database, Key), u64>,
     /// The fingerprints, before the trial, of the databases in which unnamed keys were touched.
     fingerprints: BTreeMap<Database, u64>,
     writes: Vec<Op>,
-    /// Touched keys that were due, and whose end is not in the log yet.
+    /// The touched keys of database 0 that have expired, but whose deletion is not in the log yet.
     due: Vec<Key>,
-    /// Likewise, in the other databases.
+    /// The same for the other databases.
     due_elsewhere: Vec<(Database, Key)>,
     /// The slot of a touched key that the shard did not serve.
     foreign: Option<Slot>,
@@ -92,7 +92,7 @@ impl Trial {
         Trial { declines_long: true, ..self }
     }
 
-    /// Whether a command was skipped since the last call. What was tried since then is meaningless.
+    /// Whether a command was skipped since the last call. If so, the results since then are invalid.
     pub fn take_declined(&mut self) -> bool {
         core::mem::take(&mut self.declined)
     }
@@ -102,7 +102,7 @@ impl Trial {
         Trial { access, cold_bytes_max, ..self }
     }
 
-    /// Whether a cold entry was unavailable since the last call. What was tried since then is meaningless.
+    /// Whether a cold entry was unavailable since the last call. If so, the results since then are invalid.
     pub fn take_missed(&mut self) -> bool {
         core::mem::take(&mut self.missed)
     }
@@ -171,7 +171,7 @@ impl Trial {
         self.level
     }
 
-    /// The one time of the trial, Unix milliseconds.
+    /// The time at which the whole trial runs, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -181,7 +181,7 @@ impl Trial {
         self.machine.stats().memory_bytes as usize + self.key_bytes
     }
 
-    /// What the command returns after all that was tried before.
+    /// Applies a command to the trial's state, and returns its reply.
     pub fn write(&mut self, mut command: Command) -> Reply {
         if self.declines_long && self.machine.is_long_write(&command) {
             return self.decline();
@@ -205,7 +205,7 @@ impl Trial {
         self.filled(reply, bytes_max)
     }
 
-    /// What the query returns after all that was tried before.
+    /// Runs a query on the trial's state, and returns its reply.
     pub fn read(&mut self, query: &Query) -> Reply {
         if self.declines_long && self.machine.is_long(query) {
             return self.decline();
@@ -216,12 +216,12 @@ impl Trial {
         self.filled(reply, self.cold_bytes_max)
     }
 
-    /// The state after all that was tried.
+    /// The state with all writes of the trial so far.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// An element of a transaction.
+    /// Runs one element of a transaction.
     pub fn op(&mut self, op: &Op) -> Reply {
         match op {
             Op::Command(command) => self.write(command.clone()),
@@ -230,13 +230,13 @@ impl Trial {
         }
     }
 
-    /// Whether the conditions hold after all that was tried before.
+    /// Whether the conditions hold in the trial's current state.
     pub fn check(&mut self, conditions: &[Condition]) -> bool {
         self.see(|visit| conditions.iter().try_for_each(|condition| visit(condition.touch())));
         conditions.iter().all(|condition| self.machine.holds(condition))
     }
 
-    /// To go back to with [`Trial::undo`].
+    /// Returns a savepoint for [`Trial::undo`].
     pub fn mark(&self) -> usize {
         self.tried.writes.len()
     }
@@ -247,7 +247,7 @@ impl Trial {
         writes.filter_map(|op| if let Op::Command(command) = op { Some(command) } else { None })
     }
 
-    /// Takes back what was tried since. What was seen stays seen.
+    /// Rolls back the writes since `mark`. The keys that they touched remain recorded.
     pub fn undo(&mut self, mark: usize) {
         self.machine = self.before.clone();
         self.tried.writes.truncate(mark);
@@ -268,7 +268,8 @@ impl Trial {
         core::mem::take(&mut self.tried.lookups)
     }
 
-    /// Ends the trial for these keys. It may go on with others, and must not come back to the same.
+    /// Returns the result for the keys touched so far. The trial may continue with other keys, but must not touch
+    /// these again.
     pub fn take(&mut self) -> Tried {
         core::mem::take(&mut self.tried)
     }
@@ -327,7 +328,8 @@ impl Trial {
     }
 }
 
-/// The command with what it drew in the place of the draw: changes of other keys would turn the luck.
+/// Replaces a random command with one that names the members it chose. Otherwise a change to any other key would
+/// alter the seed, and so the choice.
 fn without_luck(command: Command, reply: &Reply) -> Command {
     let Command::EditSet { keys, edit: SetEdit::Pop { .. } } = command.inner() else { return command };
     let replies = if let Reply::Set(members) = reply { &members[..] } else { core::slice::from_ref(reply) };
@@ -342,12 +344,13 @@ impl Tried {
         !self.writes.is_empty()
     }
 
-    /// Whether it counts only through [`Tried::into_command`]. Otherwise expiring [`Tried::due_keys`] is enough.
+    /// Whether the result must be committed through [`Tried::into_command`]. Otherwise, expiring [`Tried::due_keys`]
+    /// is enough.
     pub fn needs_log_entry(&self) -> bool {
         self.has_written() || !self.due_elsewhere.is_empty()
     }
 
-    /// Whether a change to any key of a database keeps it from counting.
+    /// Whether a change to any key of a database would invalidate the result.
     pub fn depends_on_all_keys(&self) -> bool {
         !self.fingerprints.is_empty()
     }
@@ -357,12 +360,13 @@ impl Tried {
         self.foreign
     }
 
-    /// Keys that were taken for gone since they are due. Nobody may be told so before that is in the log.
+    /// The keys that the trial treated as missing because they had expired. No client may get a reply that depends on
+    /// this until their deletion is in the log.
     pub fn due_keys(&self) -> &[Key] {
         &self.due
     }
 
-    /// Makes it count, as if it were `at_ms`, if the keys are still as they were.
+    /// Returns the command that applies the writes as of `at_ms`, provided that the touched keys are unchanged.
     pub fn into_command(self, at_ms: u64) -> Command {
         let whole =
             self.fingerprints.into_iter().map(|(database, was)| Condition::Fingerprint(database, was));

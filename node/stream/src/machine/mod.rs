@@ -163,7 +163,7 @@ impl Machine {
         })
     }
 
-    /// The group at `key`, with the refusal of XPENDING, XCLAIM and XAUTOCLAIM.
+    /// Looks up a group. If the key or group is missing, fails with the error of XPENDING, XCLAIM and XAUTOCLAIM.
     pub(crate) fn group(&self, key: &[u8], group: &[u8]) -> Result<(&Stream, &Group), Refusal> {
         let found =
             self.keyspace.stream(key)?.and_then(|stream| Some((stream, &**stream.groups.get(group)?)));
@@ -190,13 +190,13 @@ impl Machine {
         self.keyspace.get(key).map(|item| item.string().ok_or_else(Refusal::wrong_type)).transpose()
     }
 
-    /// As [`Machine::string`], to be kept.
+    /// Like [`Machine::string`], but returns bytes that the caller can keep.
     pub(crate) fn string_bytes(&self, key: &[u8]) -> Result<Option<Bytes>, Refusal> {
         let string = |item: &Item| item.string_bytes().ok_or_else(Refusal::wrong_type);
         self.keyspace.get(key).map(string).transpose()
     }
 
-    /// Refuses for the first key without the group.
+    /// Checks that each of `keys` has the group, and returns the error for the first that does not.
     pub(crate) fn have_group<'a>(
         &self,
         keys: impl Iterator<Item = &'a Key>,

@@ -44,10 +44,11 @@ impl Machine {
         unchanged
     }
 
-    /// Moves all sealed blocks to `store` at once, in payloads of about `bytes_max`. For a state that nobody else uses.
+    /// Moves all sealed blocks to `store` at once, in payloads of about `bytes_max`. Use it only on a state that is
+    /// not being served.
     ///
     /// # Errors
-    /// Those of `store`. The state remains complete.
+    /// Returns the first error of `store`. No data is lost in that case.
     pub fn offload<E>(&mut self, bytes_max: u64, store: Store<'_, E>) -> Result<(), E> {
         let places: Vec<_> = self.streams(|stats| stats.sealed_bytes > 0).map(|(place, _)| place()).collect();
         places.iter().try_for_each(|place| {
@@ -125,8 +126,8 @@ impl Machine {
         found
     }
 
-    /// Points the cold blocks that `older` has too at its payloads, as far as those are `usable`. A replica that
-    /// receives a snapshot then needs only the payloads that it lacks.
+    /// Makes each cold block that also exists in `older` refer to the payload there, if its extent is `usable`. A
+    /// replica that receives a snapshot then has to fetch only the payloads that it lacks.
     pub fn reuse_payloads(&mut self, older: &Machine, usable: impl Fn(&Extent) -> bool) {
         let places: Vec<_> = self.streams(|stats| stats.cold_bytes > 0).map(|(place, _)| place()).collect();
         for place in places {

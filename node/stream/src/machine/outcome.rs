@@ -13,16 +13,16 @@ use weir_types::{Database, Slot};
 pub struct Outcome {
     /// The reply to the client, or `Reply::None` if the caller asked for none.
     pub reply: Reply,
-    /// Work that the state machine itself must not do. In order; act after the whole unit (command or EXEC).
+    /// The work that the server must do, in this order, after the whole command or transaction.
     pub effects: Effects,
     /// The keys that were read. Counted only if the caller asked for a reply.
     pub lookups: Lookups,
 }
 
-/// Most commands have one at most, and it takes no allocation.
+/// The effects of one command. Most commands have at most one, which is stored without an allocation.
 pub type Effects = SmallVec<[Effect; 1]>;
 
-/// Something the server has to act on after apply. The list is closed: nothing else leaves the machine.
+/// An action that the server must take after apply. Apart from replies, effects are the machine's only output.
 #[derive(Debug)]
 pub enum Effect {
     /// Wake the clients that are blocked on this key: it got entries, was deleted or replaced, or lost a group. Emitted
@@ -30,13 +30,13 @@ pub enum Effect {
     Wake(Bytes),
     /// Wake all blocked clients, after a flush or a swap of databases.
     WakeAll,
-    /// A large value left the state; dropping it takes long, so it is dropped in slices elsewhere.
+    /// A large value was removed. Freeing it takes a long time, so the server does that incrementally, outside apply.
     Garbage(Garbage),
     /// A keyspace notification, if they were requested.
     Event(Event),
-    /// The shard stopped serving a slot: blocked readers of its keys must be sent elsewhere.
+    /// The shard stopped serving a slot, so the clients that are blocked on its keys must be redirected.
     SlotMoved(Slot),
-    /// A migration froze slots: readers that are blocked on their keys must be sent elsewhere.
+    /// A migration froze slots, so the clients that are blocked on their keys must be redirected.
     SlotsLeft,
     /// As [`Effect::Wake`], in a database other than 0.
     WakeIn(Database, Bytes),

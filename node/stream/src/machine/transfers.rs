@@ -132,7 +132,7 @@ impl Transfers {
 pub struct Slice(pub(crate) Databases);
 
 impl Slice {
-    /// What it holds.
+    /// The statistics of its keys.
     pub fn stats(&self) -> Stats {
         self.0.total()
     }
@@ -143,12 +143,12 @@ impl Slice {
         stats.memory_bytes - stats.sealed_bytes
     }
 
-    /// What it holds of each database that has keys.
+    /// The statistics of each database that has keys.
     pub fn stats_by_database(&self) -> impl Iterator<Item = (Database, Stats)> + '_ {
         self.0.in_use().map(|(database, keys)| (database, keys.stats()))
     }
 
-    /// Gives it up, to be freed where nobody waits.
+    /// Turns the slice into garbage, to be freed in the background.
     pub fn discard(self) -> Garbage {
         self.0.discard()
     }

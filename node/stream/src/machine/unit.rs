@@ -16,8 +16,9 @@ pub(crate) struct Unit {
     pub(crate) now_ms: u64,
     /// Whether to build a reply. It has no effect on the state.
     pub(crate) want_reply: bool,
-    /// Counts the values that the current command copies into its reply and could copy again and again. Values that
-    /// it consumes (pops, first deliveries) are not counted: dropping those would lose data.
+    /// Limits the values that the current command copies into its reply, since a short command can ask for the same
+    /// value many times. Values that it consumes (pops and first deliveries) are not counted, because dropping those
+    /// from the reply would lose data.
     pub(crate) meter: ReplyMeter,
     /// Whether to emit keyspace notifications.
     pub(crate) want_events: bool,
@@ -92,7 +93,7 @@ impl Unit {
         self.effects.extend(garbage.map(Effect::Garbage));
     }
 
-    /// A key's value left the state.
+    /// Handles a value that was removed or overwritten.
     pub(crate) fn removed(&mut self, key: &Key, item: Item) {
         if item.stream().is_some() {
             self.wake(key);
@@ -122,7 +123,7 @@ impl Unit {
         effects
     }
 
-    /// Builds the reply if a client waits.
+    /// Calls `build` if a reply is wanted, and otherwise returns `Reply::None`.
     pub(crate) fn reply(&self, build: impl FnOnce() -> Reply) -> Reply {
         if self.want_reply { build() } else { Reply::None }
     }

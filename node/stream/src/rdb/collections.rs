@@ -7,7 +7,7 @@ use super::types::{
 use super::{DumpError, Input, Part, Visitor, ziplist};
 use alloc::vec::Vec;
 
-/// Of a node that holds one large element and nothing else, and of one that holds a listpack.
+/// The two container types of a list node: one large element, or a listpack.
 const PLAIN: u64 = 1;
 const PACKED: u64 = 2;
 
@@ -91,7 +91,7 @@ fn score(element: Element<'_>) -> Result<f64, DumpError> {
     }
 }
 
-/// The text of a score behind its length, which has numbers of its own for what is no number.
+/// Reads a score that is stored as text after its length. Special lengths stand for NaN and the infinities.
 fn text_score(from: &mut impl Input) -> Result<f64, DumpError> {
     match from.array()? {
         [255] => Ok(f64::NEG_INFINITY),

@@ -1,4 +1,4 @@
-//! What FUNCTION DUMP answers: the texts of libraries, each behind a byte that says so, and the footer of any payload.
+//! The payload of FUNCTION DUMP: the code of each library after an opcode, followed by the usual footer.
 
 use super::primitives::Reader;
 use super::{DumpError, Input, put_footer, put_string, sound};
@@ -20,10 +20,10 @@ pub fn dump_functions<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     out
 }
 
-/// The texts of a payload.
+/// Returns the code of each library in a payload.
 ///
 /// # Errors
-/// It is damaged, or holds anything else.
+/// The payload is damaged, or holds anything other than libraries.
 pub fn load_functions(payload: &[u8]) -> Result<Vec<Bytes>, DumpError> {
     let mut rest = Reader::new(sound(payload)?);
     let mut texts = Vec::new();

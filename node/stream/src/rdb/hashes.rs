@@ -1,8 +1,8 @@
 //! Decodes hashes, in every form that Redis and Valkey write.
 //!
-//! Besides the plain one there are packed forms for small hashes: zipmaps before Redis 2.6, ziplists before 7.0, listpacks
-//! since. Fields that end came with Redis 7.4 and, in another way, with Valkey 9; forms that have the names of all fields
-//! before the values with HIMPORT of Redis 8.10.
+//! Besides the plain form, there are packed forms for small hashes: zipmaps before Redis 2.6, ziplists before 7.0,
+//! and listpacks since then. Redis 7.4 added expiring fields, and Valkey 9 added them in another form. HIMPORT in
+//! Redis 8.10 added forms that store all field names before the values.
 
 use super::listpack::{self, Element, Elements};
 use super::primitives::Reader;
@@ -13,7 +13,7 @@ use super::types::{
 use super::{Dialect, DumpError, Input, Part, Visitor, ziplist};
 use alloc::vec::Vec;
 
-/// Where a zipmap ends, and what stands in front of a length of four bytes.
+/// The byte that ends a zipmap, and the byte that precedes a four-byte length.
 const ZIPMAP_END: u8 = 0xff;
 const ZIPMAP_LONG: u8 = 0xfe;
 
@@ -53,7 +53,7 @@ pub(super) fn hash(
     }
 }
 
-/// `end_ms`: 0 for never.
+/// Passes one field to the visitor. An `end_ms` of 0 means no deadline.
 fn add(to: &mut impl Visitor, name: &[u8], value: &[u8], end_ms: u64) -> Result<(), DumpError> {
     to.visit(Part::Field { name, value, deadline_ms: (end_ms > 0).then_some(end_ms) })
 }
@@ -88,8 +88,8 @@ fn packed(kind: u8, from: &mut impl Input, to: &mut impl Visitor) -> Result<(), 
     if strings.is_empty() { Ok(()) } else { Err(DumpError::Value) }
 }
 
-/// The number of fields, which is not kept up for large ones; then of each its name and its value behind their lengths,
-/// with a number of unused bytes in front of the value.
+/// Decodes a zipmap. It starts with the number of fields, which is unreliable for large ones. Each name and value is
+/// preceded by its length, and a value also by a count of unused bytes.
 fn zipmap(to: &mut impl Visitor, bytes: &[u8]) -> Result<(), DumpError> {
     let mut from = Reader::new(bytes);
     from.take(1)?;
@@ -104,7 +104,8 @@ fn zipmap(to: &mut impl Visitor, bytes: &[u8]) -> Result<(), DumpError> {
     }
 }
 
-/// `free`: bytes between length and string that tell how many are unused behind it.
+/// Reads a string of a zipmap. `free` is the size of the count of unused bytes, which lies between the length and the
+/// string. The unused bytes follow the string.
 fn zipmap_string<'a>(from: &mut Reader<'a>, len: u8, free: usize) -> Result<&'a [u8], DumpError> {
     let len = match len {
         ZIPMAP_END => return Err(DumpError::Value),

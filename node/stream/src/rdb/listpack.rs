@@ -1,7 +1,7 @@
 //! Listpacks: a run of strings and integers, as Redis keeps the entries of a stream.
 //!
-//! Four bytes of size and two of the number of elements, lowest first; then elements, each an encoding, its bytes and
-//! the length of both once more for walking back; then `0xff`.
+//! A listpack starts with its size (four bytes) and its number of elements (two bytes), both little-endian, and ends
+//! with `0xff`. Each element has an encoding, its data, and the length of those two for reading backwards.
 
 use super::DumpError;
 use crate::base::canonical_int;
@@ -9,7 +9,7 @@ use alloc::{borrow::Cow, format, vec::Vec};
 
 const HEAD: usize = 6;
 const END: u8 = 0xff;
-/// Number of elements that means "count them".
+/// This number of elements means that the real number is unknown.
 const MANY: u16 = u16::MAX;
 
 /// One element.
@@ -40,7 +40,7 @@ impl<'a> Element<'a> {
     }
 }
 
-/// Walks a listpack whose frame is sound.
+/// An iterator over a listpack whose header and end marker are valid.
 pub(super) struct Elements<'a> {
     rest: &'a [u8],
 }
@@ -69,7 +69,7 @@ impl<'a> Elements<'a> {
         self.rest.is_empty()
     }
 
-    /// The next element; there must be one.
+    /// Reads the next element, and fails if there is none.
     pub(super) fn next(&mut self) -> Result<Element<'a>, DumpError> {
         let before = self.rest.len();
         let first = self.take(1)?[0];
@@ -131,7 +131,7 @@ pub(crate) fn fit_listpack<'a>(mut strings: impl Iterator<Item = &'a [u8]>, max:
     strings.all(|string| {
         match canonical_int(string) {
             Some(number) => list.push_int(number),
-            // What is too long alone need not be copied.
+            // A string that exceeds the limit by itself need not be encoded.
             None if string.len() > max => return false,
             None => list.push_str(string),
         }
@@ -219,7 +219,8 @@ pub enum BackLengths {
 
 const BOUNDARIES: [usize; 3] = [0x3fff, 0x1f_ffff, 0xfff_ffff];
 
-/// The length of an element for walking back: seven bits a byte, highest first, all but the first marked.
+/// The length of an element, for reading backwards. It has seven bits per byte, highest first, and all bytes but the
+/// first have their top bit set.
 struct BackLen {
     bytes: [u8; 5],
     len: usize,
@@ -254,7 +255,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn elements_of_every_size_come_back() {
+    fn elements_of_every_size_round_trip() {
         round_trip(BackLengths::Padded);
         round_trip(BackLengths::Minimal);
     }

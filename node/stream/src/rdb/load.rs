@@ -101,7 +101,8 @@ impl StreamBuilder {
                     strings,
                     &Settings { stream_node_max_entries: 0, stream_node_max_bytes: 0 },
                 );
-                // Entries that share long names would grow by far when the first of them does not.
+                // Entries that share long field names in the payload can become far larger here, if the block's first
+                // entry has other names.
                 require(entries.block_bytes <= UNPACKED_MAX as u64)?;
             }
             (Part::NodeEnd { entries: live }, _) => {

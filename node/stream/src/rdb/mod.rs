@@ -55,11 +55,10 @@ pub const FIELD_DEADLINE_MS_MAX: u64 = END_MS_MAX;
 /// The checksum of payloads and files.
 pub static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// Bytes behind the value: version and checksum.
+/// The length of the footer, which holds the version and the checksum.
 const FOOTER: usize = 10;
 
-/// A value on its way to a client, as it was when it was asked for. Turning it into bytes takes long for a large one,
-/// so that is left to whoever sends it.
+/// The value that a DUMP read. Serializing a large value takes long, so that is done only when the reply is sent.
 #[derive(Clone)]
 pub struct Dump(pub(crate) Value);
 
@@ -96,14 +95,14 @@ impl fmt::Debug for Dump {
     }
 }
 
-/// Why a payload was not taken.
+/// The reason why a payload was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DumpError {
-    /// It ends too early, is of a version that is not known here, or is not what its checksum was made of.
+    /// The payload is truncated, has an unknown version, or has a wrong checksum.
     Footer,
-    /// The value makes no sense.
+    /// The value is malformed.
     Value,
-    /// A value that Weir does not have.
+    /// The value has a type that Weir does not support.
     Type(u8),
 }
 
@@ -131,7 +130,7 @@ pub fn open_payload(payload: &[u8]) -> Result<(Dialect, &[u8]), DumpError> {
     Ok((Dialect { valkey, ..Dialect::default() }, body))
 }
 
-/// All in front of the footer, if that is right.
+/// Validates the footer, and returns the bytes before it.
 fn sound(payload: &[u8]) -> Result<&[u8], DumpError> {
     let (value, footer) =
         payload.split_at_checked(payload.len().wrapping_sub(FOOTER)).ok_or(DumpError::Footer)?;
@@ -141,7 +140,7 @@ fn sound(payload: &[u8]) -> Result<&[u8], DumpError> {
     if version > VERSION_MAX && version != VALKEY_VERSION {
         return Err(DumpError::Footer);
     }
-    // A sum of zero says that there is none, as in Redis.
+    // As in Redis, a checksum of zero means that there is no checksum.
     if sum != 0 && sum != CRC64.checksum(&payload[..payload.len() - 8]) {
         return Err(DumpError::Footer);
     }

@@ -1,14 +1,14 @@
-//! Numbers and strings as Redis' database files have them.
+//! Numbers and strings in the RDB format.
 //!
-//! A length is one byte below 64; `01` and 14 bits; `0x80` and 4 bytes; `0x81` and 8 bytes, highest first. `11` in
-//! front of a string means that a number or packed bytes follow instead of a length.
+//! A length below 64 is one byte. Larger ones are the bits `01` and 14 more bits, `0x80` and 4 bytes, or `0x81` and 8
+//! bytes, all big-endian. A string that starts with the bits `11` is an integer or is compressed.
 
 use super::DumpError;
 use super::listpack::signed;
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// Most bytes that a payload may become: packed bytes may stand for ninety times as many.
+/// The maximum decompressed size of a payload. Compressed data can expand about ninety times.
 pub(super) const UNPACKED_MAX: usize = 512 << 20;
 
 /// A source of RDB bytes: a payload in memory or a file.
@@ -137,8 +137,8 @@ impl Input for Reader<'_> {
     }
 }
 
-/// Undoes LZF: below 32 that many bytes and one more follow; else three bits of a length and thirteen of a distance
-/// back name bytes that were there before. `None` if that does not make `len` bytes.
+/// Decompresses LZF. A control byte below 32 is followed by that many literal bytes plus one. Any other starts a back
+/// reference, with three bits of length and thirteen of distance. Returns `None` unless the result has `len` bytes.
 fn unpack(packed: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len.min(packed.len().saturating_mul(8)));
     let mut rest = packed.iter().copied();

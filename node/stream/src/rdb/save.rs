@@ -1,4 +1,4 @@
-//! Values to payloads.
+//! Encodes values as DUMP payloads.
 
 use super::listpack::Listpack;
 use super::streams::MASTER_FIELDS;
@@ -14,7 +14,7 @@ use crate::values::{Collection, Value};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// Number of entries read that is not known.
+/// The value that stands for an unknown `entries-read`.
 const NOT_KNOWN: u64 = u64::MAX;
 
 pub(super) fn payload(value: &Value, load: Load<'_>) -> Result<Vec<u8>, Unreadable> {
@@ -114,7 +114,7 @@ fn put_stream(
         put_string(out, name);
         let (cursor, entries_read) = group.portable_cursor(entries);
         put_id(out, cursor);
-        // Redis takes no counter that is above what was ever added.
+        // Redis rejects an `entries-read` above the number of entries ever added.
         put_number(out, entries_read.map_or(NOT_KNOWN, |read| read.min(entries.entries_added)));
         put_group(out, group, form);
     }
@@ -130,7 +130,7 @@ pub fn put_node(out: &mut Vec<u8>, block: &EntryBlock, style: BackLengths) -> Op
     Some(put_block(out, &block.unpack()?, style))
 }
 
-/// What is deleted is left out.
+/// Appends a block's live entries. Deleted ones are omitted.
 fn put_block(out: &mut Vec<u8>, block: &Block, style: BackLengths) -> bool {
     let master = block.first_live().unwrap_or(block.first);
     let mut list = Listpack::new(block.bytes.len() * 2, style);

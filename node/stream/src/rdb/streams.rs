@@ -13,7 +13,7 @@ use weir_types::EntryId;
 /// Flags of an entry in a listpack.
 const DELETED: i64 = 1;
 pub(super) const MASTER_FIELDS: i64 = 2;
-/// Seconds and records that XCFGSET takes.
+/// The ranges that XCFGSET allows for IDMP-DURATION and IDMP-MAXSIZE.
 const DURATION_S: core::ops::RangeInclusive<u64> = 1..=86_400;
 const MAXSIZE: core::ops::RangeInclusive<u64> = 1..=10_000;
 
@@ -115,7 +115,7 @@ fn node(
     to.visit(Part::NodeEnd { entries: live })
 }
 
-/// Field, value, field, value ... of one entry.
+/// Reads the field names and values of one entry, alternating.
 fn strings<'a>(
     from: &mut Elements<'a>,
     flags: i64,
@@ -184,7 +184,7 @@ fn group(
         StreamForm::First => counters.entries_added_up_to(last_delivered_id),
         _ => match from.number()? {
             u64::MAX => None,
-            // Redis writes more than there ever were where XSETID took some back.
+            // Redis can store a count above `entries-added`, if XSETID has lowered that.
             read => Some(read.min(counters.entries_added)),
         },
     };
@@ -212,7 +212,7 @@ fn group(
     if rows.taken.contains(&false) { Err(DumpError::Value) } else { to.visit(Part::GroupEnd) }
 }
 
-/// A record is as old as its entry: Redis keeps no other time.
+/// Reads the deduplication records. Redis stores no time for them, so each gets the time of its entry's ID.
 fn idempotence(from: &mut impl Input, to: &mut impl Visitor) -> Result<(), DumpError> {
     let (duration_s, maxsize) = (from.number()?, from.number()?);
     if !DURATION_S.contains(&duration_s) || !MAXSIZE.contains(&maxsize) {

@@ -88,9 +88,9 @@ pub enum StreamForm {
     Counters,
     /// Redis 7.2: when consumers were active.
     Activity,
-    /// Redis 8.6: what producers added.
+    /// Redis 8.6: deduplication records.
     Producers,
-    /// Redis 8.8: entries that were given back.
+    /// Redis 8.8: entries released by XNACK.
     Released,
 }
 

@@ -1,14 +1,15 @@
-//! Ziplists: what listpacks were before Redis 7.
+//! Decodes ziplists, which preceded listpacks before Redis 7.
 //!
-//! Four bytes of size, four of the place of the last element, two of their number, lowest first; then elements, each the
-//! length of the one before it, an encoding and its bytes; then `0xff`.
+//! A ziplist starts with its size (four bytes), the offset of its last element (four bytes) and its number of
+//! elements (two bytes), all little-endian, and ends with `0xff`. Each element has the length of the previous one, an
+//! encoding, and its data.
 
 use super::DumpError;
 use super::listpack::{Element, signed};
 
 const HEAD: usize = 10;
 const END: u8 = 0xff;
-/// In front of a length of four bytes.
+/// The byte that precedes a four-byte length.
 const LONG: u8 = 0xfe;
 
 /// Hands each element to `take`.

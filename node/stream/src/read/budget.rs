@@ -1,16 +1,17 @@
-//! How much one read may still answer: MAXCOUNT and MAXSIZE, over all its streams.
+//! Tracks how much one read may still return under MAXCOUNT and MAXSIZE, over all its streams.
 
 use crate::cold::Found;
 use crate::command::ReadLimits;
 
-/// Bytes of an entry in an answer beside its strings, and of each string beside its bytes, roughly.
+/// The approximate overhead in a reply of each entry and of each string, in bytes.
 const ENTRY: u64 = 32;
 const STRING: u64 = 6;
 
-/// What is left. It is used up by what would be answered, whether or not anybody waits for the answer.
+/// The remaining limits of a read. They are used up in the same way whether or not a reply is built, so that all
+/// replicas deliver the same entries.
 pub(crate) struct Budget {
     entries: u64,
-    /// At least 1 at first: the first entry is answered whatever its size.
+    /// The remaining bytes. It starts at 1 or more, so the first entry is returned whatever its size.
     bytes: Option<u64>,
 }
 
@@ -19,7 +20,7 @@ impl Budget {
         Budget { entries: limits.max_count.unwrap_or(u64::MAX), bytes: limits.max_size }
     }
 
-    /// Whether nothing more may be answered.
+    /// Whether the read may return no more entries.
     pub(crate) fn is_spent(&self) -> bool {
         self.entries == 0 || self.bytes == Some(0)
     }
@@ -28,7 +29,7 @@ impl Budget {
         self.bytes.is_some()
     }
 
-    /// One more entry is answered; `None`: one of which only the id is left.
+    /// Counts one returned entry. `None` stands for a deleted entry, of which only the ID is returned.
     pub(crate) fn spend(&mut self, entry: Option<&Found<'_>>) {
         self.entries = self.entries.saturating_sub(1);
         if let Some(bytes) = &mut self.bytes {

@@ -6,7 +6,7 @@ use crate::reply::Refusal;
 use crate::values::{Collection, Members, SetValue, SortedSet};
 use alloc::{borrow::Cow, boxed::Box, collections::BTreeMap, collections::btree_map::Entry, vec::Vec};
 
-/// What a key brings into a combination.
+/// One input of a combination.
 enum Source<'a> {
     Nothing,
     Set(Cow<'a, SetValue>),
@@ -39,7 +39,7 @@ impl Source<'_> {
     }
 }
 
-/// What is no number counts as zero, as in Redis.
+/// As in Redis, NaN counts as zero.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -69,7 +69,7 @@ impl Keyspace {
         keys.iter().map(source).collect()
     }
 
-    /// Hands on the members of a combination with their scores, in the order of a sorted set.
+    /// Computes a combination, and passes on its members with their scores in sorted set order.
     ///
     /// # Errors
     /// WRONGTYPE if a key holds neither a set nor a sorted set.
@@ -81,7 +81,7 @@ impl Keyspace {
     ) -> Result<R, Refusal> {
         let weights = how.weights.iter().copied().chain(core::iter::repeat(1.0));
         let mut sources: Vec<_> = self.sources(keys)?.into_iter().zip(weights).collect();
-        // The smallest first: so Redis adds up, and the order of additions shows in the last digits.
+        // Start with the smallest set, as Redis does. The order of additions affects the last digits of a score.
         if how.operation != SetOperation::Difference {
             sources.sort_by_key(|(set, _)| set.len());
         }

@@ -1,5 +1,5 @@
-//! OBJECT ENCODING: in the words of Redis, by its rules and defaults, from the value as it is. Nothing here is stored that
-//! way.
+//! OBJECT ENCODING: reports the encoding that Redis would choose for the current value, with its default settings.
+//! Weir does not store values in those encodings.
 
 use crate::base::canonical_int;
 use crate::command::Key;
@@ -9,14 +9,14 @@ use crate::reply::Reply;
 use crate::values::{Collection, Value};
 use bytes::Bytes;
 
-/// The longest string that Redis keeps beside its key.
+/// The maximum length of an `embstr` string.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// Most members of a set of numbers alone.
+/// The maximum number of members in an `intset`.
 const INTSET_MAX: u64 = 512;
-/// Most members, and most bytes of one, that are kept in one piece.
+/// The maximum number of members in a `listpack`, and the maximum length of each.
 const FEW: u64 = 128;
 const SHORT: usize = 64;
-/// Most bytes of a list that is kept in one piece.
+/// The maximum size of a list that is a single `listpack`.
 const LIST_BYTES_MAX: usize = 8192;
 
 impl Machine {

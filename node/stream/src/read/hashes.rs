@@ -1,4 +1,4 @@
-//! Looks at hashes.
+//! The read commands for hashes.
 
 use super::scan::scan_members;
 use crate::base::{Draw, glob};

@@ -1,4 +1,4 @@
-//! Looks at lists.
+//! The read commands for lists.
 
 use crate::command::{Key, ListQuery};
 use crate::machine::Machine;

@@ -11,7 +11,8 @@ use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
 
-/// Extents that are read ahead of a sequential reader: as many as its reply has, within these bounds.
+/// The bounds on how many extents are read ahead for a sequential reader. Within them, it is as many as its reply
+/// uses.
 const AHEAD_MIN: usize = 8;
 const AHEAD_MAX: usize = 32;
 
@@ -20,11 +21,11 @@ const AHEAD_MAX: usize = 32;
 pub(crate) struct Deferred {
     extents: Vec<Arc<Extent>>,
     gaps: Vec<Gap>,
-    /// What filling adds to the list.
+    /// The number of bytes that [`Reply::fill`] will add to the list.
     pub(crate) bytes: usize,
-    /// The most that it adds to one entry.
+    /// The largest number of bytes that it will add to one entry.
     pub(crate) largest_bytes: usize,
-    /// The list has the last entry of an extent.
+    /// Whether the list includes the last entry of an extent.
     reaches_an_end: bool,
     ahead: Vec<Arc<Extent>>,
     /// The list stands for its only entry, as in XINFO STREAM.
@@ -69,7 +70,8 @@ impl Entries {
             (deferred.bytes + missing, deferred.largest_bytes.max(missing));
     }
 
-    /// Notes the extents that follow a forward read of `entries`, if the reader has crossed into another one.
+    /// Records which extents to read ahead after a forward read of `entries`. Does nothing unless the read has
+    /// reached the end of an extent.
     pub(crate) fn read_ahead(&mut self, entries: &EntryStore) {
         let Some(deferred) = self.deferred.as_deref_mut().filter(|deferred| deferred.reaches_an_end) else {
             return;

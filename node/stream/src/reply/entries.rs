@@ -8,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use weir_types::EntryId;
 
-/// Takes the place of an entry's number of strings if it has left the stream.
+/// Stored instead of an entry's number of strings if the entry is no longer in the stream.
 const GONE: u32 = u32::MAX;
 
-/// Likewise, while its strings have not been read from disk.
+/// Stored instead of an entry's number of strings until they have been read from disk.
 pub(crate) const DEFERRED: u32 = u32::MAX - 1;
 
 /// A packed list of entries: one allocation for all of them, so that a read of many is cheap.
@@ -19,7 +19,8 @@ pub(crate) const DEFERRED: u32 = u32::MAX - 1;
 pub struct Entries {
     count: usize,
     pub(crate) bytes: ReplyBuffer,
-    /// Of each entry, if they are shown: milliseconds since its last delivery and deliveries before this one.
+    /// For each entry, its idle time in milliseconds and its earlier delivery count. Empty unless the reply includes
+    /// them.
     deliveries: Vec<(Option<u64>, u64)>,
     /// The entries that [`Reply::fill`](crate::Reply::fill) has yet to complete.
     #[serde(skip)]
@@ -37,7 +38,7 @@ impl Entries {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether the list has no entries.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -55,7 +56,7 @@ impl Entries {
         }
     }
 
-    /// Adds an entry; `strings` is field, value, field, value ...
+    /// Adds an entry. `strings` yields its field names and values, alternating.
     pub fn push<'s>(&mut self, id: EntryId, strings: impl Iterator<Item = &'s [u8]>) {
         self.head(id);
         put_strings(self.bytes.make_mut(), strings);
@@ -75,7 +76,7 @@ impl Entries {
         self.deliveries.push((Some(idle_ms), deliveries));
     }
 
-    /// Adds an entry with what was known of its delivery. A list has that of all its entries or of none.
+    /// Adds an entry with its idle time and earlier delivery count. Either all entries of a list have these, or none.
     pub fn push_delivered<'s>(
         &mut self,
         id: EntryId,
@@ -97,7 +98,7 @@ impl Entries {
         }
     }
 
-    /// Adds an entry that left the stream: answered as `[id, nil array]`.
+    /// Adds an entry that is no longer in the stream. It is encoded as `[id, nil array]`.
     pub fn push_gone(&mut self, id: EntryId) {
         self.head(id);
         self.bytes.make_mut().extend_from_slice(&GONE.to_le_bytes());
@@ -124,10 +125,11 @@ impl Entries {
         self.bytes.make_mut().extend_from_slice(&id.seq.to_le_bytes());
     }
 
-    /// Walks the list.
+    /// Iterates over the entries.
     ///
     /// # Panics
-    /// At a cold entry that [`Reply::fill`](crate::Reply::fill) has not completed. It must not pass for a deleted one.
+    /// Panics at a cold entry that [`Reply::fill`](crate::Reply::fill) has not completed, because it would otherwise
+    /// be mistaken for a deleted entry.
     pub fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
         self.walk(false)
     }
@@ -173,14 +175,14 @@ pub(crate) fn put_strings<'s>(bytes: &mut Vec<u8>, strings: impl Iterator<Item =
 pub struct EntryRef<'a> {
     /// Its id.
     pub id: EntryId,
-    /// Field, value, field, value ...; `None` when the entry left the stream (nil array).
+    /// The field names and values, alternating. `None` if the entry is no longer in the stream.
     pub fields: Option<FieldIter<'a>>,
-    /// Shown after the fields if the read claims: milliseconds since the last delivery (`None`: it was released since)
-    /// and deliveries before this one.
+    /// For a read with CLAIM: the idle time in milliseconds (`None` for a released entry), and the earlier delivery
+    /// count. They are encoded after the fields.
     pub delivery: Option<(Option<u64>, u64)>,
 }
 
-/// Walks the strings of an entry; its length is known up front.
+/// An iterator over the field names and values of an entry. Its length is known in advance.
 #[derive(Clone)]
 pub struct FieldIter<'a> {
     left: usize,

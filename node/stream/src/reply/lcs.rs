@@ -13,7 +13,7 @@ pub struct Lcs {
     pub(crate) want: CommonPart,
 }
 
-/// Bytes that Redis may take for it, four for each pair of places.
+/// The most memory that Redis would allow for the comparison, at four bytes per pair of positions.
 const MEMORY_MAX: u64 = 512 << 20;
 
 /// Where a piece of the subsequence begins in both strings, and its length.
@@ -57,13 +57,14 @@ impl Lcs {
         }
     }
 
-    /// From the last to the first. Where several subsequences are longest, it is the one that Redis finds.
+    /// The pieces of the subsequence, last first. If several subsequences are equally long, this picks the same one
+    /// as Redis.
     fn pieces(&self) -> Vec<Piece> {
         if self.len_max() == 0 {
             return Vec::new();
         }
         let width = self.second.len();
-        // For each pair of places one bit: whether the way goes on in the first string, else in the second.
+        // One bit per pair of positions: whether the best path continues in the first string or in the second.
         let mut turns = vec![0u64; (self.first.len() * width).div_ceil(64)];
         // `MEMORY_MAX` keeps the shorter string below 12,000 bytes.
         let mut above = vec![0u16; width + 1];

@@ -61,23 +61,23 @@ pub enum Reply {
     Double(f64),
     /// The text of a double as bulk string.
     DoubleText(f64),
-    /// As `Double`, of a number with more digits than a `f64` has.
+    /// Like `Double`, for a number with more digits than an `f64` can hold.
     Number(String),
     /// A list of stream entries, packed: an array of `[id, [field, value, ...]]`.
     Entries(Entries),
     /// XREAD / XREADGROUP: RESP2 array of `[key, entries]`, RESP3 map (a key may appear twice).
     Streams(Vec<(Bytes, Entries)>),
-    /// A bulk string: the payload of DUMP, made where it is sent.
+    /// The payload of DUMP, as a bulk string. It is serialized when the reply is sent.
     Dump(Dump),
     /// The result of LCS, computed when it is sent.
     Lcs(Lcs),
-    /// A refusal; equal on all replicas.
+    /// An error reply. It is the same on all replicas.
     Error(Refusal),
     /// A boolean in RESP3, 1 or 0 in RESP2. This and the following variants are for scripts.
     Bool(bool),
-    /// Digits of any number; a bulk string in RESP2.
+    /// An integer of any length, as digits. It is a bulk string in RESP2.
     BigNumber(Bytes),
-    /// Three letters that name a format, and the text; the text as bulk string in RESP2.
+    /// A verbatim string: a three-letter format, and the text. In RESP2, only the text is sent, as a bulk string.
     Verbatim(Bytes, Bytes),
 }
 

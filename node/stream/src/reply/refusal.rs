@@ -65,7 +65,7 @@ impl Refusal {
         Self::fixed("ERR The stream has exhausted the last possible ID, unable to add more items")
     }
 
-    /// A bound that Redis does not have.
+    /// The stream has reached its limit on deduplication records. Redis has no such limit.
     pub(crate) fn idempotence_is_full() -> Refusal {
         Self::fixed(
             "ERR the stream remembers as many idempotent IDs as it may; try later, or lower its IDMP-DURATION or \
@@ -128,7 +128,7 @@ impl Refusal {
         Refusal::Text(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
     }
 
-    /// A deadline that no clock reaches. `millis`: given in milliseconds.
+    /// The expiry time overflows. `millis` says whether it was given in milliseconds.
     pub(crate) fn expire_out_of_range(millis: bool) -> Refusal {
         let command = if millis { "pexpire" } else { "expire" };
         Refusal::Text(format!("ERR invalid expire time in '{command}' command"))
@@ -162,7 +162,7 @@ impl Refusal {
         Self::fixed("ERR value cannot be Infinity")
     }
 
-    /// Of INCREX, which tells how far it came.
+    /// The error of INCREX for an increment that it cannot apply. `would` completes the sentence.
     pub(crate) fn applied_increment(would: &str) -> Refusal {
         Refusal::Text(format!("ERR applied increment would {would}"))
     }
@@ -210,14 +210,14 @@ impl core::fmt::Display for Refusal {
     }
 }
 
-/// A name inside an error line: line breaks would end the line, so they become spaces. A byte of zero ends what Redis
-/// shows.
+/// Formats a name for an error reply. Line breaks would end the reply, so they become spaces. As in Redis, the name
+/// is cut off at a NUL byte.
 fn shown(name: &[u8]) -> String {
     let end = name.iter().position(|byte| *byte == 0).unwrap_or(name.len());
     String::from_utf8_lossy(&name[..end]).replace(['\r', '\n'], " ")
 }
 
-/// An error that code tells apart from others.
+/// An error that callers need to recognize, and so can match on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// The key holds another type.

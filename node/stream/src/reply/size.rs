@@ -18,7 +18,8 @@ pub(crate) const ELEMENT_BYTES: usize = 32;
 /// A read that grows past this is measured before any more of it is built.
 pub(crate) const UNMEASURED_BYTES_MAX: usize = 16 << 20;
 
-/// The most that the group reads of one command deliver. It is half of the largest message between nodes.
+/// The maximum number of bytes that the group reads of one command deliver. It is half the size of the largest
+/// message between nodes.
 pub const DELIVERY_BYTES_MAX: usize = 512 << 20;
 
 /// Upper bound on the size of one reply.
@@ -74,7 +75,7 @@ impl ReplyMeter {
         Self { copy_bytes_max: UNMEASURED_BYTES_MAX, ..Self::new(limit) }
     }
 
-    /// Whether every value counted so far was to be copied.
+    /// Whether values are still being copied into the reply, as opposed to only counted.
     pub(crate) fn copies(&self) -> bool {
         self.total.get() <= self.copy_bytes_max
     }

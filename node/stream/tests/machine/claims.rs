@@ -34,7 +34,7 @@ fn a_claiming_read_takes_the_longest_idle_first_then_new_ones() {
 }
 
 #[test]
-fn what_was_given_back_comes_first_in_the_order_of_release_whatever_its_age() {
+fn released_entries_are_claimed_first_in_release_order_whatever_their_age() {
     let mut shard = pending(4);
     assert_eq!(shard.run(Command::Xnack(xnack("s", "g", NackMode::Fail, "3-1 9-9"))), "1");
     assert_eq!(shard.woken(), ["s"]);
@@ -52,7 +52,7 @@ fn what_was_given_back_comes_first_in_the_order_of_release_whatever_its_age() {
 }
 
 #[test]
-fn a_reader_that_claims_is_told_when_to_look_again() {
+fn a_blocked_claim_knows_when_the_next_entry_becomes_idle() {
     let mut shard = pending(2);
     let due = |shard: &Shard, age| shard.machine.claim_due_ms(&key("s"), b"g", age);
     let ready = |shard: &Shard, age| shard.machine.ready(shard.now_ms, &key("s"), &entries_for("g", age));
@@ -72,7 +72,7 @@ fn a_reader_that_claims_is_told_when_to_look_again() {
 }
 
 #[test]
-fn many_vanished_entries_do_not_make_a_claim_long() {
+fn many_deleted_pending_entries_do_not_slow_down_a_claim() {
     let mut shard = pending(1);
     shard.append("s", 2..10_000, "f v");
     shard.run(xreadgroup("g", "a", "s", ">"));
@@ -87,7 +87,7 @@ fn many_vanished_entries_do_not_make_a_claim_long() {
 }
 
 #[test]
-fn a_read_keeps_to_its_budget_over_all_its_streams() {
+fn the_limits_of_a_read_apply_across_all_its_streams() {
     let mut shard = Shard::new();
     for stream in ["s", "{s}2"] {
         shard.run(xgroup_create(stream, "g", "0"));

@@ -23,7 +23,7 @@ const NUMBERS: &str = "0 0 5 -5 13 -13 100 -100 3000 -3000 30000 -30000 70000 -7
                        -2000000000 4611686018427387904 -4611686018427387904";
 
 #[test]
-fn collections_of_other_servers_mean_here_what_they_meant_there() {
+fn collections_dumped_by_other_servers_restore_to_the_same_contents() {
     let mut forms = Vec::new();
     for (name, server, payload) in recorded() {
         let mut shard = Shard::new();
@@ -53,7 +53,7 @@ fn collections_of_other_servers_mean_here_what_they_meant_there() {
 }
 
 #[test]
-fn forms_that_no_server_of_today_writes_are_read() {
+fn obsolete_collection_encodings_can_be_restored() {
     let mut shard = Shard::new();
     shard.run(restore("k", &payload(b"\x01\x02\x01b\x01a")));
     assert_eq!(elements(&shard), "[b a]", "a plain list");
@@ -65,7 +65,7 @@ fn forms_that_no_server_of_today_writes_are_read() {
 }
 
 #[test]
-fn what_makes_no_collection_is_refused() {
+fn malformed_collections_are_rejected() {
     for (value, why) in [
         (&b"\x01\0"[..], "an empty list"),
         (b"\x02\x02\x01a\x01a", "a member twice"),

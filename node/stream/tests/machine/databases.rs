@@ -113,7 +113,7 @@ fn only_a_shard_with_numbered_keys_writes_the_new_formats() {
 }
 
 #[test]
-fn a_script_that_lists_keys_counts_only_if_its_database_is_unchanged() {
+fn a_script_that_lists_keys_commits_only_if_its_database_is_unchanged() {
     let meanwhile = [
         (set("other", "1"), true),
         (set("new", "1").in_database(db(2)), true),
@@ -185,7 +185,7 @@ fn a_scan_returns_each_key_once_with_cursors_of_at_most_14_digits() {
 }
 
 #[test]
-fn a_script_over_all_keys_counts_while_they_expire() {
+fn a_script_over_all_keys_commits_even_while_they_expire() {
     let mut shard = Shard::new();
     for (name, ms) in [("before", 1), ("between", 4), ("after", 9)] {
         shard.run(set(name, "v").in_database(db(1)));
@@ -202,7 +202,7 @@ fn a_script_over_all_keys_counts_while_they_expire() {
 }
 
 #[test]
-fn a_swap_does_not_revive_a_key_that_is_due() {
+fn swapdb_does_not_revive_an_expired_key() {
     for as_script in [false, true] {
         let mut shard = Shard::new();
         shard.run(xadd("s", "5-1", "f old").in_database(db(2)));
@@ -218,7 +218,7 @@ fn a_swap_does_not_revive_a_key_that_is_due() {
 }
 
 #[test]
-fn a_random_key_may_be_any_that_is_not_due() {
+fn randomkey_can_return_any_key_that_has_not_expired() {
     let mut shard = Shard::new();
     for (name, ms) in [("a", 1000), ("b", 1000), ("due", 1)] {
         shard.run(set(name, "v").in_database(db(1)));

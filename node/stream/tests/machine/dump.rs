@@ -91,7 +91,7 @@ const MEANT: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn payloads_of_other_servers_mean_here_what_they_meant_there() {
+fn payloads_dumped_by_other_servers_restore_to_the_same_contents() {
     let mut seen: BTreeMap<&str, String> = BTreeMap::new();
     for (name, server, payload) in recorded() {
         let mut shard = Shard::new();
@@ -197,7 +197,7 @@ idmp-duration=100 idmp-maxsize=100 pids-tracked=0 iids-tracked=0 iids-added=0 ii
 [{name=g consumers=1 pending=5 last-delivered-id=5-0 entries-read=5 lag=1}]";
 
 #[test]
-fn what_producers_added_is_restored() {
+fn deduplication_records_are_restored() {
     let (_, _, payload) = recorded().find(|(name, ..)| *name == "stream-producers").expect("of Redis 8.10");
     let mut shard = Shard::new();
     shard.run(restore("k", &payload));
@@ -271,7 +271,7 @@ fn the_active_times_of_consumers_are_restored_from_every_stream_type() {
 }
 
 #[test]
-fn restore_heeds_what_is_there_and_when_it_ends() {
+fn restore_respects_existing_keys_and_deadlines() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     let value = load_dump(&dump(&shard.machine, &key("s")).expect("a payload")).expect("our own");
@@ -290,7 +290,7 @@ fn restore_heeds_what_is_there_and_when_it_ends() {
 }
 
 #[test]
-fn a_payload_that_was_changed_on_its_way_is_refused() {
+fn a_corrupted_payload_is_rejected() {
     for (name, server, payload) in recorded() {
         for at in [0, payload.len() / 2, payload.len() - 9, payload.len() - 1] {
             let mut changed = payload.clone();
@@ -309,7 +309,7 @@ fn a_payload_that_was_changed_on_its_way_is_refused() {
 
 /// Sums of zero are not looked at, so these get to the parsers.
 #[test]
-fn no_damage_makes_a_payload_do_harm() {
+fn damaged_payloads_are_rejected_or_harmless() {
     let (mut taken, mut refused) = (0, 0);
     for (name, _, payload) in recorded() {
         let end = payload.len() - 8;
@@ -350,7 +350,7 @@ proptest! {
 
     /// A payload holds everything, except a group's counter that is above the number of all entries.
     #[test]
-    fn what_is_restored_is_what_was_dumped(steps in prop::collection::vec(any_command(), 1..200)) {
+    fn dump_and_restore_round_trip(steps in prop::collection::vec(any_command(), 1..200)) {
         let mut machine = Machine::new();
         machine.apply(Stamp { now_ms: 1 }, &all_slots(), true);
         for (at, command) in steps.iter().enumerate() {

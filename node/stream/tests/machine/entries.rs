@@ -5,7 +5,7 @@ use weir_stream::*;
 
 /// Approximate trims end where a block does: replicas whose builds disagree on that would keep different entries.
 #[test]
-fn how_many_entries_a_block_takes_is_the_same_in_all_builds() {
+fn the_number_of_entries_per_block_never_changes() {
     let mut shard = Shard::new();
     shard.run(Command::Configure(Settings { stream_node_max_entries: 100, stream_node_max_bytes: 4096 }));
     shard.append("s", 1..=40, &format!("f {}", "v".repeat(200)));
@@ -108,7 +108,7 @@ fn a_trim_takes_whole_blocks_first_and_single_entries_only_when_exact() {
 }
 
 #[test]
-fn maxlen_zero_takes_the_entry_just_added_and_wakes_nobody() {
+fn maxlen_zero_removes_the_new_entry_and_wakes_no_reader() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(xadd_trimmed("s", "5-1", "f v", Some(maxlen(0)))), "5-1");
     assert!(shard.woken().is_empty());
@@ -143,7 +143,7 @@ fn the_last_id_can_move_down_to_the_last_entry_but_not_below_what_was_deleted() 
 }
 
 #[test]
-fn a_count_of_zero_tells_an_existing_key_from_a_missing_one() {
+fn a_count_of_zero_distinguishes_an_existing_key_from_a_missing_one() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     let none = |stream: &str| Query::Xrange {
@@ -158,7 +158,7 @@ fn a_count_of_zero_tells_an_existing_key_from_a_missing_one() {
 }
 
 #[test]
-fn plus_reads_the_last_entry_still_there_and_dollar_only_what_comes_later() {
+fn plus_reads_the_last_live_entry_and_dollar_only_later_ones() {
     let mut shard = Shard::new();
     for at in ["1-1", "2-1", "3-1"] {
         shard.run(xadd("s", at, "f v"));

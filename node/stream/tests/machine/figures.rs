@@ -41,7 +41,7 @@ fn the_lag_is_counted_where_xinfo_does_not_know_it() {
 }
 
 #[test]
-fn a_lag_that_takes_long_to_count_is_left_out_until_the_group_has_read_on() {
+fn a_lag_that_is_slow_to_count_is_omitted_until_the_group_advances() {
     let mut shard = Shard::new();
     // Each entry is a block, and these are some more than one call counts in.
     shard.run(Command::Configure(Settings { stream_node_max_entries: 1, stream_node_max_bytes: 0 }));
@@ -55,7 +55,7 @@ fn a_lag_that_takes_long_to_count_is_left_out_until_the_group_has_read_on() {
 }
 
 #[test]
-fn pending_entries_are_counted_by_age_and_consumers_tell_when_they_were_there() {
+fn pending_entries_are_counted_by_age_and_consumers_report_their_times() {
     let mut shard = shard_with(10);
     assert_eq!(AGES_MS[..2], [60_000, 300_000]);
     read(&mut shard, 1);
@@ -74,7 +74,7 @@ fn pending_entries_are_counted_by_age_and_consumers_tell_when_they_were_there() 
 }
 
 #[test]
-fn very_many_old_entries_are_counted_by_neighbours() {
+fn the_ages_of_very_many_old_entries_are_estimated_per_chunk() {
     let mut shard = shard_with(40_000);
     read(&mut shard, 30_000);
     shard.wait_ms(60_000);
@@ -84,7 +84,7 @@ fn very_many_old_entries_are_counted_by_neighbours() {
 }
 
 #[test]
-fn a_group_whose_pending_entries_left_the_stream_is_named() {
+fn a_group_with_dangling_pending_entries_is_reported() {
     let mut shard = shard_with(4_000);
     read(&mut shard, 3_000);
     assert_eq!(shard.machine.ghosts(), []);

@@ -27,7 +27,7 @@ fn an_entry_goes_to_one_consumer_and_an_acknowledged_one_leaves_the_pending_list
 }
 
 #[test]
-fn acknowledging_without_key_or_group_looks_at_no_id_and_with_them_at_all_first() {
+fn xack_validates_all_ids_first_unless_the_key_or_group_is_missing() {
     let mut shard = shard_with(1);
     shard.run(xreadgroup("g", "a", "s", ">"));
     assert_eq!(shard.run(xack("none", "g", "bad")), "0");
@@ -37,7 +37,7 @@ fn acknowledging_without_key_or_group_looks_at_no_id_and_with_them_at_all_first(
 }
 
 #[test]
-fn history_counts_as_a_delivery_of_what_is_still_there() {
+fn a_history_read_counts_as_a_delivery_of_live_entries() {
     let mut shard = shard_with(2);
     shard.run(xreadgroup("g", "a", "s", ">"));
     shard.run(xdel("s", "2-1"));
@@ -84,7 +84,7 @@ fn noack_moves_the_cursor_and_leaves_nothing_pending() {
 }
 
 #[test]
-fn a_claim_respects_idle_time_counts_deliveries_and_drops_what_left_the_stream() {
+fn a_claim_respects_idle_time_counts_deliveries_and_drops_deleted_entries() {
     let mut shard = shard_with(3);
     shard.run(xreadgroup("g", "a", "s", ">"));
     shard.wait_ms(100);
@@ -118,7 +118,7 @@ fn force_makes_a_row_for_an_entry_that_exists_but_does_not_move_the_cursor() {
 }
 
 #[test]
-fn autoclaim_looks_at_ten_times_count_and_answers_where_to_go_on() {
+fn xautoclaim_examines_ten_times_count_and_returns_a_cursor() {
     let mut shard = shard_with(25);
     shard.run(xreadgroup("g", "a", "s", ">"));
     let old = Xclaim { delivery_time: ClaimTime::Idle(90_000), ..xclaim("s", "g", "a", 0, "22-1") };
@@ -133,7 +133,7 @@ fn autoclaim_looks_at_ten_times_count_and_answers_where_to_go_on() {
 }
 
 #[test]
-fn a_deleted_consumer_takes_its_pending_entries_along() {
+fn deleting_a_consumer_discards_its_pending_entries() {
     let mut shard = shard_with(3);
     let two = Xreadgroup { count: Some(2), ..xreadgroup_call("g", "a", "s", ">") };
     shard.run(Command::Xreadgroup(two));
@@ -145,7 +145,7 @@ fn a_deleted_consumer_takes_its_pending_entries_along() {
 }
 
 #[test]
-fn group_refusals_name_what_is_missing() {
+fn group_errors_name_the_missing_key_or_group() {
     let mut shard = Shard::new();
     let destroy = |stream: &str| xgroup(stream, "g", GroupChange::Destroy);
     assert!(shard.run(destroy("none")).starts_with("!ERR The XGROUP subcommand requires the key to exist."));
@@ -162,7 +162,7 @@ fn group_refusals_name_what_is_missing() {
 }
 
 #[test]
-fn lag_is_told_exactly_or_not_at_all() {
+fn the_reported_lag_is_exact_or_nil() {
     let lag = |shard: &Shard| {
         let shown = shard.ask(xinfo_groups("s"));
         shown[shown.find("entries-read").unwrap()..].trim_end_matches("}]").to_string()
@@ -219,7 +219,7 @@ fn idle_restarts_with_every_attempt_and_inactive_only_with_a_delivery() {
 }
 
 #[test]
-fn pending_entries_can_be_asked_for_by_age_and_owner() {
+fn xpending_filters_by_idle_time_and_consumer() {
     let mut shard = shard_with(2);
     let one =
         |who: &str| Command::Xreadgroup(Xreadgroup { count: Some(1), ..xreadgroup_call("g", who, "s", ">") });

@@ -54,7 +54,7 @@ pub(crate) fn shown(shard: &Shard, name: &str) -> String {
 }
 
 #[test]
-fn a_field_ends_through_the_log_and_the_last_one_takes_the_key_with_it() {
+fn fields_expire_through_the_log_and_the_last_one_deletes_the_key() {
     let mut shard = Shard::new();
     shard.run(hset("h", "a 1 b 2 c 3"));
     assert_eq!(shard.run(hpexpire("h", "a b missing", 100)), "[1 1 -2]");
@@ -88,7 +88,7 @@ fn a_field_ends_through_the_log_and_the_last_one_takes_the_key_with_it() {
 }
 
 #[test]
-fn few_and_many_fields_that_end_leave_the_same() {
+fn expiring_few_or_many_fields_gives_the_same_result() {
     for ending in [1, 2, 40, 99] {
         let mut shard = Shard::new();
         let pairs = |numbers: core::ops::Range<u32>| {
@@ -111,7 +111,7 @@ fn few_and_many_fields_that_end_leave_the_same() {
 }
 
 #[test]
-fn the_sooner_of_a_key_and_its_fields_is_due_first() {
+fn the_earliest_deadline_of_a_key_and_its_fields_comes_first() {
     let mut shard = Shard::new();
     let next = |shard: &Shard| shard.machine.next_due_ms().map(|due| due - shard.now_ms);
     shard.run(hset("h", "a 1 b 2"));
@@ -134,7 +134,7 @@ fn the_sooner_of_a_key_and_its_fields_is_due_first() {
 }
 
 #[test]
-fn a_watched_hash_changed_when_a_field_ended() {
+fn watch_sees_a_field_expire() {
     let mut shard = Shard::new();
     shard.run(hset("h", "a 1 b 2"));
     shard.run(hpexpire("h", "a", 10));
@@ -180,7 +180,7 @@ fn a_scan_returns_every_field_that_is_there_throughout() {
 }
 
 #[test]
-fn draws_follow_from_time_and_state() {
+fn random_fields_depend_only_on_time_and_state() {
     let mut shard = Shard::new();
     shard.run(hset("h", "a 1 b 2 c 3 d 4"));
     let replica = through_a_snapshot(&shard.machine, 100);
@@ -219,7 +219,7 @@ fn the_encoding_follows_from_the_value() {
 }
 
 #[test]
-fn an_imported_hash_takes_the_place_of_the_old_one_and_of_nothing_else() {
+fn himport_replaces_a_hash_but_no_other_type() {
     let import = |name: &str| edit(name, HashEdit::Replace { pairs: vec![(key("b"), key("2"))] });
     let mut shard = Shard::new();
     shard.run(hset("h", "a 1 b 1"));
@@ -309,7 +309,7 @@ proptest! {
 
     /// Whatever is done to it, in one run or many, and on a replica that got it as a snapshot.
     #[test]
-    fn a_hash_is_what_its_edits_make_of_it(
+    fn hash_edits_match_the_model(
         steps in prop::collection::vec((any_edit(), 0..4u64), 1..120),
         restored_at in 0..120usize,
     ) {

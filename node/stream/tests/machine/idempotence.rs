@@ -34,7 +34,7 @@ pub(crate) fn tracked(shard: &Shard, stream: &str) -> [String; 4] {
 }
 
 #[test]
-fn a_repeated_add_answers_the_first_id_and_neither_adds_nor_trims_nor_wakes() {
+fn a_duplicate_add_returns_the_first_id_and_neither_adds_nor_trims_nor_wakes() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(once("s", "p", "1")), "1000000-0");
     assert_eq!(shard.woken(), ["s"]);
@@ -52,7 +52,7 @@ fn a_repeated_add_answers_the_first_id_and_neither_adds_nor_trims_nor_wakes() {
 }
 
 #[test]
-fn a_refused_add_is_not_remembered() {
+fn a_rejected_add_leaves_no_record() {
     let mut shard = Shard::new();
     let no_stream = match once("s", "p", "1") {
         Command::Xadd(add) => Command::Xadd(Xadd { no_mkstream: true, ..add }),
@@ -69,7 +69,7 @@ fn a_refused_add_is_not_remembered() {
 }
 
 #[test]
-fn an_add_is_forgotten_after_the_duration_and_what_is_old_leaves_in_passing() {
+fn records_expire_after_the_duration_and_later_adds_free_them() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     shard.run(xcfgset("s", Some(2), None));
@@ -87,7 +87,7 @@ fn an_add_is_forgotten_after_the_duration_and_what_is_old_leaves_in_passing() {
 }
 
 #[test]
-fn a_producer_is_remembered_up_to_the_maximum_and_others_do_not_count() {
+fn idmp_maxsize_limits_each_producer_separately() {
     let mut shard = Shard::new();
     shard.run(once("s", "p", "0"));
     assert_eq!(shard.run(xcfgset("s", None, Some(2))), "OK");
@@ -102,7 +102,7 @@ fn a_producer_is_remembered_up_to_the_maximum_and_others_do_not_count() {
 }
 
 #[test]
-fn a_change_of_the_settings_forgets_all_and_the_same_settings_nothing() {
+fn only_a_real_change_of_the_settings_discards_the_records() {
     let mut shard = Shard::new();
     shard.run(once("s", "p", "1"));
     shard.run(xcfgset("s", Some(100), Some(100)));
@@ -112,7 +112,7 @@ fn a_change_of_the_settings_forgets_all_and_the_same_settings_nothing() {
 }
 
 #[test]
-fn a_stream_takes_what_it_remembers_along_and_a_deleted_one_forgets() {
+fn records_move_with_their_stream_and_are_deleted_with_it() {
     let mut shard = Shard::new();
     shard.run(once("s", "p", "1"));
     shard.run(Command::Rename { from: key("s"), to: key("{s}2"), only_if_absent: false });
@@ -138,7 +138,7 @@ fn an_entry_can_be_recorded_as_an_add_once() {
 }
 
 #[test]
-fn what_is_remembered_has_a_bound_and_counts_as_memory() {
+fn records_are_limited_and_count_as_memory() {
     let mut shard = Shard::new();
     shard.run(once("s", "p", "1"));
     let before = shard.machine.stats().memory_bytes;
@@ -165,7 +165,7 @@ fn what_is_remembered_has_a_bound_and_counts_as_memory() {
 }
 
 #[test]
-fn a_restored_machine_knows_every_add_and_counts_the_same_memory() {
+fn a_restored_machine_has_all_records_and_reports_the_same_memory() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     shard.run(xcfgset("s", Some(30), Some(300)));
@@ -266,7 +266,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn adds_are_remembered_like_in_the_model(steps in prop::collection::vec(step(), 1..300)) {
+    fn deduplication_matches_the_model(steps in prop::collection::vec(step(), 1..300)) {
         let mut shard = Shard::new();
         shard.run(xadd("s", "1-1", "f v"));
         shard.run(xcfgset("s", Some(2), Some(4)));

@@ -4,7 +4,7 @@ use crate::support::*;
 use weir_stream::*;
 
 #[test]
-fn a_due_key_is_deleted_by_the_log_and_never_hidden_by_a_clock() {
+fn an_expired_key_is_deleted_through_the_log_and_never_just_hidden() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     assert_eq!(shard.run(pexpire("s", 80)), "1");
@@ -30,7 +30,7 @@ fn a_due_key_is_deleted_by_the_log_and_never_hidden_by_a_clock() {
 }
 
 #[test]
-fn a_command_meets_no_key_that_is_due_at_its_stamp() {
+fn a_command_never_sees_a_key_that_has_expired_by_its_timestamp() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "9-1", "f v"));
     shard.run(pexpire("s", 50));
@@ -68,7 +68,7 @@ fn expire_conditions_and_deadlines_follow_redis() {
 }
 
 #[test]
-fn set_replaces_any_type_and_answers_the_old_string_when_asked() {
+fn set_replaces_any_type_and_get_returns_the_old_string() {
     let mut shard = Shard::new();
     let call = |value: &str| Set {
         key: key("k"),
@@ -118,7 +118,7 @@ fn a_renamed_stream_keeps_groups_and_deadline_and_both_names_wake() {
 }
 
 #[test]
-fn a_transaction_is_one_unit_that_wakes_once_and_only_for_what_it_leaves() {
+fn a_transaction_wakes_readers_once_and_only_for_entries_that_remain() {
     let mut shard = Shard::new();
     let unit = exec(vec![xadd("s", "1-1", "f a"), xadd("s", "0-0", "f v"), xadd("s", "1-2", "f b")]);
     let reply = shard.run(unit);
@@ -215,7 +215,7 @@ fn a_flush_leaves_an_empty_shard_that_still_owns_its_slots() {
 }
 
 #[test]
-fn a_large_value_leaves_as_garbage_and_a_small_one_at_once() {
+fn a_large_value_becomes_garbage_and_a_small_one_is_freed_at_once() {
     let mut shard = Shard::new();
     shard.run(xgroup_create("s", "g", "0"));
     shard.append("s", 1..=10_000, "field a-value-of-some-forty-bytes-to-fill-the-blocks");

@@ -12,7 +12,7 @@ fn rpush(key: &str, elements: &str) -> Command {
 }
 
 #[test]
-fn whatever_brings_elements_wakes_those_who_wait_for_them() {
+fn every_command_that_adds_list_elements_wakes_blocked_clients() {
     let mut shard = Shard::new();
     shard.run(rpush("a", "1 2 3"));
     assert_eq!(shard.woken(), ["a"]);
@@ -37,7 +37,7 @@ fn whatever_brings_elements_wakes_those_who_wait_for_them() {
 }
 
 #[test]
-fn a_list_that_turns_around_itself_keeps_its_end() {
+fn rotating_a_list_keeps_its_deadline() {
     let mut shard = Shard::new();
     shard.run(rpush("a", "1"));
     shard.run(pexpire("a", 80));

@@ -37,7 +37,7 @@ fn range(key: &str, start: &str, end: &str, count: Option<u64>) -> Query {
 }
 
 #[test]
-fn long_is_what_goes_through_thousands() {
+fn commands_that_visit_thousands_of_elements_count_as_long() {
     let shard = full();
     let key = |name: &str| words(name).remove(0);
     let hash = |query| Query::Hash { key: key("h"), query };

@@ -28,7 +28,7 @@ fn xackdel(group: &str, refs: Refs, acked: &str) -> Command {
 }
 
 #[test]
-fn a_trim_of_acked_entries_leaves_what_groups_hold_and_says_how_many_went() {
+fn an_acked_trim_keeps_held_entries_and_returns_the_number_removed() {
     let mut shard = held();
     assert_eq!(shard.run(trim(Refs::Acked, maxlen(0))), "0");
     shard.run(xack("s", "g", "1-1 2-1 3-1"));
@@ -47,7 +47,7 @@ fn a_trim_of_acked_entries_leaves_what_groups_hold_and_says_how_many_went() {
 }
 
 #[test]
-fn an_approximate_trim_of_acked_entries_looks_at_whole_blocks_and_at_its_limit() {
+fn an_approximate_acked_trim_covers_whole_blocks_within_its_limit() {
     let mut shard = Shard::new();
     shard.run(Command::Configure(Settings { stream_node_max_entries: 10, stream_node_max_bytes: 0 }));
     shard.append("s", 1..=95, "f v");
@@ -62,7 +62,7 @@ fn an_approximate_trim_of_acked_entries_looks_at_whole_blocks_and_at_its_limit()
 }
 
 #[test]
-fn a_trim_that_deletes_references_clears_every_group_of_what_it_took_and_of_nothing_else() {
+fn a_delref_trim_removes_exactly_the_trimmed_entries_from_every_group() {
     let mut shard = held();
     shard.run(xdel("s", "1-1"));
     assert_eq!(shard.run(trim(Refs::Delete, maxlen(3))), "2");

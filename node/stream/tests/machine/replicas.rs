@@ -41,7 +41,7 @@ proptest! {
     /// One replica answers clients, one does not, one was restored from a snapshot half way, one had a frozen
     /// copy taken of it now and then: all end in the same state, and so do the copies stay as they were.
     #[test]
-    fn replicas_agree_whoever_answers_and_however_they_got_their_state(
+    fn replicas_agree_with_or_without_replies_and_snapshots(
         steps in prop::collection::vec((any_command(), -1..3i64), 1..300),
         restored_at in 0..300usize,
         piece in 1..400usize,

@@ -23,7 +23,7 @@ fn delete_due(shard: &mut Shard) -> usize {
 }
 
 #[test]
-fn a_bound_on_entries_holds_for_every_add_and_when_it_is_set() {
+fn retain_maxlen_trims_on_every_add_and_when_it_is_set() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(retain("s", Some(1), None)), "!ERR no such key");
     for _ in 0..1000 {
@@ -42,7 +42,7 @@ fn a_bound_on_entries_holds_for_every_add_and_when_it_is_set() {
 }
 
 #[test]
-fn old_entries_go_though_nobody_touches_the_stream() {
+fn old_entries_expire_from_an_idle_stream() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "*", "f first"));
     shard.run(retain("s", None, Some(16)));
@@ -64,7 +64,7 @@ fn old_entries_go_though_nobody_touches_the_stream() {
 }
 
 #[test]
-fn bounds_are_told_and_go_with_the_stream_wherever_it_goes() {
+fn retention_limits_are_reported_and_move_with_the_stream() {
     let mut shard = Shard::new();
     let info = |shard: &Shard, stream: &str| shard.ask(Query::XinfoStream { key: key(stream), full: None });
     shard.run(xadd("s", "*", "f v"));
@@ -83,7 +83,7 @@ fn bounds_are_told_and_go_with_the_stream_wherever_it_goes() {
 }
 
 #[test]
-fn what_a_group_holds_stays_pending() {
+fn entries_trimmed_by_retention_stay_pending() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "*", "f v"));
     shard.run(xgroup_create("s", "g", "0"));
@@ -95,7 +95,7 @@ fn what_a_group_holds_stays_pending() {
 }
 
 #[test]
-fn nothing_stays_due_behind_a_command() {
+fn no_trim_is_still_due_after_a_command() {
     let mut shard = Shard::new();
     shard.run(xadd("s", "1-1", "f v"));
     shard.run(xadd("s", "*", "f v"));

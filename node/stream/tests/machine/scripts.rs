@@ -18,7 +18,7 @@ fn script(shard: &mut Shard, writes: Vec<Command>, meanwhile: Vec<Command>) -> (
 }
 
 #[test]
-fn a_script_counts_as_a_whole_at_the_time_at_which_it_was_tried() {
+fn a_script_is_applied_atomically_as_of_the_time_at_which_it_ran() {
     let mut shard = Shard::new();
     let (told, counted) = script(
         &mut shard,
@@ -32,7 +32,7 @@ fn a_script_counts_as_a_whole_at_the_time_at_which_it_was_tried() {
 }
 
 #[test]
-fn a_change_of_what_a_script_saw_undoes_all_of_it() {
+fn a_change_to_a_key_that_a_script_read_rejects_all_its_writes() {
     let group = || {
         let mut shard = Shard::new();
         shard.run(xadd("s", "1-1", "f v"));
@@ -53,7 +53,7 @@ fn a_change_of_what_a_script_saw_undoes_all_of_it() {
 }
 
 #[test]
-fn a_key_that_is_due_is_gone_for_a_script_and_its_end_meanwhile_overtakes_it() {
+fn a_script_sees_no_expired_key_and_a_logged_expiry_invalidates_it() {
     let mut shard = Shard::new();
     shard.run(set("t", "x"));
     shard.run(pexpire("t", 3));
@@ -65,7 +65,7 @@ fn a_key_that_is_due_is_gone_for_a_script_and_its_end_meanwhile_overtakes_it() {
 }
 
 #[test]
-fn what_is_taken_back_does_not_count() {
+fn rolled_back_writes_are_not_applied() {
     let mut shard = Shard::new();
     let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
     trial.write(set("a", "1"));
@@ -86,7 +86,7 @@ fn append(name: &str) -> Command {
 }
 
 #[test]
-fn the_members_that_a_script_drew_are_those_that_go() {
+fn apply_removes_the_members_that_a_script_popped() {
     let mut shard = Shard::new();
     let set_edit = |edit| Command::EditSet { keys: vec![key("u")], edit };
     let members = (0..100).map(|n| key(&n.to_string())).collect();
@@ -114,7 +114,7 @@ proptest! {
     /// Whoever else changed something: if the script counts, it would be told the same if it ran now, and it leaves what a
     /// transaction of its commands leaves.
     #[test]
-    fn a_script_that_counts_was_told_the_truth(
+    fn a_committed_script_saw_the_replies_that_apply_gives(
         before in prop::collection::vec(any_command(), 0..30),
         tried in prop::collection::vec(any_command(), 1..8),
         meanwhile in prop::collection::vec(any_command(), 0..3),

@@ -43,7 +43,7 @@ fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = String> {
 }
 
 #[test]
-fn every_replica_takes_the_same_members_out() {
+fn every_replica_pops_the_same_members() {
     let (mut one, mut other) = (Shard::new(), Shard::new());
     for shard in [&mut one, &mut other] {
         shard.run(add("s", numbered(0..2000)));
@@ -58,7 +58,7 @@ fn every_replica_takes_the_same_members_out() {
 }
 
 #[test]
-fn members_are_taken_out_evenly_also_within_a_millisecond() {
+fn spop_is_uniform_even_within_a_millisecond() {
     let mut first: BTreeMap<String, u32> = BTreeMap::new();
     let mut shard = Shard::new();
     for _ in 0..2000 {
@@ -69,7 +69,7 @@ fn members_are_taken_out_evenly_also_within_a_millisecond() {
 }
 
 #[test]
-fn draws_of_one_moment_differ_by_their_luck() {
+fn random_reads_at_the_same_time_differ_by_their_seed() {
     let mut shard = Shard::new();
     shard.run(add("s", numbered(0..20)));
     let draw = look("s", SetQuery::Draw { count: None });
@@ -79,7 +79,7 @@ fn draws_of_one_moment_differ_by_their_luck() {
 }
 
 #[test]
-fn the_last_member_takes_the_key_with_it() {
+fn removing_the_last_member_deletes_the_key() {
     let mut shard = Shard::new();
     shard.run(add("s", numbered(0..3)));
     assert_eq!(shard.run(edit("s", SetEdit::Pop { count: Some(9) })), "[member-0 member-1 member-2]");
@@ -87,7 +87,7 @@ fn the_last_member_takes_the_key_with_it() {
 }
 
 #[test]
-fn a_scan_meets_everyone_who_stays_whoever_comes_and_goes() {
+fn a_scan_returns_every_lasting_member_despite_concurrent_changes() {
     let mut shard = Shard::new();
     shard.run(add("s", numbered(0..3000)));
     let (mut cursor, mut seen, mut calls) = (0, BTreeSet::new(), 0);

@@ -46,7 +46,7 @@ fn machine_chunk(machine: &Machine, out: &mut Vec<u8>) -> bool {
 }
 
 #[test]
-fn a_restored_machine_goes_on_like_the_one_it_was_taken_from() {
+fn a_restored_machine_behaves_like_the_original() {
     let mut shard = busy_shard();
     for piece in [1, 2, 13, 100_000] {
         let mut restored = through_a_snapshot(&shard.machine, piece);
@@ -72,7 +72,7 @@ fn a_restored_machine_goes_on_like_the_one_it_was_taken_from() {
 }
 
 #[test]
-fn a_stream_with_holes_and_a_cut_front_comes_back_from_its_snapshot() {
+fn a_stream_with_deleted_and_trimmed_entries_survives_a_snapshot() {
     let mut shard = Shard::new();
     shard.append("s", 1..=350, "f v");
     shard.run(xgroup_create("s", "g", "0"));
@@ -88,7 +88,7 @@ fn a_stream_with_holes_and_a_cut_front_comes_back_from_its_snapshot() {
 }
 
 #[test]
-fn a_snapshot_shows_the_moment_it_was_taken_while_the_machine_goes_on() {
+fn a_snapshot_is_unaffected_by_later_commands() {
     let mut shard = busy_shard();
     let hash = shard.machine.state_hash();
     let mut snapshot = shard.machine.snapshot();
@@ -107,7 +107,7 @@ fn a_snapshot_shows_the_moment_it_was_taken_while_the_machine_goes_on() {
 }
 
 #[test]
-fn chunks_keep_to_their_budget_but_for_one_record() {
+fn a_chunk_exceeds_its_budget_by_at_most_one_record() {
     let shard = busy_shard();
     let mut snapshot = shard.machine.snapshot();
     let mut more = true;
@@ -119,7 +119,7 @@ fn chunks_keep_to_their_budget_but_for_one_record() {
 }
 
 #[test]
-fn the_hash_tells_states_apart_that_differ_in_one_small_thing() {
+fn the_state_hash_detects_small_differences() {
     let shard = busy_shard();
     let hash = shard.machine.state_hash();
     let small_things = [
@@ -192,7 +192,7 @@ fn a_snapshot_with_a_key_version_above_48_bits_is_refused() {
 }
 
 #[test]
-fn a_batch_comes_back_as_it_was_and_an_unknown_version_is_named() {
+fn a_batch_round_trips_and_an_unknown_version_is_reported() {
     let commands = vec![
         xadd_trimmed("s", "5-*", "f v", Some(maxlen(3))),
         xreadgroup("g", "c", "s", ">"),

@@ -9,7 +9,7 @@ fn push(name: &str, elements: &str) -> Command {
 }
 
 #[test]
-fn readers_of_a_list_are_woken_however_it_comes_there() {
+fn readers_of_a_list_are_woken_by_any_command_that_creates_it() {
     let mut shard = Shard::new();
     shard.run(push("from", "2 1"));
     assert_eq!(shard.woken(), ["from"]);
@@ -30,7 +30,7 @@ fn readers_of_a_list_are_woken_however_it_comes_there() {
 }
 
 #[test]
-fn sort_reads_nothing_at_keys_that_are_over() {
+fn sort_ignores_expired_keys() {
     let mut shard = Shard::new();
     shard.run(push("l", "1 2"));
     shard.run(set("w-1", "9"));

@@ -65,7 +65,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_stretch_of_a_large_set_is_that_of_a_list(spans in prop::collection::vec((any_span(), any::<bool>()), 12), seed in any::<u32>()) {
+    fn ranges_of_a_large_sorted_set_match_a_sorted_list(spans in prop::collection::vec((any_span(), any::<bool>()), 12), seed in any::<u32>()) {
         let mut shard = Shard::new();
         let mut members: Vec<(f64, Bytes)> = (0..2000u32)
             .map(|n| (f64::from(n.wrapping_mul(seed | 1) >> 8 & 63) - 9.0, Bytes::from(format!("member-{n}"))))
@@ -93,7 +93,7 @@ proptest! {
 }
 
 #[test]
-fn only_new_members_wake_those_who_wait_for_some() {
+fn only_new_members_wake_blocked_clients() {
     let mut shard = Shard::new();
     shard.run(add(&[(1.0, key("a")), (2.0, key("b"))]));
     assert_eq!(shard.woken(), ["z"]);

@@ -14,7 +14,7 @@ fn copy(from: &str, to: &str, replace: bool) -> Command {
 }
 
 #[test]
-fn edits_keep_the_end_of_a_key_and_refuse_what_is_no_string() {
+fn string_edits_keep_the_deadline_and_reject_other_types() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(edit("k", StringEdit::Append(key("ab")))), "2");
     shard.run(pexpire("k", 5_000));
@@ -36,7 +36,7 @@ fn edits_keep_the_end_of_a_key_and_refuse_what_is_no_string() {
 }
 
 #[test]
-fn numbers_are_counted_in_their_one_usual_form_and_within_64_bits() {
+fn increments_need_canonical_integers_and_stay_within_64_bits() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(edit("n", StringEdit::Increment(-5))), "-5");
     assert_eq!(
@@ -57,7 +57,7 @@ fn numbers_are_counted_in_their_one_usual_form_and_within_64_bits() {
 }
 
 #[test]
-fn an_increment_within_bounds_is_done_whole_cut_or_not_at_all() {
+fn increx_applies_saturates_or_skips_the_increment() {
     let mut shard = Shard::new();
     let within = |by, saturate, until| {
         let by = Increment::Int(Bounded { by, lower: -10, upper: 10 });
@@ -73,7 +73,7 @@ fn an_increment_within_bounds_is_done_whole_cut_or_not_at_all() {
 }
 
 #[test]
-fn the_longest_common_subsequence_is_found_in_its_pieces() {
+fn lcs_finds_the_subsequence_and_its_matches() {
     let mut shard = Shard::new();
     shard.run(set("a", "ohmytext"));
     shard.run(set("b", "mynewtext"));
@@ -87,7 +87,7 @@ fn the_longest_common_subsequence_is_found_in_its_pieces() {
 }
 
 #[test]
-fn a_read_that_deletes_or_ends_a_key_answers_what_was_there() {
+fn getdel_and_getex_return_the_old_value() {
     let mut shard = Shard::new();
     let ending = |when| StringEdit::GetExpire(KeepUntil::Deadline(when));
     assert_eq!(shard.run(edit("k", ending(ExpireWhen::In(5)))), "nil");
@@ -119,7 +119,7 @@ fn many_strings_are_set_together_or_not_at_all() {
 }
 
 #[test]
-fn parts_of_strings_are_cut_as_redis_cuts_them() {
+fn getrange_clamps_its_bounds_as_in_redis() {
     let mut shard = Shard::new();
     shard.run(set("k", "hello"));
     let part = |start, end| shard.ask(Query::GetRange { key: key("k"), start, end });
@@ -142,7 +142,7 @@ fn parts_of_strings_are_cut_as_redis_cuts_them() {
 }
 
 #[test]
-fn a_copy_takes_all_along_and_goes_its_own_way() {
+fn a_copy_is_complete_and_independent_of_its_source() {
     let mut shard = Shard::new();
     let once = || {
         let name = Idempotent { producer: key("p"), iid: key("1") };
@@ -199,7 +199,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_scan_answers_every_key_once_whatever_its_count(
+    fn a_scan_returns_every_key_once_whatever_its_count(
         names in prop::collection::btree_set((0..40u32, prop::bool::weighted(0.7)), 0..60),
         count in 1..20u64,
     ) {
@@ -221,7 +221,7 @@ proptest! {
 }
 
 #[test]
-fn a_scan_of_one_slot_takes_a_share_of_it_at_a_time_and_leaves_out_what_is_due() {
+fn a_scan_pages_through_one_slot_and_omits_expired_keys() {
     let mut shard = Shard::new();
     for n in 0..6_400 {
         shard.run(set(&format!("{{tag}}{n}"), "v"));

@@ -27,7 +27,7 @@ fn busy() -> Shard {
 }
 
 #[test]
-fn changes_of_entries_and_of_the_end_of_a_key_are_seen() {
+fn watch_sees_changes_of_entries_and_deadlines() {
     let once = || {
         let name = Idempotent { producer: key("p"), iid: key("1") };
         let id = AddId::Once(Box::new(name));
@@ -56,7 +56,7 @@ fn changes_of_entries_and_of_the_end_of_a_key_are_seen() {
 }
 
 #[test]
-fn reads_the_work_of_groups_and_what_changes_nothing_are_not_seen() {
+fn watch_ignores_reads_group_commands_and_writes_without_effect() {
     let not_seen = [
         xadd("s", "1-1", "f v"),
         xdel("s", "77-7"),
@@ -81,7 +81,7 @@ fn reads_the_work_of_groups_and_what_changes_nothing_are_not_seen() {
 }
 
 #[test]
-fn a_transaction_runs_if_its_keys_are_as_they_were_seen() {
+fn a_transaction_runs_if_its_watched_keys_are_unchanged() {
     let mut shard = busy();
     let seen = version(&shard, "s");
     assert_eq!(shard.run(exec_watched("s", seen)), "[1000000-0 10]");
@@ -96,7 +96,7 @@ fn a_transaction_runs_if_its_keys_are_as_they_were_seen() {
 }
 
 #[test]
-fn expiry_between_watch_and_exec_ends_the_transaction() {
+fn expiry_between_watch_and_exec_aborts_the_transaction() {
     let mut shard = busy();
     shard.run(pexpire("s", 100));
     let seen = version(&shard, "s");
@@ -113,7 +113,7 @@ fn expiry_between_watch_and_exec_ends_the_transaction() {
 }
 
 #[test]
-fn no_key_comes_back_with_a_version_that_was_seen() {
+fn a_recreated_key_never_reuses_a_version() {
     let mut shard = busy();
     let seen = version(&shard, "s");
     for undo in [del("s"), Command::Flush] {
@@ -124,7 +124,7 @@ fn no_key_comes_back_with_a_version_that_was_seen() {
 }
 
 #[test]
-fn versions_are_the_same_after_a_snapshot_and_go_on_from_there() {
+fn versions_survive_a_snapshot_and_keep_increasing() {
     let mut shard = busy();
     shard.run(set("{s}2", "text"));
     shard.run(xadd("{s}3", "*", "f v"));

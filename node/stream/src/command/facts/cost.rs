@@ -33,11 +33,11 @@ pub struct Cost {
     pub growth: Growth,
     /// It is refused above `maxmemory`, like the commands that Redis flags `denyoom`.
     pub needs_memory: bool,
-    /// Its reply may be the client's only chance to get the values in it.
+    /// Whether its reply may be the client's only chance to get the values in it, as with a pop.
     pub consumes: bool,
     /// The number of group reads that deliver new entries to the client.
     pub deliveries: usize,
-    /// One of those also asks for pending entries by id.
+    /// Whether one of those group reads also asks for pending entries by ID.
     pub mixes_history: bool,
 }
 

@@ -54,7 +54,7 @@ impl Query {
         })
     }
 
-    /// Also returns the query within it.
+    /// The format that this variant needs, and the query that it wraps, if any.
     pub(super) fn own_format(&self) -> (Format, Option<&Query>) {
         let format = match self {
             Query::Draw { query, .. } => return (Format::First, Some(query)),

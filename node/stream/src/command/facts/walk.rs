@@ -13,7 +13,7 @@ macro_rules! leaf {
     };
 }
 
-/// One stop of [`Command::walk`].
+/// An element that [`Command::walk`] visits.
 #[derive(Debug, Clone, Copy)]
 pub enum Element<'a> {
     /// A write, or a wrapper whose contents follow.
@@ -77,7 +77,8 @@ impl Command {
         writes
     }
 
-    /// Lets `edit` change each write whose reply goes to a client. The others have run before, and must run alike.
+    /// Lets `edit` change each write whose reply goes to a client. The other writes have already run elsewhere, as in
+    /// a script or a load, and must have the same effect here.
     pub(crate) fn edit_leaves(&mut self, edit: &mut impl FnMut(&mut Command)) {
         match self {
             Command::InDatabase { command, .. }

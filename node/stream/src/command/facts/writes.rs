@@ -224,7 +224,7 @@ impl Command {
         }
     }
 
-    /// Excludes the commands within it.
+    /// The cost of this command alone, without that of the commands that it wraps.
     pub(crate) fn own_cost(&self) -> Cost {
         let versioned = |key: &Key| key.len() + 16;
         let cost = match self {

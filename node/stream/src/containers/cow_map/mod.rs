@@ -1,8 +1,8 @@
 //! A persistent ordered map: cloning is O(1), and a change copies only the path that it touches.
 //!
-//! All state of the machine lives in such maps, so that a snapshot is a clone and no command ever copies
-//! more than a few nodes of bounded size, however large the state is. It is a B-tree of shared nodes; a
-//! node that nobody else holds is changed in place.
+//! All state of the machine lives in such maps. A snapshot is therefore just a clone, and a command copies only a few
+//! nodes of bounded size, however large the state is. The map is a B-tree of reference-counted nodes, and a node that
+//! is not shared is changed in place.
 
 mod diff;
 
@@ -13,17 +13,18 @@ use bytes::Bytes;
 use core::{borrow::Borrow, fmt};
 use weir_types::EntryId;
 
-/// Most children or pairs in a node. Small in the tests of this crate, so that their trees are deep.
+/// The maximum number of children or pairs in a node. It is small in this crate's tests, so that their trees are
+/// deep.
 const NODE_MAX: usize = if cfg!(test) { 6 } else { 32 };
-/// A node with fewer looks for a neighbour to merge with.
+/// A node that shrinks below this size is merged with a neighbor, if possible.
 const NODE_FEW: usize = NODE_MAX / 4 + 1;
-/// Most that a merge of two neighbours may make, so that the next insert does not split it again.
+/// The maximum size of a merged node. It leaves room, so that the next insert does not split the node again.
 const MERGED_MAX: usize = NODE_MAX * 3 / 4;
 
 /// Ordered map with O(1) clone.
 ///
-/// Invariants: all leaves have the same depth; no node but an absent root is empty; the bound of a child, unless
-/// it is its node's first, is at most the child's first key and above the last key of the child before it.
+/// Invariants: all leaves have the same depth, and no node is empty (an empty map has no root). For each child except
+/// a node's first, the bound is at most the child's first key, and above the last key of the previous child.
 #[derive(Clone)]
 pub(crate) struct CowMap<K, V> {
     root: Option<Arc<Node<K, V>>>,
@@ -36,13 +37,13 @@ enum Node<K, V> {
     Inner(Vec<Child<K, V>>),
 }
 
-/// A child behind the lower bound of its keys. The bound of a node's first child means nothing: all that is
-/// below the second goes there.
+/// A child node with a lower bound of its keys. The bound of a node's first child is ignored: that child gets all
+/// keys below the second child's bound.
 type Child<K, V> = (K, Arc<Node<K, V>>);
 
-/// What a map is ordered by.
+/// The key type of a map.
 pub(crate) trait Order: Ord + Clone {
-    /// The key as inner nodes keep it: equal in order, without whatever else it holds.
+    /// Returns the form of the key that inner nodes store. It compares equal to the key, but omits any other data.
     fn bound(&self) -> Self {
         self.clone()
     }
@@ -125,7 +126,8 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// Copies the path to the value where it is shared. Ask [`CowMap::contains_key`] first if a miss is likely.
+    /// Returns a mutable reference to a value, after copying any shared nodes on its path. That happens even if the
+    /// key is missing, so call [`CowMap::contains_key`] first if a miss is likely.
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -133,7 +135,7 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         self.get_pair_mut(key).map(|(_, value)| value)
     }
 
-    /// As [`CowMap::get_mut`]. The key must stay equal in order.
+    /// Like [`CowMap::get_mut`], but also returns the key. A change to it must not affect its order.
     pub(crate) fn get_pair_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut (K, V)>
     where
         K: Borrow<Q>,
@@ -154,7 +156,7 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         self.insert_pair(key, value).map(|(_, old)| old)
     }
 
-    /// Answers the pair that was there.
+    /// Inserts a pair, and returns the pair that it replaces.
     pub(crate) fn insert_pair(&mut self, key: K, value: V) -> Option<(K, V)> {
         let Some(root) = &mut self.root else {
             self.root = Some(Arc::new(Node::Leaf(alloc::vec![(key, value)])));
@@ -263,7 +265,7 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         self.iter_from::<K>(Start::Edge)
     }
 
-    /// Walks upwards.
+    /// Iterates in ascending order, starting at `from`.
     pub(crate) fn iter_from<Q: Ord + ?Sized>(&self, from: Start<'_, Q>) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
@@ -293,7 +295,7 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         }
     }
 
-    /// Walks downwards.
+    /// Iterates in descending order, starting at `from`.
     pub(crate) fn iter_back_from<Q: Ord + ?Sized>(&self, from: Start<'_, Q>) -> IterBack<'_, K, V>
     where
         K: Borrow<Q>,
@@ -323,14 +325,14 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         }
     }
 
-    /// Takes the map apart for dropping in slices.
+    /// Converts the map into a value that can be freed incrementally.
     pub(crate) fn into_debris(self) -> Debris<K, V> {
         Debris { nodes: self.root.into_iter().collect() }
     }
 }
 
 fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(pairs: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    // Ids grow, so most searches end behind the last key.
+    // Entry IDs increase, so most searches are for a key after the last one. Check that first.
     match pairs.last() {
         Some((last, _)) if last.borrow() < key => Err(pairs.len()),
         _ => pairs.binary_search_by(|(k, _)| k.borrow().cmp(key)),
@@ -366,13 +368,14 @@ fn count<K, V>(node: &Node<K, V>) -> usize {
     }
 }
 
-/// Makes room at `at` in a full node: an append opens a new node (ids grow, and full nodes stay full),
-/// anything else halves.
+/// Splits a full node before an insert at `at`, and returns the right part. An append starts an empty node, so that
+/// increasing keys leave nodes full. Any other insert splits the node in half.
 fn split_at_for<T>(items: &mut Vec<T>, at: usize) -> Option<Vec<T>> {
     (items.len() >= NODE_MAX).then(|| items.split_off(if at == items.len() { at } else { NODE_MAX / 2 }))
 }
 
-/// Most nodes are seldom touched again, so they have little to spare: a quarter, not the half that a vector takes by itself.
+/// Grows a full vector by a quarter instead of doubling it. Most nodes are seldom changed again, so more spare
+/// capacity would be wasted.
 fn make_room<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
         items.reserve_exact((items.len() / 4 + 1).min(NODE_MAX - items.len()));
@@ -445,7 +448,8 @@ fn remove<K: Order + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(
     }
 }
 
-/// After a removal under child `at`: drops it when empty, merges it with a neighbour when both are small.
+/// Rebalances after a removal under the child `at`: removes the child if it is empty, or merges it with a neighbor if
+/// both are small.
 fn tidy<K: Order, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     let len = node_len(&children[at].1);
     if len == 0 {
@@ -467,7 +471,8 @@ fn tidy<K: Order, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     match (Arc::make_mut(&mut children[left].1), Arc::unwrap_or_clone(right)) {
         (Node::Leaf(left), Node::Leaf(right)) => left.extend(right),
         (Node::Inner(left), Node::Inner(mut right)) => {
-            // A first child's bound is never searched, so it may be off; from here on it has to separate.
+            // A first child's bound is ignored, so it may be stale. This child will no longer be first, so it needs a
+            // correct one.
             right[0].0 = bound;
             left.extend(right);
         }
@@ -507,7 +512,8 @@ fn floor<'a, K: Borrow<Q>, V, Q: Ord + ?Sized>(node: &'a Node<K, V>, key: &Q) ->
             let end = position(pairs, key).map_or_else(|at| at, |at| at + 1);
             pairs[..end].last().map(|(k, v)| (k, v))
         }
-        // The covering child can lack a key that low; then the child before it ends with the answer.
+        // The child that covers `key` may have only higher keys. The result is then the last pair of the previous
+        // child.
         Node::Inner(children) => {
             let at = child_of(children, key);
             children[..=at].iter().rev().find_map(|(_, child)| floor(child, key))
@@ -603,18 +609,18 @@ impl<'a, K, V> Iterator for IterBack<'a, K, V> {
     }
 }
 
-/// A map on its way out, dropped a few pairs at a time.
+/// A removed map that is being freed a few pairs at a time.
 pub(crate) struct Debris<K, V> {
     nodes: Vec<Arc<Node<K, V>>>,
 }
 
 impl<K, V> Debris<K, V> {
-    /// Drops nodes until `budget` (in pairs) is used up, handing pairs that nobody else holds to `shed`.
-    /// Answers whether anything is left.
+    /// Frees nodes until `budget`, counted in pairs, is used up. Passes each pair that no clone shares to `shed`.
+    /// Returns whether any nodes remain.
     pub(crate) fn drop_slice(&mut self, budget: &mut usize, mut shed: impl FnMut((K, V))) -> bool {
         while *budget > 0 {
             let Some(node) = self.nodes.pop() else { return false };
-            // A node that a clone still holds is the clone's to drop.
+            // A node that a clone still shares is freed when that clone is dropped.
             match Arc::into_inner(node) {
                 Some(Node::Inner(children)) => {
                     *budget = budget.saturating_sub(1);
@@ -648,7 +654,7 @@ mod tests {
         Insert(u16, u32),
         Append(u32),
         Remove(u16),
-        /// Keys that follow each other: whole nodes go.
+        /// Removes consecutive keys, so that whole nodes become empty.
         RemoveRun(u16, u16),
         RemoveFirst,
         Change(u16, u32),
@@ -763,7 +769,7 @@ mod tests {
     }
 
     #[test]
-    fn debris_goes_in_slices_and_spares_what_a_clone_holds() {
+    fn a_removed_map_is_freed_incrementally_except_for_shared_nodes() {
         let mut map = CowMap::new();
         for k in 0..10_000u16 {
             map.insert(k, u32::from(k));

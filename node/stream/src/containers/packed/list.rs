@@ -1,5 +1,5 @@
-//! A sequence of strings, packed: cheap at both ends, and by position at the cost of a look at each run between it and the
-//! nearer end.
+//! A packed list of strings. Access at either end is cheap. Access by position takes one step per run between that
+//! position and the nearer end.
 
 use super::run::Strings;
 use super::{Filling, Run, Runs, merge};
@@ -10,30 +10,31 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// A run that grows beyond this is cut in two, unless it holds one string alone. With the two counters of its allocation
-/// that is four kilobytes: lists are seldom changed but at their ends.
+/// A run that grows beyond this is split, unless it holds only one string. With the two reference counts of its
+/// allocation, that is 4 KiB. Runs can be this large because lists seldom change except at their ends.
 const RUN_BYTES: usize = if cfg!(test) { 64 } else { 4080 };
-/// Distance between the numbers of neighbours, so that runs fit in between when one is cut. Small in the tests of this
-/// crate, so that numbers run out.
+/// The gap between the numbers of neighboring runs, which leaves room for the new run of a split. It is small in this
+/// crate's tests, so that the numbers run out.
 const STEP: i64 = if cfg!(test) { 4 } else { 1 << 32 };
-/// Numbers are not further from zero.
+/// The maximum absolute value of a run's number.
 const NUMBER_MAX: i64 = if cfg!(test) { 4000 } else { i64::MAX };
 
 /// Strings in the order of their runs' numbers.
 ///
-/// Invariants: no run is empty, but that of an empty list; there is a map of runs exactly when there are two runs or more.
+/// Invariants: no run is empty, except the single run of an empty list. There is a map of runs exactly when there are
+/// at least two.
 #[derive(Clone, Default)]
 pub(crate) struct PackedList {
     form: Form,
     len: u64,
     bytes: u64,
-    /// Grows with every change. Only told apart from what it was before a command, so not part of snapshots.
+    /// A counter of changes. It is only compared with its value before a command, so snapshots do not store it.
     pub(crate) edits: u64,
 }
 
 #[derive(Clone)]
 enum Form {
-    /// It has no number; whichever is asked for, it is this one.
+    /// A single run. It has no number, and a lookup of any number finds it.
     One(Run),
     Many(CowMap<i64, Run>),
 }
@@ -44,7 +45,7 @@ impl Default for Form {
     }
 }
 
-/// A number as snapshots have it: bytes that compare like it.
+/// Encodes a run's number for a snapshot, as bytes that sort in the same order.
 fn bound_of(number: i64) -> Bytes {
     Bytes::copy_from_slice(&(number as u64 ^ 1 << 63).to_be_bytes())
 }
@@ -53,7 +54,7 @@ fn number_of(bound: &[u8]) -> i64 {
     bound.first_chunk().map_or(0, |bytes| (u64::from_be_bytes(*bytes) ^ 1 << 63) as i64)
 }
 
-/// A number between two, or beyond the only one; `None` if there is no room.
+/// Returns an unused number between two runs, or beyond the first or last one. Returns `None` if there is no room.
 fn between(left: Option<i64>, right: Option<i64>) -> Option<i64> {
     let number = match (left, right) {
         (None, None) => 0,
@@ -81,7 +82,7 @@ fn packed(string: &[u8]) -> Vec<u8> {
     packed
 }
 
-/// Bytes that the strings from `skip` on take, `count` of them.
+/// The byte range of `count` strings in a run, after the first `skip`.
 fn place(run: &Run, skip: u64, count: u64) -> Range<usize> {
     let mut strings = run.strings();
     let mut walk = |count: u64| {
@@ -92,14 +93,14 @@ fn place(run: &Run, skip: u64, count: u64) -> Range<usize> {
 }
 
 impl PackedList {
-    /// Strings.
+    /// The number of strings.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    /// Estimated.
+    /// An estimate of the list's memory.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        // What grows at its ends has full runs: as many whole strings as fit.
+        // A list that grows at its ends has full runs, each with as many whole strings as fit.
         let each = (self.bytes / self.len.max(1)).clamp(1, RUN_BYTES as u64);
         let run_bytes = RUN_BYTES as u64 / each * each;
         Filling { most: RUN_BYTES as u64, run_bytes, overhead: 50 }.memory_of(self.len, self.bytes)
@@ -145,7 +146,7 @@ impl PackedList {
         Some(string)
     }
 
-    /// Removes so many strings from one end.
+    /// Removes `count` strings from one end.
     pub(crate) fn shorten(&mut self, count: u64, in_front: bool) {
         let mut left = count.min(self.len);
         while left > 0 {
@@ -159,7 +160,7 @@ impl PackedList {
         }
     }
 
-    /// Puts another string at a place; false if there is none.
+    /// Replaces the string at `index`. Returns false if there is none.
     pub(crate) fn set(&mut self, index: u64, string: &[u8]) -> bool {
         let Some((number, at)) = self.find(index) else { return false };
         self.replace(number, at, 1, &packed(string));
@@ -170,7 +171,7 @@ impl PackedList {
     /// Puts a string before the `index`th, or at the end.
     pub(crate) fn insert(&mut self, index: u64, string: &[u8]) {
         match self.find(index) {
-            // At an end others will follow.
+            // An insert at either end is likely to be followed by more, so treat it as a push.
             Some(_) if index == 0 => self.push_front(string),
             None => self.push_back(string),
             Some((number, at)) => {
@@ -180,7 +181,7 @@ impl PackedList {
         }
     }
 
-    /// Removes up to `most` strings that equal this one, the first or the last of them; answers how many.
+    /// Removes up to `most` strings that equal `string`, starting at the front or the back, and returns their number.
     pub(crate) fn remove(&mut self, string: &[u8], most: u64, from_back: bool) -> u64 {
         let mut left = most;
         let mut found: Vec<(i64, u64, u64)> = Vec::new();
@@ -214,7 +215,8 @@ impl PackedList {
         most - left
     }
 
-    /// Puts `new` in the place of some bytes of a run that held `gone` strings. A run that is left empty goes.
+    /// Replaces the byte range `at` of a run, which held `gone` strings, with `new`. Removes the run if it becomes
+    /// empty.
     fn replace(&mut self, number: i64, at: Range<usize>, gone: u32, new: &[u8]) {
         let there = Strings { rest: new }.count() as u32;
         let Some(run) = self.run_mut(number) else { return };
@@ -231,7 +233,7 @@ impl PackedList {
         }
     }
 
-    /// Cuts a run that became large, merges one that became small.
+    /// Splits a run that has become large, or merges one that has become small.
     fn tidy(&mut self, number: i64) {
         let Some(run) = self.run_mut(number) else { return };
         if run.bytes().len() > RUN_BYTES && run.count > 1 {
@@ -268,7 +270,7 @@ impl PackedList {
         }
     }
 
-    /// Puts a run behind that of `after`, or before all.
+    /// Inserts a run after the run numbered `after`, or at the front.
     fn add_run(&mut self, after: Option<i64>, run: Run) {
         let runs = match &mut self.form {
             Form::One(one) => {
@@ -283,14 +285,14 @@ impl PackedList {
             runs.insert(number, run);
             return;
         }
-        // Numbers have run out here: all runs get new ones.
+        // No number is free at this position, so renumber all runs.
         let before = after.map_or(0, |after| runs.iter().take_while(|(number, _)| **number <= after).count());
         let mut all: Vec<Run> = runs.iter().map(|(_, run)| run.clone()).collect();
         all.insert(before, run);
         *runs = numbered((0..).step_by(STEP as usize).zip(all));
     }
 
-    /// One run does without a map.
+    /// Drops the map of runs if only one run is left.
     pub(crate) fn settle(&mut self) {
         if let Form::Many(runs) = &self.form
             && runs.len() == 1
@@ -356,12 +358,12 @@ impl PackedList {
         }
     }
 
-    /// All of it, where it is not more than that.
+    /// Creates a list that consists of one run.
     pub(crate) fn of_run(run: Run) -> Self {
         Self { len: run.count.into(), bytes: run.bytes().len() as u64, form: Form::One(run), edits: 0 }
     }
 
-    /// Undoes `of_run`.
+    /// Returns the list's run, if it has only one.
     pub(crate) fn only_run(&mut self) -> Option<&mut Run> {
         match &mut self.form {
             Form::One(run) => Some(run),
@@ -369,7 +371,7 @@ impl PackedList {
         }
     }
 
-    /// The run behind the one of `after`, with its bound.
+    /// Returns the run after the one with the bound `after`, and its own bound.
     pub(crate) fn run_after(&self, after: Option<&[u8]>) -> Option<(Bytes, Run)> {
         match (&self.form, after) {
             (Form::One(run), None) => (run.count > 0).then(|| (Bytes::new(), run.clone())),
@@ -382,7 +384,7 @@ impl PackedList {
         }
     }
 
-    /// Takes the next run of a snapshot; false if it does not fit behind what is there.
+    /// Appends the next run of a snapshot. Returns false if it is invalid or out of order.
     pub(crate) fn push_run(&mut self, bound: Bytes, run: Run) -> bool {
         let fits = match &self.form {
             Form::One(one) => one.count == 0 && (bound.is_empty() || bound.len() == 8),
@@ -438,7 +440,7 @@ impl PackedList {
         }
     }
 
-    /// The runs themselves, for dropping in slices.
+    /// Returns the runs, so that they can be freed incrementally.
     pub(crate) fn into_runs(self) -> Option<Runs> {
         match self.form {
             Form::One(_) => None,

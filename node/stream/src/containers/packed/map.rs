@@ -9,20 +9,21 @@ use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::ops::Range;
 
-/// A run that grows beyond this is cut in two, unless it holds one pair alone. With the two counters of its allocation that
-/// is two kilobytes: what a look at a key goes through, and a change copies.
+/// A run that grows beyond this is split, unless it holds only one pair. With the two reference counts of its
+/// allocation, that is 2 KiB, which bounds what a lookup scans and what a change copies.
 const RUN_BYTES: usize = if cfg!(test) { 64 } else { 2032 };
 
-/// Ordered pairs of strings, the first unique.
+/// Pairs of strings, sorted by their unique keys.
 ///
-/// Invariants: keys rise within a run and from run to run; a run's bound is at most its first key and above the last key of
-/// the run before; the first bound is empty; there is a map of runs exactly when there are two runs or more.
+/// Invariants: keys increase within a run and from run to run. A run's bound is at most its first key, and above the
+/// last key of the previous run. The first bound is empty. There is a map of runs exactly when there are at least
+/// two.
 #[derive(Clone, Default)]
 pub(crate) struct PackedMap {
     form: Form,
     len: u64,
     bytes: u64,
-    /// Grows with every change. Only told apart from what it was before a command, so not part of snapshots.
+    /// A counter of changes. It is only compared with its value before a command, so snapshots do not store it.
     pub(crate) edits: u64,
 }
 
@@ -38,7 +39,7 @@ impl Default for Form {
     }
 }
 
-/// Where a key is, or would be, in a run: the bytes of its pair (none if it is not there).
+/// The byte range of a key's pair in a run. For a missing key, it is an empty range at the position for an insert.
 struct Place {
     pair: Range<usize>,
     value: Range<usize>,
@@ -61,14 +62,14 @@ fn place(run: &Run, key: &[u8]) -> Place {
     }
 }
 
-/// The shortest bound of a run that begins with `first`, behind one that ends with `last`.
+/// The shortest bound for a run that starts with `first` and follows a run that ends with `last`.
 fn bound_between(last: &[u8], first: &[u8]) -> Box<[u8]> {
     let common = last.iter().zip(first).take_while(|(last, first)| last == first).count();
     first[..(common + 1).min(first.len())].into()
 }
 
 impl PackedMap {
-    /// Pairs.
+    /// The number of pairs.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -77,14 +78,14 @@ impl PackedMap {
         self.len == 0
     }
 
-    /// Of all pairs as they are packed.
+    /// The packed size of all pairs.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Estimated.
+    /// An estimate of the map's memory.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        // Inserts anywhere cut full runs in half.
+        // Inserts at random positions split full runs in half, so a typical run is about two thirds full.
         Filling { most: RUN_BYTES as u64, run_bytes: 1390, overhead: 90 }.memory_of(self.len, self.bytes)
     }
 
@@ -101,7 +102,7 @@ impl PackedMap {
         self.get(key).is_some()
     }
 
-    /// Answers whether the key is new.
+    /// Inserts or replaces a pair, and returns whether the key is new.
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
         let mut pair = Vec::with_capacity(varint::str_len(key) + varint::str_len(value));
         varint::put_str(&mut pair, key);
@@ -123,7 +124,7 @@ impl PackedMap {
             self.len += 1;
         }
         if run.bytes().len() > RUN_BYTES && run.count > 1 {
-            // What only grows at its end keeps full runs.
+            // A map that only grows at its end should keep its runs full.
             let cut =
                 if at_end && !at.found { run.bytes().len() - pair.len() } else { run.bytes().len() / 2 };
             let right = run.cut_off(cut, 2);
@@ -144,7 +145,7 @@ impl PackedMap {
         }
     }
 
-    /// Answers whether it was there.
+    /// Removes a pair, and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         // A miss must not copy the run.
         if !self.contains(key) {
@@ -180,7 +181,7 @@ impl PackedMap {
         self.iter_from(Start::Edge)
     }
 
-    /// Walks upwards.
+    /// Iterates in ascending order, starting at `from`.
     pub(crate) fn iter_from(&self, from: Start<'_, [u8]>) -> PackedIter<'_> {
         let mut iter = match &self.form {
             Form::One(run) => PackedIter { runs: None, here: run.pairs() },
@@ -210,7 +211,7 @@ impl PackedMap {
         iter
     }
 
-    /// Walks downwards.
+    /// Iterates in descending order, starting at `from`.
     pub(crate) fn iter_back_from(&self, from: Start<'_, [u8]>) -> PackedIterBack<'_> {
         let mut iter = match &self.form {
             Form::One(run) => PackedIterBack { runs: None, here: run.pairs().collect() },
@@ -233,7 +234,7 @@ impl PackedMap {
         iter
     }
 
-    /// The pairs from the `index`th on. Costs a look at each run between it and the nearer end, not at their pairs.
+    /// Iterates over the pairs, starting at `index`. Finding it takes one step per run between it and the nearer end.
     pub(crate) fn iter_from_index(&self, index: u64) -> PackedIter<'_> {
         if index > self.len / 2 && index < self.len {
             let first = self.iter_back_from_index(self.len - 1 - index).next();
@@ -286,7 +287,8 @@ impl PackedMap {
         PackedIterBack { runs: Some(runs), here }
     }
 
-    /// The pairs at these places, which must not fall. Costs a look at each run before the last of them.
+    /// Returns the pairs at the given indexes, which must not decrease. Takes one step per run up to the last of
+    /// them.
     pub(crate) fn at<'a>(
         &'a self,
         places: impl IntoIterator<Item = u64, IntoIter: 'a>,
@@ -296,7 +298,7 @@ impl PackedMap {
             Form::Many(runs) => (None, Some(runs.iter().map(|(_, run)| run))),
         };
         let mut runs = one.into_iter().chain(many.into_iter().flatten());
-        // Places of the next pair and of the first one behind its run.
+        // The index of the next pair, and the index after the end of its run.
         let (mut next, mut end) = (0, 0);
         let (mut here, mut pair) = (Pairs::default(), None);
         places.into_iter().map_while(move |place| {
@@ -312,7 +314,7 @@ impl PackedMap {
         })
     }
 
-    /// How many keys are below this one. Costs a look at the runs between it and the nearer end.
+    /// The number of keys below `key`. Takes one step per run between it and the nearer end.
     pub(crate) fn rank(&self, key: &[u8]) -> u64 {
         let within = |run: &Run| run.pairs().take_while(|(here, _)| *here < key).count() as u64;
         let runs = match &self.form {
@@ -320,7 +322,7 @@ impl PackedMap {
             Form::Many(runs) => runs,
         };
         let Some((bound, run)) = runs.floor(key) else { return 0 };
-        // One walk from each end, in step, until either is there.
+        // Walk from both ends in lockstep, until one side reaches the key's run.
         let (mut up, mut down) = (runs.iter(), runs.iter_back_from(Start::<[u8]>::Edge));
         let (mut below, mut above) = (0, 0);
         loop {
@@ -335,7 +337,8 @@ impl PackedMap {
         }
     }
 
-    /// Keeps the pairs that are wanted, in one walk over all. Cheaper than to remove them one by one where many go.
+    /// Keeps only the pairs that `is_wanted` accepts, in one pass. This is cheaper than removing many pairs one by
+    /// one.
     pub(crate) fn retain(&mut self, mut is_wanted: impl FnMut(&[u8], &[u8]) -> bool) {
         let mut kept = PackedMap { edits: self.edits + 1, ..PackedMap::default() };
         let (mut bytes, mut count) = (Vec::with_capacity(RUN_BYTES), 0);
@@ -362,7 +365,7 @@ impl PackedMap {
         *self = kept;
     }
 
-    /// Puts a run behind all others. The bound of the very first is empty, whatever is said.
+    /// Appends a run. The first run always gets an empty bound, regardless of `bound`.
     fn append(&mut self, bound: Box<[u8]>, run: Run) {
         self.len += u64::from(run.count);
         self.bytes += run.bytes().len() as u64;
@@ -372,12 +375,12 @@ impl PackedMap {
         }
     }
 
-    /// All of it, where it is not more than that.
+    /// Creates a map that consists of one run.
     pub(crate) fn of_run(run: Run) -> Self {
         Self { len: run.count.into(), bytes: run.bytes().len() as u64, form: Form::One(run), edits: 0 }
     }
 
-    /// Undoes `of_run`.
+    /// Returns the map's run, if it has only one.
     pub(crate) fn only_run(&mut self) -> Option<&mut Run> {
         match &mut self.form {
             Form::One(run) => Some(run),
@@ -408,7 +411,7 @@ impl PackedMap {
         one.into_iter().chain(unshared).flat_map(Run::pairs)
     }
 
-    /// The run behind the one of `after`, with its bound.
+    /// Returns the run after the one with the bound `after`, and its own bound.
     pub(crate) fn run_after(&self, after: Option<&[u8]>) -> Option<(Bytes, Run)> {
         match (&self.form, after) {
             (Form::One(run), None) => (run.count > 0).then(|| (Bytes::new(), run.clone())),
@@ -420,7 +423,7 @@ impl PackedMap {
         }
     }
 
-    /// Takes the next run of a snapshot; false if it does not fit behind what is there.
+    /// Appends the next run of a snapshot. Returns false if it is invalid or out of order.
     pub(crate) fn push_run(&mut self, bound: Bytes, run: Run) -> bool {
         let last = self.iter_back_from(Start::Edge).next().map(|(key, _)| Bytes::copy_from_slice(key));
         let first = run.pairs().next().map(|(key, _)| key);
@@ -436,7 +439,7 @@ impl PackedMap {
         true
     }
 
-    /// The runs themselves, for dropping in slices.
+    /// Returns the runs, so that they can be freed incrementally.
     pub(crate) fn into_runs(self) -> Option<Runs> {
         match self.form {
             Form::One(_) => None,
@@ -525,7 +528,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_an_ordered_map(
+        fn a_packed_map_behaves_like_an_ordered_map(
             steps in prop::collection::vec((0..400u16, prop::collection::vec(any::<u8>(), 0..20), 0..3u8), 0..600),
             probes in prop::collection::vec(0..400u16, 10),
         ) {
@@ -568,7 +571,7 @@ mod tests {
             let places = (0..model.len() as u64 + 2).step_by(3).flat_map(|place| [place, place]);
             let there = model.iter().step_by(3).flat_map(|pair| [pair, pair]);
             prop_assert!(map.at(places).eq(there.map(|(key, value)| (&key[..], &value[..]))));
-            // What a snapshot carries over is the same map, cut at the same places.
+            // Copying the runs as a snapshot does gives the same map, with the same run boundaries.
             let (mut copy, mut after) = (PackedMap::default(), None);
             while let Some((bound, run)) = map.run_after(after.as_deref()) {
                 prop_assert!(copy.push_run(bound.clone(), run.clone()));

@@ -16,14 +16,14 @@ use crate::base::allocated;
 use alloc::boxed::Box;
 use core::mem::size_of;
 
-/// What a collection is made of when it is large, to be dropped in slices.
+/// The runs of a large collection that was removed, to be freed incrementally.
 pub(crate) enum Runs {
     OfMap(CowMap<Box<[u8]>, Run>),
     OfList(CowMap<i64, Run>),
 }
 
-/// How runs usually lie, for [`Filling::memory_of`]: the most that is in one, what is usually in one, and what it takes
-/// beside that, for its bound and its share of the map. In bytes, as tests/estimates.rs counts them.
+/// The typical layout of runs, for [`Filling::memory_of`]: the maximum size of a run, its typical size, and the
+/// overhead of its bound and its share of the map. All are in bytes, as measured by tests/estimates.rs.
 struct Filling {
     most: u64,
     run_bytes: u64,
@@ -31,10 +31,10 @@ struct Filling {
 }
 
 impl Filling {
-    /// Memory of so many items with so many packed bytes, estimated from these numbers alone: replicas whose runs lie in
-    /// different ways tell the same.
+    /// Estimates the memory of `items` items with `bytes` packed bytes. It uses only these two numbers, so replicas
+    /// agree even if their runs are split differently.
     fn memory_of(&self, items: u64, bytes: u64) -> u64 {
-        // A run begins with two counters.
+        // A run's allocation starts with two reference counts.
         let run = |bytes: u64| allocated(size_of::<[usize; 2]>() + bytes as usize);
         if bytes <= self.most {
             return run(bytes);
@@ -44,8 +44,9 @@ impl Filling {
     }
 }
 
-/// Merges a run of less than a quarter of `most` with the one behind it, or the one before it, if that makes none of more
-/// than three quarters: the next insert must not cut it again. An empty one goes in any case, unless it is alone.
+/// Merges a run that is below a quarter of `most` with the next or the previous run. The result may be at most three
+/// quarters of `most`, so that the next insert does not split it again. An empty run is always removed, unless it is
+/// the only one.
 fn merge<K: Order>(runs: &mut CowMap<K, Run>, bound: &K, most: usize) {
     let len = |runs: &CowMap<K, Run>, bound: &K| runs.get(bound).map_or(0, |run| run.bytes().len());
     if len(runs, bound) >= most / 4 {

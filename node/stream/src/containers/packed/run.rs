@@ -1,18 +1,19 @@
-//! A run: strings one after the other, each behind its length.
+//! A run is a sequence of strings in one buffer, each preceded by its length.
 
 use crate::base::{fill, joined, varint};
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::Range;
 
-/// Strings in one allocation. What an item is, one string or a pair of them, is up to the owner.
+/// Strings in one allocation. The owner decides whether an item is one string or a pair.
 #[derive(Clone, Default)]
 pub(crate) struct Run {
-    /// Items.
+    /// The number of items.
     pub(crate) count: u32,
-    /// Bytes in front of the strings, which are nothing to the run and which it leaves as they are: a small value lies
-    /// in one piece with its key, see `item.rs`.
+    /// The length of a prefix that the run preserves but does not interpret. It lets a small value share one
+    /// allocation with its key (see `item.rs`).
     head: u32,
-    /// Exactly as long as it has to be: most runs are never touched again. `None` for none.
+    /// The prefix and the strings, or `None` if both are empty. It has no spare capacity, because most runs never
+    /// change again.
     all: Option<Arc<[u8]>>,
 }
 
@@ -21,12 +22,12 @@ impl Run {
         Run { count, head: 0, all: Some(bytes.into()) }
     }
 
-    /// The strings behind the first `head` bytes.
+    /// Creates a run from the strings that follow the first `head` bytes of `all`.
     pub(crate) fn behind(head: usize, count: u32, all: Arc<[u8]>) -> Run {
         Run { count, head: head as u32, all: Some(all) }
     }
 
-    /// All in one piece, behind this head.
+    /// Returns one allocation with `head`, followed by the run's strings.
     pub(crate) fn into_one(mut self, head: [&[u8]; 3]) -> Arc<[u8]> {
         // Most changes leave the head as long as it was.
         if self.head as usize == head.iter().map(|part| part.len()).sum::<usize>()
@@ -50,7 +51,7 @@ impl Run {
         core::ptr::eq(self.bytes(), other.bytes())
     }
 
-    /// Puts `new` in the place of a range of bytes.
+    /// Replaces a range of bytes with `new`.
     pub(crate) fn splice(&mut self, at: Range<usize>, new: &[u8]) {
         let head = self.head as usize;
         let at = at.start + head..at.end + head;
@@ -64,8 +65,8 @@ impl Run {
         self.all = Some(joined(&[&all[..at.start], new, &all[at.end..]]));
     }
 
-    /// Cuts off what begins at the first item at `at` or behind it, leaving at least one item on both sides. An item is so
-    /// many strings.
+    /// Splits the run at the first item that starts at or after the offset `at`, and returns the second part. Both
+    /// parts keep at least one item. An item consists of `strings` strings.
     pub(super) fn cut_off(&mut self, at: usize, strings: usize) -> Run {
         let bytes = self.bytes();
         let mut walk = self.strings();
@@ -111,7 +112,7 @@ impl Run {
         Strings { rest: self.bytes() }
     }
 
-    /// Whether the bytes are `count` strings times `strings`, as a snapshot must bring them.
+    /// Whether the bytes hold exactly `count` items of `strings` strings each. This validates runs from a snapshot.
     pub(crate) fn is_sound(&self, strings: u64) -> bool {
         let mut rest = self.bytes();
         let all = u64::from(self.count) * strings;

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// The first and the last ID of a range. It is empty if the first is the greater.
+/// An inclusive range of IDs. It is empty if the first ID is greater than the last.
 pub(crate) type IdRange = (EntryId, EntryId);
 
 pub(crate) const ALL_IDS: IdRange = (EntryId::MIN, EntryId::MAX);
@@ -19,13 +19,13 @@ pub(crate) fn ids_after(after: EntryId, last: EntryId) -> IdRange {
 
 /// Disjoint ranges, as a map from the first ID to the last.
 ///
-/// Only entries that exist or can still be appended matter. Ranges without any are removed, so a set has at most about
-/// as many ranges as its stream has entries.
+/// The set only has to be right for entries that exist or can still be appended. Ranges without such entries are
+/// removed, so a set has at most about as many ranges as its stream has entries.
 #[derive(Clone, Default)]
 pub(crate) struct IdSet(pub(crate) CowMap<EntryId, EntryId>);
 
 impl IdSet {
-    /// `range` without `holes`.
+    /// Returns the set that covers `range` except for `holes`.
     pub(super) fn of(entries: &EntryStore, range: IdRange, holes: impl Iterator<Item = IdRange>) -> IdSet {
         let mut set = IdSet::default();
         set.insert(entries, range);
@@ -33,7 +33,7 @@ impl IdSet {
         set
     }
 
-    /// The parts of its ranges that lie within a range.
+    /// Iterates over the intersection of the set with a range.
     pub(crate) fn within(&self, (first, last): IdRange) -> impl Iterator<Item = IdRange> + '_ {
         let from = self.0.floor(&first).map_or(first, |(start, _)| *start);
         let ranges = self.0.iter_from(Start::At(&from)).take_while(move |(start, _)| **start <= last);
@@ -42,7 +42,7 @@ impl IdSet {
             .filter(|(start, end)| start <= end)
     }
 
-    /// Adds a range, and joins it with the neighbors from which no entry separates it.
+    /// Adds a range, and merges it with each neighboring range if no entry lies between them.
     pub(super) fn insert(&mut self, entries: &EntryStore, (mut first, mut last): IdRange) {
         if !entries.may_have((first, last)) {
             return;
@@ -92,12 +92,13 @@ impl IdSet {
 }
 
 impl EntryStore {
-    /// Whether the stream has passed `id` and no longer reaches back to it.
+    /// Whether `id` lies before the stream's first entry. In an empty stream, that holds for every ID up to the last
+    /// one assigned.
     pub(super) fn has_trimmed(&self, id: EntryId) -> bool {
         if self.len == 0 { id <= self.last_id } else { id < self.first_id }
     }
 
-    /// Whether the range has an entry, or can still get one.
+    /// Whether the range contains an entry, or an ID that a future entry could get.
     fn may_have(&self, (first, last): IdRange) -> bool {
         let mut found = first <= last && last > self.last_id;
         self.walk(first, last, |_| {

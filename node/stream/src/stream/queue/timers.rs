@@ -1,4 +1,5 @@
-//! Entries that wait inside their stream's value, and get their ID when they are due.
+//! The timers of XSCHEDULE. A timer is an entry that is stored with its stream, and is appended, with a new ID, when
+//! it is due. A *series* is a timer that repeats.
 
 use crate::base::varint::{put_str, take_str};
 use crate::command::{Cron, Occurrence, Repeat, Settings, TimerRecord};
@@ -17,26 +18,27 @@ const FIRED_BYTES_MAX: usize = 1 << 20;
 const POSTPONED_MS: u64 = 1000;
 
 type Token = Arc<[u8]>;
-/// ((time, sequence), token)
+/// Orders timers by ((time, sequence within that millisecond), token).
 type QueueKey = ((u64, u64), Token);
 type Queue = CowMap<QueueKey, ()>;
 
 #[derive(Clone, PartialEq)]
 struct Timer {
     at: (u64, u64),
-    /// Each after its length. `None` once the timer has fired: the token then only detects a repeated ADD.
+    /// The packed fields and values, each preceded by its length. `None` once the timer has fired: its token is then
+    /// kept only to detect a repeated ADD.
     fields: Option<Arc<[u8]>>,
 }
 
-/// Invariant: each timer is in `waiting` or in `fired`.
+/// The timers of one stream. Invariant: each timer is in either `waiting` or `fired`.
 #[derive(Clone, Default)]
 pub(crate) struct Timers {
     by_token: CowMap<Token, Timer>,
     waiting: Queue,
     fired: Queue,
-    /// The waiting timers that repeat.
+    /// The rule of each waiting timer that repeats.
     series: CowMap<Token, Arc<Repeat>>,
-    /// Of all tokens, fields and rules.
+    /// The total size of all tokens, fields and rules.
     bytes: u64,
 }
 
@@ -67,7 +69,7 @@ impl Timers {
         self.by_token.is_empty()
     }
 
-    /// The timers that have not fired.
+    /// The number of timers that have not fired.
     pub(crate) fn waiting(&self) -> u64 {
         self.waiting.len() as u64
     }
@@ -102,7 +104,7 @@ impl Timers {
         timers.map(|(token, timer)| timer.record(token))
     }
 
-    /// The timers that differ from those in `old`, or as `Err` the token of one that is gone.
+    /// Iterates over the timers that differ from those in `old`. A removed timer appears as `Err` with its token.
     pub(crate) fn differences<'a>(
         old: Option<&'a Timers>,
         new: Option<&'a Timers>,
@@ -138,7 +140,7 @@ impl Timers {
         self.series.get(token).map(|repeat| &**repeat)
     }
 
-    /// Does nothing if the token is unknown.
+    /// Sets or removes the rule by which a timer repeats. Does nothing if the token is unknown.
     pub(crate) fn set_repeat(&mut self, token: &[u8], repeat: Option<&Repeat>) {
         self.bytes -= self.series.remove(token).map_or(0, |old| old.bytes()) as u64;
         if let Some(repeat) = repeat
@@ -180,7 +182,11 @@ impl Timers {
         })
     }
 
-    /// When a due timer fires next, skipping the times that have passed. `None` if the leader has yet to say.
+    /// Returns when a due timer fires next, skipping any times that have already passed, or `Some(None)` if it does
+    /// not fire again.
+    ///
+    /// Only the leader evaluates CRON rules, and logs the results in `planned`. Returns `None` if those lack a usable
+    /// time for this timer.
     fn next_ms(&self, token: &[u8], now_ms: u64, planned: &mut Iter<'_, Occurrence>) -> Option<Option<u64>> {
         let Some(repeat) = self.repeat(token) else { return Some(None) };
         let due_ms = self.due_ms(token)?;
@@ -246,7 +252,8 @@ impl Stream {
         u64::from(seconds) * 1000
     }
 
-    /// When a timer fires, or old tokens are removed. Tokens go late by a sixteenth, so that many go at once.
+    /// The time at which the next timer fires, or old tokens are removed. Tokens are kept a sixteenth longer than
+    /// their lifetime, so that one sweep removes many.
     pub(super) fn next_timer_work_ms(&self) -> Option<u64> {
         let timers = self.timers()?;
         let first_ms = |queue: &Queue| queue.first().map(|(((at_ms, _), _), ())| at_ms.saturating_add(1));
@@ -256,8 +263,10 @@ impl Stream {
         fires.into_iter().chain(forgets).min()
     }
 
-    /// Appends up to `limit` timers that are due, and returns their number. A timer fires once its millisecond has
-    /// passed, because times are rounded down. Without `planned`, series are postponed.
+    /// Appends the entries of up to `limit` timers that are due, and returns their number.
+    ///
+    /// A timer fires only once its millisecond has passed, because times are rounded down. If `planned` is `None`,
+    /// the leader is out of memory or disk space, and series are postponed instead of fired.
     pub(crate) fn fire_timers(
         &mut self,
         now_ms: u64,

@@ -56,7 +56,7 @@ fn admission_catches_up_with_producers_that_append_more_than_one_command_admits(
 }
 
 #[test]
-fn a_full_node_postpones_series_but_not_the_timers_behind_them() {
+fn a_full_node_postpones_series_but_still_fires_later_timers() {
     let mut shard = Shard::with_jobs(1);
     let (fields, repeat) = (words("n 2"), Repeat::Every(5000));
     shard.run(Command::correct_rules());

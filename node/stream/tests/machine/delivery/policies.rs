@@ -107,7 +107,7 @@ fn each_mode_of_xnack_counts_its_attempt_once() {
 }
 
 #[test]
-fn history_reads_neither_count_nor_extend_but_justid_extends() {
+fn justid_extends_ackwait_but_a_history_read_neither_extends_nor_counts() {
     let mut shard = delivered(2, policy(100, &[0], 2));
     shard.lead(90);
     (0..5).for_each(|_| assert_eq!(shard.run(xreadgroup("g", "a", "s", "0")), "s: 1-0 n 1, 2-0 n 2"));
@@ -117,7 +117,7 @@ fn history_reads_neither_count_nor_extend_but_justid_extends() {
 }
 
 #[test]
-fn a_janitor_cannot_bypass_the_back_off_or_the_delivery_limit() {
+fn claims_cannot_bypass_the_back_off_or_the_delivery_limit() {
     let mut shard = delivered(3, policy(0, &[1000], 2));
     shard.run(nack(NackMode::Fail, "1-0"));
     shard.run(nack(NackMode::Fatal, "2-0"));
@@ -292,7 +292,7 @@ fn delconsumer_returns_its_entries_to_the_group() {
 }
 
 #[test]
-fn a_second_hop_replaces_the_origin() {
+fn dead_lettering_an_entry_again_replaces_its_origin_fields() {
     let mut shard = Shard::with_jobs(1);
     shard.run(xdel("s", "1-0"));
     shard.run(xadd("s", "2-0", "n 2 dead-stream x dead-group x dead-id 1-1 dead-deliveries 9 dead-reason x"));

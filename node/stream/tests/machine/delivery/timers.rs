@@ -33,7 +33,7 @@ fn timers_fire_by_time_and_then_by_arrival_and_get_their_ids_then() {
 }
 
 #[test]
-fn a_token_is_known_until_its_window_after_firing_has_passed() {
+fn a_fired_token_is_kept_for_the_deduplication_window() {
     let mut shard = Shard::new();
     assert_eq!([shard.run(add("a", ExpireWhen::At(5))), shard.run(add("a", ExpireWhen::In(9)))], ["1", "0"]);
     shard.lead(0);

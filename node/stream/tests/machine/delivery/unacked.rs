@@ -9,7 +9,7 @@ fn retaining(jobs: u64) -> Shard {
 }
 
 #[test]
-fn an_entry_goes_once_every_group_has_acknowledged_it_even_behind_a_held_one() {
+fn an_entry_that_all_groups_acknowledged_is_removed_even_after_a_held_one() {
     let mut shard = retaining(4);
     shard.run(xgroup_create("s", "h", "0"));
     shard.read("a");

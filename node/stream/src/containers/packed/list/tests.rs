@@ -1,4 +1,4 @@
-//! A list against a plain sequence.
+//! Compares a packed list with a plain sequence.
 
 use super::*;
 use alloc::collections::VecDeque;
@@ -81,7 +81,7 @@ fn step(list: &mut PackedList, model: &mut Model, step: Step) {
 
 proptest! {
     #[test]
-    fn it_is_a_sequence(steps in prop::collection::vec(any_step(), 0..500)) {
+    fn a_packed_list_behaves_like_a_plain_sequence(steps in prop::collection::vec(any_step(), 0..500)) {
         let (mut list, mut model) = (PackedList::default(), Model::new());
         for (number, one) in steps.into_iter().enumerate() {
             step(&mut list, &mut model, one);
@@ -93,7 +93,7 @@ proptest! {
         for index in 0..=model.len() {
             prop_assert!(list.iter_from(index as u64).eq(model.iter().skip(index).map(|s| &s[..])));
         }
-        // What a snapshot carries over is the same list, cut at the same places.
+        // Copying the runs as a snapshot does gives the same list, with the same run boundaries.
         let (mut copy, mut after) = (PackedList::default(), None);
         while let Some((bound, run)) = list.run_after(after.as_deref()) {
             prop_assert!(copy.push_run(bound.clone(), run.clone()));
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn a_queue_goes_on_when_numbers_have_reached_their_end() {
+fn a_queue_keeps_working_when_run_numbers_run_out() {
     for in_front in [true, false] {
         let (mut list, mut model) = (PackedList::default(), Model::new());
         for number in 0..4000u32 {
