@@ -17,12 +17,12 @@ use weir_command::{error, reply};
 use weir_resp::{Encoder, Proto, Value, decode_value};
 use weir_stream::Reply;
 
-/// Tables inside tables are answered down to here.
+/// The maximum nesting depth of the tables in a script's reply.
 const DEPTH_MAX: usize = weir_resp::DEPTH_MAX - 2;
 
-/// A reply as a script sees it that speaks version `proto`.
+/// Converts a reply to the Lua value that a script with the protocol version `proto` sees.
 pub(crate) fn to_lua(lua: &Lua, answer: &Reply, proto: Proto) -> Result<LuaValue> {
-    // What most calls answer needs no detour.
+    // The most common replies are converted directly.
     match answer {
         Reply::Ok => field(lua, "ok", lua.create_string("OK")?),
         Reply::Int(n) => Ok(LuaValue::Number(*n as f64)),
@@ -50,7 +50,7 @@ pub(crate) fn to_lua(lua: &Lua, answer: &Reply, proto: Proto) -> Result<LuaValue
     }
 }
 
-/// What a script sees of an error that it was answered.
+/// The Lua value for an error reply.
 pub(crate) fn failure(lua: &Lua, text: &str) -> Result<LuaValue> {
     let table = lua.create_table_with_capacity(0, 2)?;
     table.raw_set("err", text)?;
@@ -128,7 +128,7 @@ fn reply_of(value: LuaValue, conversion: &mut Conversion, depth: usize) -> Resul
     })
 }
 
-/// The whole part; what does not fit is the smallest integer.
+/// Truncates a number to an integer. One that does not fit becomes `i64::MIN`.
 pub(crate) fn truncated(n: f64) -> i64 {
     let fits = n >= i64::MIN as f64 && n < i64::MAX as f64;
     if fits { n as i64 } else { i64::MIN }
@@ -172,7 +172,7 @@ fn table_reply(table: &Table, conversion: &mut Conversion, depth: usize) -> Resu
     }
     // The length of a table with holes can be far larger than its contents.
     let mut items = Vec::with_capacity(table.raw_len().min(4));
-    // Up to the first hole.
+    // The array ends at its first nil.
     for at in 1.. {
         match table.raw_get::<LuaValue>(at)? {
             LuaValue::Nil => break,
@@ -218,7 +218,7 @@ pub(crate) fn text_of(number: f64) -> Vec<u8> {
     if number.trunc() == number && number.abs() < 1e17 {
         return (number as i64).to_string().into_bytes();
     }
-    // The text that a reply has, behind its length.
+    // Encode the number as a bulk string reply, and drop the header.
     let mut bulk = Vec::new();
     Encoder::new(Proto::Resp2, &mut bulk).double(number);
     let start = bulk.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);

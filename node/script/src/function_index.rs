@@ -13,7 +13,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// The function of this name, whatever its case.
+    /// Finds a function by its name, ignoring case.
     pub(crate) fn find(&mut self, name: &[u8], functions: &Functions) -> Option<Arc<Source>> {
         if self.version != functions.version() {
             *self = Index::of(functions);

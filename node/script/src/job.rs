@@ -1,4 +1,4 @@
-//! What is asked to run, and with whose rights.
+//! The scripts and transactions that are submitted to run, with the permissions and keys that they may use.
 
 use crate::source::Source;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use weir_stream::{Condition, Database, Op, Slot};
 /// One call of a script.
 #[derive(Debug)]
 pub struct Invocation {
-    /// What runs.
+    /// The script or function to run.
     pub source: Arc<Source>,
     /// `KEYS`.
     pub keys: Vec<Bytes>,
@@ -18,11 +18,11 @@ pub struct Invocation {
     pub args: Vec<Bytes>,
     /// EVAL_RO: writes are refused.
     pub read_only: bool,
-    /// Whose rights hold inside.
+    /// The user whose permissions apply to the script's commands.
     pub user: Arc<Checked>,
     /// Which keys it may touch.
     pub reach: Reach,
-    /// There was no memory left when it began: what adds data is refused.
+    /// Whether `maxmemory` was exceeded when the call started. Commands that add data are then rejected.
     pub out_of_memory: bool,
     /// The database that it starts in. `None` on the client port and below format level 4, where there is only 0.
     pub database: Option<Database>,
@@ -31,7 +31,7 @@ pub struct Invocation {
 /// A script or transaction that runs atomically on one copy of the state.
 #[derive(Debug, Clone)]
 pub enum Runnable {
-    /// EVAL and its like.
+    /// EVAL, EVALSHA or FCALL.
     Script(Arc<Invocation>),
     /// EXEC of a transaction with scripts in it.
     Exec(Arc<Exec>),
@@ -42,16 +42,16 @@ pub enum Runnable {
 pub struct Exec {
     /// WATCH: nothing is done if a key has another version.
     pub watched: Vec<(Bytes, u64)>,
-    /// In their order.
+    /// The commands, in order.
     pub steps: Vec<Step>,
-    /// All its keys.
+    /// The keys that the whole transaction may touch.
     pub reach: Reach,
 }
 
 /// One command of a transaction.
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// What is no script.
+    /// An ordinary command.
     Op(Op),
     /// A script.
     Script(Arc<Invocation>),
@@ -62,11 +62,11 @@ pub enum Step {
 /// Which keys a script may touch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum Reach {
-    /// Those of one slot, and of the database whose home it is.
+    /// The keys of one slot, and of the database whose home slot it is.
     Slot(u16),
-    /// All of the shard: the client knows no cluster, and there is one shard.
+    /// All keys of the shard. This applies on the plain port of a cluster with one shard.
     Shard,
-    /// It named no key. The first that it touches tells where it has to run.
+    /// The call named no key. The first key that it touches determines where it must run.
     Unknown,
 }
 
@@ -91,7 +91,7 @@ impl From<Slot> for Reach {
 }
 
 impl Invocation {
-    /// The same call once more.
+    /// A copy of the call, for running it again.
     pub fn again(&self) -> Invocation {
         Invocation {
             source: self.source.clone(),
@@ -102,7 +102,7 @@ impl Invocation {
         }
     }
 
-    /// Bytes of it, roughly.
+    /// Its approximate size in bytes.
     pub fn weight(&self) -> usize {
         self.source.text.len() + self.keys.iter().chain(&self.args).map(|arg| arg.len() + 16).sum::<usize>()
     }
@@ -128,7 +128,7 @@ impl Runnable {
         }
     }
 
-    /// Bytes of it, roughly.
+    /// Its approximate size in bytes.
     pub fn weight(&self) -> usize {
         match self {
             Runnable::Script(job) => job.weight(),

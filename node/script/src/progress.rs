@@ -20,36 +20,36 @@ pub fn steps_max(busy_threshold_ms: usize) -> u64 {
     steps_in(busy_threshold_ms).max(LONG_STEPS)
 }
 
-/// How far a script is, and when it is ended.
+/// The progress of a running script, and the conditions that stop it.
 #[derive(Debug)]
 pub struct Progress {
-    /// After so many instructions it ends.
+    /// The script is stopped after this many instructions.
     pub steps_max: u64,
     /// Instructions so far, roughly.
     pub steps: AtomicU64,
-    /// It is to end now.
+    /// Set by SCRIPT KILL to stop the script.
     pub killed: AtomicBool,
-    /// The function that runs, if it is one.
+    /// The running call, if it is a function instead of a script.
     pub function: Mutex<Option<Arc<Invocation>>>,
 }
 
 impl Progress {
-    /// Of a script that has not begun.
+    /// Creates the progress of a script that has not started, with a limit of `steps_max` instructions.
     pub fn up_to(steps_max: u64) -> Arc<Progress> {
         let (steps, killed) = (AtomicU64::new(0), AtomicBool::new(false));
         Arc::new(Progress { steps_max, steps, killed, function: Mutex::default() })
     }
 }
 
-/// Why a script was ended. It has no effect then.
+/// Why a script was stopped. A stopped script has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// After [`Progress::steps_max`].
+    /// It exceeded [`Progress::steps_max`].
     TooLong,
     /// SCRIPT KILL.
     Killed,
     /// It reached a limit on memory, disk space or nesting.
     Memory,
-    /// It named no key, and has to run where this slot is.
+    /// It named no key, and must run again on the shard that owns this slot.
     Elsewhere(u16),
 }

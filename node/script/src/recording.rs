@@ -1,6 +1,6 @@
 //! Records the commands that a script calls, for MONITOR.
 //!
-//! A script may run several times before one run counts, so each run replaces what the previous one recorded.
+//! A script may run several times before one run commits, so each run replaces what the previous one recorded.
 
 use crate::job::Invocation;
 use bytes::Bytes;

@@ -7,17 +7,17 @@ use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use weir_resp::Proto;
 
-/// The script that runs, for all that it calls.
+/// A shared handle to the running script, through which the functions that it calls reach its state.
 #[derive(Clone, Default)]
 pub(crate) struct Now(Arc<Mutex<Option<Running>>>);
 
-/// A script while it runs.
+/// The state of a running script.
 pub(crate) struct Running {
     pub(crate) calls: Calls,
-    /// What `redis.setresp` set.
+    /// The protocol version that `redis.setresp` has selected.
     pub(crate) proto: Proto,
     pub(crate) random: Random,
-    /// What it set about `cjson`.
+    /// The script's `cjson` settings.
     pub(crate) json: libraries::JsonConfig,
     /// Line at which it was stopped.
     pub(crate) line: Option<usize>,

@@ -1,4 +1,4 @@
-//! `redis.register_function`: what a library says of its functions while it is loaded.
+//! `redis.register_function`, with which a library declares its functions while it is loaded.
 
 use super::redis::refuse;
 use crate::budget::{self, STEP};
@@ -9,13 +9,13 @@ use weir_cluster::functions::{Declared, FLAGS};
 
 const UNKNOWN: &str = "ERR unknown argument given to redis.register_function";
 
-/// A function and what Lua runs for it.
+/// A declared function and its Lua callback.
 pub(crate) struct Registered {
     pub(crate) declared: Declared,
     pub(crate) callback: Function,
 }
 
-/// Takes the arguments of `redis.register_function` apart, into a table for [`registered`].
+/// Parses the arguments of `redis.register_function` into a table for [`registered`].
 pub(crate) fn declare(lua: &Lua, args: Variadic<Value>) -> Result<Table> {
     let found = lua.create_table()?;
     match &args[..] {
@@ -84,7 +84,7 @@ fn put(lua: &Lua, found: &Table, key: &str, value: Value) -> Result<()> {
     }
 }
 
-/// What [`declare`] made.
+/// Reads a table that [`declare`] has built.
 pub(crate) fn registered(found: &Table) -> Result<Registered> {
     let text = |key| found.raw_get::<Option<String>>(key);
     let flags: Option<Vec<String>> = found.raw_get("flags")?;

@@ -14,7 +14,7 @@ impl Random {
         self.0 = (seed as u64 & 0xffff_ffff) << 16 | 0x330e;
     }
 
-    /// Lets the time of a script in.
+    /// Mixes the script's start time into the seed.
     pub(crate) fn stir(&mut self, now_ms: u64) {
         self.0 ^= now_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
     }
@@ -27,7 +27,7 @@ impl Random {
     }
 }
 
-/// Adds both functions.
+/// Adds `random` and `randomseed` to the table that the prelude gets.
 pub(crate) fn random(lua: &Lua, now: &Now, host: &Table) -> Result<()> {
     let running = now.clone();
     let random = move |_: &Lua, (from, to): (Option<f64>, Option<f64>)| {

@@ -1,4 +1,4 @@
-//! What `prelude.lua` builds on: `redis.*` but for the calls, time and randomness.
+//! The Rust functions on which `prelude.lua` builds, including the `redis` table.
 
 use super::context::Now;
 use super::declare::declare;
@@ -37,7 +37,7 @@ const LEVELS_MAX: usize = 1000;
 const ONE_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
 const BAD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
 
-/// All of it, as the table that the prelude is given.
+/// Builds the table of host functions that the prelude gets.
 pub(crate) fn host(lua: &Lua, now: &Now) -> Result<Table> {
     let host = lua.create_table()?;
     let running = now.clone();
@@ -98,7 +98,7 @@ fn calls(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
     redis.raw_set("pcall", native::command(lua, lua.create_function(telling)?)?)
 }
 
-/// The reply, and the version that the script speaks.
+/// Runs a command. Returns its reply, and the protocol version that the script has selected.
 fn call(now: &Now, args: &Values) -> Result<(Reply, Proto)> {
     let args = match native::take_arguments() {
         Some(copied) => {
@@ -117,7 +117,7 @@ fn call(now: &Now, args: &Values) -> Result<(Reply, Proto)> {
     Ok((reply, running.proto))
 }
 
-/// Tables that are answered as errors and statuses.
+/// Adds the functions that build error and status replies.
 fn replies(lua: &Lua, redis: &Table) -> Result<()> {
     let single = |args: &Variadic<Value>| match &args[..] {
         [Value::String(text)] => Some(text.clone()),
@@ -163,9 +163,9 @@ fn constants(redis: &Table) -> Result<()> {
     Ok(())
 }
 
-/// All the rest.
+/// Adds the remaining functions of the `redis` table.
 fn others(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
-    // Effects are all that is ever replicated.
+    // Weir always replicates a script's effects, so this has nothing to switch on.
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     // There is no debugger.
     redis.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
@@ -245,7 +245,7 @@ fn log(args: &Values) -> Result<()> {
     Ok(())
 }
 
-/// What Rust raised, as a script sees it: a table for a failure of `redis.*`, else a text.
+/// Converts a Rust error for the script: a table for a failure of `redis.*`, and a string otherwise.
 fn explain(lua: &Lua, e: Value) -> Result<Value> {
     let Value::Error(e) = e else { return Ok(e) };
     let cause = match &*e {
@@ -299,7 +299,7 @@ fn line(lua: &Lua) -> usize {
     place(lua).1
 }
 
-/// What is being run, a script or a function, and its line.
+/// The chunk name of the running script or function, and its current line.
 fn place(lua: &Lua) -> (&'static str, usize) {
     let place = |level| {
         lua.inspect_stack(level, |debug| {

@@ -1,4 +1,5 @@
-//! Which queries are long. The server answers those apart from others, on a clone, so that nobody waits behind them.
+//! Estimates which queries take long. The server runs those separately, on a clone, so that they delay no other
+//! client.
 
 use super::cursor_position;
 use crate::command::{
@@ -10,18 +11,19 @@ use crate::stream::{EntryStore, Stream};
 use crate::values::{Item, List, hyperloglog};
 use weir_types::EntryId;
 
-/// Going through more than this takes a millisecond or so.
+/// Visiting this many elements takes about a millisecond.
 const MANY: u64 = 4096;
-/// Copying so many bytes takes about as long as going to the next entry, field or member.
+/// Copying this many bytes takes about as long as visiting one entry, field or member.
 pub(crate) const STEP_BYTES: u64 = 1024;
 
 impl Machine {
-    /// Whether answering may take milliseconds. Quick to ask; it may call a query long that finds little in a large value.
+    /// Whether the query may take milliseconds. The estimate is cheap, and errs towards true for a query that finds
+    /// little in a large value.
     pub fn is_long(&self, query: &Query) -> bool {
         self.steps(query) > MANY
     }
 
-    /// Entries, fields, members or keys that the query goes through at most, roughly.
+    /// An approximate upper bound on the entries, fields, members or keys that the query visits.
     pub(crate) fn steps(&self, query: &Query) -> u64 {
         match query {
             Query::Draw { query, .. } => self.steps(query),
@@ -92,7 +94,7 @@ impl Machine {
             Query::InDatabase { database, query } => self.in_database(*database).steps(query),
             Query::Keys { .. } => self.keyspace.stats().keys,
             Query::ScanPage(page) => self.scan_steps(cursor_position(page.cursor), page.count),
-            // It may pass over the keys of a slot, which are many if they share a hash tag.
+            // It may scan all keys of a slot, which are many if they share a hash tag.
             Query::RandomKey => self.keyspace.stats().keys,
             Query::WithSlots(query) => self.steps(query),
             query if is_point_read(query) => query.keys().count() as u64,
@@ -114,7 +116,7 @@ impl Machine {
         }
     }
 
-    /// Of all that stands at `key`.
+    /// The steps needed to visit the whole value at `key`.
     pub(crate) fn value_steps(&self, key: &Key) -> u64 {
         let (items, bytes) = self.keyspace.get(key).map_or((0, 0), Item::extent);
         items + bytes / STEP_BYTES
@@ -124,14 +126,14 @@ impl Machine {
 fn pending_steps(stream: &Stream, range: Option<&PendingRange>) -> u64 {
     match range {
         None => stream.consumers,
-        // One consumer's entries are gone through for those that were idle.
+        // Filtering one consumer's entries by idle time may scan all of them.
         Some(range) if range.consumer.is_some() && range.min_idle_ms > 0 => stream.pending,
         Some(range) => range.count.min(stream.pending),
     }
 }
 
 impl EntryStore {
-    /// Of `start..=end`, or the first `count` of it. Counts no further than it has to.
+    /// The steps needed to read `start..=end`, or its first `count` entries. Counting stops as early as possible.
     fn steps(&self, start: EntryId, end: EntryId, count: Option<u64>) -> u64 {
         let bytes_each = self.block_bytes / self.len.max(1);
         let weighed = |entries: u64| entries.saturating_add(entries.saturating_mul(bytes_each) / STEP_BYTES);

@@ -12,8 +12,8 @@ const HIT: Lookups = Lookups { hits: 1, misses: 0 };
 const MISS: Lookups = Lookups { hits: 0, misses: 1 };
 
 impl Machine {
-    /// The lookups of a query that this state has given `reply` to. Most replies show the result, so that the key need not
-    /// be looked up again.
+    /// Counts the lookups of a query that got `reply` from this state. Most replies reveal whether the key exists, so
+    /// it need not be looked up again.
     pub fn lookups(&self, query: &Query, reply: &Reply) -> Lookups {
         let (database, query) = (self.database_of(query), query.inner());
         let has_one_key = || query.keys().take(2).count() == 1;
@@ -81,7 +81,7 @@ impl Machine {
     }
 }
 
-/// Whether no query replies this for a missing key.
+/// Whether the reply proves that the key exists.
 fn shows_data(reply: &Reply) -> bool {
     match reply {
         Reply::Int(number) => *number > 0,
@@ -89,7 +89,7 @@ fn shows_data(reply: &Reply) -> bool {
         Reply::Double(_) | Reply::Streams(_) => true,
         Reply::Entries(entries) => !entries.is_empty(),
         Reply::Map(pairs) | Reply::Pairs(pairs) => !pairs.is_empty(),
-        // Not the first: the scan of a missing key starts with a cursor.
+        // Check the last item, because the first is a cursor even in the scan of a missing key.
         Reply::Array(items) | Reply::Set(items) => matches!(items.last(), Some(Reply::Bulk(_))),
         _ => false,
     }

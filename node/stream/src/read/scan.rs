@@ -1,5 +1,7 @@
-//! SCAN: keys in an order that depends on nothing but their names, so that a cursor means the same on every node, and
-//! whatever comes and goes in between. SSCAN and its like do the same with the members of one value.
+//! SCAN, SSCAN, HSCAN and ZSCAN.
+//!
+//! Keys and members are returned in an order that depends only on their names. A cursor is a *position* in that
+//! order, so it means the same on every node, whatever is added or removed between calls.
 
 use super::sets::bulk;
 use crate::machine::Machine;
@@ -8,12 +10,12 @@ use crate::values::Item;
 use alloc::vec::Vec;
 use weir_types::{SLOT_COUNT, key_slot};
 
-/// Bits of a position below the slot.
+/// The number of bits in a position that hold the hash of the name. The slot is above them.
 const HASH_BITS: u32 = 48;
-/// A slot is walked whole for each call, so a call takes at least this share of its keys.
+/// Each call visits a whole slot, so it returns at least one in this many of the slot's keys.
 const SHARES: usize = 64;
 
-/// Where a key stands in the order of SCAN: its slot, then a hash of its name.
+/// The position of a key in the order of SCAN: its slot, followed by a hash of its name.
 pub fn scan_position(key: &[u8]) -> u64 {
     (u64::from(key_slot(key).0) << HASH_BITS) | hash(key)
 }
@@ -32,7 +34,7 @@ pub fn cursor_position(cursor: u64) -> u64 {
     if cursor > short_cursor(u64::from(SLOT_COUNT) << HASH_BITS) { cursor } else { cursor << OMITTED_BITS }
 }
 
-/// Up to [`HASH_BITS`] bits.
+/// Hashes a name to [`HASH_BITS`] bits.
 fn hash(name: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325u64;
     for byte in name {
@@ -44,9 +46,10 @@ fn hash(name: &[u8]) -> u64 {
     hash >> (64 - HASH_BITS)
 }
 
-/// About `count` of `members` from `cursor` on, and before them the next cursor, 0 at the end. Whoever is there from the
-/// first call to the last is answered. All members are looked at for each call, so it takes at least a share of them.
-/// As in Redis, a value that `is_compact` is returned at once.
+/// Returns the next cursor (0 at the end) and about `count` of `members`, starting at `cursor`.
+///
+/// A member that exists from the first call to the last is always returned. Each call examines all members, so it
+/// returns at least a fixed share of them. As in Redis, a value that `is_compact` is returned in one call.
 pub(crate) fn scan_members<'a, T>(
     members: impl Iterator<Item = (&'a [u8], T)>,
     cursor: u64,
@@ -56,14 +59,14 @@ pub(crate) fn scan_members<'a, T>(
     if is_compact {
         return (0, members.collect());
     }
-    // No member stands at 0, where the scan begins.
+    // Add 1, so that no member has position 0, which starts the scan.
     let placed = members.map(|(member, with)| (hash(member) + 1, member, with));
     let mut all = 0;
     let mut here: Vec<_> =
         placed.inspect(|_| all += 1).filter(|(position, ..)| *position >= cursor).collect();
     here.sort_unstable_by_key(|(position, ..)| *position);
     let wanted = usize::try_from(count).unwrap_or(usize::MAX).max(all / SHARES);
-    // Members with one position come together.
+    // Members with the same position must be returned in the same call.
     let last = wanted.checked_sub(1).and_then(|last| here.get(last)).map_or(u64::MAX, |(last, ..)| *last);
     let taken = here.partition_point(|(position, ..)| *position <= last);
     let next = here.get(taken).map_or(0, |(position, ..)| *position);
@@ -72,8 +75,8 @@ pub(crate) fn scan_members<'a, T>(
 }
 
 impl Machine {
-    /// About `count` keys from `cursor` on, each followed by its type; before them the next cursor, 0 at the end.
-    /// Keys with one position come together. Keys that are due are left out.
+    /// Returns the next cursor (0 at the end) and about `count` keys from `cursor` on, each followed by its type.
+    /// Keys with the same position are returned together, and expired keys are omitted.
     pub(crate) fn scan(&self, now_ms: u64, cursor: u64, count: u64) -> Reply {
         let (next, items) = self.scan_items(now_ms, cursor, count, |position| position);
         let row = |item: &Item| [bulk(item.key()), Reply::Simple(item.type_name())];

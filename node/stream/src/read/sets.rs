@@ -1,4 +1,4 @@
-//! Looks at sets.
+//! The read commands for sets.
 
 use super::scan::scan_members;
 use crate::base::{Draw, glob};
@@ -58,7 +58,7 @@ impl Machine {
         }
     }
 
-    /// Hands on the members of what several sets make, in the order of their bytes.
+    /// Computes a union, intersection or difference, and passes on its members in byte order.
     ///
     /// # Errors
     /// WRONGTYPE if any key holds something else.

@@ -1,4 +1,4 @@
-//! SORT: elements in another order, or what stands at keys that they name.
+//! SORT: sorts the elements of a list, set or sorted set, and returns them or the values of keys derived from them.
 
 use crate::command::{Key, Sort};
 use crate::machine::Machine;
@@ -20,7 +20,7 @@ impl Machine {
         Ok(Reply::Array(rows.into_iter().map(|row| row.map_or(Reply::NilBulk, Reply::Bulk)).collect()))
     }
 
-    /// What SORT answers or stores.
+    /// Computes the rows that SORT returns or stores.
     pub(crate) fn sorted(
         &self,
         now_ms: u64,
@@ -44,7 +44,7 @@ impl Machine {
                 .then(|| value.filter(|_| meter.copies()))
         };
         match &sort.by {
-            // Those of a set have one, that of their bytes: Redis asks for it before it stores them.
+            // The members of a set are already in byte order, which Redis requires before it stores them.
             _ if sort.unsorted => {
                 if sort.descending {
                     elements.reverse();
@@ -85,8 +85,8 @@ impl Machine {
         })
     }
 
-    /// The string, or with `->field` the field of a hash, at the key that `pattern` names when the element takes the
-    /// place of its star. Keys that are due are left out.
+    /// Substitutes `element` for the `*` in `pattern`, and returns the string at that key or, with `->field`, that
+    /// field of a hash. An expired key counts as missing.
     fn named(&self, now_ms: u64, pattern: &[u8], element: &[u8]) -> Option<Bytes> {
         if pattern == b"#" {
             return Some(Bytes::copy_from_slice(element));
@@ -108,7 +108,7 @@ impl Machine {
     }
 }
 
-/// Elements by what stands with them. Equal ones stay as they were.
+/// Sorts elements by their weights. The sort is stable.
 fn ordered<'a, W>(
     mut keyed: Vec<(W, &'a [u8])>,
     descending: bool,
@@ -120,7 +120,7 @@ fn ordered<'a, W>(
 
 fn number(text: &[u8]) -> Result<f64, Refusal> {
     let number: Option<f64> = core::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    // What is too large or too small for a number is none, but infinity may be asked for by name.
+    // A value that overflows or underflows is not a valid number, but an explicit infinity is.
     let digits = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
     let fits = |number: &f64| match () {
         () if number.is_nan() => false,

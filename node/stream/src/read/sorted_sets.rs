@@ -1,4 +1,4 @@
-//! Looks at sorted sets.
+//! The read commands for sorted sets.
 
 use super::scan::scan_members;
 use super::sets::{bulk, scanned};
@@ -10,7 +10,7 @@ use crate::values::SortedSet;
 use alloc::vec;
 use bytes::Bytes;
 
-/// Members, alone or each with its score.
+/// Builds a reply from members, with or without their scores.
 pub(crate) fn listed(members: impl IntoIterator<Item = (Bytes, f64)>, with_scores: bool) -> Reply {
     let members = members.into_iter();
     if with_scores {
@@ -20,7 +20,7 @@ pub(crate) fn listed(members: impl IntoIterator<Item = (Bytes, f64)>, with_score
     }
 }
 
-/// As [`listed`], of members that stay where they are.
+/// Like [`listed`], for borrowed members.
 fn shown<'a>(
     members: impl IntoIterator<Item = (&'a [u8], f64)>,
     with_scores: bool,

@@ -28,7 +28,7 @@ impl Machine {
         Reply::Array(vec![cursor, names(items.into_iter().filter(fits), meter)])
     }
 
-    /// A key of the first slot with keys from a random one on.
+    /// Picks a random slot, and returns a key from the first slot at or after it that has any.
     pub(crate) fn random_key(&self, now_ms: u64, luck: u64) -> Reply {
         let drawn = Draw::new(now_ms, luck).next();
         let first = (drawn % u64::from(SLOT_COUNT)) as u16;

@@ -25,7 +25,7 @@ impl Machine {
         Ok(Reply::Map(map))
     }
 
-    /// `count` bounds entries and pending rows in the answer; 0 = everything.
+    /// XINFO STREAM FULL. `count` limits the entries and pending entries in the reply, and 0 means no limit.
     pub(crate) fn xinfo_stream_full(
         &self,
         key: &Key,
@@ -95,7 +95,8 @@ fn counters(stream: &Stream) -> Vec<(Reply, Reply)> {
     let idempotence = stream.idempotence.as_deref().unwrap_or(&default);
     let mut counters = vec![
         field("length", int(entries.len)),
-        // The blocks stand where Redis has the nodes of a tree: one key each, and a root.
+        // Blocks take the place of the nodes in Redis' radix tree: report one key per block, and one extra node for
+        // the root.
         field("radix-tree-keys", int(entries.blocks())),
         field("radix-tree-nodes", int(entries.blocks() + 1)),
         field("last-generated-id", Reply::Id(entries.last_id)),
@@ -109,7 +110,7 @@ fn counters(stream: &Stream) -> Vec<(Reply, Reply)> {
         field("iids-added", int(idempotence.added)),
         field("iids-duplicates", int(idempotence.duplicates)),
     ];
-    // Redis has no such thing, so it is told only where somebody asked for it.
+    // Redis has no retention limits, so these fields appear only for a stream that has set them.
     let retention = stream.retention;
     if retention != Retention::default() {
         counters.push(field("retain-maxlen", int(retention.maxlen)));

@@ -42,7 +42,7 @@ fn summary(group: &Group) -> Reply {
 }
 
 fn rows(now_ms: u64, group: &Group, range: &PendingRange) -> Reply {
-    // Nothing was delivered that long ago if the clock does not reach back so far.
+    // This is `None` if the idle time reaches back before time 0. No delivery is that old.
     let latest_ms = now_ms.checked_sub(range.min_idle_ms);
     let rows: Box<dyn Iterator<Item = (EntryId, Nack)> + '_> = match (&range.consumer, latest_ms) {
         _ if range.min_idle_ms == 0 && range.consumer.is_none() => {

@@ -1,4 +1,4 @@
-//! XREAD without its waiting, which is the server's.
+//! XREAD. Blocking is handled by the server.
 
 use super::Budget;
 use crate::cold::Found;

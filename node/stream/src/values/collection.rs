@@ -45,8 +45,8 @@ pub(crate) trait Typed: Collection + Clone + Default {
     fn of(value: &Value) -> Option<&Self>;
     fn of_mut(value: &mut Value) -> Option<&mut Arc<Self>>;
     fn into_value(self) -> Value;
-    /// All of it from [`Collection::only_run`].
+    /// Rebuilds a collection from the run that [`Collection::only_run`] returned.
     fn of_run(run: Run) -> Self;
-    /// Its runs, for dropping in slices.
+    /// Passes its runs to `heap`, so that they can be freed incrementally.
     fn into_runs(self, heap: &mut dyn FnMut(Runs));
 }

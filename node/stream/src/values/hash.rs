@@ -1,4 +1,4 @@
-//! A hash: values by field. A field may end by itself.
+//! The hash data type. Each field can have its own deadline.
 
 use super::{Collection, Typed, Value};
 use crate::base::{struct_bytes, varint};
@@ -8,32 +8,33 @@ use bytes::Bytes;
 
 /// A value of type hash.
 ///
-/// Invariant: `ends` holds the place of each field that ends, see [`place_of`].
+/// Invariant: `ends` holds the [`place_of`] each field that has a deadline.
 #[derive(Clone, Default)]
 pub(crate) struct Hash {
-    /// By field, see [`Field::pack`].
+    /// Maps each field's name to the result of [`Field::pack`].
     fields: PackedMap,
     ends: PackedMap,
 }
 
-/// The latest end that a field can have, as in Redis.
+/// The latest deadline that a field can have, as in Redis.
 pub(crate) const END_MS_MAX: u64 = (1 << 46) - 1;
 
-/// What is known of a field.
+/// The value and deadline of a field.
 #[derive(Clone, Copy)]
 pub(crate) struct Field<'a> {
     pub(crate) value: &'a [u8],
-    /// Unix milliseconds; due once the time has reached it.
+    /// The deadline in Unix milliseconds. The field has expired once the time reaches it.
     pub(crate) end_ms: Option<u64>,
 }
 
-/// In front of a value that begins like one of these.
+/// A prefix that escapes a value which itself starts with one of these two prefixes.
 const PLAIN: u8 = 0;
-/// In front of the end of a field and its value.
+/// A prefix that is followed by the field's deadline, and then its value.
 const ENDS: u8 = 1;
 
 impl<'a> Field<'a> {
-    /// The value alone, as nearly all are: text does not begin with [`PLAIN`] or [`ENDS`].
+    /// Packs the field for storage. Nearly always that is just the value, because text does not start with [`PLAIN`]
+    /// or [`ENDS`].
     fn pack(self) -> Cow<'a, [u8]> {
         let mut packed = Vec::with_capacity(self.value.len() + 9);
         match (self.end_ms, self.value) {
@@ -56,7 +57,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// As snapshots have it: the end, 0 for never, and the value.
+    /// Encodes the field for a snapshot: its deadline (0 for none), followed by its value.
     fn write(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.value.len() + 9);
         varint::put_u64(&mut out, self.end_ms.unwrap_or(0));
@@ -71,7 +72,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Where a field stands among those that end: the sooner, the earlier.
+/// The key of a field in the index of deadlines. Earlier deadlines sort first.
 fn place_of(end_ms: u64, field: &[u8]) -> Vec<u8> {
     [&end_ms.to_be_bytes()[..], field].concat()
 }
@@ -99,7 +100,7 @@ impl Hash {
         fields.map(|(name, packed)| (name, packed.map(Field::unpack)))
     }
 
-    /// The fields at these places in that order, which must not fall.
+    /// Returns the fields at the given indexes, which must not decrease.
     pub(crate) fn at<'a>(
         &'a self,
         places: impl IntoIterator<Item = u64, IntoIter: 'a>,
@@ -107,7 +108,7 @@ impl Hash {
         self.fields.at(places).map(|(field, packed)| (field, Field::unpack(packed)))
     }
 
-    /// Answers whether the field is new.
+    /// Sets a field, and returns whether it is new.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8], end_ms: Option<u64>) -> bool {
         self.forget_end(field);
         if let Some(end_ms) = end_ms {
@@ -116,7 +117,7 @@ impl Hash {
         self.fields.insert(field, &Field { value, end_ms }.pack())
     }
 
-    /// Answers whether it was there.
+    /// Removes a field, and returns whether it existed.
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         self.forget_end(field);
         self.fields.remove(field)
@@ -130,7 +131,7 @@ impl Hash {
         }
     }
 
-    /// The encoding that Redis has for such a hash, with its settings as they come.
+    /// The encoding that Redis would use for this hash, with its default settings.
     pub(crate) fn encoding(&self) -> &'static str {
         const FIELDS_MAX: u64 = 512;
         const BYTES_MAX: usize = 64;
@@ -142,7 +143,7 @@ impl Hash {
         }
     }
 
-    /// Whether any field ends.
+    /// Whether any field has a deadline.
     pub(crate) fn has_ends(&self) -> bool {
         !self.ends.is_empty()
     }
@@ -194,7 +195,7 @@ impl Collection for Hash {
     fn remove_due(&mut self, now_ms: u64) {
         let is_due = |place: &[u8]| end_of_place(place) <= now_ms;
         let due = self.ends.iter().take_while(|(place, _)| is_due(place)).count() as u64;
-        // To take one out costs as much as to pass over dozens.
+        // Removing one field costs as much as scanning dozens, so many are removed in a single pass.
         if due > self.len() / 32 {
             self.ends.retain(|place, _| !is_due(place));
             self.fields.retain(|_, packed| Field::unpack(packed).end_ms.is_none_or(|end_ms| end_ms > now_ms));
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_is_what_it_was_whatever_its_value_begins_with() {
+    fn a_field_round_trips_whatever_its_first_byte() {
         let values: [&[u8]; 7] = [b"", b"text", &[PLAIN], &[ENDS], &[ENDS, 5], &[PLAIN, ENDS, 7], &[2]];
         let mut hash = Hash::default();
         for (n, value) in values.iter().enumerate() {

@@ -1,13 +1,19 @@
-//! A key with what stands there, as the keyspace holds it.
+//! An [`Item`] is a key with its value, as the keyspace stores it.
 //!
-//! Most keys hold little, so a small value lies in one allocation with its key: a string, or a hash, set, sorted set or list
-//! of one run. What is larger, ends in part or is a stream has a [`Large`].
+//! Most values are small, so they share one allocation with their key. That applies to short strings, and to hashes,
+//! sets, sorted sets and lists that have one run. Larger values, hashes with expiring fields and all streams use a
+//! [`Large`].
 //!
 //! # Layout of a small item
 //!
-//! Version, six bytes (a million changes a second for nine years); kind and [`ENDS`]; length of the key, one byte, or [`MORE`]
-//! and four bytes; the key; the deadline, eight bytes, if there is one; the number of items, as the length of the key, unless
-//! it is a string; the string or the run. Only in memory: snapshots have a format of their own.
+//! This layout exists only in memory. Snapshots have their own format.
+//!
+//! - The version: six bytes, which last nine years at a million changes per second.
+//! - The kind, with the flag [`ENDS`]: one byte.
+//! - The length of the key: one byte, or [`MORE`] and four bytes. Then the key.
+//! - The deadline, if there is one: eight bytes.
+//! - For a collection, the number of items, encoded like the length of the key.
+//! - The string or the run.
 
 use super::{Collection, Hash, List, SetValue, SortedSet, Stats, Typed};
 use crate::base::{allocated, joined, struct_bytes};
@@ -17,7 +23,7 @@ use alloc::{borrow::Cow, boxed::Box, sync::Arc};
 use bytes::Bytes;
 use core::{borrow::Borrow, cmp::Ordering, mem};
 
-/// What a key holds, by itself.
+/// The value of a key.
 #[derive(Clone)]
 pub(crate) enum Value {
     String(Bytes),
@@ -28,17 +34,18 @@ pub(crate) enum Value {
     List(Arc<List>),
 }
 
-/// What is known of a key beside its value.
+/// A key with its metadata.
 #[derive(Clone, Copy)]
 pub(crate) struct Head<'a> {
     pub(crate) key: &'a [u8],
-    /// Unix milliseconds; due once the time has reached it.
+    /// The deadline in Unix milliseconds. The key has expired once the time reaches it.
     pub(crate) deadline_ms: Option<u64>,
-    /// Rises whenever entries, value or deadline change, over all keys of the shard; never 0. For WATCH.
+    /// The version that WATCH compares. It increases whenever the value, a stream's entries or the deadline change.
+    /// All keys of a shard share one counter, and a version is never 0.
     pub(crate) version: u64,
 }
 
-/// Head and value. Compares as its key. Which of the two it is follows from what it holds.
+/// A key with its metadata and value. Items compare by key. The value determines whether an item is small or large.
 #[derive(Clone)]
 pub(crate) enum Item {
     Small(Arc<[u8]>),
@@ -53,28 +60,29 @@ pub(crate) struct Large {
     value: Value,
 }
 
-/// Most bytes of a small item: with the two counters of its [`Arc`] that is a kilobyte.
+/// The maximum size of a small item. With the two reference counts of its [`Arc`], that is 1 KiB.
 const SMALL_MAX: usize = 1008;
-/// Most bytes beside key and value.
+/// The maximum size of a small item, apart from its key and value.
 const HEAD_MAX: usize = 25;
-/// Stands for a string where the numbers of [`Collection::kind`] stand for collections.
+/// The kind of a string. Collections use [`Collection::kind`].
 const STRING: u8 = 0;
 const KINDS: u8 = 7;
-/// Says that there is a deadline.
+/// The flag for an item with a deadline.
 const ENDS: u8 = 8;
-/// Stands for a number that is as large or larger and takes the four bytes behind it.
+/// Marks a number of 255 or more, which follows in four bytes.
 const MORE: u8 = 255;
-/// Where kind and [`ENDS`] are, and behind them the length of the key.
+/// The offset of the byte with the kind and [`ENDS`]. The length of the key follows it.
 const KIND_AT: usize = 6;
 /// A small item has room for the versions below this.
 pub(crate) const VERSION_END: u64 = 1 << (8 * KIND_AT);
 
-// Memory beside the items, as tests/estimates.rs counts it: their places in the maps, and what the nodes have to spare.
+// The memory overhead of items, as measured by tests/estimates.rs: their elements in the maps, and the spare capacity
+// of the nodes.
 const PLACE_BYTES: u64 = 24;
 const END_BYTES: u64 = 64;
 
 impl Head<'_> {
-    /// What stands in front of the value in a small item.
+    /// Encodes the part of a small item that precedes the value, and passes it to `then`.
     fn write<R>(&self, kind: u8, count: Option<u32>, then: impl FnOnce([&[u8]; 3]) -> R) -> R {
         debug_assert!(self.version < VERSION_END, "versions have 48 bits");
         let (mut front, mut back) = ([0; KIND_AT + 6], [0; 13]);
@@ -102,7 +110,7 @@ impl Head<'_> {
         })
     }
 
-    /// A small item of all that the collection is, which is left without it. `None`: it does not fit.
+    /// Moves a collection's only run into a small item. Returns `None` if the collection does not fit in one.
     fn with_run(&self, value: &mut dyn Collection) -> Option<Item> {
         let kind = value.kind();
         let run = value.only_run().filter(|run| self.fits(run.bytes().len()))?;
@@ -111,7 +119,7 @@ impl Head<'_> {
     }
 }
 
-/// A small item taken apart.
+/// A parsed view of a small item.
 struct Small<'a> {
     head: Head<'a>,
     kind: u8,
@@ -126,7 +134,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> [u8; N] {
     *first
 }
 
-/// Answers how many bytes it takes.
+/// Writes a length or count, and returns the number of bytes written.
 fn put_number(out: &mut [u8], number: u32) -> usize {
     if number < MORE.into() {
         out[0] = number as u8;
@@ -186,7 +194,7 @@ impl Item {
         small.unwrap_or_else(|| Item::large(head, value))
     }
 
-    /// With a copy of the string.
+    /// Creates an item with a copy of the string.
     pub(crate) fn of_string(head: Head<'_>, value: &[u8]) -> Item {
         head.with_string(value)
             .unwrap_or_else(|| Item::large(head, Value::String(Bytes::copy_from_slice(value))))
@@ -243,7 +251,7 @@ impl Item {
         }
     }
 
-    /// As [`Item::string`], to be kept. Copies no more than a kilobyte.
+    /// Like [`Item::string`], but returns bytes that the caller can keep. It copies at most 1 KiB.
     pub(crate) fn string_bytes(&self) -> Option<Bytes> {
         match self {
             Item::Small(_) => self.string().map(Bytes::copy_from_slice),
@@ -274,7 +282,7 @@ impl Item {
         }
     }
 
-    /// Members of a collection of this type.
+    /// The number of members, if the value is a collection of this type.
     pub(crate) fn len_of<T: Typed>(&self) -> Option<u64> {
         match self {
             Item::Small(item) => (item[KIND_AT] & KINDS == T::KIND).then(|| Small::of(item).count.into()),
@@ -282,7 +290,7 @@ impl Item {
         }
     }
 
-    /// The value by itself, which shares what it can.
+    /// Returns the value, which shares memory with the item where possible.
     pub(crate) fn value(&self) -> Value {
         match self {
             Item::Small(item) => small_value(item.clone()),
@@ -315,7 +323,7 @@ impl Item {
         }
     }
 
-    /// The value, if it may be large and nobody else holds it.
+    /// Returns the value, if it is not stored inline and no clone shares the item.
     pub(crate) fn into_large(self) -> Option<Value> {
         match self {
             Item::Small(_) => None,
@@ -323,7 +331,7 @@ impl Item {
         }
     }
 
-    /// As TYPE answers it.
+    /// The type's name, as TYPE returns it.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Item::Large(large) => large.value.type_name(),
@@ -331,13 +339,13 @@ impl Item {
         }
     }
 
-    /// Whether the key is due: its deadline has passed, or all that it holds has ended.
+    /// Whether the key has expired: its deadline has passed, or those of all its fields have.
     pub(crate) fn is_due(&self, now_ms: u64) -> bool {
         self.deadline_ms().is_some_and(|deadline| deadline <= now_ms)
             || self.large_collection().is_some_and(|value| value.is_over(now_ms))
     }
 
-    /// When the key ends, or the first part of it.
+    /// The time at which the key, or the first part of it, expires.
     pub(crate) fn next_end_ms(&self) -> Option<u64> {
         let part = match self {
             Item::Large(large) => match &large.value {
@@ -356,7 +364,7 @@ impl Item {
         }
     }
 
-    /// How many things there are to go through, and their bytes.
+    /// The number of elements in the value, and their size in bytes.
     pub(crate) fn extent(&self) -> (u64, u64) {
         match self {
             Item::Small(item) => (Small::of(item).count.into(), item.len() as u64),
@@ -412,7 +420,7 @@ impl Item {
     }
 }
 
-/// Changes. The key stays what it is.
+/// Methods that change an item. They never change its key.
 impl Item {
     pub(crate) fn set_deadline(&mut self, deadline_ms: Option<u64>, version: u64) {
         match self {
@@ -429,7 +437,8 @@ impl Item {
         }
     }
 
-    /// Changes the stream, and answers whether entries came or went: then it has this version. `None` if it is none.
+    /// Changes the stream, and returns whether entries were added or removed. If so, the item gets the new version.
+    /// Returns `None` if the value is not a stream.
     pub(crate) fn change_stream<R>(
         &mut self,
         version: u64,
@@ -448,8 +457,8 @@ impl Item {
         Some((changed, answer))
     }
 
-    /// Changes the collection at `key`, which may be left empty, and answers whether that made a difference: then it has
-    /// this version. `None` if it is none of this type.
+    /// Changes the collection, possibly leaving it empty, and returns whether anything changed. If so, the item gets
+    /// the new version. Returns `None` if the value has another type.
     pub(crate) fn change<T: Typed, R>(
         &mut self,
         key: &[u8],
@@ -468,7 +477,7 @@ impl Item {
         match self {
             Item::Small(item) if item[KIND_AT] & KINDS == T::KIND => {
                 let mut head = Head { key, ..Small::of(item).head };
-                // Taken out, so that it is changed in place.
+                // Move the run out of the item, so that it is not shared and can be changed in place.
                 let mut value = T::of_run(run_of(mem::take(item)));
                 let answer = change(&mut value, &mut head);
                 *self = head.with_run(&mut value).unwrap_or_else(|| Item::large(head, value.into_value()));
@@ -491,7 +500,7 @@ impl Item {
 }
 
 impl Order for Item {
-    /// Without the value: a bound stays when that is long gone.
+    /// Omits the value, because a bound can stay in an inner node long after its item was removed.
     fn bound(&self) -> Item {
         Item::new(Head { key: self.key(), deadline_ms: None, version: 0 }, Value::String(Bytes::new()))
     }
@@ -543,7 +552,7 @@ impl Value {
         }
     }
 
-    /// The value as what it is made of, if that is runs.
+    /// The value as a [`Collection`], if it is one.
     pub(crate) fn collection(&self) -> Option<&dyn Collection> {
         match self {
             Value::String(_) | Value::Stream(_) => None,
@@ -554,7 +563,7 @@ impl Value {
         }
     }
 
-    /// As [`Value::collection`], to be changed.
+    /// Like [`Value::collection`], but mutable.
     pub(crate) fn collection_mut(&mut self) -> Option<&mut dyn Collection> {
         Some(match self {
             Value::String(_) | Value::Stream(_) => return None,
@@ -592,7 +601,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn an_item_takes_two_words_and_one_allocation_and_tells_all_that_went_into_it() {
+    fn an_item_takes_two_words_and_one_allocation_and_returns_all_its_parts() {
         const MAX: u64 = (1 << 48) - 1;
         assert_eq!(size_of::<Item>(), size_of::<[usize; 2]>());
         for key_len in [0, 1, 254, 255, 256, 700, 2000] {

@@ -1,4 +1,4 @@
-//! A list: strings in the order in which they were put there.
+//! The list data type.
 
 use super::{Collection, Typed, Value};
 use crate::base::struct_bytes;
@@ -38,14 +38,14 @@ impl List {
         u64::try_from(index).ok().filter(|index| *index < self.elements.len())
     }
 
-    /// The positions from `start` to `end`, which is one of them; what is beyond the ends is left out.
+    /// The positions from `start` to `end` inclusive, clamped to the list.
     pub(crate) fn range(&self, start: i64, end: i64) -> Range<u64> {
         let edge = |index: i64| u64::try_from(index).unwrap_or(0).min(self.elements.len());
         let (start, end) = (edge(self.distance(start)), edge(self.distance(end).saturating_add(1)));
         if start < end { start..end } else { 0..0 }
     }
 
-    /// From the head; below zero before it.
+    /// The distance from the head. It is negative for an index before the head.
     fn distance(&self, index: i64) -> i64 {
         if index < 0 { index.saturating_add(self.elements.len() as i64) } else { index }
     }

@@ -1,4 +1,4 @@
-//! A set: members without order among them; here they lie in the order of their bytes.
+//! The set data type. Members are stored in byte order.
 
 use super::{Collection, Typed, Value};
 use crate::base::struct_bytes;
@@ -13,7 +13,7 @@ pub(crate) struct SetValue {
 }
 
 impl SetValue {
-    /// Answers whether the member is new.
+    /// Adds a member, and returns whether it is new.
     pub(crate) fn insert(&mut self, member: &[u8]) -> bool {
         !self.members.contains(member) && self.members.insert(member, &[])
     }

@@ -37,7 +37,8 @@ impl Machine {
 }
 
 impl ExpireCondition {
-    /// Whether this deadline may take the place of another. None at all counts as the latest one.
+    /// Whether the condition allows `deadline_ms` to replace the current deadline. No deadline counts as infinitely
+    /// late.
     pub(crate) fn holds(self, now_set: Option<u64>, deadline_ms: u64) -> bool {
         match self {
             ExpireCondition::Always => true,
@@ -50,7 +51,7 @@ impl ExpireCondition {
     }
 }
 
-/// Unix milliseconds; what lies before 1970 is 0.
+/// Converts `when` to Unix milliseconds. A time before 1970 becomes 0.
 ///
 /// # Errors
 /// The deadline is beyond what Redis can hold.

@@ -1,4 +1,4 @@
-//! Changes of hashes.
+//! The write commands for hashes.
 
 use super::events::EditEvents;
 use super::expire::deadline;
@@ -20,7 +20,7 @@ impl Machine {
     ) -> Result<Reply, Refusal> {
         let now_ms = unit.now_ms;
         if matches!(edit, HashEdit::Replace { .. }) && self.keyspace.collection::<Hash>(key)?.is_some() {
-            // The end of the key goes with it.
+            // Removing the key also removes its deadline.
             self.remove_key(unit, key);
         }
         let meter = unit.meter.clone();
@@ -129,12 +129,12 @@ impl Machine {
     }
 }
 
-/// One answer a field, in order.
+/// Builds an array with one reply per field.
 fn each(fields: &[Bytes], answer: impl FnMut(&Bytes) -> Reply) -> Reply {
     Reply::Array(fields.iter().map(answer).collect())
 }
 
-/// Unix milliseconds. What lies before 1970 is 1; what no field can have becomes the latest end.
+/// Converts `when` to Unix milliseconds, clamped between 1 and the latest deadline that a field can have.
 fn end(when: ExpireWhen, now_ms: u64) -> u64 {
     let at = match when {
         ExpireWhen::In(delta_ms) => now_ms.saturating_add_signed(delta_ms),
@@ -150,7 +150,7 @@ fn end_of(until: KeepUntil, now_ms: u64) -> Option<u64> {
     }
 }
 
-/// Gives a field another end, if it is there; it goes at once if that has passed.
+/// Changes the deadline of an existing field. The field is deleted at once if that deadline has passed.
 fn move_end(hash: &mut Hash, field: &[u8], end_ms: Option<u64>, now_ms: u64) {
     let Some(old) = hash.get(field) else { return };
     if end_ms.is_some_and(|end_ms| end_ms <= now_ms) {

@@ -26,7 +26,7 @@ impl Machine {
         Ok(Reply::Bulk(text))
     }
 
-    /// Answers the new number and what was added to the old one.
+    /// INCREX. Returns the new value, and the amount that was added.
     pub(super) fn increment_within(
         &mut self,
         unit: &mut Unit,
@@ -81,7 +81,7 @@ impl Machine {
 }
 
 impl Bounded<i64> {
-    /// The sum, if it is in bounds or may be brought there.
+    /// Returns the sum if it is within the bounds or, with `saturate`, the nearest bound.
     fn of(self, sum: i128, saturate: bool) -> Option<i64> {
         let within = sum.clamp(i128::from(self.lower), i128::from(self.upper));
         if within == sum || saturate { i64::try_from(within).ok() } else { None }

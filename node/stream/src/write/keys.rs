@@ -26,7 +26,7 @@ impl Machine {
             && let Some(item) = self.keyspace.remove(from)
         {
             let (deadline_ms, value) = (item.deadline_ms(), item.into_value());
-            // Readers of a group hear that it is gone.
+            // Blocked group readers must learn that their group is gone.
             if value.stream().is_some() {
                 unit.wake(from);
             }

@@ -1,4 +1,4 @@
-//! Changes of lists.
+//! The write commands for lists.
 
 use super::events::EditEvents;
 use crate::command::{End, Key, ListEdit};
@@ -105,8 +105,8 @@ impl Machine {
         self.edit(unit, key, |list: &mut List| (0..count).map_while(|_| list.pop(end)).collect()).map(Some)
     }
 
-    /// Moves elements from the first key's list to the second's and answers them as they lie there; `None` if there are
-    /// none or too few.
+    /// Moves elements from the first key's list to the second's, and returns them in their order at the destination.
+    /// Returns `None` if the source has none or too few.
     fn move_elements(
         &mut self,
         unit: &mut Unit,
@@ -123,10 +123,11 @@ impl Machine {
         }
         self.list(target)?;
         let take = |list: &mut List| (0..count).map_while(|_| list.pop(from)).collect::<Vec<_>>();
-        // In one edit if both are the same: a list that is empty in between keeps its end.
+        // If both keys are the same, use a single edit. Otherwise a list that is briefly empty would lose its
+        // deadline.
         let taken = if source == target { None } else { Some(self.edit(unit, source, take)?) };
         let mut moved = self.edit(unit, target, |list: &mut List| {
-            // The outermost first, as popped; a block keeps the order that it had.
+            // The elements come outermost first, as they were popped. A bulk move keeps their original order.
             let mut moved = taken.unwrap_or_else(|| take(list));
             if !one_by_one && from == to {
                 moved.reverse();

@@ -16,8 +16,8 @@ impl SetCondition {
         !matches!(self, SetCondition::Always | SetCondition::IfAbsent | SetCondition::IfPresent)
     }
 
-    /// Whether it holds for a key that is there or not, with this string. A digest is read only where there is one to
-    /// compare it with.
+    /// Whether the condition holds, given whether the key exists and its old string. A digest is validated only if
+    /// there is a string to compare it with.
     pub(crate) fn holds(&self, is_there: bool, old: Option<&[u8]>) -> Result<bool, Refusal> {
         let has_digest = |wanted: &Bytes| match old {
             None => Ok(false),

@@ -1,4 +1,4 @@
-//! Changes of sets.
+//! The write commands for sets.
 
 use super::events::EditEvents;
 use crate::base::Draw;

@@ -1,5 +1,5 @@
-//! The slots that the shard serves from here on. Keys of slots that left stay until they are cut out: they are
-//! out of reach, and whoever takes the slot over may still copy them.
+//! Sets the slots that the shard serves. The keys of a slot that it gives up are unreachable, but stay until they are
+//! removed, so that the new owner can still copy them.
 
 use crate::base::SlotSet;
 use crate::machine::{Effect, Machine, Unit};

@@ -13,7 +13,7 @@ impl Machine {
         self.sorted(self.last_stamp_ms, from, sort, &meter).is_ok() && meter.is_exceeded()
     }
 
-    /// Answers the length of the list that it leaves.
+    /// Stores the sorted rows as a list, and returns its length.
     pub(crate) fn sort_to(
         &mut self,
         unit: &mut Unit,

@@ -1,4 +1,4 @@
-//! Changes of sorted sets.
+//! The write commands for sorted sets.
 
 use super::events::EditEvents;
 use crate::command::{AddOnly, Key, ScoreEnd, SetOperation, SortedSetEdit, Span};
@@ -10,7 +10,7 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use core::iter;
 
-/// What was taken out of a sorted set.
+/// The members removed from a sorted set, with their scores.
 type Taken = Vec<(Bytes, f64)>;
 
 impl AddOnly {
@@ -109,7 +109,7 @@ impl Machine {
         self.take_out(unit, key, &Span::Ranks(0, -1), end == ScoreEnd::Max, count)
     }
 
-    /// Takes up to `limit` members of a stretch out, from the one end or the other.
+    /// Removes up to `limit` members of a range, starting at either end.
     fn take_out(
         &mut self,
         unit: &mut Unit,
@@ -131,7 +131,7 @@ impl Machine {
     }
 }
 
-/// The key and what was taken from it: all as a list of pairs, or the one member as it is.
+/// Builds the reply of a pop: the key, followed by a list of pairs or by the single member and its score.
 fn taken_from(key: &Key, taken: Taken, in_list: bool) -> Reply {
     let pairs = taken.into_iter().map(|(member, score)| [Reply::Bulk(member), Reply::Double(score)]);
     let key = Reply::Bulk(key.clone());
@@ -143,7 +143,7 @@ fn taken_from(key: &Key, taken: Taken, in_list: bool) -> Reply {
 
 fn increment(set: &mut SortedSet, by: f64, member: &[u8], only: AddOnly) -> Result<Reply, Refusal> {
     let old = set.score(member);
-    // Nothing is added to a score that is not there, not even zero: -0 stays what it is.
+    // A new member gets `by` itself instead of `0 + by`, which would turn -0 into 0.
     let new = old.map_or(by, |old| old + by);
     if only.present.is_some_and(|present| present != old.is_some()) {
         return Ok(Reply::NilBulk);

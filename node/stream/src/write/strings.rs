@@ -68,7 +68,7 @@ impl Machine {
         }
     }
 
-    /// Sets or takes away the end of a key that is there.
+    /// Sets or removes the deadline of an existing key.
     pub(super) fn keep_until(&mut self, unit: &mut Unit, key: &Key, until: KeepUntil) -> Result<(), Refusal> {
         match until {
             KeepUntil::Forever => {
@@ -87,7 +87,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Answers the new length. Nothing to write leaves all as it is.
+    /// Writes `value` at `offset`, and returns the new length. An empty value changes nothing.
     fn write_at(&mut self, key: &Key, offset: u64, value: &Bytes) -> Result<Reply, Refusal> {
         let mut bytes: Vec<u8> = self.string(key)?.map_or_else(Vec::new, <[u8]>::to_vec);
         if value.is_empty() {
@@ -105,7 +105,7 @@ impl Machine {
         Ok(int(length))
     }
 
-    /// Puts a string in the place of another; its end stays.
+    /// Replaces a string, and keeps its deadline.
     pub(super) fn replace_string(&mut self, key: &Key, value: Bytes) {
         let deadline_ms = self.keyspace.get(key).and_then(Item::deadline_ms);
         self.keyspace.put(key, Value::String(value), deadline_ms);

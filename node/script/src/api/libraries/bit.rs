@@ -10,7 +10,7 @@ type Shift = (&'static str, fn(i32, u32) -> i32);
 
 /// The lowest 32 bits of the nearest whole number.
 fn bits(number: f64) -> i32 {
-    // In the sum the last binary digit is that of the ones.
+    // Adding 2^52 + 2^51 rounds to an integer, which ends up in the lowest bits of the mantissa.
     const ONES: f64 = 6_755_399_441_055_744.0;
     (number + ONES).to_bits() as i32
 }

@@ -45,15 +45,16 @@ const INLINE_DEPTH_MAX: usize = 8;
 /// A table that is being written.
 struct Open {
     table: Table,
-    /// Of an array: the last place that was written, and the length.
+    /// For an array: the last index written, and the length.
     array: Option<(usize, usize)>,
-    /// Of an object: keys and values in turn, and how many of them are written.
+    /// For an object: its alternating keys and values, and how many of them have been written.
     fields: Values,
     written: usize,
     first: bool,
 }
 
-/// Writes a value with all that is nested in it. The nesting lies in a list, since the stack of a thread is short.
+/// Encodes a value and everything nested in it. It uses an explicit stack instead of recursion, because a thread's
+/// stack is small.
 fn write(lua: &Lua, value: Value, config: &Config, out: &mut Vec<u8>) -> Result<()> {
     let mut open: Vec<Open> = Vec::new();
     let mut value = value;
@@ -106,7 +107,7 @@ fn begin(lua: &Lua, table: Table, depth: usize, config: &Config, out: &mut Vec<u
     Ok(Open { table, array, fields, written: 0, first: true })
 }
 
-/// What comes next in a table, once all before it is written; `None` at its end, which is written too.
+/// Returns the next value of a table. At the table's end, writes the closing bracket and returns `None`.
 fn next(open: &mut Open, config: &Config, out: &mut Vec<u8>) -> Result<Option<Value>> {
     let comma = if std::mem::take(&mut open.first) { None } else { Some(b',') };
     if let Some((at, length)) = &mut open.array {
@@ -206,7 +207,7 @@ fn is_marked_array(lua: &Lua, table: &Table) -> Result<bool> {
         || metatable == lua.named_registry_value::<Table>(ARRAY_METATABLE)?)
 }
 
-/// The length of a table that is an array: it has something, and all keys are places.
+/// Returns the table's length if it is an array: it is not empty, and all its keys are positive integers.
 fn array_length(table: &Table, config: &Config) -> Result<Option<usize>> {
     let (mut count, mut last) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
@@ -232,7 +233,7 @@ mod tests {
     use super::general;
 
     #[test]
-    fn numbers_have_the_digits_that_c_gives_them() {
+    fn numbers_are_formatted_as_in_c() {
         for (number, digits, text) in [
             (1.5, 14, "1.5"),
             (100.0, 14, "100"),

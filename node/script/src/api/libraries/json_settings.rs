@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The largest value of an integer setting.
 const INTEGER_MAX: usize = i32::MAX as usize;
 
-/// What scripts set.
+/// The `cjson` settings that a script can change.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Config {
     /// Significant digits of a number.
@@ -20,9 +20,10 @@ pub(crate) struct Config {
     pub(super) decode_depth_max: usize,
     /// Arrays with too many holes become objects instead of errors.
     pub(super) sparse_is_object: bool,
-    /// An array has too many holes if it is this many times as long as what is in it ...
+    /// An array has too many holes if its length exceeds this multiple of its number of elements, and also exceeds
+    /// `sparse_safe`.
     pub(super) sparse_ratio: usize,
-    /// ... and longer than this.
+    /// An array up to this length may have any number of holes.
     pub(super) sparse_safe: usize,
     pub(super) encode_invalid_numbers: InvalidNumbers,
     /// Accept NaN, infinity, hexadecimal, a plus sign and leading zeros.

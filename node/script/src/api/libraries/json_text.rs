@@ -1,4 +1,4 @@
-//! JSON to values.
+//! Decodes JSON into Lua values.
 
 use super::ARRAY_METATABLE;
 use super::json_settings::Config;
@@ -44,7 +44,7 @@ enum Token {
     Bad(&'static str),
 }
 
-/// With the place where it begins, counted from 1.
+/// A token with its position, counted from 1.
 type At = (Token, usize);
 
 fn unexpected(wanted: &str, (found, at): &At) -> Error {
@@ -149,7 +149,7 @@ impl Reader<'_> {
         None
     }
 
-    /// From the first quote on. An error tells its place.
+    /// Reads a string, starting at its opening quote. An error includes its position.
     fn string(&mut self) -> std::result::Result<Vec<u8>, (&'static str, usize)> {
         let mut out = Vec::new();
         self.at += 1;
@@ -183,7 +183,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Behind `\u`; two of them may make one letter.
+    /// Reads the digits after `\u`. A surrogate pair takes two such escapes.
     fn unicode(&mut self) -> Option<char> {
         let first = self.four_digits()?;
         if !(0xd800..0xdc00).contains(&first) {
@@ -200,7 +200,8 @@ impl Reader<'_> {
         digits.iter().try_fold(0, |all, byte| Some(all << 4 | u32::from(hex_digit(*byte)?)))
     }
 
-    /// One value with all that is nested in it. The nesting lies in a list, since the stack of a thread is short.
+    /// Reads a value and everything nested in it. It uses an explicit stack instead of recursion, because a thread's
+    /// stack is small.
     fn value(&mut self, depth_max: usize) -> Result<Value> {
         let mut open: Vec<Open> = Vec::new();
         loop {
@@ -239,7 +240,7 @@ impl Reader<'_> {
                 }
                 other => return Err(unexpected("value", &(other, at))),
             };
-            // It is whole: into what is open, as far as that ends with it.
+            // The value is complete. Add it to the innermost open table, and close each table that ends here.
             loop {
                 let Some(Open { table, key }) = open.last_mut() else { return Ok(value) };
                 match key {

@@ -1,4 +1,4 @@
-//! Libraries that Redis gives to scripts besides those of Lua. Errors have the texts of theirs.
+//! The libraries that Redis provides in addition to Lua's own. Their errors have the same texts as in Redis.
 
 mod bit;
 mod json;
@@ -18,7 +18,7 @@ use mlua::{BorrowedBytes, Error, Lua, Result, Table, Value};
 /// Registry key of the read-only metatable that `cjson.decode_array_with_array_mt` gives to arrays.
 const ARRAY_METATABLE: &str = "cjson array";
 
-/// Gives the prelude all of them, by name.
+/// Adds all these libraries to the table that the prelude gets.
 pub(crate) fn install(lua: &Lua, now: &Now, host: &Table) -> Result<()> {
     let libraries = lua.create_table()?;
     libraries.raw_set("cjson", json::library(lua, Instance::Global(now.clone()))?)?;
@@ -54,7 +54,7 @@ fn wrong_type(at: usize, function: &str, wanted: &str, value: Option<&Value>) ->
     bad_argument(at, function, &format!("{wanted} expected, got {got}"))
 }
 
-/// What `type` says.
+/// The name that Lua's `type` returns for a value.
 fn lua_type(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",
@@ -63,7 +63,7 @@ fn lua_type(value: &Value) -> &'static str {
     }
 }
 
-/// A number that is whole, as it is counted with.
+/// Returns the value as an integer, if it is a whole number.
 fn whole(value: &Value) -> Option<i64> {
     match value {
         Value::Integer(n) => Some(*n),

@@ -5,9 +5,9 @@ use crate::budget::{self, Reason, STEP};
 use crate::values::Values;
 use mlua::{Error, Lua, Result, Table, Value};
 
-/// What is nested deeper is left out.
+/// Tables that are nested deeper are encoded as nil.
 const DEPTH_MAX: usize = 16;
-/// What is nested deeper is refused when it is read.
+/// Input that is nested deeper is rejected.
 const READ_DEPTH_MAX: usize = 100;
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
@@ -68,7 +68,7 @@ fn write(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// A length: in the type byte if it fits there, else behind it in 1, 2 or 4 bytes.
+/// Writes a length: in the type byte if it fits, and otherwise in the following 1, 2 or 4 bytes.
 fn head(len: usize, (fixed, max): (u8, usize), one_byte: Option<u8>, two_bytes: u8, out: &mut Vec<u8>) {
     match (len, one_byte) {
         (len, _) if len <= max => out.push(fixed | len as u8),
@@ -129,7 +129,7 @@ fn write_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     })
 }
 
-/// Where to go on, -1 at the end, and up to `limit` values.
+/// Decodes up to `limit` values. They are preceded by the offset to continue from, which is -1 at the end.
 fn part(lua: &Lua, text: &[u8], limit: f64, from: f64) -> Result<Values> {
     let (limit, from) = (limit as i64, from as i64);
     let (Ok(most), Ok(start)) = (usize::try_from(limit), usize::try_from(from)) else {

@@ -18,9 +18,9 @@ enum Element {
     },
     Float,
     Double,
-    /// `c`: so many characters; 0 means all, or as many as the number before says.
+    /// `c`: this many characters. 0 means the whole string when packing, and the previous number when unpacking.
     Chars(usize),
-    /// `s`: up to a byte of zero.
+    /// `s`: a NUL-terminated string.
     Text,
 }
 
@@ -41,7 +41,7 @@ impl Format<'_> {
         if len == 0 { otherwise } else { digits.parse().unwrap_or(usize::MAX) }
     }
 
-    /// The next element, with the bytes that come before it if it begins at `at`.
+    /// Returns the next element, and the padding that it needs at the offset `at`.
     fn next(&mut self, at: usize) -> Result<Option<(Element, usize)>> {
         loop {
             budget::spend(STEP)?;

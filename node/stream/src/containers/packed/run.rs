@@ -92,12 +92,12 @@ impl Run {
         Run::new(self.count, &bytes)
     }
 
-    /// Of pairs.
+    /// The first key in a run of pairs.
     pub(super) fn first_key(&self) -> &[u8] {
         self.pairs().next().map_or(&[], |(key, _)| key)
     }
 
-    /// Of pairs.
+    /// The last key in a run of pairs.
     pub(super) fn last_key(&self) -> &[u8] {
         self.pairs().last().map_or(&[], |(key, _)| key)
     }

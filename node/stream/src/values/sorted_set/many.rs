@@ -1,5 +1,5 @@
-//! Members of a large sorted set. Each lies once, at its place in the order; what leads there is its score, found by a hash
-//! of it.
+//! The members of a large sorted set. Each member is stored once, ordered by score. A second map, keyed by a hash of
+//! the member, gives its score, and so its position.
 
 use super::{ShortScore, member_at, place_of, score_of_bytes};
 use crate::containers::{PackedMap, Run, Runs};
@@ -12,14 +12,16 @@ use siphasher::sip::SipHasher13;
 pub(super) struct Many {
     /// See [`place_of`].
     pub(super) order: PackedMap,
-    /// By [`name_of`]: a [`ShortScore`], or where members share a name the whole scores of all of them.
+    /// Maps the [`name_of`] a member to its [`ShortScore`]. If several members have the same hash, it holds the full
+    /// scores of all of them.
     scores: PackedMap,
 }
 
-/// Ten million members have some fifty pairs with one name. To make many that share one takes more tries than anybody has.
+/// A 40-bit hash of a member. Among ten million members, about fifty pairs collide. Finding many members with the
+/// same hash is impractical.
 fn name_of(member: &[u8]) -> [u8; 5] {
     let hash = SipHasher13::new().hash(member);
-    // In the tests of this crate there are eight names.
+    // This crate's tests use only eight hashes, so that collisions occur.
     let [name @ .., _, _, _] = if cfg!(test) { hash & 7 << 61 } else { hash }.to_be_bytes();
     name
 }
@@ -35,7 +37,7 @@ impl Many {
         read(scores).find(|score| self.order.contains(&place_of(*score, member)))
     }
 
-    /// Adds a member, or gives one another score than the `old` one that it has.
+    /// Adds a member, or changes its score from `old`.
     pub(super) fn put(&mut self, member: &[u8], old: Option<f64>, score: f64) {
         if let Some(old) = old {
             self.order.remove(&place_of(old, member));
@@ -75,12 +77,12 @@ impl Many {
         }
     }
 
-    /// Estimated.
+    /// An estimate of the memory that the members use.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.order.memory_bytes() + self.scores.memory_bytes()
     }
 
-    /// Takes the next run of places; false if it does not fit behind what is there.
+    /// Appends the next run of `order` from a snapshot. Returns false if it is invalid or out of order.
     pub(super) fn push_run(&mut self, bound: Bytes, run: Run) -> bool {
         let is_place = |place: &[u8]| place.len() >= 8 && !score_of_bytes(place).is_nan();
         if !run.pairs().all(|(place, _)| is_place(place)) || !self.order.push_run(bound, run.clone()) {
@@ -93,7 +95,7 @@ impl Many {
         true
     }
 
-    /// For dropping in slices.
+    /// Returns the runs, so that they can be freed incrementally.
     pub(super) fn into_runs(self) -> impl Iterator<Item = Runs> {
         [self.order, self.scores].into_iter().filter_map(PackedMap::into_runs)
     }

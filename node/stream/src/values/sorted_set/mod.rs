@@ -1,4 +1,4 @@
-//! A sorted set: members with a score, in the order of scores and, where these are equal, of their bytes.
+//! The sorted set data type. Members are ordered by score, and then by their bytes.
 
 mod many;
 mod member_bounds;
@@ -21,10 +21,10 @@ pub(crate) struct SortedSet {
     edits: u64,
 }
 
-/// Which of them it is follows from what was done to the set, and snapshots tell it.
+/// How the members are stored. The form depends on the set's history, so snapshots record it.
 #[derive(Clone)]
 enum Form {
-    /// Scores by member, see [`ShortScore`]: they are brought into order when somebody asks for it.
+    /// A map from members to their [`ShortScore`]. The members are sorted by score only when a command needs that.
     Few(PackedMap),
     Many(Many),
 }
@@ -38,10 +38,11 @@ impl Default for Form {
 /// See [`SortedSet::differences`].
 pub(crate) type Differences<'a> = Box<dyn Iterator<Item = (&'a [u8], Option<f64>)> + Send + 'a>;
 
-/// Few members take up to so many bytes, about what a small item holds, see `item.rs`.
+/// The maximum size of the form `Few`. It is about what a small item holds (see `item.rs`).
 const FEW_BYTES: u64 = if cfg!(test) { 64 } else { 1008 };
 
-/// A score as bytes that compare like the numbers: the sign is turned round, and below zero all the others too.
+/// Encodes a score as bytes that sort like the numbers: the sign bit is flipped, and for a negative score all other
+/// bits too.
 pub(crate) fn score_to_bytes(score: f64) -> [u8; 8] {
     // Minus zero is equal to zero.
     let bits = (score + 0.0).to_bits();
@@ -55,8 +56,8 @@ pub(crate) fn score_of_bytes(bytes: &[u8]) -> f64 {
     f64::from_bits(if ordered >> 63 == 1 { ordered & !(1 << 63) } else { !ordered })
 }
 
-/// A score without the zeros at its end: that of a small whole number takes a byte or two. Only in memory, snapshots have
-/// all eight bytes of [`score_to_bytes`].
+/// A score without its trailing zero bytes, so that a small integer takes one or two bytes. It is used only in
+/// memory: snapshots have all eight bytes of [`score_to_bytes`].
 struct ShortScore([u8; 8]);
 
 impl ShortScore {
@@ -77,7 +78,7 @@ impl AsRef<[u8]> for ShortScore {
     }
 }
 
-/// Where a member stands: its score and then its bytes.
+/// The *place* of a member, which is its sort key: its score, followed by its bytes.
 fn place_of(score: f64, member: &[u8]) -> Vec<u8> {
     [&score_to_bytes(score)[..], member].concat()
 }
@@ -87,7 +88,7 @@ fn member_at(place: &[u8]) -> (&[u8], f64) {
     (place.get(8..).unwrap_or_default(), score_of_bytes(place))
 }
 
-/// Few members by score.
+/// Sorts the members of a small set by score.
 fn in_order(few: &PackedMap) -> Vec<(&[u8], f64)> {
     let members = few.iter().map(|(member, score)| (member, ShortScore::read(score)));
     let mut members: Vec<_> = members.collect();
@@ -112,7 +113,7 @@ impl SortedSet {
         }
     }
 
-    /// Answers whether the member is new. The score is a number.
+    /// Sets a member's score, which must not be NaN. Returns whether the member is new.
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> bool {
         let old = self.score(member);
         if old == Some(score) {
@@ -129,7 +130,7 @@ impl SortedSet {
         old.is_none()
     }
 
-    /// Answers whether it was there.
+    /// Removes a member, and returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let Some(score) = self.score(member) else { return false };
         match &mut self.form {
@@ -143,7 +144,7 @@ impl SortedSet {
         true
     }
 
-    /// Takes the other form when members are no longer few, or are few again.
+    /// Switches to the other form if the set has grown or shrunk enough.
     fn settle(&mut self) {
         match &self.form {
             Form::Few(members) if members.bytes() > FEW_BYTES => {
@@ -151,7 +152,7 @@ impl SortedSet {
                 members.iter().for_each(|(member, score)| many.put(member, None, ShortScore::read(score)));
                 self.form = Form::Many(many);
             }
-            // Some fewer, so that the next insert does not turn it back.
+            // Use a lower threshold here, so that the next insert does not switch back.
             Form::Many(members) if members.order.bytes() <= FEW_BYTES * 3 / 4 => {
                 let mut few = PackedMap::default();
                 for (place, _) in members.order.iter() {
@@ -195,7 +196,7 @@ impl SortedSet {
         }
     }
 
-    /// The members at these places, which must not fall.
+    /// Returns the members at the given ranks, which must not decrease.
     fn at(&self, places: Vec<u64>) -> Vec<(&[u8], f64)> {
         match &self.form {
             Form::Few(members) => {
@@ -206,7 +207,8 @@ impl SortedSet {
         }
     }
 
-    /// One member for each of `count`, or without repetition up to so many, if that is above zero.
+    /// Samples members as ZRANDMEMBER does: up to `count` distinct ones if it is positive, and otherwise `-count`
+    /// with repetitions.
     pub(crate) fn drawn(&self, now_ms: u64, count: i64) -> Vec<(&[u8], f64)> {
         let mut draw = Draw::new(now_ms, self.len());
         if let Ok(count) = u64::try_from(count) {
@@ -214,7 +216,7 @@ impl SortedSet {
         }
         let mut places: Vec<(u64, u64)> =
             (0..count.unsigned_abs()).map(|turn| (draw.below(self.len()), turn)).collect();
-        // One walk finds them all; then each goes back to its turn.
+        // Sort the ranks so that one pass finds all members, and then restore the order in which they were drawn.
         places.sort_unstable();
         let members = self.at(places.iter().map(|(place, _)| *place).collect());
         let mut drawn: Vec<_> = places.iter().map(|(_, turn)| turn).zip(members).collect();
@@ -222,7 +224,7 @@ impl SortedSet {
         drawn.into_iter().map(|(_, member)| member).collect()
     }
 
-    /// How many are before this member, and its score.
+    /// The rank and score of a member.
     pub(crate) fn rank(&self, member: &[u8], reverse: bool) -> Option<(u64, f64)> {
         let score = self.score(member)?;
         let below = match &self.form {
@@ -258,7 +260,7 @@ impl Collection for SortedSet {
     fn edits(&self) -> u64 {
         self.edits
     }
-    /// Few members come with their scores, many by their places.
+    /// A small set is written as members with scores, and a large one as places.
     fn run_after(&self, after: Option<&[u8]>) -> Option<(Bytes, Run)> {
         match &self.form {
             Form::Few(members) => {
@@ -288,7 +290,7 @@ impl Collection for SortedSet {
             };
         }
         let is_score = |score: &[u8]| score.len() == 8 && !score_of_bytes(score).is_nan();
-        // Before version 6 of the format many members came like this, too.
+        // Before snapshot version 6, large sets were written in this form too.
         run.pairs().all(|(member, score)| is_score(score) && self.insert(member, score_of_bytes(score)))
     }
 }
@@ -334,7 +336,7 @@ mod tests {
     }
 
     proptest! {
-        /// Members lie in another way when they are few: a run holds about five of these.
+        /// Covers both forms. In tests, a run holds about five of these members.
         #[test]
         fn few_members_and_many_are_in_the_same_order(steps in prop::collection::vec((0..30u8, -3..9i8, any::<bool>()), 0..90)) {
             let (mut set, mut model) = (SortedSet::default(), BTreeMap::new());
@@ -359,7 +361,7 @@ mod tests {
                 prop_assert!(set.span(&span, false, Rules::NEWEST).eq(inside.iter().copied()));
                 prop_assert!(set.span(&span, true, Rules::NEWEST).eq(inside.iter().rev().copied()));
             }
-            // A snapshot brings back the same, in the same form and cut at the same places.
+            // A snapshot restores the same members, in the same form and with the same run boundaries.
             let (mut copy, mut after) = (SortedSet::default(), None);
             while let Some((bound, run)) = set.run_after(after.as_deref()) {
                 prop_assert!(copy.push_run(bound.clone(), run));
@@ -376,7 +378,7 @@ mod tests {
             for (member, score) in set.iter() {
                 prop_assert_eq!(copy.score(member), Some(score));
             }
-            // As it came before version 6 of the format: by member, however many there were.
+            // The encoding before snapshot version 6, which was by member for sets of any size.
             let (mut old, mut by_member) = (SortedSet::default(), set.iter().collect::<Vec<_>>());
             by_member.sort_unstable_by_key(|(member, _)| *member);
             for run in by_member.chunks(4) {

@@ -7,18 +7,18 @@ use crate::containers::Start;
 use crate::values::Collection;
 use alloc::{boxed::Box, vec::Vec};
 
-/// Where a stretch lies.
+/// The location of a range.
 enum Found {
-    /// So many members behind so many.
+    /// `count` members, after skipping `skip`.
     Ranks { skip: u64, count: u64 },
-    /// From this place on, up to the one before `end`.
+    /// From the place `from` up to, but not including, `end`.
     Places { from: Vec<u8>, end: Vec<u8> },
 }
 
 /// Members with their scores.
 pub(crate) type Members<'a> = Box<dyn Iterator<Item = (&'a [u8], f64)> + 'a>;
 
-/// Ranks counted from the end, made plain: how many are passed over, and how many follow.
+/// Resolves negative ranks. Returns how many members to skip, and how many to take.
 fn ranks(len: u64, first: i64, last: i64) -> (u64, u64) {
     let plain = |rank: i64| if rank < 0 { len.checked_sub(rank.unsigned_abs()) } else { Some(rank as u64) };
     let first = plain(first).unwrap_or(0);
@@ -26,7 +26,8 @@ fn ranks(len: u64, first: i64, last: i64) -> (u64, u64) {
     (first, end.saturating_sub(first))
 }
 
-/// The first place inside, or the first behind it (`is_end`).
+/// The first place inside a range that starts at `bound` or, with `is_end`, the first place after one that ends
+/// there.
 fn place_of_score(bound: ScoreBound, is_end: bool) -> Vec<u8> {
     let number = u64::from_be_bytes(score_to_bytes(bound.score));
     // No score has the number 2^64 - 1.
@@ -34,7 +35,7 @@ fn place_of_score(bound: ScoreBound, is_end: bool) -> Vec<u8> {
     place.to_be_bytes().to_vec()
 }
 
-/// How many of these members are before a place, and how many behind those are before `end`.
+/// Returns how many of `members` are before `from`, and how many more are before `end`.
 fn stretch(members: &[(&[u8], f64)], from: &[u8], end: &[u8]) -> (u64, u64) {
     let before = |end: &[u8]| {
         let is_before = |(member, score): &(&[u8], f64)| score_to_bytes(*score).iter().chain(*member).lt(end);
@@ -59,7 +60,7 @@ impl SortedSet {
         Found::Places { from, end }
     }
 
-    /// The members of a stretch, in their order or against it; ranks count in the direction of the walk.
+    /// The members of a range, in ascending or reverse order. Ranks count in that direction.
     pub(crate) fn span(&self, span: &Span, reverse: bool, rules: Rules) -> Members<'_> {
         let members = self.walk(span, reverse, rules);
         match span {
@@ -113,14 +114,14 @@ impl SortedSet {
         }
     }
 
-    /// What ZRANGE and its like ask for.
+    /// The members that ZRANGE and similar commands return.
     pub(crate) fn range(&self, range: &MemberRange, rules: Rules) -> Members<'_> {
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let members = self.span(&range.span, range.reverse, rules).skip(count(range.skip));
         Box::new(members.take(range.limit.map_or(usize::MAX, count)))
     }
 
-    /// How many members a stretch has.
+    /// The number of members in a range.
     pub(crate) fn span_len(&self, span: &Span, rules: Rules) -> u64 {
         let Form::Many(members) = &self.form else { return self.span(span, false, rules).count() as u64 };
         match self.find(span, rules) {
