@@ -41,7 +41,17 @@ enum Token {
     Boolean(bool),
     Null,
     End,
-    Bad(&'static str),
+    Bad(TokenError),
+}
+
+/// Why the text has no valid token at some position.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum TokenError {
+    UnknownWord,
+    InvalidNumber,
+    UnterminatedString,
+    InvalidEscape,
+    InvalidUnicodeEscape,
 }
 
 /// A token with its position, counted from 1.
@@ -60,7 +70,11 @@ fn unexpected(wanted: &str, (found, at): &At) -> Error {
         Token::Boolean(_) => "T_BOOLEAN",
         Token::Null => "T_NULL",
         Token::End => "T_END",
-        Token::Bad(why) => why,
+        Token::Bad(TokenError::UnknownWord) => "invalid token",
+        Token::Bad(TokenError::InvalidNumber) => "invalid number",
+        Token::Bad(TokenError::UnterminatedString) => "unexpected end of string",
+        Token::Bad(TokenError::InvalidEscape) => "invalid escape code",
+        Token::Bad(TokenError::InvalidUnicodeEscape) => "invalid unicode escape code",
     };
     Error::runtime(format!("Expected {wanted} but found {found} at character {at}"))
 }
@@ -83,7 +97,7 @@ impl Reader<'_> {
                 Err((why, place)) => (Token::Bad(why), place + 1),
             },
             b'-' | b'0'..=b'9' if !self.invalid_numbers && is_invalid_number(&self.text[start..]) => {
-                (Token::Bad("invalid number"), at)
+                (Token::Bad(TokenError::InvalidNumber), at)
             }
             b'-' | b'0'..=b'9' => self.number_token(at),
             b'+' | b'i' | b'I' | b'n' | b'N'
@@ -104,11 +118,11 @@ impl Reader<'_> {
                 return token;
             }
         }
-        Token::Bad("invalid token")
+        Token::Bad(TokenError::UnknownWord)
     }
 
     fn number_token(&mut self, at: usize) -> At {
-        (self.number().map_or(Token::Bad("invalid number"), Token::Number), at)
+        (self.number().map_or(Token::Bad(TokenError::InvalidNumber), Token::Number), at)
     }
 
     /// As lenient as `strtod` with what comes first.
@@ -150,17 +164,17 @@ impl Reader<'_> {
     }
 
     /// Reads a string, starting at its opening quote. An error includes its position.
-    fn string(&mut self) -> std::result::Result<Vec<u8>, (&'static str, usize)> {
+    fn string(&mut self) -> std::result::Result<Vec<u8>, (TokenError, usize)> {
         let mut out = Vec::new();
         self.at += 1;
         loop {
             let start = self.at;
-            let byte = *self.text.get(start).ok_or(("unexpected end of string", start))?;
+            let byte = *self.text.get(start).ok_or((TokenError::UnterminatedString, start))?;
             self.at += 1;
             match byte {
                 b'"' => return Ok(out),
                 b'\\' => {
-                    let bad = ("invalid escape code", start);
+                    let bad = (TokenError::InvalidEscape, start);
                     let escaped = *self.text.get(self.at).ok_or(bad)?;
                     self.at += 1;
                     out.push(match escaped {
@@ -171,7 +185,7 @@ impl Reader<'_> {
                         b'f' => 12,
                         b'r' => b'\r',
                         b'u' => {
-                            let letter = self.unicode().ok_or(("invalid unicode escape code", start))?;
+                            let letter = self.unicode().ok_or((TokenError::InvalidUnicodeEscape, start))?;
                             out.extend(letter.encode_utf8(&mut [0; 4]).as_bytes());
                             continue;
                         }
